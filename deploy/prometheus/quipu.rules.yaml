@@ -41,6 +41,22 @@ groups:
           meaning: The node is starting, has no majority, has reached a limit, or its disk is full. Or its datastore does not answer, or a shard there has no node.
           action: The first line of quipu status says which, and what to do.
 
+      - alert: QuipuShardStalled
+        expr: quipu_shard_stalled == 1
+        labels: { severity: critical }
+        annotations:
+          summary: "Shard {{ $labels.shard }} makes no progress on {{ $labels.instance }}"
+          meaning: A change has been waiting for 3 s or more. Too many replicas are sick or down, or the datastore does not answer.
+          action: The first line of quipu status names the nodes and the cause.
+
+      - alert: QuipuDiskSick
+        expr: quipu_node_disk_sick == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs or is very slow"
+          meaning: The node is not ready. If the other nodes can do without it, it has left its leaderships and its clients to them.
+          action: Check the disk, or replace the node. It serves again by itself when its disk has recovered.
+
       - alert: QuipuNodeUnreachable
         expr: quipu_peer_reachable == 0
         for: 1m

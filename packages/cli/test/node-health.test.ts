@@ -73,7 +73,7 @@ function clusterOf(
     divergences: 0,
     nodes,
     shards,
-    planning: { isPaused: false, remarks: [], draining: [], machines: [], autoscale: null },
+    planning: { isPaused: false, remarks: [], draining: [], machines: [], autoscale: null, replicas: 2 },
   };
 }
 
@@ -111,10 +111,59 @@ function inDatastore(second: Partial<ClusterPeerStatus>, replicas: readonly stri
 
 const suspected = { ...away, isSuspected: true } as const;
 
+const hung = { isReady: false, diskProblem: "has not finished a sync for 4 s" } as const;
+
+/** Five nodes, of which the last ones are down. The last three have shard 1. */
+function ofFive(down: number, leader: string | null): NodeStatus {
+  const nodes = [1, 2, 3, 4, 5].map((number) => node(`n${number}`, number > 5 - down ? away : {}));
+  return statusOf({ cluster: clusterOf(nodes, [shard(0), shard(1, { leader, replicas: ["n3", "n4", "n5"] })]) });
+}
+
 const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", away), node("n3", away)]) });
 
 test.each<[string, NodeStatus, boolean, RegExp]>([
   ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
+  [
+    "a shard in a datastore has lost its second replica",
+    inDatastore({}, ["n2"]),
+    true,
+    /^The cluster accepts changes, but shard 1 has only one replica/,
+  ],
+  [
+    "the disk of a single server hangs",
+    statusOf({ engine: "local", ready: false, cluster: clusterOf([node("n1", hung)]) }),
+    false,
+    /^The disk of this server has not finished a sync for 4 s\. Check/,
+  ],
+  [
+    "a node stands aside, and only its own changes wait",
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { ...hung, stalledShards: [0] }), node("n3")]) }),
+    true,
+    /^The cluster accepts changes, but n2 is not ready: the disk of n2 has not .* If one more node fails/,
+  ],
+  [
+    "the disks of both followers hang",
+    statusOf({
+      cluster: clusterOf(
+        [node("n1", { stalledShards: [0] }), node("n2", hung), node("n3", hung)],
+        [shard(0, { replicas: ["n1", "n2", "n3"] })],
+      ),
+    }),
+    false,
+    /^Some changes are waiting on n1, because shard 0 makes no progress: the disk of n2 has .*; the disk of n3 has/,
+  ],
+  [
+    "two of five nodes had the same shard",
+    ofFive(2, null),
+    false,
+    /^Some changes are refused, because shard 1 has no majority\. Start n4, n5,/,
+  ],
+  [
+    "one of five nodes had a shard",
+    ofFive(1, "n3"),
+    true,
+    /If one more node fails, some shards may not accept changes/,
+  ],
   [
     "background work of this node keeps failing",
     statusOf({

@@ -95,7 +95,7 @@ export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export type { DatastoreEntry } from "./runtime/datastore-start.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
-export { clusterStatus, leaderlessText, leadershipOf, slotsByLeader } from "./status/cluster-status.ts";
+export { clusterStatus, leadershipOf, slotsByLeader } from "./status/cluster-status.ts";
 export type {
   ArchiveStatus,
   ClusterPeerStatus,

@@ -316,6 +316,19 @@ describe("nodes", () => {
     expect(cluster.registered(3)).toEqual(["a"]);
   });
 
+  test("one that is told to stop serves on until another one has its shards", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    cluster.plans = true;
+    await cluster.startEach(1);
+    await cluster.place(1, [1]);
+    await cluster.count(1, cluster.keyOf(1));
+    await cluster.startEach(2);
+    const sinceMs = cluster.clock.monotonicMs();
+    await cluster.result(cluster.control(1).startMode.datastore?.member.membership.handOverShards());
+    expect(cluster.serving(1)).toContain(2);
+    expect(cluster.clock.monotonicMs() - sinceMs).toBeLessThan(4_000);
+  });
+
   test("the planner gives a shard a second replica again after its node has died", async () => {
     const cluster = new DatastoreCluster(3, { shards: 2 });
     cluster.plans = true;

@@ -56,7 +56,9 @@ export function datastoreProblem(url: string | undefined): string | undefined {
 export async function runDatastore(options: DatastoreOptions, resources: DemoResources): Promise<DatastoreResult> {
   const { seed, output } = options;
   const datastore = await (options.url === undefined ? newServer(resources) : newSchema(options.url, resources));
-  output.write(`each node is: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text}\n`);
+  output.write(
+    `each node is: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text} --shards ${shards}\n`,
+  );
   const cluster = await LocalCluster.prepare({
     ...{ directory: resources.directory, nodes: 5, datastore, startTimeoutMs: timeoutMs },
     extraArguments: ["--log-level", "error", "--shards", String(shards)],

@@ -235,7 +235,7 @@ function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], lead
       through: null,
     };
   });
-  const shards = leaders.map((leader, shard) => ({ shard, leader }));
+  const shards = leaders.map((leader, shard) => ({ shard, leader, replicas: [], move: null }));
   return { ready: true, engine, shards: [], cluster: { name: "n1", nodes, shards } } as unknown as NodeStatus;
 }
 

@@ -8,7 +8,7 @@ function commandsFor(away: readonly string[]): readonly string[] {
     const isThere = !away.includes(name);
     return { name, isReachable: isThere, isReady: isThere, membership: "voter", through: null };
   });
-  const cluster = { name: "n1", nodes, shards: [{ shard: 0, leader: "n1" }] };
+  const cluster = { name: "n1", nodes, shards: [{ shard: 0, leader: "n1", replicas: [], move: null }] };
   const status = { ready: true, engine: "raft", shards: [], cluster } as unknown as NodeStatus;
   return healthSection(status).remedies.map(({ command, asksNode }) => `${command}${asksNode ? " @" : ""}`);
 }

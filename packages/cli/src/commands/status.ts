@@ -4,7 +4,7 @@ import { AlreadyReported } from "@quipu/platform/process/exit";
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
-import { healthOf, isArchiveBehind } from "quipudb/admin/node-health";
+import { healthOf, isArchiveBehind, nodesToSpare } from "quipudb/admin/node-health";
 import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {
@@ -77,6 +77,10 @@ function describe(status: NodeStatus, endpoint: string): string {
   return [describeCluster(cluster), ...(drained.length === 0 ? [] : [drained.join("\n")]), formatPairs(pairs)].join(
     "\n\n",
   );
+}
+
+function toleranceText(nodes: number): string {
+  return nodes <= 0 ? "no further failure" : `the failure of any ${nodes === 1 ? "node" : `${nodes} nodes`}`;
 }
 
 type Pair = readonly [string, string];
@@ -192,6 +196,7 @@ export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: numbe
     ["cluster", `${cluster.id ?? "not formed yet"}, seen from ${cluster.name}`],
     ...(datastore === undefined ? [] : [["datastore", datastore] as const]),
     ["leader", leader === null ? "none" : datastore === undefined ? `${leader}, term ${term}` : leader],
+    ...(cluster.nodes.length === 1 ? [] : [["tolerates", toleranceText(nodesToSpare(cluster))] as const]),
     ["committed", cluster.committedPosition],
     ...(cluster.nodes.length === 1 ? [] : [["compared", comparedText(cluster)] as const]),
     ...(cluster.waitingFor === null ? [] : [["waiting for", cluster.waitingFor] as const]),

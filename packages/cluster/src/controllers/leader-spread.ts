@@ -19,6 +19,7 @@ import type { ClusterControllerContext } from "./controller-context.ts";
 export interface LeaderSpreadOptions extends ClusterControllerContext {
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
   readonly metadata: Pick<ClusterMetadata, "isStalled">;
+  readonly isSick?: ((member: MemberId) => boolean) | undefined;
 }
 
 const checkIntervalMs = 1_000;
@@ -138,10 +139,10 @@ export class LeaderSpread {
     if (best !== undefined && this.#mayTransfer(metadataShard)) group?.transferLeadership(best);
   }
 
-  /** True if the member is being drained, or is this one and cannot follow the topology because its disk is full. */
+  /** True if the member is sick or being drained, or is this one and cannot follow the topology because its disk is full. */
   #mustNotLead(member: MemberId): boolean {
     if (member === this.#options.member && this.#options.metadata.isStalled) return true;
-    return this.#options.topology.draining.includes(nodeOf(member));
+    return this.#options.isSick?.(member) === true || this.#options.topology.draining.includes(nodeOf(member));
   }
 
   #mayTransfer(shard: number): boolean {

@@ -5,12 +5,13 @@
  * The timeouts only affect speed. A node that is evicted by mistake loses nothing, and starts again as a new one.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, clusterNodesMax, type Logger, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, clusterNodesMax, type Logger, QuipuError, sleep, waitUntil, withTimeout } from "@quipu/core";
 import { Controller, type ControllerContext } from "@quipu/shard";
 import {
   changeDatastoreNode,
   type EnterNode,
   enteredBy,
+  isOnlyReplica,
   memberOfNode,
   registeredAs,
 } from "../topology/datastore-nodes.ts";
@@ -77,6 +78,8 @@ const checkIntervalMs = 100;
 const slowMs = 2_000;
 /** The longest wait for the datastore in each step of a stop. */
 const stopMsMax = 1_000;
+/** The longest wait of a stopping node for other nodes to load its shards. */
+const handOverMsMax = 6_000;
 
 export class Membership {
   readonly member: MemberId;
@@ -119,6 +122,19 @@ export class Membership {
       if (own === undefined) throw new QuipuError("OVERLOADED", "this node was evicted");
       if (own.process?.isSuspected !== true) this.#confirmedMs = sinceMs;
     });
+  }
+
+  /**
+   * Begins to drain this node, and waits for some seconds until each of its shards has a replica elsewhere. Otherwise
+   * clients would wait while another node loads it. Never rejects with an error of the datastore.
+   */
+  async handOverShards(): Promise<void> {
+    const { datastore, clock } = this.#options;
+    const [{ topology }, node] = [datastore, nodeOf(this.member)];
+    const isNeeded = (): boolean => isOnlyReplica(topology.state, node) && !topology.planning.isPaused;
+    if (!isNeeded()) return;
+    await this.#briefly(topology.change({ type: "drainNode", node }));
+    await waitUntil(clock, { timeoutMs: handOverMsMax, pollMs: checkIntervalMs }, () => !isNeeded());
   }
 
   /** Gives this node's leaderships to others. Never rejects with an error of the datastore. */

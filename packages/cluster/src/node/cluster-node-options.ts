@@ -2,6 +2,7 @@
  * The options of a node (its log backend, ports, settings and callbacks), and those of its shards that follow from
  * them.
  */
+import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, Network, QuipuError, Random } from "@quipu/core";
 import type {
   ConsensusGroup,
@@ -70,6 +71,8 @@ export interface ClusterMember {
   readonly node: number;
   /** Used only if the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
+  /** True if a member has reported a problem with its disk. It then gets no leaderships. */
+  readonly isSick?: ((member: MemberId) => boolean) | undefined;
   readonly datastore?: undefined;
 }
 

@@ -7,7 +7,16 @@
  *
  * {@link LogBackend} describes the kinds of log backends.
  */
-import { type Configuration, type CoreView, type MemberId, membersOf, nodeOf, type Role, term } from "@quipu/consensus";
+import {
+  type Configuration,
+  type CoreView,
+  type MemberId,
+  membersOf,
+  nodeOf,
+  quorumIndex,
+  type Role,
+  term,
+} from "@quipu/consensus";
 import { invariant, QuipuError } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
@@ -38,7 +47,7 @@ import { MustRejoin } from "../datastore/membership.ts";
 import type { Rollback } from "../disk-rollback/rollback-check.ts";
 import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
 import { LogView, unopenedLog } from "../logs/log-view.ts";
-import { metadataGroup } from "../metadata/group-numbers.ts";
+import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
@@ -288,8 +297,9 @@ export class ClusterNode {
       this.#controllers.push(new CheckpointPublisher({ ...context, datastore, settings: settings?.publisher }));
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
+      const isSick = this.#options.datastore === undefined ? this.#options.isSick : undefined;
       singleNode.onFirst = (): void => shards.share();
-      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata }));
+      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata, isSick }));
     }
     this.#controllers.push(
       new PlacementController({ ...context, hub, replicatedEngine }),
@@ -350,11 +360,27 @@ export class ClusterNode {
     // Wait for a log that is still being opened, because the caller closes the disk next.
     const log = await this.#opening?.catch(() => undefined);
     // This comes last, because other nodes would soon give the leaderships back.
-    const groups = [this.metadataGroup, ...[...this.#logs.values()].map(({ group }) => group)].flatMap(
-      (group) => group ?? [],
-    );
-    if (this.#log !== undefined) await handOver(groups, this.#log.hub, this.#options.clock);
+    await this.handOver();
     await log?.close();
+  }
+
+  /** Resolves when other nodes lead this node's groups, or cannot take them. */
+  async handOver(): Promise<void> {
+    if (this.#log !== undefined) await handOver(this.#currentGroups, this.#log.hub, this.#options.clock);
+  }
+
+  /** True if these members are a majority in each group of this node, so that every log goes on without it. */
+  canBeSparedBy(members: readonly MemberId[]): boolean {
+    const isLocal = [...this.#logs.values()].some(({ segment }) => segment && onlyMemberOf(segment) === this.member);
+    const groups = this.#currentGroups;
+    const isQuorum = ({ configuration }: ConsensusGroup): boolean =>
+      quorumIndex(configuration, (member) => Number(members.includes(member))) > 0;
+    return !isLocal && groups.length > 0 && groups.every(isQuorum);
+  }
+
+  /** The metadata group, and those that store the current segments of the logs. */
+  get #currentGroups(): readonly ConsensusGroup[] {
+    return [this.metadataGroup, ...[...this.#logs.values()].map(({ group }) => group)].flatMap((group) => group ?? []);
   }
 
   /** Refuses all writes with `reason`, until this is called with undefined. Reads continue. */
@@ -447,17 +473,12 @@ export class ClusterNode {
   }
 
   /**
-   * True if a leader is known for every log that a consensus group stores and that this node serves from its own
-   * replica. For a log without a group on this node, the leader of the metadata group counts.
+   * True if the leader of shard 0 is known, which every node needs for users and settings. If no group stores its log,
+   * the leader of the metadata group counts.
    */
-  get knowsLeaders(): boolean {
-    const { metadataGroup: metadata } = this;
-    for (const [shard, log] of this.#logs) {
-      if (this.#shards?.hasReplica(shard) === false) continue;
-      const { leader } = (log.group ?? metadata)?.leadership ?? {};
-      if (leader === undefined && log.members !== undefined) return false;
-    }
-    return true;
+  get knowsLeader(): boolean {
+    const log = this.#logs.get(0);
+    return log?.members === undefined || (log.group ?? this.metadataGroup)?.leadership.leader !== undefined;
   }
 
   /** The reason why the datastore has been unreachable for some time. Undefined if it answers, or if there is none. */

@@ -94,6 +94,12 @@ export const nodeReportSchema = z.object({
   scans: scanReportSchema.optional(),
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
   failing: z.array(z.string().max(64)).max(64).optional(),
+  /** The time that a commit of the node's log currently takes, at least. Absent if its disk is idle. */
+  syncMs: amount.optional(),
+  /** What is wrong with the node's disk, such as "takes 150 ms for a sync". Absent if it is well. */
+  diskProblem: z.string().max(remarkLengthMax).optional(),
+  /** The shards for which a record of this node has been waiting for seconds. Absent if there are none. */
+  stalled: z.array(count).max(shardsMax).optional(),
   /** The node's load. Absent until the node serves. */
   work: workReportSchema.optional(),
   /** The address of the node's RESP server. `http` is that of its HTTP server. */

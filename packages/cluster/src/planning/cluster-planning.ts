@@ -13,10 +13,11 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
 import type { Draft } from "../planner/draft.ts";
+import { defaultPlannerSettings } from "../planner/planner-settings.ts";
 import type { Topology } from "../topology/topology.ts";
 import { AutoscaleController } from "./autoscale-controller.ts";
 import { type ClusterObservation, ClusterWatch } from "./cluster-watch.ts";
-import { PlannerDriver } from "./planner-driver.ts";
+import { PlannerDriver, type PlannerDriverOptions } from "./planner-driver.ts";
 
 export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
   /** This node, which must already be serving. */
@@ -27,6 +28,18 @@ export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
 }
 
 const kibibyte = 1024;
+
+/**
+ * A node in a datastore never comes back, so there is no restart to wait for. And in a rolling replacement, each node leads
+ * the cluster only for some seconds.
+ */
+function pacesOf({
+  topology,
+  plannerSettings: settings = defaultPlannerSettings,
+}: ClusterPlanningOptions): Pick<PlannerDriverOptions, "settings" | "listenMs"> {
+  if (!topology.isInDatastore) return { settings };
+  return { settings: { ...settings, healthyMs: Math.min(settings.healthyMs, 1_000) }, listenMs: 0 };
+}
 
 export class ClusterPlanning {
   readonly #options: ClusterPlanningOptions;
@@ -60,7 +73,7 @@ export class ClusterPlanning {
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
       ...{ clock, random, onFatal, monitor: node.monitor },
-      settings: options.plannerSettings,
+      ...pacesOf(options),
       ...options.paces?.planner,
     });
   }

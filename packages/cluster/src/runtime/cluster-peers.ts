@@ -130,6 +130,11 @@ export class ClusterPeers {
     return reports;
   }
 
+  /** The reports of all reachable peers. */
+  get othersNow(): readonly NodeReport[] {
+    return this.peers.flatMap(({ name, reachable }) => (reachable ? (this.reports.get(name) ?? []) : []));
+  }
+
   /** The names of the peers to which this node has a direct link. */
   get linked(): readonly string[] {
     return this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? [name] : []));

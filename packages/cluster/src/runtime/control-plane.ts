@@ -12,6 +12,7 @@ import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
+import { DiskHealth, type DiskHealthOptions } from "../health/disk-health.ts";
 import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
@@ -22,10 +23,14 @@ import { RemovalWatch } from "./removal-watch.ts";
 import { StartMode, type StartModeOptions } from "./start-mode.ts";
 
 export interface ControlPlaneOptions
-  extends NodeContext, Pick<AdminOptions, "waitingFor">, Pick<StartModeOptions, "cluster" | "shards"> {
+  extends
+    NodeContext,
+    Pick<AdminOptions, "waitingFor">,
+    Pick<DiskHealthOptions, "onAside">,
+    Pick<StartModeOptions, "cluster" | "shards"> {
   /** The version of Quipu, for reports. */
   readonly version: string;
-  /** Refuses changes after this node was removed. */
+  /** Refuses changes after this node was removed, and while it stands aside. */
   readonly gate?: WriteGate | undefined;
   /** True while the node's data directory is missing. */
   readonly hasLostFiles: () => boolean;
@@ -38,6 +43,8 @@ export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerA
 
 /** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
 const leaderlessMsMax = 3_000;
+/** A shard is stalled if a record has been waiting this long. */
+const stalledMs = 3_000;
 /** The wait of `init` for the new cluster to serve. It ends before the operator's request times out. */
 const firstStart = { timeoutMs: 15_000, pollMs: 25 };
 
@@ -45,9 +52,10 @@ export class ControlPlane {
   readonly #options: ControlPlaneOptions;
   readonly #startMode: StartMode;
   readonly #removal: RemovalWatch;
+  readonly #disk: DiskHealth;
   readonly #loads = new ShardLoads();
   readonly #signal = { isStopped: false };
-  #reports: Controller | undefined;
+  #controllers: readonly Controller[] = [];
   /** Created at the first request of an operator. */
   #admin: AdminContext | undefined;
   #endpoints: ClientAddresses | undefined;
@@ -59,6 +67,7 @@ export class ControlPlane {
     this.#options = options;
     const { gate, clock, monitor, onFatal } = options;
     this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
+    this.#disk = new DiskHealth(options);
     this.#startMode = new StartMode({
       ...options,
       signal: this.#signal,
@@ -83,15 +92,27 @@ export class ControlPlane {
     return this.#removal.text;
   }
 
-  /** Starts the reports to the other nodes. */
+  /** What is wrong with this node's disk, such as "takes 150 ms for a sync". Undefined if it is well. */
+  get diskProblem(): string | undefined {
+    return this.#disk.problem;
+  }
+
+  /** Starts the reports to the other nodes, and the watch over the disk. */
   start(): void {
     const { clock, node } = this.#options;
-    this.#reports = everyReport(this.#options, "node reports", () => {
+    const reports = everyReport(this.#options, "node reports", () => {
       this.#loads.measure(clock.monotonicMs(), node()?.openShards?.commandsAnswered ?? new Map());
       this.#removal.check(this.#startMode.name, node(), this.isServing, this.peers?.reports.values() ?? []);
       this.peers?.sendReport();
       this.peers?.measure();
     });
+    const disk = everyReport(this.#options, "disk health", async () => {
+      const before = this.#disk.problem;
+      const checked = this.#disk.check(node(), this.peers?.othersNow ?? []);
+      if (before === undefined && this.#disk.problem !== undefined) this.peers?.sendReport(true);
+      await checked;
+    });
+    this.#controllers = [reports, disk];
   }
 
   /**
@@ -103,10 +124,13 @@ export class ControlPlane {
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
     const { cluster, node, origin, bootstrap } = membership;
     this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
-    if (this.peers === undefined) return { disk, cluster, node, bootstrap };
+    const own = { disk: this.#disk.times.watch(disk), cluster, node, bootstrap };
+    if (this.peers === undefined) return own;
     this.peers.belongTo(membership);
     this.#options.onWaiting("a majority of the cluster");
-    return { disk, cluster, node, bootstrap, network: this.peers.network };
+    const isSick = (member: number): boolean =>
+      this.peers?.othersNow.some((report) => report.member === member && report.diskProblem !== undefined) === true;
+    return { ...own, network: this.peers.network, isSick };
   }
 
   /**
@@ -124,7 +148,7 @@ export class ControlPlane {
   /** Stops the background work, and cancels any wait for other nodes. The links stay open for the node's last messages. */
   close(): void {
     this.#signal.isStopped = true;
-    void this.#reports?.close();
+    for (const controller of this.#controllers) void controller.close();
     this.#removal.close();
     this.peers?.close();
   }
@@ -145,17 +169,17 @@ export class ControlPlane {
   }
 
   /**
-   * True if the node can take requests. False if it has had no leader for a while or is not a member, so that load
-   * balancers avoid it.
+   * True if the node can take requests. False if its disk is sick, or it is cut off or not a member, so that load
+   * balancers avoid it. A single stuck shard is no reason: the others need this node.
    */
   get isServing(): boolean {
     const node = this.#options.node();
     if (node?.isServing !== true || node.logProblem !== undefined) return false;
-    if (this.#options.hasLostFiles()) return false;
+    if (this.#options.hasLostFiles() || this.#disk.problem !== undefined) return false;
     const { view } = node;
     if (view === undefined) return false;
     const nowMs = this.#options.clock.monotonicMs();
-    if (node.knowsLeaders) this.#leaderKnownMs = nowMs;
+    if (node.knowsLeader) this.#leaderKnownMs = nowMs;
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && view.isMember;
   }
 
@@ -180,6 +204,8 @@ export class ControlPlane {
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
+    const { syncMs } = this.#disk.times;
+    const stalled = shards.map.shards.filter((each) => shards.waitingMsOf(each) >= stalledMs);
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
       const isEvery = host === "0.0.0.0" || host === "::";
@@ -207,6 +233,9 @@ export class ControlPlane {
       links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,
       failing: failing.length === 0 ? undefined : failing,
+      syncMs: syncMs && Math.round(syncMs),
+      diskProblem: this.#disk.problem,
+      stalled: stalled.length === 0 ? undefined : stalled,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),

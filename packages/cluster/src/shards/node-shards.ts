@@ -439,6 +439,12 @@ export class NodeShards implements ShardSet {
     return this.#options.common.voided?.mark(shard, position, record) ?? record;
   }
 
+  /** Returns the time for which this node's oldest record for the shard has been waiting, here or at another node. */
+  waitingMsOf(shard: number): number {
+    const here = this.#shards.get(shard)?.parts.replica?.waitingMs ?? 0;
+    return Math.max(here, this.#options.remoteShards.find(shard)?.waitingMs ?? 0);
+  }
+
   /** Makes the router look up the request handlers again. */
   handlersChanged(): void {
     this.#map = this.#state.map.copy();

@@ -116,6 +116,8 @@ function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPe
     ...usageOf(report),
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
+    ...(report?.diskProblem === undefined ? {} : { diskProblem: report.diskProblem }),
+    ...(report?.stalled === undefined ? {} : { stalledShards: report.stalled }),
     problem: isOwn ? null : (link?.problem ?? null),
   };
 }
@@ -166,6 +168,7 @@ function planningStatus(
   const draining = node?.topology?.draining ?? [];
   return {
     isPaused,
+    ...(node?.topology === undefined ? {} : { replicas: node.topology.replicas }),
     // Only the leader of the cluster has remarks.
     remarks: reports.flatMap(({ work }) => work?.remarks ?? []),
     draining: nodes
@@ -189,21 +192,6 @@ function membershipOf(configuration: Configuration, member: MemberId | undefined
   if (member === undefined) return "none";
   if (isVoter(configuration, member)) return "voter";
   return configuration.learners.includes(member) ? "learner" : "none";
-}
-
-/** The maximum number of slot ranges that one message lists. */
-const slotRangesNamedMax = 8;
-
-/** Describes the wait for a leader. If only some shards lack one, it lists their hash slots. */
-export function leaderlessText(node: ClusterNode): string {
-  const { map } = node.shards;
-  const isHere = (shard: number): boolean => node.openShards?.hasReplica(shard) === true;
-  const leaderless = map.shards.filter((shard) => isHere(shard) && node.leadershipOf(shard).leader === undefined);
-  if (leaderless.length === map.shards.length) return "a leader: no majority can be reached";
-  const slots = leaderless.flatMap((shard) => map.rangesOf(shard).map(({ first, last }) => `${first}-${last}`));
-  if (slots.length === 0) return "a leader of shard 0, which has the users and settings";
-  const named = slots.length > slotRangesNamedMax ? [...slots.slice(0, slotRangesNamedMax), "..."] : slots;
-  return `a leader of ${leaderless.length} of ${map.shards.length} shards; out of reach are hash slots ${named.join(", ")}`;
 }
 
 export interface ClusterShardsParts {

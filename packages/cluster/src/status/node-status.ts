@@ -59,6 +59,7 @@ const shardSchema = z
 
 const planningSchema = z.object({
   isPaused: z.boolean().describe("An operator has paused the planner: it moves, splits and merges nothing"),
+  replicas: count.exactOptional().describe("The number of replicas that each shard should have"),
   remarks: z.array(z.string()).describe("What the planner cannot do now, or not as well as asked for, and why"),
   draining: z.array(z.string()).describe("Nodes that are drained, because they are to be switched off"),
   machines: z
@@ -123,6 +124,12 @@ const clusterSchema = z
           })
           .exactOptional()
           .describe("Absent unless it is reachable and serves"),
+        diskProblem: z.string().exactOptional().describe("Why its disk keeps it from serving; absent: it is well"),
+        stalledShards: z
+          .array(count)
+          .readonly()
+          .exactOptional()
+          .describe("Shards for which a change has been waiting there for 3 s or more"),
         failingControllers: z
           .array(z.string())
           .readonly()

@@ -130,6 +130,18 @@ function withoutNode(placement: Placement, { node, name }: RegisteredNode): Plac
   });
 }
 
+/** True if a shard is served by no staying node except this one, although there are others that could take it. */
+export function isOnlyReplica(state: TopologyState, node: number): boolean {
+  const stays = (each: RegisteredNode): boolean =>
+    each.node !== node && each.state !== "draining" && each.process?.isSuspected !== true;
+  const others = (state.registry?.nodes ?? []).filter(stays).map((each) => each.node);
+  const isAlone = (placement: Placement): boolean => {
+    const serving = placement.phase === "copying" && placement.origin.length > 0 ? placement.origin : placement.nodes;
+    return serving.includes(node) && !serving.some((each) => others.includes(each));
+  };
+  return others.length > 0 && liveShards(state).some((shard) => isAlone(state.placementOf(shard)));
+}
+
 export function isOrphan({ phase, nodes }: Placement): boolean {
   return phase === "placed" && nodes.length === 0;
 }

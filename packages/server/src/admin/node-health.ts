@@ -2,7 +2,7 @@
  * Summarizes the health of a node in one sentence, and tells whether it accepts changes. `quipu status` and `/readyz`
  * use it. It needs only the node's status, so every program with that status gets the same result.
  */
-import type { ClusterPeerStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
+import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
 import type { ErrorCode } from "@quipu/core";
 
 export interface NodeHealth {
@@ -84,10 +84,14 @@ export function healthOf(status: NodeStatus): NodeHealth {
 function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const { cluster, ready, overloaded, notice } = status;
   const lost = cluster === null ? undefined : majorityLost(cluster, isKeptByNodes(status));
-  if (status.stopping === true) return refusing("SHUTTING_DOWN", "The server is stopping and accepts no new requests.");
+  if (status.stopping === true)
+    return refusing("SHUTTING_DOWN", "The server is stopping: send new requests to another one.");
   // A removed node cannot reach the others, but that does not mean that they have a problem.
   if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
+  const own = cluster?.nodes.find(({ name }) => name === cluster.name);
+  if (own?.diskProblem !== undefined)
+    return refusing("NOT_READY", `The disk of this server ${own.diskProblem}. ${diskAdvice}`);
   const stopped = stoppedHealth(status);
   if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
   if (!ready) {
@@ -100,6 +104,8 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
     const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
     return { acceptsChanges: false, sentence };
   }
+  const stuck = cluster === null ? undefined : (shardLost(cluster, isKeptByNodes(status)) ?? stalledText(cluster));
+  if (stuck !== undefined) return { acceptsChanges: false, sentence: stuck };
   const healthy =
     cluster === null
       ? { acceptsChanges: true, sentence: readyText(1, isWell) }
@@ -214,8 +220,64 @@ function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undef
   );
 }
 
+const diskAdvice = "Check that disk, or replace its node.";
+
+/** Returns the nodes that have a shard. Those that are about to give it up, and that no longer vote, do not count. */
+function replicasOf({ nodes }: ClusterStatus, { replicas, move }: ClusterShardStatus): readonly ClusterPeerStatus[] {
+  return nodes.filter(({ name }) => (move?.phase === "releasing" ? move.to : replicas).includes(name));
+}
+
+/** Describes the shards that have no leader, and too few reachable replicas to elect one. */
+function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefined {
+  const lost = cluster.shards.flatMap((each) => {
+    const replicas = replicasOf(cluster, each);
+    const away = replicas.filter(({ isReachable }) => !isReachable);
+    const hasMajority = replicas.length - away.length >= majorityOf(replicas.length);
+    return each.leader !== null || away.length === 0 || hasMajority ? [] : [{ shard: each.shard, away }];
+  });
+  if (!isKeptHere || lost.length === 0) return undefined;
+  const away = cluster.nodes.filter((node) => lost.some((each) => each.away.includes(node)));
+  const which = `${shardNames(lost.map(({ shard }) => shard))} ${have(lost)}`;
+  return `Some changes are refused, because ${which} no majority. Start ${names(away)}, or repair the network.`;
+}
+
+/** Describes the shards for which changes have been waiting on nodes that are well themselves, and the known causes. */
+function stalledText(cluster: ClusterStatus): string | undefined {
+  const waiting = cluster.nodes.filter(({ stalledShards, diskProblem }) => stalledShards && diskProblem === undefined);
+  const stalled = cluster.shards.filter(({ shard }) => waiting.some((node) => node.stalledShards?.includes(shard)));
+  if (stalled.length === 0) return undefined;
+  const replicas = cluster.nodes.filter((node) => stalled.some((each) => replicasOf(cluster, each).includes(node)));
+  const away = replicas.filter(({ isReachable }) => !isReachable);
+  const causes = [
+    ...diskProblems(replicas),
+    ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} not reachable`]),
+  ];
+  const unknown = cluster.datastore === undefined ? "the logs of the nodes may say why" : "check the datastore";
+  const which = `${shardNames(stalled.map(({ shard }) => shard))} ${stalled.length === 1 ? "makes" : "make"}`;
+  return `Some changes are waiting on ${names(waiting)}, because ${which} no progress: ${causes.join("; ") || unknown}.`;
+}
+
+function diskProblems(nodes: readonly ClusterPeerStatus[]): readonly string[] {
+  return nodes.flatMap(({ name, diskProblem }) =>
+    diskProblem === undefined ? [] : `the disk of ${name} ${diskProblem}`,
+  );
+}
+
+/**
+ * Returns how many more nodes may fail, whichever they are, while every shard still accepts changes. It is negative if one
+ * does not any more.
+ */
+export function nodesToSpare(cluster: ClusterStatus): number {
+  const spare = (nodes: readonly ClusterPeerStatus[]): number =>
+    nodes.filter(({ isReachable, isReady }) => isReachable && isReady).length -
+    (cluster.datastore === undefined ? majorityOf(nodes.length) : 1);
+  if (cluster.datastore !== undefined) return spare(cluster.nodes);
+  const ofShards = cluster.shards.map((shard) => replicasOf(cluster, shard)).filter(({ length }) => length > 0);
+  return Math.min(...[votersOf(cluster), ...ofShards].map(spare));
+}
+
 /** In a datastore, no number of nodes is too small. A shard only needs one node, and clients a way to it. */
-function healthInDatastore({ name, nodes, shards }: ClusterStatus, isWell: boolean): NodeHealth {
+function healthInDatastore({ name, nodes, shards, planning }: ClusterStatus, isWell: boolean): NodeHealth {
   const waiting = (why: string): NodeHealth => ({
     acceptsChanges: false,
     sentence: `Some changes are waiting, because ${why}`,
@@ -242,6 +304,11 @@ function healthInDatastore({ name, nodes, shards }: ClusterStatus, isWell: boole
   const isAway = (replica: string): boolean => away.some((node) => node.name === replica);
   const far = shards.filter(({ replicas }) => replicas.every(isAway)).map(({ shard }) => shard);
   if (far.length > 0) return waiting(`${name} reaches no node with ${shardNames(far)}: ${remarks.join("; ")}.`);
+  const single = shards.filter(({ replicas }) => replicas.length === 1).map(({ shard }) => shard);
+  if (single.length > 0 && Math.min(planning.replicas ?? 1, nodes.length) > 1)
+    remarks.push(
+      `${shardNames(single)} ${have(single)} only one replica, so a failure would pause changes for some seconds`,
+    );
   if (remarks.length > 0)
     return { acceptsChanges: true, sentence: `The cluster accepts changes, but ${remarks.join("; ")}.` };
   return { acceptsChanges: true, sentence: relayOf({ name, nodes }) ?? readyText(nodes.length, isWell) };
@@ -266,12 +333,17 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
     return { acceptsChanges: true, sentence };
   }
   const serving = voters.filter((voter) => !away.includes(voter)).length;
-  const spare = serving - majorityOf(voters.length);
-  const left = isKeptHere && spare <= 0 ? " If one more node fails, the cluster cannot accept changes." : "";
+  const who = serving <= majorityOf(voters.length) ? "the cluster cannot" : "some shards may not";
+  const left =
+    isKeptHere && (serving <= majorityOf(voters.length) || nodesToSpare(cluster) <= 0)
+      ? ` If one more node fails, ${who} accept changes.`
+      : "";
+  const sick = diskProblems(away);
+  const why = sick.length === 0 ? "." : `: ${sick.join("; ")}. ${diskAdvice}`;
   const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
   return {
     acceptsChanges: true,
-    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}.${left}`,
+    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${why}${left}`,
   };
 }
 

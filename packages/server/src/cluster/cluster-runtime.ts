@@ -18,7 +18,6 @@ import {
   ControlPlane,
   type DatastoreMember,
   defaultPlannerSettings,
-  leaderlessText,
   leadershipOf,
   type MachinePort,
   type NodeEndpoints,
@@ -111,6 +110,7 @@ class ClusterRuntime implements NodeRuntime {
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       scans: () => this.#scans?.coverage.report,
+      onAside: options.onAside,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
     });
@@ -176,6 +176,8 @@ class ClusterRuntime implements NodeRuntime {
     if (this.isServing) return undefined;
     const { lost } = this.#options.watch;
     if (lost !== undefined) return `its files: ${lost.message}`;
+    const { diskProblem } = this.#control;
+    if (diskProblem !== undefined) return `its disk, which ${diskProblem}`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;
@@ -185,7 +187,7 @@ class ClusterRuntime implements NodeRuntime {
     const problem = this.#node?.logProblem;
     if (problem !== undefined) return `the datastore: ${problem}`;
     if (this.#node?.isServing !== true) return this.#loadingOrWaiting;
-    return leaderlessText(this.#node);
+    return "a leader: no majority can be reached";
   }
 
   get #loadingOrWaiting(): string {
@@ -350,6 +352,10 @@ class ClusterRuntime implements NodeRuntime {
   get watched(): NodeRuntime["watched"] {
     const shards = this.isServing ? this.#node?.openShards : undefined;
     return shards && watchedShards(shards, this.#clusterId);
+  }
+
+  async handOverShards(): Promise<void> {
+    await this.#control.startMode.datastore?.member.membership.handOverShards();
   }
 
   operate(request: ClusterRequest): Promise<ClusterAnswer> {

@@ -20,6 +20,7 @@ import { curveRoute, dayRoute, registerOverview } from "./overview.ts";
 import { registerPage } from "./page.ts";
 import { addRoutes, type RouteServices } from "./route.ts";
 import { ruleRoutes } from "./rules.ts";
+import type { Probes } from "./probes.ts";
 import { registerStatus } from "./status.ts";
 import { summaryRoute } from "./summary.ts";
 import { beginTrace, endTrace } from "./traces.ts";
@@ -28,6 +29,8 @@ import { registerUpstash } from "./upstash.ts";
 import { userRoutes } from "./users.ts";
 
 export interface HttpServerOptions extends RouteServices {
+  readonly probes?: Probes;
+  readonly isStopping?: () => boolean;
   /** Returns the shards that the web page and event readers can watch. Only tests omit it. */
   readonly watched?: () => WatchedShards | undefined;
   /** The RESP server, for clients that send Redis commands over HTTP. If undefined, they are refused. */
@@ -51,7 +54,9 @@ export interface HttpServer {
 /** Creates the application with all routes, without listening on a port. Tests use it directly. */
 export async function createHttpApplication(options: HttpServerOptions): Promise<HttpApplication> {
   const application = await createApplication(options);
-  application.addHook("onRequest", (request, _reply, done) => {
+  application.addHook("onRequest", (request, reply, done) => {
+    // Otherwise the close of an idle connection could meet its next request.
+    if (options.isStopping?.() === true) void reply.header("connection", "close");
     beginTrace(request, routeOf(request));
     done();
   });
@@ -65,7 +70,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   addRoutes(application, options, "holds", holdRoutes);
   addRoutes(application, options, "locks", lockRoutes);
   addRoutes(application, options, "transactions", transactionRoutes);
-  registerStatus(application, options.status, options.metrics, options.watched);
+  registerStatus(application, options);
   addRoutes(application, options, "node", clusterRoutes);
   addRoutes(application, options, "rules", [...ruleRoutes, ...keyRuleRoutes]);
   addRoutes(application, options, "users", userRoutes);

@@ -8,14 +8,20 @@ import { healthOf } from "../admin/node-health.ts";
 import { problemReply, problems } from "../clients/http-problem.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { HttpApplication } from "./application.ts";
+import type { Probes } from "./probes.ts";
 
 const okSchema = z.object({ status: z.literal("ok") });
 
+export interface StatusOptions {
+  readonly status: (isHashed?: boolean) => NodeStatus;
+  readonly metrics: Metrics;
+  readonly watched?: (() => WatchedShards | undefined) | undefined;
+  readonly probes?: Probes | undefined;
+}
+
 export function registerStatus(
   application: HttpApplication,
-  status: (isHashed?: boolean) => NodeStatus,
-  metrics: Metrics,
-  watched: (() => WatchedShards | undefined) | undefined,
+  { status, metrics, watched, probes }: StatusOptions,
 ): void {
   // Requests that wait together share the answer. Otherwise all would compute it in one turn.
   let hashed: Promise<NodeStatus> | undefined;
@@ -39,8 +45,9 @@ export function registerStatus(
       const current = status();
       const { code, sentence } = healthOf(current);
       void reply.header(lineageHeader, formatLineage(current.lineage));
-      if (code === undefined) return { status: "ok" as const };
-      throw new QuipuError(code, sentence);
+      if (code !== undefined) throw new QuipuError(code, sentence);
+      probes?.passed(performance.now());
+      return { status: "ok" as const };
     },
   );
   application.get(

@@ -78,6 +78,10 @@ const node: Families = [
       "1 while the node accepts changes. 0: quipu status says why.",
       (s) => healthOf(s).acceptsChanges,
     ],
+    quipu_node_disk_sick: [
+      "1 while a sync of the node's log hangs, or its disk is far slower than those of the other nodes.",
+      (s) => s.cluster?.nodes.some(({ name, diskProblem }) => name === s.cluster?.name && diskProblem !== undefined),
+    ],
     quipu_node_overloaded: [
       "1 while the node refuses changes because a limit is reached, or the disk is full.",
       (s) => s.overloaded,
@@ -127,6 +131,19 @@ const node: Families = [
 ];
 
 const cluster: Families = [
+  ...each(
+    ({ status }) => {
+      const own = status?.cluster?.nodes.find(({ name }) => name === status.cluster?.name);
+      return status?.cluster?.shards.map(({ shard }) => ({ shard, isStalled: own?.stalledShards?.includes(shard) }));
+    },
+    { shard: (s) => s.shard },
+    {
+      quipu_shard_stalled: [
+        "1 while a change to the shard has been waiting on this node for 3 s or more.",
+        (s) => s.isStalled === true,
+      ],
+    },
+  ),
   ...each(
     ({ status }) =>
       status?.cluster?.shards.map((s) => ({ ...s, self: status.cluster?.name, datastore: status.cluster?.datastore })),

@@ -5,7 +5,7 @@
 import path from "node:path";
 import { PromotionWatch } from "@quipu/backup";
 import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus } from "@quipu/cluster";
-import { DiskError, isLoopback, QuipuError, withTimeout, version } from "@quipu/core";
+import { DiskError, isLoopback, QuipuError, withTimeout, sleep, version } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
@@ -25,6 +25,7 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import type { Configuration } from "../config/settings.ts";
 import type { HttpServerOptions } from "../http/http-server.ts";
+import { Probes } from "../http/probes.ts";
 import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { keepRules } from "../rules/keep-rules.ts";
@@ -55,6 +56,8 @@ export interface QuipuServer {
   readonly dataDirectory: string;
   readonly endpoints: NodeEndpoints;
   status(): NodeStatus;
+  /** Stops being ready, and goes on serving until a load balancer has had time to notice. Call it before `close`. */
+  giveNotice(): Promise<void>;
   /**
    * Closes the ports, answers requests in progress, writes a last checkpoint and releases the data directory. Rejects
    * with DATA_DIRECTORY_LOST if acknowledged changes are not on any disk.
@@ -106,8 +109,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const opened = archive && (await openLocation(archive.location, archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
-  let endPinned = (): void => undefined;
-  const parts = { onPromoted: () => endPinned(), watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
+  let [endPinned, onAside] = [(): void => undefined, (): void => undefined];
+  const hooks = { onPromoted: () => endPinned(), onAside: () => onAside() };
+  const parts = { ...hooks, watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
   const promotion = new PromotionWatch({ node: runtime, gate, clock, monitor, onReplaced: () => endPinned() });
   const held = await HeldPort.open(bind, httpPort);
@@ -125,6 +129,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
   const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets), log };
+  const probes = new Probes();
   const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
@@ -132,7 +137,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);
-    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events };
+    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes };
     servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health
@@ -142,7 +147,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });
-  endPinned = resp.endPinned;
+  [endPinned, onAside] = [resp.endPinned, resp.endConnections];
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   runtime.announce(endpoints, false);
@@ -159,14 +164,44 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     phase = "serving";
   });
   runtime.announce(endpoints, true);
-  const close = async (): Promise<void> => {
+  const beginStop = (): void => {
     phase = "stopping";
     runtime.announce(endpoints, false);
-    await closers.closeAll();
-    if (watch.lost !== undefined) throw watch.lost;
-    log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
   };
-  return { dataDirectory: runtime.dataDirectory, endpoints, status, close };
+  const stop = stopOf(options, beginStop, { runtime, probes, clock, closers, watch });
+  return { dataDirectory: runtime.dataDirectory, endpoints, status, ...stop };
+}
+
+interface StopParts {
+  readonly runtime: NodeRuntime;
+  readonly probes: Probes;
+  readonly clock: NodePorts["clock"];
+  readonly closers: Closers;
+  readonly watch: DirectoryWatch;
+}
+
+function stopOf(
+  { configuration, log }: NodeOptions,
+  begin: () => void,
+  { runtime, probes, clock, closers, watch }: StopParts,
+): Pick<QuipuServer, "giveNotice" | "close"> {
+  return {
+    giveNotice: async () => {
+      await runtime.handOverShards?.();
+      begin();
+      // A balancer needs another node to turn to.
+      const ms = runtime.peers.some(({ reachable }) => reachable) ? Math.round(probes.noticeMs(performance.now())) : 0;
+      if (ms === 0) return;
+      log.info({ ms }, "no longer ready; serving on until the load balancer has noticed");
+      await sleep(clock, ms);
+    },
+    close: async () => {
+      begin();
+      await closers.closeAll();
+      if (watch.lost !== undefined) throw watch.lost;
+      log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
+    },
+  };
 }
 
 function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {
@@ -186,7 +221,7 @@ async function watchCapacity(
   parts: Omit<ConstructorParameters<typeof CapacityWatch>[0], "read">,
   closers: Closers,
 ): Promise<CapacityWatch> {
-  const [directory, memoryBytes] = [path.resolve(configuration.dataDirectory), memoryBytesOf(configuration)];
+  const directory = path.resolve(configuration.dataDirectory);
   const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
@@ -194,7 +229,7 @@ async function watchCapacity(
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();
-      return { ...(await readDisk(directory)), ...readMemory(), memoryBytes };
+      return { ...(await readDisk(directory)), ...readMemory(), memoryBytes: memoryBytesOf(configuration) };
     },
   });
   closers.add("the watch over memory and disk", () => capacity.close());
@@ -272,11 +307,12 @@ function operationsOf(
   phase: () => Phase,
 ): Pick<
   HttpServerOptions,
-  "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed" | "lineage"
+  "operate" | "transactions" | "backup" | "watched" | "allowedHosts" | "isClosed" | "isStopping" | "lineage"
 > {
   return {
     allowedHosts: () => settings.get("allowed-hosts") ?? [],
     isClosed: () => phase() === "starting" && (runtime.backup !== undefined || runtime.isServing),
+    isStopping: () => phase() === "stopping",
     operate: async (request) => {
       if (request.type === "retire") {
         const text = await promotion.retire(request.cluster, request.by);
@@ -295,7 +331,7 @@ function operationsOf(
 }
 
 function transactionsOf(runtime: NodeRuntime, phase: Phase): NodeRuntime["transactions"] {
-  if (phase === "serving") return runtime.transactions;
+  if (phase !== "starting") return runtime.transactions;
   // Do not answer with an empty list: other nodes may know of transactions.
   throw new QuipuError(
     "OVERLOADED",

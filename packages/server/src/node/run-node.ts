@@ -87,7 +87,11 @@ function stopOnSignals(opening: Promise<QuipuServer>, log: Log, abortion: AbortC
     abortion.abort();
     const isTimedOut = isOpen ? undefined : setTimeout(cancelledStartMsMax);
     const closed = opening.then(
-      (node) => node.close(),
+      async (node) => {
+        // Ctrl-C comes from a person who wants the process gone.
+        if (signal === "SIGTERM") await node.giveNotice();
+        await node.close();
+      },
       () => undefined,
     );
     try {

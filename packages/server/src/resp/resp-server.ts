@@ -75,6 +75,8 @@ export interface RespServer {
   serve(replica: RequestHandler): void;
   /** Ends the connections that rely on a reply to `Q.LINEAGE`. Call it when that reply no longer holds. */
   endPinned(): void;
+  /** Closes the current connections once they have their replies, so that their clients look for another node. */
+  endConnections(): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
 }
@@ -195,6 +197,10 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     for (const connection of this.#connections.values()) if (connection.client.isPinned) connection.closeWhenAnswered();
   }
 
+  endConnections(): void {
+    for (const connection of this.#connections.values()) connection.closeWhenAnswered();
+  }
+
   get lineage(): Lineage | undefined {
     return this.#setup.options.lineage?.();
   }
@@ -300,7 +306,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   async #close(): Promise<void> {
     const closed = this.#server.listening ? new Promise((resolve) => this.#server.close(resolve)) : undefined;
-    for (const connection of this.#connections.values()) connection.closeWhenAnswered();
+    this.endConnections();
     if (this.#connections.size > 0) {
       await withTimeout(this.clock, this.limits.closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));
     }

@@ -77,4 +77,6 @@ export interface NodeRuntime {
   readonly watched: WatchedShards | undefined;
   /** True if this node leads the shard. */
   leads(shard: number): boolean;
+  /** In a datastore, resolves when other nodes serve the shards that only this one has, or after some seconds. */
+  handOverShards?(): Promise<void>;
 }

@@ -181,6 +181,11 @@ export class RemoteShard implements ShardHandler {
     });
   }
 
+  /** The time for which this node's oldest record has been waiting to be applied, or 0 if there is none. */
+  get waitingMs(): number {
+    return this.#batcher.proposer.waitingMs;
+  }
+
   /** The number of commands of this node's clients that were answered. */
   get commandsAnswered(): number {
     return this.#batches.finishedCalls + this.#reads.answered;

@@ -115,8 +115,9 @@ export class Shard {
       () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
     this.handler = this.#handler;
+    const takesForwards = (): boolean => this.isServing && !this.isDrained && options.gate?.sick === undefined;
     this.#service = new ForwardingService(options, this.#handler, () =>
-      this.isServing && !this.isDrained && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
+      takesForwards() && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
     this.#receiver = new SnapshotReceiver(options.store);

@@ -128,6 +128,12 @@ export class Proposer {
     return this.#unresolved;
   }
 
+  /** The time for which the oldest unresolved record has been waiting, or 0 if there is none. */
+  get waitingMs(): number {
+    const [oldest] = this.#unresolved;
+    return oldest === undefined ? 0 : this.#clock.monotonicMs() - oldest.submittedMs;
+  }
+
   /** True if {@link submit} may be called. */
   get hasRoom(): boolean {
     if (this.#gathering !== undefined) return false;

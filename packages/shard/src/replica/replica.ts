@@ -336,6 +336,11 @@ export class Replica implements ReplicaHandler {
     return this.#stoppedBecause !== undefined;
   }
 
+  /** The time for which this node's oldest record has been waiting to be applied, or 0 if there is none. */
+  get waitingMs(): number {
+    return this.#batcher.proposer.waitingMs;
+  }
+
   /** See {@link Batcher.flush}. */
   flush(): Promise<void> {
     return this.#batcher.flush();

@@ -33,10 +33,12 @@ export class WriteGate {
    * INDOUBT.
    */
   removed: QuipuError | undefined;
+  /** The error for clients while this node stands aside because of its disk. It applies to linearizable reads too. */
+  sick: QuipuError | undefined;
 
   /** The error for changes, or undefined if the gate is open. */
   get refusal(): QuipuError | undefined {
-    return this.replaced ?? this.removed;
+    return this.replaced ?? this.removed ?? this.sick;
   }
 
   /**
@@ -50,16 +52,17 @@ export class WriteGate {
   /** Returns {@link refusal} if the gate stops this request, otherwise undefined. */
   refusalOf(request: HandlerRequest): QuipuError | undefined {
     if (this.refusal === undefined) return undefined;
+    const ofReads = this.replaced ?? this.sick;
     switch (request.type) {
       case "localReply":
       case "readAfter":
         return undefined;
       case "read":
       case "readInOrder":
-        return request.ifReserved === "ignore" || isOfCluster(request.operation) ? undefined : this.replaced;
+        return request.ifReserved === "ignore" || isOfCluster(request.operation) ? undefined : ofReads;
       case "write":
         if (isOfCluster(request.command)) return undefined;
-        return "database" in request.command && isRead(request.command) ? this.replaced : this.refusal;
+        return "database" in request.command && isRead(request.command) ? ofReads : this.refusal;
       case "add":
       case "onceAdd":
         return this.refusal;

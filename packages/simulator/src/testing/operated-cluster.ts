@@ -10,6 +10,7 @@ import {
   type DatastoreMember,
 } from "@quipu/cluster";
 import { type Network, QuipuError, SeededRandom } from "@quipu/core";
+import { WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { clockOfProcess } from "./clocks.ts";
@@ -27,6 +28,8 @@ export class OperatedCluster extends PlacedCluster {
   joinsThrough: readonly number[] = [1];
   /** True if the nodes that start from now on run the planner. */
   plans = false;
+  /** True if the nodes that start from now on refuse clients as a server does, for example while they stand aside. */
+  hasGates = false;
   readonly #initialMembers: readonly number[];
   readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
   readonly #ports: PeerPorts;
@@ -100,7 +103,9 @@ export class OperatedCluster extends PlacedCluster {
     const incarnation = { alive: true };
     const clock = clockOfProcess(this.clock, incarnation);
     const isInitial = this.#initialMembers.includes(number);
+    const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const control = new ControlPlane({
+      ...gate,
       cluster: {
         listen: addressOf(number),
         name: this.nameOf(number),
@@ -131,7 +136,7 @@ export class OperatedCluster extends PlacedCluster {
     await this.begin(control, host);
     control.start();
     control.announce(endpoints, false);
-    await super.start(number, false, { ...(await this.enter(control, host)), clock });
+    await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock });
     control.announce(endpoints, true);
   }
 

@@ -33,9 +33,12 @@ export class TestHost {
   onDown: ((member: number) => void) | undefined;
   readonly fatal: unknown[] = [];
 
+  /** Decides when the operations of the disk complete. Tests replace it to make the disk slow. */
+  complete: (action: () => void) => void = complete;
+
   constructor(number: number) {
     this.number = number;
-    this.disk = new SimulatedDisk({ random: new SeededRandom(number), complete });
+    this.disk = new SimulatedDisk({ random: new SeededRandom(number), complete: (action) => this.complete(action) });
   }
 
   get store(): StateStore {
@@ -48,7 +51,10 @@ export class TestHost {
   }
 
   wipe(): void {
-    this.disk = new SimulatedDisk({ random: new SeededRandom(this.number + 100), complete });
+    this.disk = new SimulatedDisk({
+      random: new SeededRandom(this.number + 100),
+      complete: (action) => this.complete(action),
+    });
   }
 }
 

@@ -1,0 +1,119 @@
+/** A node whose disk hangs or is slow costs no more than a dead one, and nobody steps aside for a fault that all share. */
+import { OperatedCluster } from "@quipu/simulator/testing";
+import { expect, test } from "vitest";
+
+async function started(hosts: number, engine: "raft" | "multi-paxos" = "raft"): Promise<OperatedCluster> {
+  const cluster = new OperatedCluster(hosts, { initialEngine: engine });
+  cluster.hasGates = true;
+  await cluster.startAll();
+  await cluster.run(2_000);
+  return cluster;
+}
+
+/** Makes each operation of a host's disk take this long, until the returned function is called. */
+function slowDown(cluster: OperatedCluster, number: number, delayMs: number): () => void {
+  const host = cluster.host(number);
+  const [before, held] = [host.complete, [] as (() => void)[]];
+  host.complete = (action) => void (delayMs === Infinity ? held.push(action) : cluster.clock.setTimer(delayMs, action));
+  return () => {
+    host.complete = before;
+    for (const action of held) action();
+  };
+}
+
+/** Counts through a host for this long. Resolves to the time that the last call took. */
+async function countFor(cluster: OperatedCluster, host: number, key: string, ms: number): Promise<number> {
+  const { clock } = cluster;
+  let tookMs = 0;
+  for (const endMs = clock.monotonicMs() + ms; clock.monotonicMs() < endMs; await cluster.run(100)) {
+    const sinceMs = clock.monotonicMs();
+    expect(await cluster.count(host, key)).toMatch(/^1:\d+$/);
+    tookMs = clock.monotonicMs() - sinceMs;
+  }
+  return tookMs;
+}
+
+function leaderOf(cluster: OperatedCluster, shard: number): number {
+  return cluster.hosts.find(({ number }) => cluster.leads(shard, number))?.number ?? 0;
+}
+
+function servingOf(cluster: OperatedCluster): readonly number[] {
+  return cluster.hosts.map(({ number }) => number).filter((number) => cluster.control(number).isServing);
+}
+
+test.each(["raft", "multi-paxos"] as const)(
+  "%s: a leader whose disk hangs steps aside, and returns",
+  async (engine) => {
+    const cluster = await started(3, engine);
+    const [key, sick] = [cluster.keyOf(1), leaderOf(cluster, 1)];
+    const well = 1 + (sick % 3);
+    const heal = slowDown(cluster, sick, Infinity);
+    await countFor(cluster, well, key, 2_000);
+    expect([0, 1, "metadata" as const].filter((log) => cluster.leads(log, sick))).toEqual([]);
+    expect(await cluster.count(sick, key)).toContain("NOT_READY");
+    await countFor(cluster, well, key, 15_000);
+    expect(leaderOf(cluster, 1)).not.toBe(sick);
+    expect(cluster.control(well).peers?.reports.get(`n${sick}`)).toMatchObject({
+      ready: false,
+      diskProblem: expect.stringMatching(/^has not finished a sync for 1\d s$/),
+    });
+    heal();
+    await cluster.until(() => servingOf(cluster).length === 3, 12_000);
+    await countFor(cluster, sick, key, 200);
+    cluster.allFine();
+  },
+);
+
+test("a node without a replica leaves a forwarding service whose disk hangs within two seconds", async () => {
+  const cluster = await started(4);
+  await cluster.place(1, [2, 1, 3]);
+  await cluster.untilMoved(1, [2, 1, 3]);
+  const key = cluster.keyOf(1);
+  await countFor(cluster, 4, key, 8_000);
+  slowDown(cluster, leaderOf(cluster, 1), Infinity);
+  expect(await countFor(cluster, 4, key, 1)).toBeLessThanOrEqual(2_000);
+  expect(await countFor(cluster, 4, key, 5_000)).toBeLessThan(50);
+});
+
+test("a slow node steps aside, and serves again as soon as the others need it", async () => {
+  const cluster = await started(3);
+  const [key, slow] = [cluster.keyOf(1), leaderOf(cluster, 1)];
+  const [well, dying] = [1 + (slow % 3), 1 + ((slow + 1) % 3)];
+  slowDown(cluster, slow, 75);
+  await countFor(cluster, well, key, 20_000);
+  expect(servingOf(cluster)).not.toContain(slow);
+  expect(leaderOf(cluster, 1)).not.toBe(slow);
+  cluster.crash(dying);
+  await cluster.until(() => cluster.control(slow).isServing, 5_000);
+  await countFor(cluster, slow, key, 1_000);
+});
+
+test("nobody steps aside if all replicas of a shard are slow, even if other nodes are fast", async () => {
+  const cluster = await started(5);
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  for (const host of [1, 2, 3]) slowDown(cluster, host, 75);
+  for (let round = 0; round < 20; round++) {
+    for (const shard of [0, 1]) await countFor(cluster, 1, cluster.keyOf(shard), 1);
+    expect(servingOf(cluster)).toHaveLength(5);
+  }
+});
+
+test("if the disks of both followers hang, the leader reports the stalled shard and stays ready", async () => {
+  const cluster = await started(3);
+  const leader = leaderOf(cluster, 0);
+  for (const { number } of cluster.hosts) if (number !== leader) slowDown(cluster, number, Infinity);
+  const counting = cluster.add(leader, cluster.keyOf(0));
+  await cluster.until(() => cluster.control(leader).report?.stalled?.join() === "0", 3_500);
+  await cluster.until(() => servingOf(cluster).join() === String(leader), 1_000);
+  await counting;
+});
+
+test("a shard without a majority leaves the node of its last replica ready", async () => {
+  const cluster = await started(5);
+  await cluster.place(1, [3, 4, 5]);
+  await cluster.untilMoved(1, [3, 4, 5]);
+  for (const host of [4, 5]) cluster.crash(host);
+  await cluster.run(10_000);
+  expect(cluster.control(3).isServing).toBe(true);
+});

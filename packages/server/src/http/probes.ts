@@ -1,0 +1,29 @@
+/** Learns from the requests for /readyz how long a load balancer needs to notice that this node is no longer ready. */
+
+/** Balancers take a node out after two or three failed probes. */
+const failuresNeeded = 3;
+/** The time for the requests that a balancer has already sent. */
+const marginMs = 300;
+/** Docker ends a container 10 s after SIGTERM, and the stop itself needs some of that. */
+const noticeMsMax = 7_000;
+const probesMax = 8;
+/** Fewer probes come from a script that has waited for the start. */
+const probesMin = 3;
+
+export class Probes {
+  /** The monotonic times of the last probes that were answered with "ready", oldest first. */
+  readonly #timesMs: number[] = [];
+
+  passed(nowMs: number): void {
+    if (this.#timesMs.push(nowMs) > probesMax) this.#timesMs.shift();
+  }
+
+  /** Returns the time for which a node should go on serving once it is not ready. It is 0 if nothing probes it. */
+  noticeMs(nowMs: number): number {
+    const timesMs = this.#timesMs;
+    if (timesMs.length < probesMin) return 0;
+    const intervalMs = Math.max(...timesMs.slice(1).map((timeMs, at) => timeMs - (timesMs[at] ?? timeMs)));
+    const neededMs = failuresNeeded * intervalMs + marginMs;
+    return nowMs - (timesMs.at(-1) ?? 0) > neededMs ? 0 : Math.min(neededMs, noticeMsMax);
+  }
+}
