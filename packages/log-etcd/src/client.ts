@@ -40,7 +40,7 @@ export class EtcdClient {
 
   /**
    * Sends one request and parses its answer. If a member fails, a `read` is repeated on another one, a `write` only if
-   * it certainly never arrived. Rejects as specified by the port of external engines.
+   * it certainly never arrived. Rejects as specified by the datastore port.
    */
   async call<Reply>(kind: RequestKind, path: string, body: unknown): Promise<Reply> {
     const { clock, requestTimeoutMs } = this.#settings;

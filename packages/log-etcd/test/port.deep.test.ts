@@ -1,4 +1,4 @@
-/** Runs the conformance suite of the port of external engines on etcd. */
+/** Runs the conformance suite of the datastore port on etcd. */
 import { externalServiceConformance } from "@quipu/log/testing";
 import { afterAll, beforeAll, describe } from "vitest";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";

@@ -1,5 +1,5 @@
 /**
- * Implements the port of external engines on PostgreSQL. Also exports the helpers that other clients of PostgreSQL
+ * Implements the datastore port on PostgreSQL. Also exports the helpers that other clients of PostgreSQL
  * share.
  */
 export { cancelStatement } from "./client.ts";

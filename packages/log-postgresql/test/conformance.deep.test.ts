@@ -1,5 +1,5 @@
 /**
- * Runs the conformance suites on PostgreSQL: that of the port of external engines, and that of loglets, also under a
+ * Runs the conformance suites on PostgreSQL: that of the datastore port, and that of loglets, also under a
  * virtual log.
  */
 import { type Loglet, openVirtualLog } from "@quipu/log";

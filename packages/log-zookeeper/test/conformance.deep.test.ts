@@ -1,5 +1,5 @@
 /**
- * Runs the conformance suites of the port of external engines and of loglets on ZooKeeper, with one server and with
+ * Runs the conformance suites of the datastore port and of loglets on ZooKeeper, with one server and with
  * three.
  */
 import type { Loglet } from "@quipu/log";

@@ -69,9 +69,8 @@ export interface Loglet {
    * - `LOG_APPEND_UNKNOWN`, `DISK_FAILED` (unknown): the records may be in the log, or appear in it later, below the
    *   sealed
    *   tail. If a leader failed between two messages, perhaps only some of them.
-   * - `OVERLOADED`, `NOQUORUM`, `DISK_FULL`, `SHUTTING_DOWN` (definite): not appended. External engines also use
-   *   `LOG_FULL`,
-   *   and `VALUE_TOO_LARGE` for more than the service can hold in one value.
+   * - `OVERLOADED`, `NOQUORUM`, `DISK_FULL`, `SHUTTING_DOWN` (definite): not appended. Datastores also use
+   *   `LOG_FULL`, and `VALUE_TOO_LARGE` for more than the service can hold in one value.
    */
   append(records: readonly Uint8Array[]): Promise<Appended>;
 
@@ -102,7 +101,7 @@ export interface Loglet {
   /** Only on engines that replicate the log to several nodes. */
   readonly replication?: LogReplication;
 
-  /** Only on external engines. */
+  /** Only in a datastore. */
   readonly batches?: BatchExchange;
 
   /** True if the log approaches a limit of its service (an int32 version), and should soon get a successor. */

@@ -1,4 +1,4 @@
-/** Runs the loglet conformance suite on external engines with a simulated service, alone and under a virtual log. */
+/** Runs the loglet conformance suite on a simulated datastore, alone and under a virtual log. */
 import { openVirtualLog } from "../src/mod.ts";
 import { logletConformance } from "../src/testing/mod.ts";
 import { TestService } from "./external-harness.ts";

@@ -1,5 +1,5 @@
 /**
- * The driver of external engines by itself, on a model service: batching, outcomes in outages, damage, limits,
+ * The datastore driver by itself, on a model service: batching, outcomes in outages, damage, limits,
  * fairness.
  */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";

@@ -1,5 +1,5 @@
 /**
- * Runs the conformance suite of the port of external engines on the simulated service, which must behave like the real
+ * Runs the conformance suite of the datastore port on the simulated service, which must behave like the real
  * ones.
  */
 import { externalServiceConformance } from "../src/testing/mod.ts";

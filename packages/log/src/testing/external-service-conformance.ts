@@ -1,5 +1,5 @@
 /**
- * The conformance suite of the port for external engines: the driver relies on every service passing it. Each test is
+ * The conformance suite of the datastore port: the driver relies on every service passing it. Each test is
  * named after the sentence of the port (engines/external/service.ts) that it tries to break.
  */
 import { invariant, lsn, QuipuError } from "@quipu/core";
@@ -61,7 +61,7 @@ export function externalServiceConformance(name: string, makeSubject: () => Prom
       await subject.close();
     }
   };
-  describe(`port of external engines: ${name}`, () => {
+  describe(`datastore port: ${name}`, () => {
     incarnations(withClients);
     inventory(withClients);
     appends(withClients);

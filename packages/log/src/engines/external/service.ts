@@ -1,5 +1,5 @@
 /**
- * The port of the external engines: the operations that a log needs from a service that the user already runs (etcd,
+ * The datastore port: the operations that a log needs from a service that the user already runs (etcd,
  * ZooKeeper, PostgreSQL, a simulated one). The driver in this folder turns it into a {@link Loglet}, once for all
  * services: it batches, retries, resolves appends that got no answer, delivers and trims.
  *

@@ -1,4 +1,4 @@
-/** Limits and intervals of the driver of external engines, each with its reason. */
+/** Limits and intervals of the datastore driver, each with its reason. */
 
 export interface ExternalEngineSettings {
   /** Maximum records in a batch that combines several appends. */
