@@ -160,7 +160,7 @@ describe("an adoption", () => {
     expect(await site.ask(2, order)).toBe("-3");
     for (const host of [1, 2]) await site.stop(host);
     await site.adopt();
-    await expect(site.startEach(1)).rejects.toThrow("remove the data directory");
+    await expect(site.startEach(1)).rejects.toThrow("start the node with an empty data directory");
     site.lose(1);
     await expectShop(site, 1);
   });

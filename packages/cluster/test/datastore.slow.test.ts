@@ -448,7 +448,7 @@ describe("the datastore", () => {
       return service;
     };
     await expect(cluster.startEach(1)).rejects.toThrow(
-      /the data directory belongs to cluster \w+, but model has no cluster/,
+      /this node belongs to cluster \w+, but model has no cluster.* data is gone/,
     );
   });
 });

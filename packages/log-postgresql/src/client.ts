@@ -93,7 +93,7 @@ export class PostgresqlClient {
 
   /**
    * Runs one statement. If a server fails, is a standby or refuses the login, a `read` is repeated on another one, a
-   * `write` only if it certainly did nothing. Rejects as specified by the port of external engines.
+   * `write` only if it certainly did nothing. Rejects as specified by the datastore port.
    */
   run<Row extends QueryResultRow & FromServer>(
     kind: StatementKind,
@@ -125,7 +125,6 @@ export class PostgresqlClient {
       const answer = await this.#attempt<Row>(server, send, Math.max(untilMs - clock.monotonicMs(), 1));
       if (answer.ok) return answer.rows;
       const { failure } = answer;
-      if (failure.code === "LOG_FULL") this.#options.onFull?.(failure.message);
       const isConflict = conflicts.includes(failure.state ?? "");
       // Each server has a pg_hba.conf and a certificate of its own.
       const isOfServer = failure.code === undefined || (refusesUser(failure) && this.#servers.length > 1);
@@ -152,6 +151,8 @@ export class PostgresqlClient {
     class Connection extends pg.Client {
       constructor() {
         super({ ...configuration(), keepAlive: true, connectionTimeoutMillis: connectTimeoutMs });
+        // After a login that node-postgres gives up itself, it leaves the socket open, which keeps the process alive.
+        this.connection.on("error", () => this.connection.stream.destroy());
       }
     }
     const pool = new pg.Pool({
@@ -385,6 +386,7 @@ function isSslMode(mode: string): mode is SslMode {
 }
 
 function invalid(endpoint: string, what: string): QuipuError {
-  const shown = endpoint.replace(/(:\/\/[^:@/]*):[^@]*@/, "$1:...@");
+  // Parameters may be secrets too.
+  const shown = endpoint.replace(/(:\/\/[^:@/]*):[^@]*@/, "$1:...@").replace(/\?.*/s, "");
   return new QuipuError("INVALID_CONFIGURATION", `postgresql: the endpoint ${shown} ${what}`);
 }

@@ -42,7 +42,7 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
 const advice: Readonly<Record<string, string>> = {
   ENOTFOUND: "check the host in the URL",
   ECONNREFUSED: "check the host and port in the URL, and that the server runs",
-  "28P01": "check the user and the password",
+  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD",
   "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
   "3D000": "check the database in the URL, or create it",
   "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",
@@ -52,6 +52,8 @@ const advice: Readonly<Record<string, string>> = {
   "55000": "let the restore of the dump finish; it ends with REFRESH MATERIALIZED VIEW",
   "53300": "each node needs four connections: raise the limit, or use PgBouncer",
 };
+
+const noTlsAdvice = "turn on ssl in the server, or connect without encryption: sslmode=disable in the URL";
 
 /** The SQLSTATEs of a conflict with another transaction. The statement did nothing, and can be repeated at once. */
 export const conflicts: readonly string[] = ["40001", "40P01"];
@@ -129,6 +131,10 @@ function textOf(endpoint: string, error: unknown): string {
   const { message, code = "" } = error as NodeJS.ErrnoException;
   // A host with several addresses fails with one error for each.
   const inner = error instanceof AggregateError ? (error.errors[0] as Error | undefined)?.message : undefined;
-  const how = advice[message.startsWith("SASL: ") ? "28P01" : code];
+  if (/client password must be/.test(message))
+    return `postgresql ${endpoint}: the server asks for a password (set QUIPU_DATASTORE_PASSWORD)`;
+  const how = /does not support SSL/.test(message)
+    ? noTlsAdvice
+    : advice[message.startsWith("SASL: ") ? "28P01" : code];
   return `postgresql ${endpoint}: ${message || inner || code}${how === undefined ? "" : ` (${how})`}`;
 }

@@ -109,11 +109,8 @@ export class PostgresqlLog implements ExternalLog {
     const { shared, name, onReplication } = this.#options;
     const known = this.#known.newest;
     const row = await shared.heads.ask({ log: name, known: known.number, isLinearizable });
-    if (row.first_batch === null || row.number === null) {
-      // It may have been removed on purpose, so this is no `LogRewound`.
-      if (known.number < 0) throw this.#missing();
-      throw new QuipuError("LOG_CORRUPT", this.#lost(known, "does not have the log at all").message);
-    }
+    // It may have been removed on purpose, so this is no `LogRewound`.
+    if (row.first_batch === null || row.number === null) throw this.#missing();
     const firstBatch = Number(row.first_batch);
     const trimmedUpTo = Number(row.trimmed_up_to);
     if (this.#known.isLost(known, row.known?.toString("hex"), firstBatch)) {

@@ -34,8 +34,6 @@ export interface PostgresqlOptions {
   readonly marks?: MarkStore;
   /** Called with the first head of a log, and whenever the server gains or loses its synchronous standby. */
   readonly onReplication?: (replication: Replication) => void;
-  /** Called whenever the server refuses a statement because its disk is full. */
-  readonly onFull?: (message: string) => void;
 }
 
 /** What is known about the copies of a commit, for operators. */

@@ -168,6 +168,14 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
     }
   });
 
+  test("a log that was removed is not called lost data", async () => {
+    const service = open(newSchema());
+    await service.createLog("a");
+    const log = await service.openLog("a");
+    await service.removeLog("a");
+    await expect(log.head()).rejects.toThrow("has no log a: it was removed");
+  });
+
   test("a head from a peer that the server does not have is noticed as lost data", async () => {
     const [log] = (await openLogs(open(newSchema()), 1)) as [ExternalLog];
     log.learn?.({ ...(await log.head()), nextBatch: 2, tail: lsn(2), token: "ab".repeat(16) });

@@ -94,7 +94,8 @@ export class PrimaryCluster {
     const nodes = await this.#link.nodes();
     const silent = await this.#atEach(nodes, answerMsMax, (address) => this.#link.ping(address));
     if (silent !== undefined) {
-      const next = "Start that node, or take it out of its cluster (quipu cluster remove), and run the command again";
+      const next =
+        "Run the command again when that node is back or has left its cluster. In a datastore it is evicted within seconds; with an own log, use quipu cluster remove";
       throw new QuipuError(
         "CONFLICT",
         `nothing was changed, because a move without a loss needs every node of ${name}: ${silent}. ${next}`,

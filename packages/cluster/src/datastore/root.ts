@@ -87,8 +87,13 @@ export async function openRoot(options: RootOptions): Promise<Root> {
   const found = await rootRegister(service).get();
   if (cachedCluster !== undefined && found?.cluster !== cachedCluster) {
     const has = found === undefined ? "no cluster" : `cluster ${clusterText(found.cluster)}`;
-    const what = `the data directory belongs to cluster ${clusterText(cachedCluster)}, but ${description} has ${has}`;
-    throw refuse(`${what}. Check --datastore. If it is right, remove the data directory or leave out --data`);
+    const what = `this node belongs to cluster ${clusterText(cachedCluster)}, but ${description} has ${has}`;
+    const anew = "with an empty data directory, or without --data";
+    const next =
+      found === undefined
+        ? `the cluster was deleted, and its data is gone: restore a backup. A start ${anew}, creates an empty cluster`
+        : `join that cluster: start the node ${anew}`;
+    throw refuse(`${what}. Check --datastore. If it is right, ${next}`);
   }
   const root = found ?? (await createRoot(options));
   requireFormat(service, root);

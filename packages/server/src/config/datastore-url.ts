@@ -67,12 +67,16 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
     if (query !== "") throw invalidConfiguration(`${where}: the URL of ${engine} takes no parameters`);
     return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined };
   }
-  const parameters = new URLSearchParams(query);
+  // As in libpq, a plus sign is no space.
+  const parameters = new URLSearchParams(query.replaceAll("+", "%2B"));
+  const secret = parameters.get("password") || common.password;
+  parameters.delete("password");
   const prefix = parameters.get("schema") ?? undefined;
   parameters.delete("schema");
   const text = prefix === undefined ? common.text : `${common.text}?schema=${prefix}`;
   const rest = parameters.size === 0 ? "" : `?${parameters.toString()}`;
-  return { ...common, text, endpoints: servers.map((server) => `postgres://${login}${server}${path}${rest}`), prefix };
+  const endpoints = servers.map((server) => `postgres://${login}${server}${path}${rest}`);
+  return { ...common, password: secret, text, endpoints, prefix };
 }
 
 /** Returns the settings for connecting to a datastore. `password` and `tls` are those of the other settings. */

@@ -30,7 +30,11 @@ export function integer(min: number, max: number): ValueType<number> {
   return checked(z.coerce.number().int().min(min).max(max));
 }
 
-export const text: ValueType<string> = checked(z.string().min(1));
+const anyText = checked(z.string());
+export const text: ValueType<string> = (value, where) => {
+  if (value === "") throw invalidConfiguration(`${where} is empty: give it a value, or leave it out`);
+  return anyText(value, where);
+};
 export const port: ValueType<number> = integer(0, 65_535);
 /** Flags and variables are text; YAML has real booleans. */
 export const flag: ValueType<boolean> = checked(

@@ -64,7 +64,6 @@ async function zooKeeper(
 async function postgresql(options: ConnectOptions, prefix: string): Promise<ExternalService> {
   const { clock, log, directory, onNotice } = options;
   const { endpoints, login, tls } = options.settings;
-  const health = options.monitor?.healthOf("postgresql disk");
   const { LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
     endpoints,
@@ -74,7 +73,6 @@ async function postgresql(options: ConnectOptions, prefix: string): Promise<Exte
     ...(login === undefined ? {} : { user: login }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
-    onFull: (message) => health?.failed(message, 0, true),
     onReplication: (replication) => {
       onNotice?.(replication.isWarning ? replication.text : undefined);
       log[replication.isWarning ? "warn" : "info"]({ endpoints }, replication.text);
