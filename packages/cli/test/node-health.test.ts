@@ -165,6 +165,16 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     /If one more node fails, some shards may not accept changes/,
   ],
   [
+    "the datastore refuses writes",
+    statusOf({
+      controllers: [
+        { name: "datastore writes", failures: 1, lastError: "read-only", failingMs: 0, needsAttention: true },
+      ],
+    }),
+    false,
+    /^The datastore has just refused changes\..*: read-only\.$/,
+  ],
+  [
     "background work of this node keeps failing",
     statusOf({
       controllers: [

@@ -2,9 +2,10 @@
 import type { ClusterNodeSettings } from "@quipu/cluster";
 import { clusterNodesMax, QuipuError, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
+import { ControllerMonitor } from "@quipu/shard";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
 import { stoppedReplicas } from "../src/peers/node-report.ts";
 import type { PublishedCheckpoint } from "../src/topology/published.ts";
@@ -160,6 +161,117 @@ describe("a datastore that is away", () => {
     expect(await cluster.count(1, "k")).toMatch(/\b13$/);
     cluster.allFine();
   });
+});
+
+describe("the status of a node", () => {
+  /** Starts a node, and returns a function that lists the errors for which it needs attention. */
+  async function startWatched(cluster: DatastoreCluster): Promise<() => readonly (string | null)[]> {
+    const monitor = new ControllerMonitor(cluster.clock, () => undefined);
+    cluster.monitor = monitor;
+    await cluster.startEach(1);
+    await cluster.count(1, "k");
+    return () => monitor.status.filter(({ needsAttention }) => needsAttention).map(({ lastError }) => lastError);
+  }
+
+  test.each([
+    ["LOG_FULL", "no space"],
+    ["NOQUORUM", "read-only"],
+    ["INVALID_CONFIGURATION", "permission denied"],
+    ["LOG_APPEND_UNKNOWN", "no standby has confirmed it"],
+  ] as const)("names writes that fail with %s as long as they do, also without clients", async (code, cause) => {
+    const cluster = new DatastoreCluster(1);
+    const alarms = await startWatched(cluster);
+    const refusing = vi.spyOn(cluster.datastore, "checkSpace").mockImplementation(() => {
+      throw new QuipuError(code, cause);
+    });
+    await cluster.count(1, "other");
+    expect(alarms()).toEqual([expect.stringContaining(cause)]);
+    await cluster.run(30_000);
+    expect(alarms()).toEqual([expect.stringContaining(cause)]);
+    refusing.mockRestore();
+    await cluster.until(() => alarms().length === 0, 20_000);
+    const { usedBytes } = cluster.datastore;
+    await cluster.run(6_000);
+    expect(cluster.datastore.usedBytes).toBe(usedBytes);
+    expect(await cluster.count(1, "k")).toMatch(/\b2$/);
+    cluster.allFine();
+  });
+
+  test("does not take an outage for a refusal of writes", async () => {
+    const cluster = new DatastoreCluster(1);
+    const alarms = await startWatched(cluster);
+    cluster.datastore.isDown = true;
+    await cluster.count(1, "k");
+    expect(alarms()).toEqual([]);
+  });
+});
+
+test("nodes ride out an outage of two minutes, and every count is exact afterwards", async () => {
+  const cluster = new DatastoreCluster(2);
+  await cluster.startEach(1, 2);
+  await countTimes(cluster, 2, 3);
+  cluster.datastore.isDown = true;
+  const [untilMs, replies] = [cluster.clock.monotonicMs() + 120_000, [] as string[]];
+  while (cluster.clock.monotonicMs() < untilMs)
+    replies.push(await cluster.count(1 + (replies.length % 2), `k${replies.length}`));
+  cluster.datastore.isDown = false;
+  // Longer than the time in which nobody may be evicted.
+  await cluster.run(25_000);
+  expect(cluster.registered(1)).toEqual(["n1", "n2"]);
+  expect([await cluster.count(1, "k"), await cluster.count(2, "k")].join()).toMatch(/\b4,.*\b5$/);
+  for (const [at, reply] of replies.entries()) {
+    expect(reply).toMatch(/NOQUORUM|INDOUBT/);
+    expect(await cluster.count(1, `k${at}`)).toMatch(reply.includes("INDOUBT") ? /\b[12]$/ : /\b1$/);
+  }
+  cluster.allFine();
+});
+
+describe("a log that is missing", () => {
+  test("is damage if its shard needs it", async () => {
+    const cluster = new DatastoreCluster(1);
+    await cluster.startEach(1);
+    const { logs } = cluster.datastore;
+    for (const name of logs.keys()) if (!name.startsWith("metadata-")) logs.delete(name);
+    await cluster.until(() => cluster.host(1).fatal.length > 0, 2_000);
+    expect(cluster.host(1).fatal[0]).toMatchObject({ code: "LOG_CORRUPT" });
+  });
+
+  test("is no damage if a merge has dropped it while the node was away", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    await cluster.startEach(1);
+    let isAway = false;
+    const connect = cluster.datastore.connect.bind(cluster.datastore);
+    cluster.datastore.connect = () => connect(undefined, { clock: cluster.clock, isCutOff: () => isAway });
+    await cluster.startEach(2);
+    const keys = [0, 1].map((shard) => cluster.keyOf(shard));
+    for (const key of keys) await cluster.count(2, key);
+    const before = [...cluster.datastore.logs.keys()];
+    cluster.host(2).isCut = isAway = true;
+    await cluster.result(topologyOf(cluster).change({ type: "evictNode", member: cluster.host(2).up.member }));
+    expect(await cluster.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    while (before.every((name) => cluster.datastore.logs.has(name))) await cluster.count(1, "k");
+    isAway = false;
+    for (const shard of [0, 1])
+      cluster
+        .host(2)
+        .up.logOf(shard)
+        .log.tail()
+        .catch(() => undefined);
+    await cluster.run(4_000);
+    expect(cluster.host(2).fatal).toEqual([expect.any(MustRejoin)]);
+  });
+});
+
+test("an evicted node answers its clients and stops without waiting for a timeout", async () => {
+  const cluster = new DatastoreCluster(2, { shards: 2 });
+  await cluster.startEach(1, 2);
+  await cluster.place(1, [1]);
+  await cluster.untilMoved(1, [1]);
+  await cluster.result(topologyOf(cluster).change({ type: "evictNode", member: cluster.host(2).up.member }));
+  const sinceMs = cluster.clock.monotonicMs();
+  expect(await cluster.count(2, cluster.keyOf(1))).toContain("SHUTTING_DOWN");
+  await cluster.stop(2);
+  expect(cluster.clock.monotonicMs() - sinceMs).toBeLessThan(2_000);
 });
 
 test("a node that finds a damaged file while it applies a record starts again", async () => {

@@ -13,6 +13,9 @@ export const engineDescriptions: Readonly<Record<EngineName, string>> = {
 
 export type DatastoreKind = "etcd" | "zookeeper" | "postgresql";
 
+/** The name of the controller that fails while a datastore refuses writes. */
+export const writeWatchName = "datastore writes";
+
 /** Returns the reason why `name` is not an engine. Whoever names a datastore is told how to get there. */
 export function notAnEngine(name: unknown): string {
   const scheme = /^(etcd|zookeeper|postgres)(?:ql)?$/.exec(String(name))?.[1];

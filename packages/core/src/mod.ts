@@ -5,7 +5,14 @@ export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from 
 export * as codec from "./codec.ts";
 export type { Codec } from "./codec.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
-export { engineDescriptions, type EngineName, engineNames, type DatastoreKind, notAnEngine } from "./engine-names.ts";
+export {
+  engineDescriptions,
+  type EngineName,
+  engineNames,
+  type DatastoreKind,
+  notAnEngine,
+  writeWatchName,
+} from "./engine-names.ts";
 export {
   errorCatalogue,
   type ErrorCode,

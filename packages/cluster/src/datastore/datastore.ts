@@ -29,7 +29,7 @@ export interface DatastoreOptions {
   /** Called before each retry while the datastore is unreachable or full. */
   readonly onWaiting: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
-  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "onRewind" | "failpoint">;
+  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "onRefusal" | "onRewind" | "failpoint">;
 }
 
 /** The share of a datastore's limit at which the data stops growing. The rest is for the log and for the next upload. */
@@ -109,6 +109,19 @@ export class Datastore {
     if (this.topology.state.map !== undefined || logs.length <= 1) return;
     const what = `${this.service.description} has logs of shards, but the log of its metadata names none`;
     throw new QuipuError("LOG_CORRUPT", `${what}: were its batches deleted?`);
+  }
+
+  /**
+   * True if the cluster needs the log with these parameters. A log is removed once it has left its chain, so a node whose
+   * metadata is behind may find one missing. Waits like {@link untilAnswered}.
+   */
+  async needsLog(parameters: string): Promise<boolean> {
+    if (parameters === metadataParameters(this.root)) return true;
+    await this.untilAnswered(() => this.topology.sync());
+    const { state } = this.topology;
+    return liveShards(state).some((shard) =>
+      state.chainOf(shard)?.segments.some((each) => each.parameters === parameters),
+    );
   }
 
   /** True if an adoption has begun, so that the metadata can never change again. */

@@ -51,6 +51,8 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
   readonly isServing: () => boolean;
   /** True if the node had to wait for the datastore while it started. */
   readonly hasWaited: boolean;
+  /** Called when this node finds that it was evicted, just before `onFatal` gets {@link MustRejoin}. */
+  readonly onEvicted: () => void;
   readonly onFatal: (error: unknown) => void;
 }
 
@@ -159,11 +161,12 @@ export class Membership {
   }
 
   async #stayIn(): Promise<void> {
-    const { datastore, self, isServing, onFatal } = this.#options;
+    const { datastore, self, isServing, onEvicted, onFatal } = this.#options;
     const { topology } = datastore;
     const own = registeredAs(topology.registry, this.member);
     if (own === undefined) {
       for (const loop of this.#loops) void loop.close();
+      onEvicted();
       return onFatal(new MustRejoin(`${self.name} did not answer for a while, and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });

@@ -117,6 +117,8 @@ export class ClusterNode {
   /** True after a disk rollback was detected, until the log is reopened under a new member id. */
   #isLeaving = false;
   #isStopped = false;
+  /** The stop of the shards that {@link abandon} has begun. */
+  #abandoning: Promise<void> | undefined;
 
   constructor(options: ClusterNodeOptions) {
     this.#options = options;
@@ -349,6 +351,13 @@ export class ClusterNode {
     this.#logs = new Map();
   }
 
+  /** Fails all requests, also those in flight. An evicted node can complete none, so its stop must not wait for them. */
+  abandon(): void {
+    for (const shard of this.#shards?.all() ?? []) shard.abandon().catch(this.#options.onFatal);
+    this.#remoteShards?.abandon();
+    this.#abandoning = this.#stopShards().catch(this.#options.onFatal);
+  }
+
   /**
    * Answers the requests in flight, writes a last checkpoint, and closes everything except the ports that were passed
    * in.
@@ -356,7 +365,7 @@ export class ClusterNode {
   async stop(): Promise<void> {
     this.#isStopped = true;
     if (this.#options.datastore !== undefined) await this.#options.membership.beginStop();
-    await this.#stopShards();
+    await Promise.all([this.#abandoning, this.#stopShards()]);
     // Wait for a log that is still being opened, because the caller closes the disk next.
     const log = await this.#opening?.catch(() => undefined);
     // This comes last, because other nodes would soon give the leaderships back.

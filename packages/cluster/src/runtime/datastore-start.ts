@@ -1,6 +1,7 @@
 /** Makes a process a node of the cluster in a datastore: it creates that if necessary, enters it, and links to its peers. */
 import { generationMax } from "@quipu/consensus";
-import type { Disk, PeerAddress } from "@quipu/core";
+import type { Disk, PeerAddress, QuipuError } from "@quipu/core";
+import { LogRewound } from "@quipu/log";
 import { featureLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { drawCluster } from "../bootstrap/protocol.ts";
@@ -14,6 +15,7 @@ import {
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
 import { openRoot } from "../datastore/root.ts";
+import { WriteWatch } from "../datastore/write-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
 import type { ClusterOptions } from "../peers/node-context.ts";
 import { memberOfNode } from "../topology/datastore-nodes.ts";
@@ -59,10 +61,13 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     hasWaited = true;
     options.onWaiting(`the datastore: ${message}`);
   };
-  const [datastore, watch] = await open({ ...options, ...entry, onWaiting }, entry);
+  const writes = new WriteWatch();
+  const engine = { ...entry.engine, onRefusal: writes.onRefusal };
+  const [datastore, watch] = await open({ ...options, ...entry, engine, onWaiting }, entry);
   let [membership, peers]: [Membership?, ClusterPeers?] = [];
   const close = async (): Promise<void> => {
     watch.close();
+    writes.close();
     await membership?.leave();
     await datastore.close();
   };
@@ -77,7 +82,9 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { log, monitor, onFatal } = options;
     const archiving = archivingOf(datastore, watch, self, reachable);
     const context = { clock, log, monitor, onFatal };
-    membership = new Membership({ ...context, datastore, self, settings, reachable, isServing, hasWaited });
+    const onEvicted = (): void => node()?.abandon();
+    membership = new Membership({ ...context, datastore, self, settings, reachable, isServing, hasWaited, onEvicted });
+    writes.start(context, datastore.metadata);
     // A node that has noticed a rewind ends, and its shards must not go to this one.
     watch.start(() => datastore.topology.registry?.nodes.some((each) => each.process?.isSuspected) === true);
     const own = { name: self.name, peers: new Map([[self.name, address]]), initialMembers: [], labels };
@@ -128,8 +135,16 @@ async function open(
     const root = await untilAnswered(options, () => openRoot(wanted));
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);
-    const engine = { ...options.engine, onRewind: watch.onRewind };
-    return [await Datastore.open({ ...options, engine }, root), watch];
+    const onDamage = (error: QuipuError, parameters: string): void => {
+      const report = (): void => void (options.isStopped() || options.engine?.onDamage?.(error, parameters));
+      if (error instanceof LogRewound) return report();
+      opening.then((datastore) => datastore.needsLog(parameters)).then((isNeeded) => isNeeded && report(), report);
+    };
+    const opening = Datastore.open(
+      { ...options, engine: { ...options.engine, onDamage, onRewind: watch.onRewind } },
+      root,
+    );
+    return [await opening, watch];
   } finally {
     await cache.close();
   }

@@ -37,6 +37,7 @@ export interface RemoteShardsOptions {
 export class RemoteShards {
   readonly #options: RemoteShardsOptions;
   readonly #remoteShards = new Map<number, RemoteShard>();
+  #isAbandoned = false;
 
   constructor(options: RemoteShardsOptions) {
     this.#options = options;
@@ -77,6 +78,7 @@ export class RemoteShards {
       },
     });
     this.#remoteShards.set(shard, remoteShard);
+    if (this.#isAbandoned) remoteShard.close();
     return remoteShard;
   }
 
@@ -96,6 +98,12 @@ export class RemoteShards {
       remoteShard.close();
       this.#remoteShards.delete(shard);
     }
+  }
+
+  /** Closes all remote shards at once, and those that clients ask for later. */
+  abandon(): void {
+    this.#isAbandoned = true;
+    for (const remoteShard of this.#remoteShards.values()) remoteShard.close();
   }
 
   /** Closes all remote shards. Requests in flight are answered if the other nodes reply in time. */

@@ -3,7 +3,7 @@
  * use it. It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
-import type { ErrorCode } from "@quipu/core";
+import { type ErrorCode, writeWatchName } from "@quipu/core";
 
 export interface NodeHealth {
   /** False if the node refuses or delays some changes. */
@@ -100,6 +100,8 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   }
   if (status.follows !== undefined) return { acceptsChanges: false, sentence: followingText(status.follows) };
   if (status.replacedAt !== undefined) return { acceptsChanges: false, sentence: replacedText(status.replacedAt) };
+  if (status.controllers?.some(({ name, needsAttention }) => name === writeWatchName && needsAttention) === true)
+    return { acceptsChanges: false, sentence: "The datastore has just refused changes." };
   if (overloaded) {
     const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
     return { acceptsChanges: false, sentence };

@@ -5,7 +5,7 @@
 import type { ClusterNodeOptions, ControlPlane, DatastoreMember } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
+import { type ExternalService, LogRewound } from "@quipu/log";
 import { ModelEnsemble } from "../external/model-service.ts";
 import { OperatedCluster } from "./operated-cluster.ts";
 import type { TestHost } from "./test-cluster.ts";
@@ -66,12 +66,14 @@ export class DatastoreCluster extends OperatedCluster {
     return Promise.resolve();
   }
 
-  protected override enter(control: ControlPlane, { number, disk, store }: TestHost): Promise<DatastoreMember> {
+  protected override enter(control: ControlPlane, { number, disk, store, fatal }: TestHost): Promise<DatastoreMember> {
     const service = this.datastore.connect();
     this.#services.set(number, service);
     const { memoryBytes } = this;
     const own = { disk, store, memoryBytes, hasSecret: false, settings: { checkpointRecords: 8 } };
-    return control.enterDatastore({ service: this.wrap(service, number), ...own });
+    // The cluster itself ends a node after a rewind.
+    const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
+    return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage } });
   }
 
   protected override nameOf(number: number): string | undefined {

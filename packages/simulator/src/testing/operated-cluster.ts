@@ -10,7 +10,7 @@ import {
   type DatastoreMember,
 } from "@quipu/cluster";
 import { type Network, QuipuError, SeededRandom } from "@quipu/core";
-import { WriteGate } from "@quipu/shard";
+import { type ControllerMonitor, WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { clockOfProcess } from "./clocks.ts";
@@ -30,6 +30,8 @@ export class OperatedCluster extends PlacedCluster {
   plans = false;
   /** True if the nodes that start from now on refuse clients as a server does, for example while they stand aside. */
   hasGates = false;
+  /** The monitor of the control planes that start from now on. */
+  monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
   readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
   readonly #ports: PeerPorts;
@@ -125,6 +127,7 @@ export class OperatedCluster extends PlacedCluster {
         measure: () => usage,
       },
       node: () => host.node,
+      monitor: this.monitor,
       shards: undefined,
       paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
       version: "test",

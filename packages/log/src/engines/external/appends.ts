@@ -26,6 +26,7 @@ export interface AppendsOptions {
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
   readonly exchange: BatchExchange;
+  readonly onRefusal: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
 }
 
@@ -257,6 +258,7 @@ export class Appends {
         return this.#unreachable(error);
       }
       this.#reject(sent, error);
+      this.#reportRefusal(error);
       return "refused";
     } finally {
       follower.isAppending = false;
@@ -301,6 +303,7 @@ export class Appends {
       const late = this.#queue.filter((pending) => this.#isLate(pending));
       this.#queue = this.#queue.slice(late.length);
       this.#refuse(late, new QuipuError("NOQUORUM", error.message, { cause: error }));
+      if (late.length > 0) this.#reportRefusal(error);
       return "unreachable";
     }
     this.#refuse(this.#queue.splice(0), error);
@@ -312,9 +315,16 @@ export class Appends {
     if (!sent.appends.some((pending) => this.#isLate(pending))) return false;
     const why = error instanceof Error ? error.message : String(error);
     this.#reject(sent, this.#error("LOG_APPEND_UNKNOWN", `the append may still appear in the log: ${why}`, error));
+    if (error instanceof QuipuError) this.#reportRefusal(error);
     // Nothing more is sent until the service has returned a head again.
     this.#mustReadHead = true;
     return true;
+  }
+
+  /** If reads fail too, the follower reports an outage instead. */
+  #reportRefusal(error: QuipuError): void {
+    const { follower, onRefusal } = this.#options;
+    if (!follower.isClosed && follower.problem === undefined) onRefusal(error);
   }
 
   #isLate({ sinceMs }: Pending): boolean {

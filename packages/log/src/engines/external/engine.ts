@@ -1,4 +1,4 @@
-/** External engines: loglets on a coordination service that the user already runs. One driver serves all services. */
+/** Loglets in a datastore: a service that the user already runs. One driver serves all kinds. */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { drawId } from "./batch.ts";
@@ -19,9 +19,12 @@ export interface ExternalEngineOptions {
   readonly random: Random;
   readonly settings?: Partial<ExternalEngineSettings>;
   /**
-   * Called when the service returns data that the driver did not write (LOG_CORRUPT). This node stops using that log.
+   * Called when the service returns data that the driver did not write (LOG_CORRUPT). This node stops using the log
+   * with these parameters.
    */
-  readonly onDamage?: (error: QuipuError) => void;
+  readonly onDamage?: (error: QuipuError, parameters: string) => void;
+  /** Called when appends have failed for good although the service answers reads, for example because it is read-only. */
+  readonly onRefusal?: (error: QuipuError) => void;
   /**
    * Called when a log has gone back in time. `check` asks the service again, and rejects with {@link LogRewound} if that
    * is still so. It must not reject.
@@ -70,7 +73,8 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
         engine: service.engine,
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,
-        onDamage: options.onDamage ?? (() => undefined),
+        onDamage: (error) => options.onDamage?.(error, parameters),
+        onRefusal: (error) => options.onRefusal?.(error),
       });
     },
     async discard(parameters: string): Promise<void> {
@@ -83,7 +87,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
 const namePattern = /^[0-9A-Za-z-]{1,64}$/;
 
 /**
- * The parameters that a chain stores for a segment on an external engine.
+ * The parameters that a chain stores for a segment in a datastore.
  *
  * Returns the name of the log. Throws LOG_CORRUPT for parameters that {@link externalEngine} did not write.
  */
