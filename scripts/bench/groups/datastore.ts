@@ -33,6 +33,8 @@ export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions):
         async () => (await load("sdk", quipu, count, keys))[figure],
         async () => (await load("postgres", postgres, count, keys))[figure],
       );
+    // V8 compiles the code of three nodes on the cores that also run the load. Until then, they do half as much.
+    await runLoad({ client: "sdk", ports: quipu.ports, callers, keys: 1, seconds: 20 });
     heading(`SDK on ${quipu.name}, ${callers} callers, the same ${postgres.name} below`, "plain SQL");
     row("one counter", await compare(callers, 1, "requestsPerSecond"), "≥ 25");
     row("1,000 zipfian counters", await compare(callers, 1000, "requestsPerSecond"), "≥ 6");
