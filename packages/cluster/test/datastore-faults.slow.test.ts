@@ -62,6 +62,16 @@ describe("checkpoints", () => {
     await cluster.until(() => trimmedUpTo(cluster) > position + 20);
   });
 
+  test("a standby that reads one shard from a node does not keep the logs of that node's other shards", async () => {
+    const cluster = new DatastoreCluster(2, { ...publishingAfter(5), shards: 2 });
+    await cluster.startEach(1, 2);
+    const { openShards } = cluster.host(2).up;
+    openShards?.expectAgain(1, 0);
+    await cluster.run(1_500);
+    for (let time = 0; time < 40; time++) await cluster.count(1, cluster.keyOf(0));
+    await cluster.until(() => trimmedUpTo(cluster) > 20, 5_000);
+  });
+
   test("one of the last position of a segment outlives the segment", async () => {
     const cluster = new DatastoreCluster(2, publishingAfter(1));
     await cluster.startEach(1);

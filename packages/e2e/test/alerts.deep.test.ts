@@ -150,6 +150,21 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     }
   });
 
+  test("the disks of both followers hang", async () => {
+    await cluster.whenWhole();
+    leader = await cluster.leader();
+    followers = cluster.nodes.filter((node) => node !== leader) as [LocalNode, LocalNode];
+    for (const follower of followers) await cluster.tell(follower, { type: "disk", state: "hung" });
+    const writing = write(leader, "stalled").catch(() => undefined);
+    try {
+      await raised("QuipuDiskSick", at(followers[0]));
+      await raised("QuipuShardStalled", { ...at(leader), shard: "0" });
+    } finally {
+      await cluster.heal();
+      await writing;
+    }
+  });
+
   test("a follower that stands still", async () => {
     await cluster.whenWhole();
     leader = await cluster.leader();

@@ -25,6 +25,7 @@ export {
 export type { GroupWrite } from "./write-ahead-log/format.ts";
 export { type Completion, WriteAheadLog } from "./write-ahead-log/write-ahead-log.ts";
 export { readStoredLog, type StoredLog } from "./write-ahead-log/stored-log.ts";
+export { unfinishedName } from "./write-ahead-log/segment-preparer.ts";
 export { setAside } from "./write-ahead-log/set-aside.ts";
 export { fileMetadataStore } from "./metadata/file-metadata-store.ts";
 export { memoryMetadataStore } from "./metadata/memory-metadata-store.ts";

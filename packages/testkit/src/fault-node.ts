@@ -12,7 +12,7 @@ import { FaultPorts } from "./fault-ports.ts";
 
 /** Commands of the parent process. */
 export type FaultCommand =
-  | { readonly type: "disk"; readonly state: "good" | "full" | "failing" }
+  | { readonly type: "disk"; readonly state: "good" | "full" | "failing" | "hung" }
   | { readonly type: "clock"; readonly offsetMs: number; readonly rate: number }
   /** Commands on this key throw while they are applied. */
   | { readonly type: "failpoint"; readonly key: string }
@@ -20,7 +20,7 @@ export type FaultCommand =
   | { readonly type: "block"; readonly ms: number };
 
 const commandSchema: z.ZodType<FaultCommand> = z.discriminatedUnion("type", [
-  z.object({ type: z.literal("disk"), state: z.enum(["good", "full", "failing"]) }),
+  z.object({ type: z.literal("disk"), state: z.enum(["good", "full", "failing", "hung"]) }),
   z.object({ type: z.literal("clock"), offsetMs: z.number(), rate: z.number().positive() }),
   z.object({ type: z.literal("failpoint"), key: z.string() }),
   z.object({ type: z.literal("block"), ms: z.number().nonnegative() }),

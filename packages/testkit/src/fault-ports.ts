@@ -1,4 +1,5 @@
 /** Ports of a node whose faults a test can switch on and off: full or failing disks, wrong clocks. */
+import { setTimeout as pause } from "node:timers/promises";
 import { type Clock, DiskError, type DiskFile } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk, type WatchedDisk } from "@quipu/platform/ports/node-disk";
@@ -7,8 +8,9 @@ import type { NodePorts } from "@quipu/platform/ports/node-ports";
 /**
  * The state of a node's disk. `full`: every operation that needs new space fails with ENOSPC; writes within existing
  * files succeed. `failing`: the next sync fails with EIO, which must end the process. The next process has a good disk.
+ * `hung`: commits wait until the disk is in another state.
  */
-export type DiskState = "good" | "full" | "failing";
+export type DiskState = "good" | "full" | "failing" | "hung";
 
 export class FaultPorts implements NodePorts {
   readonly clock: FaultClock = new FaultClock(new NodeClock());
@@ -134,6 +136,7 @@ class FaultFile implements DiskFile {
 
   async writeAndSync(bytes: Uint8Array, position: number): Promise<number> {
     await this.#requireRoom(bytes, position);
+    while (this.#ports.disk === "hung") await pause(10);
     if (this.#ports.disk === "failing") {
       // Like a real disk: the bytes are in the page cache, and it is unknown which of them are on the disk.
       await this.#inner.write(bytes, position);

@@ -1,5 +1,6 @@
 /** Times the commits of a node's log, including those that have not ended yet. */
 import type { Clock, Disk, DiskFile } from "@quipu/core";
+import { unfinishedName } from "@quipu/log";
 
 /** A commit that takes this long is slow on any kind of disk. */
 const slowMs = 50;
@@ -19,10 +20,11 @@ export class SyncTimes {
     this.#clock = clock;
   }
 
-  /** Returns the same disk, with its commits timed. Other syncs are not, because a large file may take seconds. */
+  /** Returns the same disk, with its commits timed. The filling of new segments is not, because nobody waits for it. */
   watch(disk: Disk): Disk {
     return {
-      open: (path, options) => disk.open(path, options).then((file) => this.#watchFile(file)),
+      open: (path, options) =>
+        disk.open(path, options).then((file) => (path.endsWith(unfinishedName) ? file : this.#watchFile(file))),
       list: (directory) => disk.list(directory),
       exists: (path) => disk.exists(path),
       makeDirectory: (path) => disk.makeDirectory(path),
@@ -62,21 +64,22 @@ export class SyncTimes {
       size: () => file.size(),
       close: () => file.close(),
       writeAndSync: (bytes, position) => {
-        this.#running.push(this.#clock.monotonicMs());
+        const sinceMs = this.#clock.monotonicMs();
+        this.#running.push(sinceMs);
+        const ended = (): void => this.#ended(sinceMs);
         const commit = file.writeAndSync(bytes, position);
-        commit.then(this.#ended, this.#ended);
+        commit.then(ended, ended);
         return commit;
       },
     };
   }
 
-  /** The log has one commit in progress at a time, so the one that ends is the oldest. */
-  readonly #ended = (): void => {
+  #ended(sinceMs: number): void {
     const nowMs = this.#clock.monotonicMs();
-    const sinceMs = this.#running.shift() ?? nowMs;
+    this.#running.splice(this.#running.indexOf(sinceMs), 1);
     const beganMs = sinceMs - this.#endedMs < recentMs ? this.#slowSinceMs : undefined;
     this.#lastMs = nowMs - sinceMs;
     this.#endedMs = nowMs;
     this.#slowSinceMs = this.#lastMs < slowMs ? undefined : (beganMs ?? sinceMs);
-  };
+  }
 }

@@ -117,6 +117,9 @@ export class StoredPositions {
 
   #heard(from: MemberId, upTo: number, isServing: boolean): void {
     const known = this.#others.get(from);
+    if (known === undefined)
+      for (const member of this.#others.keys())
+        if (!this.isAlive(member) && this.#others.size >= membersMax) this.#others.delete(member);
     if (known === undefined && this.#others.size >= 2 * membersMax) return;
     this.#others.set(from, { upTo, isServing, heardMs: this.#options.clock.monotonicMs() });
   }

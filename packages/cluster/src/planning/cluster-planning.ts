@@ -38,7 +38,7 @@ function pacesOf({
   plannerSettings: settings = defaultPlannerSettings,
 }: ClusterPlanningOptions): Pick<PlannerDriverOptions, "settings" | "listenMs"> {
   if (!topology.isInDatastore) return { settings };
-  return { settings: { ...settings, healthyMs: Math.min(settings.healthyMs, 1_000) }, listenMs: 0 };
+  return { settings: { ...settings, healthyMs: Math.min(settings.healthyMs, 1_000) }, listenMs: 1_000 };
 }
 
 export class ClusterPlanning {

@@ -502,7 +502,7 @@ export class NodeShards implements ShardSet {
 
   /** Returns the position above which this node's readers need the log. Infinity if they have all that it has applied. */
   keptAbove(shard: number): number {
-    const limit = this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard));
+    const limit = this.#keptLogs.readersLimitOf(shard, this.#recordBytesOf(shard));
     return limit < (this.#shards.get(shard)?.applied?.position ?? 0) ? limit : Infinity;
   }
 
@@ -646,6 +646,11 @@ export class KeptLogs {
     const awaitsArchiver = this.#isArchived() && !this.knownToArchiver.has(shard);
     const awaitsStandby = this.#standbyPositionCount > 0 && !this.#kept.has(shard);
     if ((awaitsArchiver || awaitsStandby) && recordBytes <= defaultSnapshotSettings.heldLogBytesMax) return 0;
+    return this.readersLimitOf(shard, recordBytes);
+  }
+
+  /** Like {@link limitOf}, but only for readers that have named a position. Those that may come can use another node. */
+  readersLimitOf(shard: number, recordBytes: number): number {
     let limit = Infinity;
     for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {
       const isShort = recordBytes - recordBytesBefore <= defaultSnapshotSettings.heldLogBytesMax;

@@ -164,9 +164,9 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     phase = "serving";
   });
   runtime.announce(endpoints, true);
-  const beginStop = (): void => {
+  const beginStop = (isServing: boolean): void => {
     phase = "stopping";
-    runtime.announce(endpoints, false);
+    runtime.announce(endpoints, isServing);
   };
   const stop = stopOf(options, beginStop, { runtime, probes, clock, closers, watch });
   return { dataDirectory: runtime.dataDirectory, endpoints, status, ...stop };
@@ -182,21 +182,20 @@ interface StopParts {
 
 function stopOf(
   { configuration, log }: NodeOptions,
-  begin: () => void,
+  begin: (isServing: boolean) => void,
   { runtime, probes, clock, closers, watch }: StopParts,
 ): Pick<QuipuServer, "giveNotice" | "close"> {
   return {
     giveNotice: async () => {
-      await runtime.handOverShards?.();
-      begin();
+      // Only /readyz changes. For the other nodes and for cluster clients, this one still serves its shards.
+      begin(true);
       // A balancer needs another node to turn to.
       const ms = runtime.peers.some(({ reachable }) => reachable) ? Math.round(probes.noticeMs(performance.now())) : 0;
-      if (ms === 0) return;
-      log.info({ ms }, "no longer ready; serving on until the load balancer has noticed");
-      await sleep(clock, ms);
+      if (ms > 0) log.info({ ms }, "no longer ready; serving on until the load balancer has noticed");
+      await Promise.all([runtime.handOverShards?.(), ms > 0 && sleep(clock, ms)]);
     },
     close: async () => {
-      begin();
+      begin(false);
       await closers.closeAll();
       if (watch.lost !== undefined) throw watch.lost;
       log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");

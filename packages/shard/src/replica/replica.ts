@@ -259,7 +259,7 @@ export class Replica implements ReplicaHandler {
 
   readableNow(): CounterMachine | undefined {
     if (this.#isOver || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
-    if (this.#gate?.replaced !== undefined) return undefined;
+    if (this.#gate?.replaced !== undefined || this.#gate?.sick !== undefined) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
