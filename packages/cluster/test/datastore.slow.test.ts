@@ -215,6 +215,20 @@ test("a shard without a node gets one as soon as that node's other shards have s
 });
 
 describe("nodes", () => {
+  test("one without a replica keeps its records small enough for the datastore", async () => {
+    const cluster = new DatastoreCluster(2, { shards: 2 });
+    await cluster.startEach(1, 2);
+    await cluster.place(1, [1]);
+    await cluster.untilMoved(1, [1]);
+    const [key, caller] = [Buffer.from(cluster.keyOf(1)), new RecordingCaller()];
+    await cluster.count(2, cluster.keyOf(1));
+    const pairs = [{ key, value: new Uint8Array(700 * 1024).fill(120) }];
+    const command = { type: "setMany", database: 0, pairs, ifNoneExists: false } as const;
+    cluster.host(2).up.shards.handler(1).submit(caller, 1, { type: "write", command });
+    await cluster.until(() => caller.replies.length > 0);
+    expect(caller.replies.join()).toContain("VALUE_TOO_LARGE");
+  });
+
   test.each([1, 2])("of two, node %i may die, and the other one writes again within a second", async (dying) => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1, 2);

@@ -208,6 +208,7 @@ export class ClusterNode {
     const remoteShards = new RemoteShards({
       backend,
       node: this.#options,
+      limits: shardExtras(this.#options).replica,
       shards: () => this.#shards,
       isDrained: (shard, member) => topology.placementOf(shard).drained.includes(nodeOf(member)),
     });

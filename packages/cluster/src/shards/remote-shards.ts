@@ -5,6 +5,7 @@
 import type { MemberId } from "@quipu/consensus";
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
+  defaultReplicaLimits,
   drainInTime,
   RemoteShard,
   type ClusterFailpoint,
@@ -28,6 +29,8 @@ export interface RemoteShardsOptions {
   readonly node: Pick<ShardOptions, "clock" | "random" | "writeTimes" | "gate"> & {
     readonly failpoints?: { readonly cluster?: ClusterFailpoint };
   };
+  /** The limits of the node's replicas. A forwarded record has to fit into the same logs. */
+  readonly limits: ShardOptions["replica"];
   /** Returns this node's shards, or undefined while the node starts. */
   readonly shards: () => ShardsOfNode | undefined;
   /** True if the member's replica is about to be removed, and takes no forwarded requests. */
@@ -49,7 +52,9 @@ export class RemoteShards {
     const { backend, node, shards, isDrained } = this.#options;
     const { clock, random, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
+    const { recordBytesTarget, commandBytesMax } = { ...defaultReplicaLimits, ...this.#options.limits };
     const remoteShard = new RemoteShard({
+      limits: { recordBytesTarget, commandBytesMax },
       shard,
       link,
       clock,
