@@ -188,6 +188,15 @@ test("records that the backup has itself do not move its cut, because they may b
   expect((await files.since({ ...backupOf(8), read }, Infinity)).later).toBeUndefined();
 });
 
+test("a split is read even if it holds the moment at the backup's cut, because a standby has to know both shards", async () => {
+  const reaches = [
+    { shard: 0, position: 40, untilMs: cutMs + 44, isPassed: true },
+    { shard: 1, position: 2 ** 36, untilMs: cutMs, isPassed: true },
+  ];
+  const { later } = await (await archive("split-at-cut", [[8, 40]], reaches)).since(backupOf(8), Infinity);
+  expect([later?.description.cutMs, await logOf(later)]).toEqual([cutMs, "8-40"]);
+});
+
 test("a directory that cannot be listed is an expected failure", async () => {
   const store = new DirectoryStore(root);
   const name = "x".repeat(300);

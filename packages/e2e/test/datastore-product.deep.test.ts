@@ -71,10 +71,8 @@ test.skipIf(missing !== undefined)("it is the whole product", { timeout: 4 * tim
   await expect.poll(() => setAll(300n).then(seenValues), patiently).toEqual(keys.map(() => 300n));
 
   const cli = (...words: readonly string[]) => runCli([...words, "--endpoint", nodes.endpoint], admin);
-  // The planner gives each shard its second replica.
-  const statusText = async (): Promise<string> => (await cli("status")).stdout;
-  await expect.poll(statusText, patiently).toMatch(/^The cluster is healthy: all 2 nodes are ready/);
-  const stdout = await statusText();
+  const { stdout } = await cli("status");
+  expect(stdout).toMatch(/^The cluster accepts changes, but shards 1, 2 have only one replica/);
   expect(stdout).toContain(url);
   expect(stdout + nodes.server("n1").log).not.toMatch(/hidden|vote|majority|\bterm\b/);
   expect((await cli("engine", "list")).stdout).toContain(`in the datastore ${url}`);

@@ -271,7 +271,10 @@ export class ArchiveFiles {
     const isNeeded = (name: string): boolean => !areReachesEnough || !name.startsWith(`${this.#prefix}reach/`);
     const problems = [...[...this.#damages].flatMap(([name, text]) => (isNeeded(name) ? [text] : [])), ...missing];
     if (problems.length === 0 && atMs === Infinity) problems.push(...behindOthers(endsMs, cutMs));
-    if (cutMs <= description.cutMs) return { later: undefined, problems, shards };
+    // A standby that does not read a split would take its one shard for complete, and store a moment that has no effect.
+    const hasSplit = [...shards].some((shard) => !map.shards.includes(shard));
+    if (cutMs < description.cutMs || (cutMs === description.cutMs && !hasSplit))
+      return { later: undefined, problems, shards };
     const read = (name: string): Chunks => this.#readWith(backup, chains, name);
     const beginsAfter = (shard: number): number | undefined => chains.get(shard)?.[0]?.after;
     const files = [...(backup.files ?? []), ...[...chains.values()].flat()];
