@@ -73,3 +73,24 @@ test("the log of a target does not jump after its merge is gone, because it may 
   await cluster.run(1_000);
   expect(log.chain().segments.map(({ jumpsTo }) => jumpsTo)).toEqual([undefined]);
 });
+
+test("a shard is split after its log has jumped for a cancelled merge, even if no record has followed the jump", async () => {
+  const cluster = await started({ nodes: 3 });
+  await cluster.elect(1, 1);
+  const { up } = cluster.host(1);
+  const [topology, { log, segment }] = [up.topology ?? expect.fail(), up.logOf(1)];
+  const [reconfigure, change] = [log.reconfigure.bind(log), topology.change.bind(topology)];
+  const base = 2 ** 37 + 2;
+  // The jump is so late that only the end of the merge follows it.
+  vi.spyOn(log, "reconfigure").mockImplementation(() => Promise.resolve(log.chain()));
+  vi.spyOn(topology, "change").mockImplementation(async (next) => {
+    if (next.type === "dropMerge") await reconfigure("raft", segment, lsn(base));
+    return await change(next);
+  });
+  expect(await cluster.operate(1, { type: "splitShard", shard: 0, slots: null })).toContain("shard 2 is new");
+  const lastMergeId = topology.map?.lastMergeId ?? 0;
+  await cluster.result(change({ type: "announceMerge", source: 2, target: 1, base, lastMergeId }));
+  expect(await cancel(cluster)).toContain("was cancelled");
+  await cluster.until(() => topology.map?.merges.length === 0);
+  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 3 is new");
+});

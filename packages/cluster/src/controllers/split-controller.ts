@@ -16,6 +16,7 @@ import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
 import { firstPositionAbove } from "../logs/log-beginning.ts";
+import { newestBaseOf } from "../topology/chain-changes.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface SplitControllerOptions extends ClusterControllerContext {
@@ -153,7 +154,9 @@ export class SplitController {
       await topology.change({ type: "finishSplit", shard, child });
       return;
     }
-    const { base } = await createLog(child, engine, firstPositionAbove(replica.machine.appliedLsn));
+    // The log may have jumped for a cancelled merge, and have no record there yet.
+    const position = Math.max(replica.machine.appliedLsn, newestBaseOf(topology.state.chainOf(shard)));
+    const { base } = await createLog(child, engine, firstPositionAbove(position));
     const openedMsAgo = clock.monotonicMs() - (this.#openedMs.get(child) ?? Infinity);
     if (openedMsAgo < openedMs || !this.#prepare(register, shard)) return;
     const { leaving, isPlanned } = split;
