@@ -120,7 +120,8 @@ export async function terminate(
     if (answers.slotsUnknown > 0 && isPreparedHere) return abort;
     if (answers.slotsUnknown === participants.length) return undefined;
     if (answers.hasMajority) {
-      const verdict = await preCommit(steps, proposal, number, valueOf(answers.promised));
+      const value = number > restoredAttempt ? abort : valueOf(answers.promised);
+      const verdict = await preCommit(steps, proposal, number, value);
       if (verdict !== undefined) return verdict;
     }
     // Two nodes that recover the same transaction outbid each other until one of them is faster.

@@ -216,3 +216,14 @@ test("after a restore, a majority without a pre-commit does not abort what an ab
   await pass(shards, 20_000);
   expect(values(shards)).toBe("1,1,1");
 });
+
+test("a restore aborts what no participant has finished, because its source may have aborted it after the cut", async () => {
+  const shards = begin("three", 4);
+  await pass(shards, 100);
+  const [entry] = prepared(shards);
+  assert(entry !== undefined);
+  const step = { transaction: entry.transaction, deadlineMs: entry.deadlineMs, attempt: restoredAttempt };
+  for (const machine of shards.machines) machine.write(new RecordingCaller(), 0, { type: "attempt", ...step });
+  await pass(shards, 10_000);
+  expect([values(shards), prepared(shards)]).toEqual(["nil,nil,nil", []]);
+});

@@ -130,7 +130,8 @@ export interface ResolveCommand extends OfTransaction {
 
 /**
  * A restore promises this attempt for each prepared three-phase transaction, and higher attempts need the answers of all
- * participants. The cut may have the `finish` of one of them, and yet lack the pre-commits of a majority.
+ * participants. The cut may have the `finish` of one of them, and yet lack the pre-commits of a majority. If it has
+ * none, no client has a reply yet, and the transaction is aborted: the original cluster may have done so after the cut.
  */
 export const restoredAttempt: number = 2 ** 20;
 
