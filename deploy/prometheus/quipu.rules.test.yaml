@@ -83,7 +83,7 @@ tests:
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stopped{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stalled{instance="n1", shard="0"}', values: "0x20 1x10" }
-      - { series: 'quipu_node_disk_sick{instance="n1"}', values: "0x20 1x10" }
+      - { series: 'quipu_node_sick{instance="n1"}', values: "0x20 1x10" }
       - { series: 'quipu_clock_offset_seconds{instance="n1", shard="0"}', values: "-3600x30" }
     promql_expr_test:
       - expr: 'count by (alertname) (ALERTS{alertstate="firing"})'
@@ -94,7 +94,7 @@ tests:
           - { labels: '{alertname="QuipuNoLeader"}', value: 1 }
           - { labels: '{alertname="QuipuRefusesChanges"}', value: 1 }
           - { labels: '{alertname="QuipuShardStalled"}', value: 1 }
-          - { labels: '{alertname="QuipuDiskSick"}', value: 1 }
+          - { labels: '{alertname="QuipuNodeSick"}', value: 1 }
           - { labels: '{alertname="QuipuNodeUnreachable"}', value: 1 }
           - { labels: '{alertname="QuipuNodeRelayed"}', value: 1 }
           - { labels: '{alertname="QuipuControllerFailing"}', value: 1 }

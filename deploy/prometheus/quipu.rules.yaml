@@ -49,13 +49,13 @@ groups:
           meaning: A change has been waiting for 3 s or more. Too many replicas are sick or down, or the datastore does not answer.
           action: The first line of quipu status names the nodes and the cause.
 
-      - alert: QuipuDiskSick
-        expr: quipu_node_disk_sick == 1
+      - alert: QuipuNodeSick
+        expr: quipu_node_sick == 1
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} hangs or is very slow"
+          summary: "The disk, process or network of {{ $labels.instance }} hangs or is very slow"
           meaning: The node is not ready. If the other nodes can do without it, it has left its leaderships and its clients to them.
-          action: Check the disk, or replace the node. It serves again by itself when its disk has recovered.
+          action: quipu status says which it is. Repair that, or replace the node. It serves again by itself when it has recovered.
 
       - alert: QuipuNodeUnreachable
         expr: quipu_peer_reachable == 0

@@ -111,7 +111,7 @@ function inDatastore(second: Partial<ClusterPeerStatus>, replicas: readonly stri
 
 const suspected = { ...away, isSuspected: true } as const;
 
-const hung = { isReady: false, diskProblem: "has not finished a sync for 4 s" } as const;
+const hung = { isReady: false, sickness: { part: "disk", text: "has not finished a sync for 4 s" } } as const;
 
 /** Five nodes, of which the last ones are down. The last three have shard 1. */
 function ofFive(down: number, leader: string | null): NodeStatus {

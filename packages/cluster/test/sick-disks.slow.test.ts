@@ -55,7 +55,7 @@ test.each(["raft", "multi-paxos"] as const)(
     expect(leaderOf(cluster, 1)).not.toBe(sick);
     expect(cluster.control(well).peers?.reports.get(`n${sick}`)).toMatchObject({
       ready: false,
-      diskProblem: expect.stringMatching(/^has not finished a sync for 1\d s$/),
+      sickness: { part: "disk", text: expect.stringMatching(/^has not finished a sync for 1\d s$/) },
     });
     heal();
     await cluster.until(() => servingOf(cluster).length === 3, 12_000);

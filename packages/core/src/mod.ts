@@ -85,3 +85,4 @@ export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";
 export { clusterHeader, ClusterPin, formatLineage, type Lineage, lineageHeader, parseLineage } from "./lineage.ts";
 export { version } from "./version.ts";
+export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";

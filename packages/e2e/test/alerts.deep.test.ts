@@ -157,7 +157,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     for (const follower of followers) await cluster.tell(follower, { type: "disk", state: "hung" });
     const writing = write(leader, "stalled").catch(() => undefined);
     try {
-      await raised("QuipuDiskSick", at(followers[0]));
+      await raised("QuipuNodeSick", at(followers[0]));
       await raised("QuipuShardStalled", { ...at(leader), shard: "0" });
     } finally {
       await cluster.heal();

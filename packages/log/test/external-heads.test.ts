@@ -17,7 +17,11 @@ const head = (nextBatch: number, firstBatch: number, sealed = false): LogHead =>
 function heads(first: LogHead, next?: LogHead): { readonly heads: Heads; readonly damages: unknown[] } {
   const damages: unknown[] = [];
   const log = { head: () => Promise.resolve(next) } as unknown as ExternalLog;
-  const hooks = { changed: () => undefined, damaged: (error: unknown) => void damages.push(error) };
+  const hooks = {
+    changed: () => undefined,
+    reading: () => undefined,
+    damaged: (error: unknown) => void damages.push(error),
+  };
   return { heads: new Heads(log, "a log", first, hooks), damages };
 }
 

@@ -110,6 +110,6 @@ test("where no port of the nodes with replicas can be announced, the node that f
 });
 
 test("a node whose disk is sick serves no shard, even if it lacks some of them anyway", () => {
-  const sick = report(2, { ready: false, unserved: [1], diskProblem: "takes 150 ms for a sync" });
+  const sick = report(2, { ready: false, unserved: [1], sickness: { part: "disk", text: "takes 150 ms for a sync" } });
   expect(view({ n2: sick }).shards.map(({ servedBy }) => servedBy)).toEqual([["n1"], ["n1"]]);
 });

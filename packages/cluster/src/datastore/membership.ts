@@ -49,6 +49,8 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
   /** Returns the names of the nodes that this one can reach. */
   readonly reachable: () => readonly string[];
   readonly isServing: () => boolean;
+  /** True while this node is sick, and should lead nothing. */
+  readonly isAside: () => boolean;
   /** True if the node had to wait for the datastore while it started. */
   readonly hasWaited: boolean;
   /** Called when this node finds that it was evicted, just before `onFatal` gets {@link MustRejoin}. */
@@ -170,6 +172,9 @@ export class Membership {
       return onFatal(new MustRejoin(`${self.name} did not answer for a while, and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
+    const isAside = this.#options.isAside();
+    if ((own.process?.isAside ?? false) !== isAside)
+      await topology.change({ type: "setAside", member: this.member, isAside });
     if (own.state !== "joining" || !isServing()) return;
     const { node, address, labels = [] } = own;
     await topology.change({ type: "updateNode", node, from: address, address, labels, hasServed: true });

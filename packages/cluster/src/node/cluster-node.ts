@@ -50,6 +50,7 @@ import { LogView, unopenedLog } from "../logs/log-view.ts";
 import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
+import type { NodeReport } from "../peers/node-report.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
@@ -379,8 +380,17 @@ export class ClusterNode {
     if (this.#log !== undefined) await handOver(this.#currentGroups, this.#log.hub, this.#options.clock);
   }
 
-  /** True if these members are a majority in each group of this node, so that every log goes on without it. */
-  canBeSparedBy(members: readonly MemberId[]): boolean {
+  /**
+   * True if the nodes with these reports are a majority in each group of this node, so that every log goes on without
+   * it. In a datastore, one of them has to serve each of its shards.
+   */
+  canBeSparedBy(reports: readonly Pick<NodeReport, "member" | "unserved">[]): boolean {
+    if (this.#datastore !== undefined) {
+      const isServed = (shard: number): boolean => reports.some(({ unserved }) => unserved?.includes(shard) !== true);
+      const own = this.#shards?.map.shards.filter((shard) => this.#shards?.hasReplica(shard) === true) ?? [];
+      return reports.length > 0 && own.every(isServed);
+    }
+    const members = reports.map(({ member }) => member);
     const isLocal = [...this.#logs.values()].some(({ segment }) => segment && onlyMemberOf(segment) === this.member);
     const groups = this.#currentGroups;
     const isQuorum = ({ configuration }: ConsensusGroup): boolean =>
@@ -491,13 +501,12 @@ export class ClusterNode {
     return log?.members === undefined || (log.group ?? this.metadataGroup)?.leadership.leader !== undefined;
   }
 
-  /** The reason why the datastore has been unreachable for some time. Undefined if it answers, or if there is none. */
+  /**
+   * The reason why the datastore has been unreachable for some time. Undefined if it answers, or if there is none. The
+   * logs of other shards than the first do not count: the trouble of one of them would be that of all its replicas.
+   */
   get logProblem(): string | undefined {
-    for (const { log } of this.#logs.values()) {
-      const problem = log.problem?.();
-      if (problem !== undefined) return problem;
-    }
-    return this.#datastore?.metadata.problem;
+    return this.#datastore?.metadata.problem ?? this.#logs.get(0)?.log.problem?.();
   }
 
   // The first shard. It holds the system database, and is the only shard in many clusters.

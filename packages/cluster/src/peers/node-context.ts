@@ -43,6 +43,8 @@ export interface MachinePort {
   ownHosts(): readonly string[];
   /** Samples the load of this process. It is called a few times per second, once the node serves. */
   measure(): ProcessUsage;
+  /** Returns the processor time that this process has used. */
+  cpuMs(): number;
 }
 
 /** The control plane's access to the settings that all nodes of a cluster share. */

@@ -2,7 +2,7 @@
  * The report about itself that a node sends to the other nodes a few times per second. `quipu status` shows one row for
  * each report.
  */
-import { clusterNodesMax, type Frozen, labelsMax } from "@quipu/core";
+import { clusterNodesMax, type Frozen, labelsMax, nodeParts } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { commandIdText } from "@quipu/state";
 import { z } from "zod";
@@ -26,6 +26,11 @@ export const stoppedReplicaSchema = z.object({
   command: z.string().nullable().describe("As the request voidCommand takes it; null: it cannot be voided"),
   what: z.string().describe("What the replica was applying"),
   damage: z.string().optional().describe("The file and the offset, if damage has stopped it"),
+});
+
+export const sicknessSchema = z.object({
+  part: z.enum(nodeParts).describe("datastore: the node's connection to it"),
+  text: z.string().max(remarkLengthMax).describe("Such as: takes 150 ms for a sync"),
 });
 
 const workReportSchema = z.object({
@@ -94,10 +99,12 @@ export const nodeReportSchema = z.object({
   scans: scanReportSchema.optional(),
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
   failing: z.array(z.string().max(64)).max(64).optional(),
-  /** The time that a commit of the node's log currently takes, at least. Absent if its disk is idle. */
-  syncMs: amount.optional(),
-  /** What is wrong with the node's disk, such as "takes 150 ms for a sync". Absent if it is well. */
-  diskProblem: z.string().max(remarkLengthMax).optional(),
+  /** The delay that each part of the node currently causes. An idle part has none. */
+  delaysMs: z.partialRecord(z.enum(nodeParts), amount.optional()).optional(),
+  /** The delay of the part that lags, whether the node stands aside or not. Absent if none does. */
+  lagMs: amount.optional(),
+  /** Absent if the node is well. */
+  sickness: sicknessSchema.optional(),
   /** The shards for which a record of this node has been waiting for seconds. Absent if there are none. */
   stalled: z.array(count).max(shardsMax).optional(),
   /** The node's load. Absent until the node serves. */

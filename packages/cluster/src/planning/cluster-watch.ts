@@ -62,7 +62,8 @@ export class ClusterWatch {
   /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
   sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterObservation): void {
     for (const { name } of nodeRegistry) {
-      const isAlive = reports.has(name);
+      // A sick node gets nothing new, and is replaced as a dead one is.
+      const isAlive = reports.has(name) && reports.get(name)?.sickness === undefined;
       const watched = this.#nodes.get(name);
       // Nothing is known from before the first pass, so a node that is down counts as down from now on.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });

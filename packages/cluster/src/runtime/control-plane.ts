@@ -6,13 +6,14 @@
  *     start → enterDatastore → new ClusterNode
  */
 import { membersOf } from "@quipu/consensus";
-import { clusterText, type Disk, type PeerAddress, QuipuError, waitUntil } from "@quipu/core";
-import type { Controller, WriteGate } from "@quipu/shard";
+import { clusterText, type Disk, type PeerAddress, QuipuError, type Sickness, waitUntil } from "@quipu/core";
+import { Controller, type WriteGate } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
-import { DiskHealth, type DiskHealthOptions } from "../health/disk-health.ts";
+import { HealthWatch, type HealthWatchOptions } from "../health/health-watch.ts";
+import { timedDisk } from "../health/timed-disk.ts";
 import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
 import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
@@ -26,7 +27,7 @@ export interface ControlPlaneOptions
   extends
     NodeContext,
     Pick<AdminOptions, "waitingFor">,
-    Pick<DiskHealthOptions, "onAside">,
+    Pick<HealthWatchOptions, "onAside">,
     Pick<StartModeOptions, "cluster" | "shards"> {
   /** The version of Quipu, for reports. */
   readonly version: string;
@@ -45,6 +46,7 @@ export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerA
 const leaderlessMsMax = 3_000;
 /** A shard is stalled if a record has been waiting this long. */
 const stalledMs = 3_000;
+const probeIntervalMs = 1_000;
 /** The wait of `init` for the new cluster to serve. It ends before the operator's request times out. */
 const firstStart = { timeoutMs: 15_000, pollMs: 25 };
 
@@ -52,7 +54,7 @@ export class ControlPlane {
   readonly #options: ControlPlaneOptions;
   readonly #startMode: StartMode;
   readonly #removal: RemovalWatch;
-  readonly #disk: DiskHealth;
+  readonly #health: HealthWatch;
   readonly #loads = new ShardLoads();
   readonly #signal = { isStopped: false };
   #controllers: readonly Controller[] = [];
@@ -67,7 +69,7 @@ export class ControlPlane {
     this.#options = options;
     const { gate, clock, monitor, onFatal } = options;
     this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
-    this.#disk = new DiskHealth(options);
+    this.#health = new HealthWatch(options);
     this.#startMode = new StartMode({
       ...options,
       signal: this.#signal,
@@ -92,12 +94,12 @@ export class ControlPlane {
     return this.#removal.text;
   }
 
-  /** What is wrong with this node's disk, such as "takes 150 ms for a sync". Undefined if it is well. */
-  get diskProblem(): string | undefined {
-    return this.#disk.problem;
+  /** Undefined if this node is well. */
+  get sickness(): Sickness | undefined {
+    return this.#health.sickness;
   }
 
-  /** Starts the reports to the other nodes, and the watch over the disk. */
+  /** Starts the reports to the other nodes, and the watch over this node's health. */
   start(): void {
     const { clock, node } = this.#options;
     const reports = everyReport(this.#options, "node reports", () => {
@@ -106,13 +108,13 @@ export class ControlPlane {
       this.peers?.sendReport();
       this.peers?.measure();
     });
-    const disk = everyReport(this.#options, "disk health", async () => {
-      const before = this.#disk.problem;
-      const checked = this.#disk.check(node(), this.peers?.othersNow ?? []);
-      if (before === undefined && this.#disk.problem !== undefined) this.peers?.sendReport(true);
-      await checked;
+    const health = everyReport(this.#options, "health", async () => {
+      const wasWell = this.sickness === undefined;
+      this.#health.check(this.peers ?? { peers: [], othersNow: [] });
+      if (wasWell && this.sickness !== undefined) this.peers?.sendReport(true);
+      if (this.#health.isAside) await node()?.handOver();
     });
-    this.#controllers = [reports, disk];
+    this.#controllers = [...this.#controllers, reports, health];
   }
 
   /**
@@ -124,12 +126,12 @@ export class ControlPlane {
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
     const { cluster, node, origin, bootstrap } = membership;
     this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
-    const own = { disk: this.#disk.times.watch(disk), cluster, node, bootstrap };
+    const own = { disk: timedDisk(disk, this.#health.syncs), cluster, node, bootstrap };
     if (this.peers === undefined) return own;
     this.peers.belongTo(membership);
     this.#options.onWaiting("a majority of the cluster");
     const isSick = (member: number): boolean =>
-      this.peers?.othersNow.some((report) => report.member === member && report.diskProblem !== undefined) === true;
+      this.peers?.othersNow.some((report) => report.member === member && report.sickness !== undefined) === true;
     return { ...own, network: this.peers.network, isSick };
   }
 
@@ -137,9 +139,12 @@ export class ControlPlane {
    * Enters the cluster in a datastore as a new node, and creates it if the datastore is empty. It waits as long as the
    * datastore does not answer. Rejects with SHUTTING_DOWN after {@link close}.
    */
-  async enterDatastore(entry: DatastoreEntry): Promise<DatastoreMember> {
-    const { member, name } = await this.#startMode.enterDatastore(entry);
+  async enterDatastore(entry: Omit<DatastoreEntry, "health">): Promise<DatastoreMember> {
+    const { member, name } = await this.#startMode.enterDatastore({ ...entry, health: this.#health });
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+    const probes = { name: "disk probe", intervalMs: probeIntervalMs, reconcile: () => this.#health.probe(entry.disk) };
+    const { clock, monitor, onFatal } = this.#options;
+    this.#controllers = [...this.#controllers, new Controller({ clock, monitor, onFatal }, probes)];
     this.#options.log.info({ cluster: clusterText(member.cluster), node: member.node, name }, "in the cluster");
     this.#options.onWaiting("its shards, or the eviction of the nodes that had them");
     return member;
@@ -150,6 +155,7 @@ export class ControlPlane {
     this.#signal.isStopped = true;
     for (const controller of this.#controllers) void controller.close();
     this.#removal.close();
+    this.#health.close();
     this.peers?.close();
   }
 
@@ -169,13 +175,13 @@ export class ControlPlane {
   }
 
   /**
-   * True if the node can take requests. False if its disk is sick, or it is cut off or not a member, so that load
+   * True if the node can take requests. False if it is sick, cut off or not a member, so that load
    * balancers avoid it. A single stuck shard is no reason: the others need this node.
    */
   get isServing(): boolean {
     const node = this.#options.node();
     if (node?.isServing !== true || node.logProblem !== undefined) return false;
-    if (this.#options.hasLostFiles() || this.#disk.problem !== undefined) return false;
+    if (this.#options.hasLostFiles() || this.sickness !== undefined) return false;
     const { view } = node;
     if (view === undefined) return false;
     const nowMs = this.#options.clock.monotonicMs();
@@ -204,7 +210,6 @@ export class ControlPlane {
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
-    const { syncMs } = this.#disk.times;
     const stalled = shards.map.shards.filter((each) => shards.waitingMsOf(each) >= stalledMs);
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
@@ -233,8 +238,7 @@ export class ControlPlane {
       links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,
       failing: failing.length === 0 ? undefined : failing,
-      syncMs: syncMs && Math.round(syncMs),
-      diskProblem: this.#disk.problem,
+      ...this.#health.report,
       stalled: stalled.length === 0 ? undefined : stalled,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),

@@ -14,8 +14,9 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { openRoot } from "../datastore/root.ts";
+import { isMetadataLog, openRoot } from "../datastore/root.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
+import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
 import type { ClusterOptions } from "../peers/node-context.ts";
 import { memberOfNode } from "../topology/datastore-nodes.ts";
@@ -30,6 +31,7 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
   readonly hasSecret: boolean;
   /** The memory that the node may use. */
   readonly memoryBytes: number;
+  readonly health: Pick<HealthWatch, "isAside" | "datastoreReads">;
   readonly settings?: Partial<MembershipSettings> | undefined;
 }
 
@@ -62,7 +64,10 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     options.onWaiting(`the datastore: ${message}`);
   };
   const writes = new WriteWatch();
-  const engine = { ...entry.engine, onRefusal: writes.onRefusal };
+  // Every node polls this log, and a read does not wait for the datastore's disk. So the nodes can compare their times.
+  const onHeadRead = (log: string, read: Promise<unknown>): void =>
+    void (isMetadataLog(log) && entry.health.datastoreReads.time(read));
+  const engine = { ...entry.engine, onRefusal: writes.onRefusal, onHeadRead };
   const [datastore, watch] = await open({ ...options, ...entry, engine, onWaiting }, entry);
   let [membership, peers]: [Membership?, ClusterPeers?] = [];
   const close = async (): Promise<void> => {
@@ -77,13 +82,18 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const request = { type: "enterNode", name, address, labels, ...process } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });
-    const reachable = (): readonly string[] => peers?.peers.flatMap((peer) => (peer.reachable ? peer.name : [])) ?? [];
+    // A node that has lost the datastore is as good as dead, whatever its links.
+    const reachable = (): readonly string[] =>
+      peers?.peers.flatMap(({ name: peer, reachable: isLinked }) =>
+        isLinked && peers?.reports.get(peer)?.sickness?.part !== "datastore" ? peer : [],
+      ) ?? [];
     const isServing = (): boolean => node()?.isServing === true;
     const { log, monitor, onFatal } = options;
     const archiving = archivingOf(datastore, watch, self, reachable);
     const context = { clock, log, monitor, onFatal };
+    const state = { reachable, isServing, isAside: (): boolean => entry.health.isAside };
     const onEvicted = (): void => node()?.abandon();
-    membership = new Membership({ ...context, datastore, self, settings, reachable, isServing, hasWaited, onEvicted });
+    membership = new Membership({ ...context, datastore, self, settings, ...state, hasWaited, onEvicted });
     writes.start(context, datastore.metadata);
     // A node that has noticed a rewind ends, and its shards must not go to this one.
     watch.start(() => datastore.topology.registry?.nodes.some((each) => each.process?.isSuspected) === true);

@@ -116,7 +116,7 @@ function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPe
     ...usageOf(report),
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
-    ...(report?.diskProblem === undefined ? {} : { diskProblem: report.diskProblem }),
+    ...(report?.sickness === undefined ? {} : { sickness: report.sickness }),
     ...(report?.stalled === undefined ? {} : { stalledShards: report.stalled }),
     problem: isOwn ? null : (link?.problem ?? null),
   };

@@ -6,7 +6,7 @@ import type { Frozen, Lineage } from "@quipu/core";
 import type { ControllerStatus } from "@quipu/shard";
 import { z } from "zod";
 import type { Capacity } from "../controllers/capacity-watch.ts";
-import { stoppedReplicaSchema } from "../peers/node-report.ts";
+import { sicknessSchema, stoppedReplicaSchema } from "../peers/node-report.ts";
 
 const address = z.object({ host: z.string(), port: z.number().int() });
 const count = z.number().int();
@@ -124,7 +124,7 @@ const clusterSchema = z
           })
           .exactOptional()
           .describe("Absent unless it is reachable and serves"),
-        diskProblem: z.string().exactOptional().describe("Why its disk keeps it from serving; absent: it is well"),
+        sickness: sicknessSchema.exactOptional().describe("What keeps it from serving; absent: it is well"),
         stalledShards: z
           .array(count)
           .readonly()

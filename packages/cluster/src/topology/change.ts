@@ -80,6 +80,7 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "placeOrphans":
     case "suspectNode":
     case "refuteSuspicion":
+    case "setAside":
     case "evictNode":
       return changeDatastoreNode(state, change);
     case "beginUpload":

@@ -36,6 +36,8 @@ export type DatastoreNodeChange =
   /** A node also gets room when its shards shrink or move. */
   | { readonly type: "placeOrphans" }
   | { readonly type: "refuteSuspicion"; readonly member: MemberId }
+  /** A sick node leaves its leaderships to the other replicas, or takes them back. */
+  | { readonly type: "setAside"; readonly member: MemberId; readonly isAside: boolean }
   /** `suspicion` counts the suspicions of the member, from 1. */
   | { readonly type: "suspectNode"; readonly member: MemberId; readonly suspicion: number }
   /** With a `suspicion`, it has no effect once the member has refuted that. */
@@ -74,6 +76,9 @@ export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeC
     case "refuteSuspicion":
       if (!process.isSuspected) return noWrites;
       return withNode(registry, { ...node, process: { ...process, isSuspected: false } });
+    case "setAside":
+      if ((process.isAside ?? false) === change.isAside) return noWrites;
+      return withNode(registry, { ...node, process: { ...process, isAside: change.isAside || undefined } });
     case "evictNode": {
       const isRefuted = !process.isSuspected || change.suspicion !== process.suspicions;
       if (change.suspicion !== undefined && isRefuted) return noWrites;
@@ -199,6 +204,7 @@ export function shardLeaderOf(registry: NodeRegistry | undefined, placement: Pla
 
 function fittestOf(nodes: readonly RegisteredNode[]): RegisteredNode | undefined {
   const trusted = nodes.filter(({ process }) => process?.isSuspected !== true);
-  const inState = (wanted: RegisteredNode["state"]) => trusted.find(({ state }) => state === wanted);
+  const inState = (wanted: RegisteredNode["state"]) =>
+    trusted.find(({ state, process }) => state === wanted && process?.isAside !== true);
   return inState("active") ?? inState("joining") ?? trusted[0] ?? nodes[0];
 }

@@ -42,6 +42,8 @@ export interface NodeProcess {
   /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
   readonly suspicions: number;
   readonly isSuspected: boolean;
+  /** Set while it is sick. It then leads only what no other node can. */
+  readonly isAside?: true | undefined;
 }
 
 export interface NodeRegistry {
@@ -61,6 +63,7 @@ const processSchema = z.object({
   seat: count,
   suspicions: count,
   isSuspected: z.boolean(),
+  isAside: z.literal(true).optional(),
 });
 
 export const registrySchema: z.ZodType<NodeRegistry> = z.object({

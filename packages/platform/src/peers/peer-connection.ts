@@ -37,7 +37,6 @@ export class PeerConnection {
   readonly startedMs: number;
   /** The monotonic time at which the last bytes arrived. */
   heardMs: number;
-  roundTripMs: number | undefined;
   /** Counts this connection alone, until {@link PeerConnection.open} adds it to the totals of a node. */
   traffic: Traffic = newTraffic();
   readonly #services: ConnectionServices;
@@ -52,6 +51,9 @@ export class PeerConnection {
   /** True if a datagram was sent since the last heartbeat. The other side then needs no ping. */
   #hasSent = false;
   #beatsUnused = 0;
+  #roundTripMs: number | undefined;
+  /** The time of the first ping since the last pong. */
+  #pingedMs: number | undefined;
   #isClosed = false;
   /** The monotonic time at which this node closed its sending side. It sends nothing afterwards. */
   #endedMs: number | undefined;
@@ -67,6 +69,12 @@ export class PeerConnection {
     socket.on("data", (chunk: Buffer) => this.#received(chunk));
     socket.on("error", (error) => (this.#socketError ??= describeFailure(error)));
     socket.on("close", () => this.#closed(this.#socketError ?? "the other side closed the connection"));
+  }
+
+  /** The time of the last round trip, or of the one in progress if that is longer. */
+  get roundTripMs(): number | undefined {
+    if (this.#roundTripMs === undefined || this.#pingedMs === undefined) return this.#roundTripMs;
+    return Math.max(this.#roundTripMs, this.#services.clock.monotonicMs() - this.#pingedMs);
   }
 
   get isOpen(): boolean {
@@ -168,6 +176,7 @@ export class PeerConnection {
     if (hasSent && this.#silentBeats <= 2) return;
     const payload = Buffer.allocUnsafe(8);
     payload.writeDoubleLE(nowMs);
+    this.#pingedMs ??= nowMs;
     this.post(linkKind.ping, payload);
   }
 
@@ -199,7 +208,8 @@ export class PeerConnection {
   #pong(payload: Uint8Array): void {
     const sentMs = new DataView(payload.buffer, payload.byteOffset, payload.length).getFloat64(0, true);
     const roundTripMs = this.heardMs - sentMs;
-    if (roundTripMs >= 0) this.roundTripMs = roundTripMs;
+    this.#pingedMs = undefined;
+    if (roundTripMs >= 0) this.#roundTripMs = roundTripMs;
   }
 
   #closed(reason: string): void {

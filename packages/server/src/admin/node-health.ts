@@ -3,7 +3,7 @@
  * use it. It needs only the node's status, so every program with that status gets the same result.
  */
 import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
-import { type ErrorCode, writeWatchName } from "@quipu/core";
+import { type ErrorCode, type NodePart, sicknessText, writeWatchName } from "@quipu/core";
 
 export interface NodeHealth {
   /** False if the node refuses or delays some changes. */
@@ -90,8 +90,8 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
   const own = cluster?.nodes.find(({ name }) => name === cluster.name);
-  if (own?.diskProblem !== undefined)
-    return refusing("NOT_READY", `The disk of this server ${own.diskProblem}. ${diskAdvice}`);
+  if (own?.sickness !== undefined)
+    return refusing("NOT_READY", `T${sicknessText(own.sickness, "this server").slice(1)}. ${adviceFor([own])}`);
   const stopped = stoppedHealth(status);
   if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
   if (!ready) {
@@ -222,7 +222,22 @@ function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undef
   );
 }
 
-const diskAdvice = "Check that disk, or replace its node.";
+const adviceByPart: Readonly<Record<NodePart, string>> = {
+  disk: "Check that disk, or replace its node.",
+  process: "Give that process more processor time or memory, or replace its node.",
+  network: "Repair its network, or replace the node.",
+  datastore: "Repair its network, or replace the node.",
+};
+
+function adviceFor(nodes: readonly ClusterPeerStatus[]): string {
+  return [...new Set(nodes.flatMap(({ sickness }) => (sickness ? adviceByPart[sickness.part] : [])))].join(" ");
+}
+
+/** Returns the end of a sentence that names some nodes: the sicknesses among them, and what to do. */
+function whySick(nodes: readonly ClusterPeerStatus[]): string {
+  const sick = sicknesses(nodes);
+  return sick.length === 0 ? "." : `: ${sick.join("; ")}. ${adviceFor(nodes)}`;
+}
 
 /** Returns the nodes that have a shard. Those that are about to give it up, and that no longer vote, do not count. */
 function replicasOf({ nodes }: ClusterStatus, { replicas, move }: ClusterShardStatus): readonly ClusterPeerStatus[] {
@@ -245,24 +260,19 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
 
 /** Describes the shards for which changes have been waiting on nodes that are well themselves, and the known causes. */
 function stalledText(cluster: ClusterStatus): string | undefined {
-  const waiting = cluster.nodes.filter(({ stalledShards, diskProblem }) => stalledShards && diskProblem === undefined);
+  const waiting = cluster.nodes.filter(({ stalledShards, sickness }) => stalledShards && sickness === undefined);
   const stalled = cluster.shards.filter(({ shard }) => waiting.some((node) => node.stalledShards?.includes(shard)));
   if (stalled.length === 0) return undefined;
   const replicas = cluster.nodes.filter((node) => stalled.some((each) => replicasOf(cluster, each).includes(node)));
   const away = replicas.filter(({ isReachable }) => !isReachable);
-  const causes = [
-    ...diskProblems(replicas),
-    ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} not reachable`]),
-  ];
+  const causes = [...sicknesses(replicas), ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} not reachable`])];
   const unknown = cluster.datastore === undefined ? "the logs of the nodes may say why" : "check the datastore";
   const which = `${shardNames(stalled.map(({ shard }) => shard))} ${stalled.length === 1 ? "makes" : "make"}`;
   return `Some changes are waiting on ${names(waiting)}, because ${which} no progress: ${causes.join("; ") || unknown}.`;
 }
 
-function diskProblems(nodes: readonly ClusterPeerStatus[]): readonly string[] {
-  return nodes.flatMap(({ name, diskProblem }) =>
-    diskProblem === undefined ? [] : `the disk of ${name} ${diskProblem}`,
-  );
+function sicknesses(nodes: readonly ClusterPeerStatus[]): readonly string[] {
+  return nodes.flatMap(({ name, sickness }) => (sickness === undefined ? [] : sicknessText(sickness, name)));
 }
 
 /**
@@ -312,7 +322,10 @@ function healthInDatastore({ name, nodes, shards, planning }: ClusterStatus, isW
       `${shardNames(single)} ${have(single)} only one replica, so a failure would pause changes for some seconds`,
     );
   if (remarks.length > 0)
-    return { acceptsChanges: true, sentence: `The cluster accepts changes, but ${remarks.join("; ")}.` };
+    return {
+      acceptsChanges: true,
+      sentence: `The cluster accepts changes, but ${remarks.join("; ")}${whySick(nodes)}`,
+    };
   return { acceptsChanges: true, sentence: relayOf({ name, nodes }) ?? readyText(nodes.length, isWell) };
 }
 
@@ -340,12 +353,10 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
     isKeptHere && (serving <= majorityOf(voters.length) || nodesToSpare(cluster) <= 0)
       ? ` If one more node fails, ${who} accept changes.`
       : "";
-  const sick = diskProblems(away);
-  const why = sick.length === 0 ? "." : `: ${sick.join("; ")}. ${diskAdvice}`;
   const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
   return {
     acceptsChanges: true,
-    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${why}${left}`,
+    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${whySick(away)}${left}`,
   };
 }
 

@@ -176,8 +176,8 @@ class ClusterRuntime implements NodeRuntime {
     if (this.isServing) return undefined;
     const { lost } = this.#options.watch;
     if (lost !== undefined) return `its files: ${lost.message}`;
-    const { diskProblem } = this.#control;
-    if (diskProblem !== undefined) return `its disk, which ${diskProblem}`;
+    const { sickness } = this.#control;
+    if (sickness !== undefined) return `its ${sickness.part}, which ${sickness.text}`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;
@@ -572,6 +572,10 @@ function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort
     },
     ownHosts,
     measure: () => (meter ??= new UsageMeter()).measure(memoryBytesOf(configuration)),
+    cpuMs: () => {
+      const { user, system } = process.cpuUsage();
+      return (user + system) / 1000;
+    },
   };
 }
 

@@ -78,9 +78,9 @@ const node: Families = [
       "1 while the node accepts changes. 0: quipu status says why.",
       (s) => healthOf(s).acceptsChanges,
     ],
-    quipu_node_disk_sick: [
-      "1 while a sync of the node's log hangs, or its disk is far slower than those of the other nodes.",
-      (s) => s.cluster?.nodes.some(({ name, diskProblem }) => name === s.cluster?.name && diskProblem !== undefined),
+    quipu_node_sick: [
+      "1 while the node's disk hangs, or its disk, process or network is far slower than those of the other nodes.",
+      (s) => s.cluster?.nodes.some(({ name, sickness }) => name === s.cluster?.name && sickness !== undefined),
     ],
     quipu_node_overloaded: [
       "1 while the node refuses changes because a limit is reached, or the disk is full.",

@@ -142,6 +142,11 @@ export class SimulatedNetwork {
     return hit(rates.frameRepeated) ? [delayUs, this.#delayUs(link, true)] : [delayUs];
   }
 
+  /** The time of a ping and its answer, without jitter. */
+  roundTripUs(one: number, other: number): number {
+    return 2 * this.#options.rates.latencyUs + this.#link(one, other).slowUs + this.#link(other, one).slowUs;
+  }
+
   /** True if the link is cut in at least one direction. */
   isCutBetween(one: number, other: number): boolean {
     return this.#link(one, other).isCut || this.#link(other, one).isCut;

@@ -49,7 +49,7 @@ interface Link {
 }
 
 type PortScheduler = Pick<Scheduler, "nowUs" | "schedule">;
-type PortNetwork = Pick<SimulatedNetwork, "port" | "controlDelaysUs" | "isCutBetween">;
+type PortNetwork = Pick<SimulatedNetwork, "port" | "controlDelaysUs" | "isCutBetween" | "roundTripUs">;
 
 /** All peer ports of a cluster. */
 export class PeerPorts {
@@ -115,9 +115,10 @@ class PeerPort implements PeerLinks {
       reachable: isReachable,
       node: known && known.#self.node,
       cluster: known && known.#self.cluster,
+      roundTripMs:
+        isReachable && known ? this.#all.network.roundTripUs(this.#owner.node, known.#owner.node) / 1_000 : undefined,
       // Only the status shows the rest.
       member: undefined,
-      roundTripMs: undefined,
       queuedBytes: 0,
       bytesSent: 0,
       bytesReceived: 0,

@@ -61,7 +61,7 @@ export class WholeNode implements NodeUnderTest {
       ...{ cluster, clock, random, failpoints, onFatal },
       // The control plane logs an error only for a bug.
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
-      machine: { openLinks, ownHosts: () => [], measure: () => usage },
+      machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
       node: () => this.#node,
       shards: swarm.shards,
       plannerSettings: plannerSettingsOf(swarm),

@@ -23,7 +23,7 @@ const settings = { linkMs: 0, refuteMs: 0 };
 export function enterAlone({ clock, random, onFatal, ...entry }: LonePorts): Promise<DatastoreMember> {
   const control = new ControlPlane({
     cluster: { listen: addressOf(1), name: undefined, peers: new Map(), join: [], advertise: undefined, labels: [] },
-    machine: { openLinks: () => Promise.resolve(noLinks), ownHosts: () => [], measure: () => usage },
+    machine: { openLinks: () => Promise.resolve(noLinks), ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
     ...{ clock, random, onFatal, log: silentLog, version: "simulated", shards: undefined },
     ...{ node: nothing, onWaiting: nothing, hasLostFiles: () => false },
   });

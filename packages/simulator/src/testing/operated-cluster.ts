@@ -52,6 +52,7 @@ export class OperatedCluster extends PlacedCluster {
       {
         port: (node, _incarnation, _beforeSend, linked) => this.#linkedNetwork(node, linked),
         controlDelaysUs: (from, to) => (this.#isCut(from, to) ? [] : [1_000]),
+        roundTripUs: () => 2_000,
         isCutBetween: (from, to) => this.#isCut(from, to),
       },
     );
@@ -125,6 +126,7 @@ export class OperatedCluster extends PlacedCluster {
           Promise.resolve(this.#ports.open({ node: number, incarnation, beforeSend: () => undefined }, options)),
         ownHosts: () => [],
         measure: () => usage,
+        cpuMs: () => 0,
       },
       node: () => host.node,
       monitor: this.monitor,

@@ -25,6 +25,8 @@ export interface ExternalEngineOptions {
   readonly onDamage?: (error: QuipuError, parameters: string) => void;
   /** Called when appends have failed for good although the service answers reads, for example because it is read-only. */
   readonly onRefusal?: (error: QuipuError) => void;
+  /** Called with each read of the head of an open log when it begins, so that it can be timed. */
+  readonly onHeadRead?: (log: string, read: Promise<unknown>) => void;
   /**
    * Called when a log has gone back in time. `check` asks the service again, and rejects with {@link LogRewound} if that
    * is still so. It must not reject.
@@ -74,6 +76,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,
         onDamage: (error) => options.onDamage?.(error, parameters),
+        onHeadRead: (read) => options.onHeadRead?.(name, read),
         onRefusal: (error) => options.onRefusal?.(error),
       });
     },

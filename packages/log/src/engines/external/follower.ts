@@ -24,6 +24,7 @@ export interface FollowerOptions {
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
   readonly ticks: PollTicks;
+  readonly onHeadRead: (read: Promise<unknown>) => void;
   /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
   /** Called if the log is damaged or a reader threw. Delivery stops. */
@@ -71,6 +72,7 @@ export class Follower implements ReaderSource {
     this.#index = new BatchIndex(settings.indexMax, head.nextBatch);
     this.heads = new Heads(log, describe, head, {
       changed: () => this.#headChanged(),
+      reading: options.onHeadRead,
       damaged: (error) => this.fail(error),
     });
     const seed = checksumSeed(options.name);

@@ -11,6 +11,8 @@ import { SharedCall } from "./shared-call.ts";
 export interface HeadsHooks {
   /** Called when `head` has become the newest known. */
   changed(head: LogHead): void;
+  /** Called when a read begins. */
+  reading(read: Promise<unknown>): void;
   /** Called when the service returned an impossible head. */
   damaged(error: QuipuError): void;
 }
@@ -45,7 +47,7 @@ export class Heads {
   /** Reads the head cheaply, if the service supports that. The result may be older than the newest known head. */
   async recent(): Promise<void> {
     if (this.#log.recent === undefined) await this.fresh();
-    else this.learn(await this.#log.recent());
+    else this.learn(await this.#told(this.#log.recent()));
   }
 
   /**
@@ -66,10 +68,15 @@ export class Heads {
     this.#hooks.changed(newest);
   }
 
+  #told(read: Promise<LogHead>): Promise<LogHead> {
+    this.#hooks.reading(read);
+    return read;
+  }
+
   async #readNow(): Promise<LogHead> {
     const before = this.#newest;
     try {
-      const head = await this.#log.head();
+      const head = await this.#told(this.#log.head());
       if (!isAtLeast(head, before)) throw this.#wentBack(before, head);
       this.learn(head);
       return this.#newest;

@@ -28,6 +28,7 @@ export interface ExternalLogletOptions {
   readonly ticks: PollTicks;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
+  readonly onHeadRead: (read: Promise<unknown>) => void;
   readonly onRefusal: (error: QuipuError) => void;
   readonly onRewind: ((check: () => Promise<unknown>) => Promise<void>) | undefined;
 }

@@ -2,18 +2,19 @@
 import type { Disk, DiskFile } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
-import { SyncTimes } from "../src/health/sync-times.ts";
+import { CallTimes } from "../src/health/call-times.ts";
+import { timedDisk } from "../src/health/timed-disk.ts";
 
 test.each([
-  ["wal/wal-unfinished", 0],
+  ["wal/wal-unfinished", undefined],
   ["wal/wal-000001", 4_000],
-])("a write to %s that hangs", async (path, runningMs) => {
+])("a write to %s that hangs", async (path, delayMs) => {
   const clock = new ManualClock();
-  const times = new SyncTimes(clock);
+  const times = new CallTimes(clock, "a sync");
   const hanging: Pick<DiskFile, "writeAndSync"> = { writeAndSync: () => new Promise(() => undefined) };
   const disk: Pick<Disk, "open"> = { open: () => Promise.resolve(hanging as DiskFile) };
-  const file = await times.watch(disk as Disk).open(path, { create: "new" });
+  const file = await timedDisk(disk as Disk, times).open(path, { create: "new" });
   void file.writeAndSync(new Uint8Array(1), 0);
   clock.advance(4_000);
-  expect(times.runningMs).toBe(runningMs);
+  expect(times.reading?.delayMs).toBe(delayMs);
 });

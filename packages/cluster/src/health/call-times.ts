@@ -1,0 +1,58 @@
+/** Times the calls to a disk or a datastore, including those that have not ended yet. */
+import type { Clock } from "@quipu/core";
+import { patienceMs, type Reading, slowMs } from "./gauge.ts";
+
+/** A call in progress lags after this time. It is twice the interval of reports. */
+const laggingMs = 1_000;
+/** The time for which a finished call says something about the next one. */
+const recentMs = 2_000;
+
+export class CallTimes {
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #call: string;
+  /** The start times of the calls in progress, oldest first. */
+  readonly #running: number[] = [];
+  #lastMs = 0;
+  #endedMs = -Infinity;
+  /** The start of the current series of slow calls. Undefined if the last one was fast. */
+  #slowSinceMs: number | undefined;
+
+  /** `call` names one for an operator, such as "a sync". */
+  constructor(clock: Pick<Clock, "monotonicMs">, call: string) {
+    this.#clock = clock;
+    this.#call = call;
+  }
+
+  /** Times a call that has just begun, and returns it. */
+  readonly time = <Result>(call: Promise<Result>): Promise<Result> => {
+    const sinceMs = this.#clock.monotonicMs();
+    this.#running.push(sinceMs);
+    const ended = (): void => this.#ended(sinceMs);
+    call.then(ended, ended);
+    return call;
+  };
+
+  /** Undefined if there has been no call lately. */
+  get reading(): Reading | undefined {
+    const nowMs = this.#clock.monotonicMs();
+    const isRecent = nowMs - this.#endedMs < recentMs;
+    if (!isRecent && this.#running.length === 0) return undefined;
+    const runningMs = nowMs - (this.#running[0] ?? nowMs);
+    const delayMs = Math.round(Math.max(isRecent ? this.#lastMs : 0, runningMs));
+    if (runningMs >= laggingMs) {
+      const lag = `has not finished ${this.#call} for ${Math.floor(runningMs / 1000)} s`;
+      return { delayMs, lag, isHung: runningMs >= patienceMs };
+    }
+    const isSlow = isRecent && this.#endedMs - (this.#slowSinceMs ?? this.#endedMs) >= patienceMs;
+    return { delayMs, lag: isSlow ? `takes ${delayMs} ms for ${this.#call}` : undefined };
+  }
+
+  #ended(sinceMs: number): void {
+    const nowMs = this.#clock.monotonicMs();
+    this.#running.splice(this.#running.indexOf(sinceMs), 1);
+    const beganMs = sinceMs - this.#endedMs < recentMs ? this.#slowSinceMs : undefined;
+    this.#lastMs = nowMs - sinceMs;
+    this.#endedMs = nowMs;
+    this.#slowSinceMs = this.#lastMs < slowMs ? undefined : (beganMs ?? sinceMs);
+  }
+}

@@ -1,0 +1,173 @@
+/**
+ * Makes a node step aside while its disk, its process, its network or its connection to the datastore is far slower
+ * than those of the other nodes (docs/design/health.md). It then costs the cluster no more than a dead node.
+ *
+ *              a part lags, and the others can do without the node
+ *     serving ─────────────────────────────────────────────────► aside: it leads nothing, and refuses clients
+ *             ◄─────────────────────────────────────────────────
+ *              5 s without a lag, or the others need it again
+ */
+import { type Disk, type NodePart, nodeParts, QuipuError, type Sickness, sicknessText } from "@quipu/core";
+import type { WriteGate } from "@quipu/shard";
+import type { ReachedPeer } from "../peers/control-channel.ts";
+import type { NodeContext } from "../peers/node-context.ts";
+import type { NodeReport } from "../peers/node-report.ts";
+import { CallTimes } from "./call-times.ts";
+import type { Reading } from "./gauge.ts";
+import { LinkDelays } from "./link-delays.ts";
+import { ProcessPauses } from "./process-pauses.ts";
+import { probeDisk } from "./timed-disk.ts";
+
+export interface HealthWatchOptions extends Pick<NodeContext, "clock" | "log" | "machine" | "node"> {
+  readonly gate?: WriteGate | undefined;
+  /** Called when the node has stepped aside. */
+  readonly onAside?: (() => void) | undefined;
+}
+
+/** The other nodes, as this one sees them. */
+export interface HealthPeers {
+  readonly peers: readonly ReachedPeer[];
+  /** The reports of the reachable ones. */
+  readonly othersNow: readonly NodeReport[];
+}
+
+/** Another node is better off if it is this many times as fast. */
+const fasterBy = 5;
+/**
+ * The time without a lag after which a node serves again. It triples whenever the lag soon returns, because some
+ * sicknesses show only under load.
+ */
+const calmMsMin = 5_000;
+const calmMsMax = 300_000;
+const backoffResetMs = 300_000;
+/** The delay of a datastore that refuses the node's connections. */
+const unreachableMs = 1_000_000;
+
+interface Lag extends Sickness {
+  readonly delayMs: number;
+  /** The monotonic time at which it was last seen. */
+  readonly seenMs: number;
+}
+
+export class HealthWatch {
+  readonly syncs: CallTimes;
+  readonly datastoreReads: CallTimes;
+  readonly #options: HealthWatchOptions;
+  readonly #links = new LinkDelays();
+  /** Undefined until the node has peers. */
+  #pauses: ProcessPauses | undefined;
+  /** Set while the node stands aside. */
+  #aside: Lag | undefined;
+  /** Set while this node cannot use a datastore that others can. They then evict it, even if they need its replicas. */
+  #cutOff: Lag | undefined;
+  #calmMs = calmMsMin;
+  #returnedMs = -Infinity;
+  /** The reports of the previous check. A node whose event loop is blocked sends no new one. */
+  #earlier: readonly NodeReport[] = [];
+  #probedUpTo = 0;
+
+  constructor(options: HealthWatchOptions) {
+    this.#options = options;
+    this.syncs = new CallTimes(options.clock, "a sync");
+    this.datastoreReads = new CallTimes(options.clock, "a read");
+  }
+
+  close(): void {
+    this.#pauses?.close();
+  }
+
+  /** Undefined if the node may serve. */
+  get sickness(): Sickness | undefined {
+    const { isHung, lag: text } = this.syncs.reading ?? {};
+    if (isHung === true && text !== undefined && !this.#isInDatastore) return { part: "disk", text };
+    const lag = this.#aside ?? this.#cutOff;
+    return lag && { part: lag.part, text: lag.text };
+  }
+
+  get isAside(): boolean {
+    return this.#aside !== undefined;
+  }
+
+  /** The figures that other nodes compare with their own. */
+  get report(): Pick<NodeReport, "delaysMs" | "lagMs" | "sickness"> {
+    const delaysMs = Object.fromEntries(nodeParts.map((part) => [part, this.#readingOf(part)?.delayMs]));
+    return { delaysMs, lagMs: this.#worstLag()?.delayMs, sickness: this.sickness };
+  }
+
+  /** Call it as often as nodes report. */
+  check({ peers, othersNow: reports }: HealthPeers): void {
+    const { clock, machine } = this.#options;
+    const [nowMs, node, earlier, before] = [clock.monotonicMs(), this.#options.node(), this.#earlier, this.#aside];
+    if (reports.length > 0) this.#pauses ??= new ProcessPauses(clock, () => machine.cpuMs());
+    this.#links.sample(nowMs, peers, this.#pauses?.longestMs ?? 0);
+    this.#earlier = reports;
+    const present = this.#worstLag();
+    const lag = present ?? (before && nowMs - before.seenMs < this.#calmMs ? before : undefined);
+    if (lag === undefined || node?.isServing !== true) {
+      this.#cutOff = undefined;
+      return this.#change(before && lag, nowMs);
+    }
+    // Of two nodes with different troubles, only one can be far worse off (K2).
+    const well = reports.filter(
+      ({ ready, delaysMs, lagMs = 0 }) => ready && Math.max(delaysMs?.[lag.part] ?? 0, lagMs) * fasterBy <= lag.delayMs,
+    );
+    // An idle or a silent node does not show that this one is worse off.
+    const isOutdone = well.some((report) => report.delaysMs?.[lag.part] !== undefined && !earlier.includes(report));
+    const isCutOff = present?.part === "datastore" && this.#readingOf("datastore")?.isHung === true;
+    this.#cutOff = isCutOff && (isOutdone || (this.#cutOff !== undefined && well.length > 0)) ? present : undefined;
+    this.#change(node.canBeSparedBy(well) && (isOutdone || before !== undefined) ? lag : undefined, nowMs);
+  }
+
+  /** Tries the disk of a node in a datastore, unless the node has been idle since the last call. */
+  async probe(disk: Disk): Promise<void> {
+    const shards = this.#options.node()?.openShards?.all() ?? [];
+    const upTo = shards.reduce((sum, { machine }) => sum + (machine.appliedLsn % 2 ** 32), 0);
+    if (upTo === this.#probedUpTo) return;
+    this.#probedUpTo = upTo;
+    await this.syncs.time(probeDisk(disk));
+  }
+
+  get #isInDatastore(): boolean {
+    return this.#options.node()?.topology?.isInDatastore === true;
+  }
+
+  #readingOf(part: NodePart): Reading | undefined {
+    if (part === "disk") {
+      const { reading } = this.syncs;
+      // No change waits for the disk of a node in a datastore, so it may be slow.
+      return reading === undefined || reading.isHung === true || !this.#isInDatastore
+        ? reading
+        : { delayMs: reading.delayMs };
+    }
+    if (part === "process") return this.#pauses?.reading;
+    if (part === "network") return this.#links.reading;
+    const problem = this.#options.node()?.logProblem;
+    if (problem === undefined) return this.datastoreReads.reading;
+    return { delayMs: unreachableMs, lag: `has failed: ${problem.slice(0, 200)}`, isHung: true };
+  }
+
+  /** A starved process makes all other parts seem slow, so it comes first. */
+  #worstLag(): Lag | undefined {
+    const seenMs = this.#options.clock.monotonicMs();
+    const lags = nodeParts.flatMap((part) => {
+      const { lag: text, delayMs = 0 } = this.#readingOf(part) ?? {};
+      return text === undefined ? [] : { part, text, delayMs, seenMs };
+    });
+    return lags.find(({ part }) => part === "process") ?? lags.sort((left, right) => right.delayMs - left.delayMs)[0];
+  }
+
+  #change(aside: Lag | undefined, nowMs: number): void {
+    const [{ log, gate, onAside }, wasAside] = [this.#options, this.#aside !== undefined];
+    this.#aside = aside;
+    const text = aside && sicknessText(aside, "this node");
+    if (gate !== undefined) gate.sick = aside && new QuipuError("NOT_READY", `${text}; use another node`);
+    if (wasAside === (aside !== undefined)) return;
+    if (aside === undefined) {
+      this.#returnedMs = nowMs;
+      return log.info({}, "this node serves clients again");
+    }
+    this.#calmMs = nowMs - this.#returnedMs < backoffResetMs ? Math.min(3 * this.#calmMs, calmMsMax) : calmMsMin;
+    log.warn({}, `${text}: it leaves its leaderships and its clients to the others`);
+    onAside?.();
+  }
+}

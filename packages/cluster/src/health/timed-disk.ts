@@ -1,0 +1,45 @@
+/** Finds the calls that show how well a node's disk is. */
+import { type Disk, DiskError, type DiskFile } from "@quipu/core";
+import { unfinishedName } from "@quipu/log";
+import type { CallTimes } from "./call-times.ts";
+
+/** Returns the same disk, with its commits timed. The filling of new segments is not, because nobody waits for it. */
+export function timedDisk(disk: Disk, { time }: CallTimes): Disk {
+  const timed = (file: DiskFile): DiskFile => ({
+    read: (into, position) => file.read(into, position),
+    readNow: (into, position) => file.readNow(into, position),
+    write: (bytes, position) => file.write(bytes, position),
+    sync: () => file.sync(),
+    size: () => file.size(),
+    close: () => file.close(),
+    writeAndSync: (bytes, position) => time(file.writeAndSync(bytes, position)),
+  });
+  return {
+    open: (path, options) =>
+      disk.open(path, options).then((file) => (path.endsWith(unfinishedName) ? file : timed(file))),
+    list: (directory) => disk.list(directory),
+    exists: (path) => disk.exists(path),
+    makeDirectory: (path) => disk.makeDirectory(path),
+    rename: (from, to) => disk.rename(from, to),
+    remove: (path) => disk.remove(path),
+    syncDirectory: (directory) => disk.syncDirectory(directory),
+  };
+}
+
+const probePath = "probe";
+
+/** Writes a byte and syncs it, for a node in a datastore, which has no commits to time. A failure is no delay. */
+export async function probeDisk(disk: Disk): Promise<void> {
+  try {
+    const file = await disk.open(probePath, { create: (await disk.exists(probePath)) ? "no" : "new" });
+    try {
+      // `writeAndSync` may block the event loop.
+      await file.write(new Uint8Array(1), 0);
+      await file.sync();
+    } finally {
+      await file.close();
+    }
+  } catch (error) {
+    if (!(error instanceof DiskError)) throw error;
+  }
+}
