@@ -100,6 +100,8 @@ export type Effect =
   | "shortage met a transaction"
   | "shortage met a hold"
   | "shortage met a split"
+  | "sick node stepped aside"
+  | "stalled shard reported"
   | "ended session refused"
   | "SDK call acknowledged"
   | "SDK transactions shared"

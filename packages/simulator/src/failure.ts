@@ -56,6 +56,9 @@ export type CheckName =
   | "messages"
   | "scan"
   | "history"
+  /** A sick node holds up the others, although they can do without it. */
+  | "sick-minority"
+  | "false-status"
   // Cross-shard transactions.
   | "transaction-torn"
   | "serializability";

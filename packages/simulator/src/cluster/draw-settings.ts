@@ -6,6 +6,7 @@ import { drawFeatures } from "./features.ts";
 import { drawLoneSwarm } from "./lone-swarm.ts";
 import { drawGrowingSwarm, drawPlacedSwarm } from "./placed-swarm.ts";
 import { losingSwarm } from "./service-loss.ts";
+import { drawSickness } from "./sicknesses.ts";
 import { type ClusterSwarm, drawClusterSwarm, type Features } from "./swarm.ts";
 
 /** Arbitrary constants that derive separate random streams from a run's seed. */
@@ -22,6 +23,7 @@ const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const plannerSeed = 0x91a2;
 const resolutionSeed = 0x2e501;
+const sicknessSeed = 0x51c4;
 const datastoreSeed = 0xe871;
 
 /** A transaction over shards may have several copies of a set in one record. */
@@ -56,6 +58,10 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
         ? 5_000
         : 0,
     resolvesTransactions: new SeededRandom((seed ^ resolutionSeed) >>> 0).chance(1, 4) && others.workloads.length > 0,
+    sickness:
+      mayArchive && fixed.nodes !== 1
+        ? drawSickness(new SeededRandom((seed ^ sicknessSeed) >>> 0), fixed.isInDatastore === true)
+        : "none",
     separatesHashes: later.chance(9, 10),
     disturbsBootstrap: later.chance(1, 4),
     adminRequests: later.chance(1, 3) ? 2_000 : 0,

@@ -28,6 +28,7 @@ export function drawFeatures(
   Features,
   | "archives"
   | "forwardingLimits"
+  | "sickness"
   | "recovers"
   | "separatesHashes"
   | "tidyMs"
@@ -186,6 +187,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "shortage met a transaction": (swarm) => hasShortages(swarm) && hasShards(swarm),
   "shortage met a hold": (swarm) => hasShortages(swarm) && runs("sale")(swarm),
   "shortage met a split": (swarm) => hasShortages(swarm) && swarm.splits > 0,
+  "sick node stepped aside": ({ sickness, nodes }) => sickness !== "none" && nodes >= 3,
+  "stalled shard reported": ({ sickness, isInDatastore }) => sickness === "hung disk" && !isInDatastore,
   "ended session refused": runs("users"),
   "SDK call acknowledged": runs("sdk"),
   "SDK transactions shared": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,

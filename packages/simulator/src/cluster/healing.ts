@@ -1,7 +1,7 @@
 /**
  * The second phase of a run, without faults. Every request must be answered, and all nodes must reach the same state
  * and be voters again. Then all stop, start once more, and must have the same state. Each step polls until its
- * condition holds.
+ * condition holds. Some runs end with a {@link SicknessTrial}.
  */
 import type { Random } from "@quipu/core";
 import { hasUnsplitFiles } from "../state-store.ts";
@@ -22,6 +22,7 @@ import type { Load } from "./load.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import { type DirectedLink, drawLastingCut, shuffled } from "./partitions.ts";
 import type { ClusterService } from "./service.ts";
+import { SicknessTrial } from "./sickness-trial.ts";
 import type { Standing } from "./standing.ts";
 import type { ClusterSwarm } from "./swarm.ts";
 
@@ -66,7 +67,7 @@ const overdueMsMax = 1_000;
 const evictionMsMax = 30_000;
 const lookEveryUs = 50_000;
 
-type Step = "resolving" | "quiet" | "stopping" | "restarting" | "done";
+type Step = "resolving" | "quiet" | "stopping" | "restarting" | "sick" | "done";
 
 export class Healing {
   readonly #options: HealingOptions;
@@ -114,6 +115,7 @@ export class Healing {
 
   /** Fails the run if healing takes too long. Called after each event. */
   checkTime(): void {
+    if (this.#step === "sick") return;
     const { scheduler, hosts, load, standing, chains, histories, growth, swarm } = this.#options;
     const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
     // Clients that were refused for a time in doubt can only finish once the clock is trusted.
@@ -208,10 +210,19 @@ export class Healing {
         if (!this.#isConverged()) return;
         living.forEach(checkStates);
         note(`done: ${this.#text}`);
-        this.#step = "done";
-        return;
+        return this.#trySickness();
       default:
     }
+  }
+
+  #trySickness(): void {
+    const { sickness, linkStaysCut, nodes } = this.#options.swarm;
+    if (sickness === "none" || nodes === 1 || this.#living.length === 1) return this.end();
+    this.#step = "sick";
+    // With a cut, less can be demanded.
+    const hasCut = linkStaysCut !== "none" && this.#options.random.chance(1, 4);
+    if (!hasCut) this.#options.network.heal();
+    void new SicknessTrial({ ...this.#options, sickness, hasCut, onEnd: () => this.end() });
   }
 
   /**

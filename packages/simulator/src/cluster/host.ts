@@ -76,6 +76,9 @@ export class ClusterHost {
   /** Damages and repairs the disk of a single node. Undefined if the cluster has more nodes. */
   readonly #loneDisk: LoneDisk | undefined;
   #isStartFaulty = true;
+  #diskDelayUs = 0;
+  /** Completes the operations that wait for a hung disk. */
+  readonly #hung: (() => void)[] = [];
   /** True if a bit has flipped in the directory of a node in a datastore. It may refuse that until it is deleted. */
   #hasFlippedCache = false;
   /** True while a node in a datastore stops because it cannot go on. */
@@ -116,7 +119,7 @@ export class ClusterHost {
     this.disks = new HostDisks({
       split,
       keeps: swarm.crashKeeps,
-      complete: (action) => void scheduler.schedule(this.#faults.latencyUs(), this.#incarnation, action),
+      complete: (action) => this.#complete(action, this.#incarnation),
       onSync: (path) => this.#time.onSync(path),
     });
     this.#loneDisk = swarm.nodes === 1 ? new LoneDisk(this.disks) : undefined;
@@ -574,6 +577,17 @@ export class ClusterHost {
   }
 
   // The disk
+
+  /** Delays each operation of the disk. With Infinity, they hang until the next call. */
+  slowDisk(delayUs: number): void {
+    this.#diskDelayUs = delayUs;
+    for (const complete of this.#hung.splice(0)) complete();
+  }
+
+  #complete(action: () => void, incarnation: ProcessIncarnation): void {
+    if (this.#diskDelayUs === Infinity) this.#hung.push(() => this.#complete(action, incarnation));
+    else this.#around.scheduler.schedule(this.#faults.latencyUs() + this.#diskDelayUs, incarnation, action);
+  }
 
   /** Replaces the machine with one that has empty disks and the same node number. */
   wipe(): void {

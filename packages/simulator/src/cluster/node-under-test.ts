@@ -7,6 +7,7 @@ import type {
   ClusterRequest,
   DatastoreMember,
   MachinePort,
+  NodeStatus,
 } from "@quipu/cluster";
 import type { MemberId } from "@quipu/consensus";
 import type { Clock, Disk, Random } from "@quipu/core";
@@ -60,6 +61,8 @@ export interface NodeUnderTest {
   /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
+  /** The parts of its status that tell its health. Undefined until the node serves. */
+  readonly status: NodeStatus | undefined;
   /** The slots that each node leads, as this one tells its clients. */
   readonly slotsByLeader: ReadonlyMap<number, readonly SlotRange[]>;
   /** True if the first shard has got its state from a snapshot since this start. */

@@ -8,6 +8,7 @@ import type { FaultRates } from "../faults.ts";
 import type { WorkloadShape } from "../model/workload.ts";
 import type { EngineFaultRates } from "./engine-faults.ts";
 import type { LinkCut } from "./partitions.ts";
+import type { SicknessName } from "./sicknesses.ts";
 
 /** Rates of the network's faults; chances are per 10,000 frames. */
 export interface NetworkRates {
@@ -76,6 +77,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly standbyLoadMs: number;
   /** True if nodes mostly get a hint when another one has ended or is cut off. Otherwise it only falls silent. */
   readonly portsRefuse: boolean;
+  /** What a host falls sick with at the end of the run, and in half of these runs during the faults too. */
+  readonly sickness: SicknessName | "none";
   /** True if copies of some disks are recovered after the run, as if all other nodes were lost. */
   readonly recovers: boolean;
   /** True if the cluster is in a datastore, which the service is then ({@link drawDatastoreSwarm}). */
@@ -242,6 +245,7 @@ export type Features = Pick<
   | "isFollowed"
   | "standbyLoadMs"
   | "portsRefuse"
+  | "sickness"
   | "recovers"
   | "grows"
   | "losesBatches"
@@ -269,6 +273,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> 
   isFollowed: false,
   standbyLoadMs: 0,
   portsRefuse: false,
+  sickness: "none",
   recovers: false,
   plans: false,
   plansShards: false,

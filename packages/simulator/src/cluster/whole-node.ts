@@ -5,18 +5,22 @@
 import { NodeBackupSource } from "@quipu/backup";
 import {
   CapacityWatch,
+  chainOf,
   type ClusterAnswer,
   ClusterHandler,
   type ClusterMember,
   ClusterNode,
   type ClusterNodeSettings,
   type ClusterRequest,
+  clusterStatus,
   type ControlPaces,
   ControlPlane,
   type DatastoreMember,
   defaultMembershipSettings,
   defaultPlannerSettings,
+  type NodeStatus,
   type PlannerSettings,
+  presentEngine,
   slotsByLeader,
   watchedShards,
 } from "@quipu/cluster";
@@ -63,6 +67,7 @@ export class WholeNode implements NodeUnderTest {
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
       machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
       node: () => this.#node,
+      gate: swarm.sickness === "none" ? undefined : this.#gate,
       shards: swarm.shards,
       plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
@@ -104,7 +109,7 @@ export class WholeNode implements NodeUnderTest {
     const member = await this.#enter();
     entered(member, control.startMode.name);
     const gate = this.#gate;
-    const gated = swarm.isFollowed || swarm.shortages > 0 ? { gate } : {};
+    const gated = swarm.isFollowed || swarm.shortages > 0 || swarm.sickness !== "none" ? { gate } : {};
     this.#node = new ClusterNode({
       ...gated,
       ...member,
@@ -220,6 +225,23 @@ export class WholeNode implements NodeUnderTest {
 
   get isServing(): boolean {
     return !this.#isStopping && this.#node?.isServing === true;
+  }
+
+  get status(): NodeStatus | undefined {
+    const [node, control] = [this.#node, this.#control];
+    if (node === undefined || this.#opened === undefined) return undefined;
+    const { name, listed } = control.startMode;
+    const { peers = [], reports = new Map() } = control.peers ?? {};
+    const cluster = clusterStatus({
+      ...{ name, listed, node, peers, reports, cluster: 1, view: node.view, own: control.report },
+      ...{ datastore: this.#options.service?.service.description, waitingFor: undefined, removal: control.removal },
+    });
+    const shards = [...(node.openShards?.entries() ?? [])].map(([shard, { failure }]) => {
+      return { chain: chainOf(node.logOf(shard).log), isStopped: failure !== undefined };
+    });
+    const [ready, engine, { overloaded }] = [control.isServing, presentEngine(node.log), this.#opened.handler];
+    // The rest is about parts that only a server has.
+    return { ready, engine, overloaded, cluster, shards } as Partial<Record<keyof NodeStatus, unknown>> as NodeStatus;
   }
 
   get hasInstalledSnapshot(): boolean {

@@ -29,6 +29,7 @@ import { PeerPorts } from "../cluster/peer-ports.ts";
 import { Promises } from "../cluster/promises.ts";
 import { ServiceLoss } from "../cluster/service-loss.ts";
 import { ClusterService } from "../cluster/service.ts";
+import { inflict } from "../cluster/sicknesses.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { TotalLoss } from "../cluster/total-loss.ts";
@@ -77,6 +78,7 @@ const eventsMax = 3_000_000;
 const serviceSeed = 0x5e41;
 const growthSeed = 0x6207;
 const lossSeed = 0x1055;
+const sicknessSeed = 0x51c5;
 const locationSeed = 0x91ace;
 
 /** One simulated run. The same options always give the same trace. */
@@ -113,6 +115,8 @@ export class ClusterSimulation {
   /** The time at which the faults began. Undefined while they wait for the bootstrap. */
   #faultsSinceUs: number | undefined;
   #failure: SimulationFailure | undefined;
+  /** Ends the sickness of the fault phase. */
+  #heal: (() => void) | undefined;
 
   constructor(options: ClusterSimulationOptions) {
     const { seed, trace = new Trace(), coverage = new ClusterCoverage() } = options;
@@ -222,6 +226,7 @@ export class ClusterSimulation {
     this.#faultsSinceUs = this.#scheduler.nowUs;
     this.#chaos.start();
     this.#growth.start();
+    this.#maybeSicken();
     if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
     new TotalLoss({
       random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
@@ -229,6 +234,16 @@ export class ClusterSimulation {
       isOn: () => this.#hasFaults,
       progress: () => this.#load.progress,
     }).start();
+  }
+
+  /** Lets a sickness meet the workloads and the other faults. */
+  #maybeSicken(): void {
+    const [{ sickness, grows }, hosts] = [this.#swarm, this.#hosts];
+    const random = new SeededRandom((this.#seed ^ sicknessSeed) >>> 0);
+    // A cluster cannot grow while one of its nodes hangs.
+    if (sickness === "none" || grows || random.chance(1, 2)) return;
+    const options = { random, hosts, scheduler: this.#scheduler, network: this.#network, service: this.#service };
+    this.#heal = inflict(sickness, hosts[random.below(hosts.length)] as ClusterHost, options);
   }
 
   get #hasFaults(): boolean {
@@ -245,6 +260,7 @@ export class ClusterSimulation {
     const isOver = this.#swarm.grows ? this.#growth.isOver : this.#load.progress >= 1;
     if (!isOver && this.#scheduler.nowUs - this.#faultsSinceUs <= this.#swarm.chaosMsMax * 1000) return;
     this.#isFaulty = false;
+    this.#heal?.();
     this.#healing.begin();
   }
 

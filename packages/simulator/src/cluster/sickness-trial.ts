@@ -1,0 +1,213 @@
+/**
+ * The last phase of some runs: hosts of a healthy cluster fall sick, and are never healed. Clients of the other nodes
+ * keep writing to every shard. If the well nodes can do without the sick ones, they must serve as fast as before. In any
+ * case, their status must be true in both directions (docs/design/health.md).
+ */
+import { QuipuError } from "@quipu/core";
+import { healthOf, nodesToSpare } from "quipudb/admin/node-health";
+import type { Effects } from "../effects.ts";
+import { check } from "../failure.ts";
+import { CallbackCaller } from "../workloads/asker.ts";
+import type { ClusterHost } from "./host.ts";
+import { shuffled } from "./partitions.ts";
+import { inflict, type SicknessesOptions, type SicknessName } from "./sicknesses.ts";
+
+export interface SicknessTrialOptions extends SicknessesOptions {
+  readonly sickness: SicknessName;
+  /** True if a link between two nodes is cut. They may then be unable to do without the node that relays. */
+  readonly hasCut: boolean;
+  readonly effects: Effects;
+  readonly guard: (action: () => void) => void;
+  readonly onEnd: () => void;
+}
+
+/** The client of one shard. */
+interface Writer {
+  readonly key: Uint8Array;
+  /** The time of the first attempt of the write in progress. */
+  sinceMs: number | undefined;
+  /** The times that its writes took in the current part of the trial. */
+  tookMs: number[];
+}
+
+const lookMs = 250;
+/** The time within which a restarted cluster is healthy. */
+const startMsMax = 20_000;
+/** The time for which it must stay healthy, and its writes are timed. */
+const healthyMs = 1_500;
+/** The time within which a status tells of a stalled shard. */
+const statusMsMax = 5_000;
+/** The time within which a sick node has stepped aside, and the end of the trial. */
+const asideMsMax = 8_000;
+const sickMs = 11_000;
+/** The longest wait for a write if a disk hangs, with the pause of its client. */
+const hungMsMax = 2_500;
+
+export class SicknessTrial {
+  readonly #options: SicknessTrialOptions;
+  #well: readonly ClusterHost[];
+  #sick: readonly ClusterHost[] = [];
+  #writers: readonly Writer[] = [];
+  #part: "starting" | "healthy" | "falling sick" | "sick" = "starting";
+  #sinceMs: number;
+  #usualMs = 0;
+  #isSpare = false;
+
+  constructor(options: SicknessTrialOptions) {
+    this.#options = options;
+    this.#well = options.hosts.filter(({ isRetired }) => !isRetired);
+    this.#sinceMs = this.#nowMs;
+    this.#look();
+  }
+
+  get #nowMs(): number {
+    return this.#options.scheduler.nowUs / 1_000;
+  }
+
+  #look(): void {
+    const { scheduler, guard } = this.#options;
+    scheduler.schedule(lookMs * 1_000, undefined, () => {
+      guard(() => this.#advance(this.#nowMs - this.#sinceMs));
+      this.#look();
+    });
+  }
+
+  #advance(passedMs: number): void {
+    if (this.#part === "starting" || this.#part === "healthy") {
+      const alarm = this.#alarm();
+      const mayStart = this.#part === "starting" && passedMs < startMsMax;
+      check(alarm === undefined || mayStart, "false-status", () => `an alarm in a healthy cluster: ${alarm}`);
+      if (this.#part === "starting" && alarm === undefined) this.#beginWrites();
+      else if (this.#part === "healthy" && passedMs >= healthyMs) this.#fallSick();
+      return;
+    }
+    this.#checkStatus();
+    if (this.#isSpare) this.#checkService(passedMs);
+    if (this.#part === "falling sick" && passedMs >= asideMsMax) {
+      this.#part = "sick";
+      for (const writer of this.#writers) writer.tookMs = [];
+    }
+    if (passedMs >= sickMs) this.#end();
+  }
+
+  /** Returns a status that finds fault with a well node, or with the cluster's service. */
+  #alarm(): string | undefined {
+    for (const host of this.#well) {
+      const status = host.process?.status;
+      if (status?.cluster == null) return `${host.name} does not serve`;
+      const { acceptsChanges, sentence } = healthOf(status);
+      const ready = status.cluster.nodes.filter(({ isReady }) => isReady).map(({ name }) => name);
+      if (!acceptsChanges || this.#well.some(({ name }) => !ready.includes(name))) return `${host.name}: ${sentence}`;
+    }
+    return undefined;
+  }
+
+  #beginWrites(): void {
+    [this.#part, this.#sinceMs] = ["healthy", this.#nowMs];
+    const keys = Array.from({ length: 100 }, (_, at) => new TextEncoder().encode(`never set ${at}`));
+    const byShard = new Map(keys.map((key) => [this.#well[0]?.process?.shardOf(key), key]));
+    this.#writers = [...byShard.values()].map((key) => ({ key, sinceMs: undefined, tookMs: [] }));
+    for (const writer of this.#writers) this.#write(writer);
+  }
+
+  /** Sends a write that changes nothing through any well node, and retries it there. */
+  #write(writer: Writer, through?: ClusterHost): void {
+    const { random, scheduler } = this.#options;
+    const host = through && this.#well.includes(through) ? through : (shuffled(this.#well, random)[0] as ClusterHost);
+    const sinceMs = (writer.sinceMs ??= this.#nowMs);
+    let isAnswered = false;
+    const answered = (isDone: boolean): void => {
+      if (isAnswered) return;
+      isAnswered = true;
+      if (isDone) writer.tookMs.push(this.#nowMs - sinceMs);
+      if (isDone) writer.sinceMs = undefined;
+      scheduler.schedule(isDone ? 200_000 : 50_000, undefined, () => this.#write(writer, isDone ? undefined : host));
+    };
+    // The clients of a host that falls sick go elsewhere.
+    scheduler.schedule(1_000_000, undefined, () => this.#well.includes(host) || answered(false));
+    scheduler.schedule(0, host.incarnation, () => {
+      const caller = new CallbackCaller(
+        (answer) => answered(!(answer instanceof QuipuError) && answer.type !== "error"),
+        undefined,
+      );
+      const command = { type: "delete", database: 0, keys: [writer.key] } as const;
+      host.process?.clientHandler?.submit(caller, 0, { type: "write", command });
+    });
+  }
+
+  #fallSick(): void {
+    const { random, sickness, hasCut } = this.#options;
+    [this.#part, this.#sinceMs] = ["falling sick", this.#nowMs];
+    this.#usualMs = Math.max(...this.#writers.flatMap(({ tookMs }) => tookMs));
+    const hosts = shuffled(this.#well, random);
+    const count = sickness === "hung disk" && random.chance(1, 3) ? hosts.length - 1 : 1;
+    [this.#sick, this.#well] = [hosts.slice(0, count), hosts.slice(count)];
+    const status = this.#well[0]?.process?.status;
+    const isCopied = status?.shards.every(({ chain }) => chain.at(-1)?.engine !== "local") === true;
+    this.#isSpare =
+      status?.cluster != null &&
+      count === 1 &&
+      !hasCut &&
+      isCopied &&
+      nodesToSpare(status.cluster) >= 1 &&
+      status.cluster.shards.every(({ replicas }) => replicas.length > 1) &&
+      // Two nodes cannot tell which end of their link is bad.
+      (sickness !== "bad link" || this.#well.length > 1);
+    for (const host of this.#sick) inflict(sickness, host, this.#options);
+  }
+
+  get #longestWaitMs(): number {
+    return Math.max(...this.#writers.map(({ sinceMs = this.#nowMs }) => this.#nowMs - sinceMs));
+  }
+
+  #checkStatus(): void {
+    const { effects, sickness } = this.#options;
+    const isStuck = this.#longestWaitMs >= statusMsMax;
+    for (const host of this.#well) {
+      const status = host.process?.status;
+      if (status === undefined) continue;
+      const { acceptsChanges, sentence } = healthOf(status);
+      const says = (): string => `${sickness} on ${this.#sickNames}, and ${host.name} says: ${sentence}`;
+      const own = status.cluster?.nodes.find(({ name }) => name === host.name);
+      check(own?.sickness === undefined, "false-status", says);
+      check(!isStuck || !acceptsChanges, "false-status", () => `a write has waited for seconds, with ${says()}`);
+      if (isStuck) effects.countOnce("stalled shard reported");
+    }
+  }
+
+  #checkService(passedMs: number): void {
+    const { sickness } = this.#options;
+    const what = `${Math.round(passedMs)} ms after ${sickness} on ${this.#sickNames}`;
+    const waitMsMax = sickness === "hung disk" ? hungMsMax : asideMsMax;
+    check(
+      this.#longestWaitMs <= waitMsMax,
+      "sick-minority",
+      () => `a write has waited ${this.#longestWaitMs} ms, ${what}`,
+    );
+    if (this.#part !== "sick") return;
+    const alarm = this.#alarm();
+    check(alarm === undefined, "false-status", () => `${what}: ${alarm}`);
+    for (const host of this.#well) {
+      const { nodes = [], shards = [] } = host.process?.status?.cluster ?? {};
+      const isCounted = nodes.some(({ name, isReady }) => name === this.#sickNames && isReady);
+      check(!isCounted, "false-status", () => `${host.name} takes it for ready, ${what}`);
+      const led = shards.find(({ leader }) => leader === this.#sickNames);
+      check(led === undefined, "sick-minority", () => `it leads shard ${led?.shard}, ${what}`);
+    }
+  }
+
+  #end(): void {
+    const { effects, sickness, onEnd } = this.#options;
+    for (const { tookMs } of this.#isSpare ? this.#writers : []) {
+      const medianMs = tookMs.toSorted((left, right) => left - right)[tookMs.length >> 1] ?? Infinity;
+      const text = (): string => `a write takes ${medianMs} ms with ${sickness}, and took at most ${this.#usualMs} ms`;
+      check(medianMs <= 2 * this.#usualMs + 20, "sick-minority", text);
+    }
+    if (this.#isSpare) effects.countOnce("sick node stepped aside");
+    onEnd();
+  }
+
+  get #sickNames(): string {
+    return this.#sick.map(({ name }) => name).join(", ");
+  }
+}
