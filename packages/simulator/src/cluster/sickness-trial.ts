@@ -140,7 +140,7 @@ export class SicknessTrial {
     [this.#part, this.#sinceMs] = ["falling sick", this.#nowMs];
     this.#usualMs = Math.max(...this.#writers.flatMap(({ tookMs }) => tookMs));
     const hosts = shuffled(this.#well, random);
-    const count = sickness === "hung disk" && random.chance(1, 3) ? hosts.length - 1 : 1;
+    const count = sickness === "hung disk" && random.chance(1, 2) ? hosts.length - 1 : 1;
     [this.#sick, this.#well] = [hosts.slice(0, count), hosts.slice(count)];
     const status = this.#well[0]?.process?.status;
     const isCopied = status?.shards.every(({ chain }) => chain.at(-1)?.engine !== "local") === true;

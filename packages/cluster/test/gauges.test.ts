@@ -1,0 +1,62 @@
+/** The gauges of a node's health tell a sickness from distance, load and single accidents. */
+import type { PeerStatus } from "@quipu/core";
+import { describe, expect, test } from "vitest";
+import { LinkDelays } from "../src/health/link-delays.ts";
+import { ProcessPauses } from "../src/health/process-pauses.ts";
+
+describe("a process", () => {
+  /** Returns true if it ever lags. `resumesAt` gives the time at which a timer that is due really fires. */
+  function isStarved(resumesAt: (dueMs: number) => number, cpuShare: number): boolean {
+    let [nowMs, next] = [0, { dueMs: 0, callback: (): void => undefined }];
+    const setTimer = (delayMs: number, callback: () => void): (() => void) => {
+      next = { dueMs: nowMs + delayMs, callback };
+      return () => undefined;
+    };
+    const pauses = new ProcessPauses({ monotonicMs: () => nowMs, setTimer }, () => cpuShare * nowMs);
+    while (nowMs < 20_000) {
+      nowMs = resumesAt(next.dueMs);
+      next.callback();
+      if (pauses.reading.lag !== undefined) return true;
+    }
+    return false;
+  }
+  const runsFor = (runMs: number, periodMs: number) => (dueMs: number) =>
+    dueMs % periodMs < runMs ? dueMs : Math.ceil(dueMs / periodMs) * periodMs;
+
+  test.each([
+    ["with a tenth of each 100 ms", runsFor(10, 100), 0.1, true],
+    ["with a quarter of each second", runsFor(250, 1_000), 0.02, true],
+    ["with a tenth of each 3 s", runsFor(300, 3_000), 0.02, true],
+    ["that is busy with turns of 100 ms", runsFor(1, 100), 0.4, false],
+    ["that is paused for a fifth of the time", runsFor(800, 1_000), 0, false],
+    [
+      "that is frozen once, and stutters afterwards",
+      (dueMs: number) => (dueMs < 1_000 || dueMs > 6_200 ? dueMs : Math.max(6_000, dueMs + 20)),
+      0,
+      false,
+    ],
+  ])("%s", (_, resumesAt, cpuShare, expected) => expect(isStarved(resumesAt, cpuShare)).toBe(expected));
+});
+
+describe("a network", () => {
+  function isBad(roundTripsMs: (nowMs: number) => readonly number[], pauseMs: number): boolean {
+    const links = new LinkDelays();
+    for (let nowMs = 0; nowMs < 20_000; nowMs += 500) {
+      const peers = roundTripsMs(nowMs).map((roundTripMs, at) => ({ name: `n${at}`, roundTripMs }) as PeerStatus);
+      links.sample(nowMs, peers, pauseMs);
+      if (links.reading?.lag !== undefined) return true;
+    }
+    return false;
+  }
+  const both = (roundTripMs: number): readonly number[] => [roundTripMs, roundTripMs];
+
+  test.each([
+    ["that has become slow", (nowMs: number) => both(nowMs < 5_000 ? 1 : 100), 0, true],
+    ["that stalls for half of the time", (nowMs: number) => both(nowMs % 2_000 < 1_000 ? 1 : 500), 0, true],
+    ["that was always slower than any distance", () => both(900), 0, true],
+    ["of a node in another region", () => both(150), 0, false],
+    ["with one slow peer", (nowMs: number) => [1, nowMs < 5_000 ? 1 : 900], 0, false],
+    ["that stalls once", (nowMs: number) => both(nowMs >= 5_000 && nowMs < 7_000 ? nowMs - 4_500 : 1), 0, false],
+    ["of a busy process", (nowMs: number) => both(nowMs < 5_000 ? 1 : 200), 100, false],
+  ])("%s", (_, roundTripsMs, pauseMs, expected) => expect(isBad(roundTripsMs, pauseMs)).toBe(expected));
+});
