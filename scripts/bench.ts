@@ -18,6 +18,7 @@ import { benchmarkDatastore, benchmarkDatastoreNodes, benchmarkDatastoreStart } 
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
 import { benchmarkGrowth, benchmarkPlannedGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
+import { benchmarkHandOvers } from "./bench/groups/hand-overs.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
 import { benchmarkHolds } from "./bench/groups/holds.ts";
 import { benchmarkImport } from "./bench/groups/import.ts";
@@ -32,6 +33,7 @@ import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.
 import { benchmarkStandbyLag } from "./bench/groups/standby-lag.ts";
 import { benchmarkGroups } from "./bench/groups/many-groups.ts";
 import { benchmarkScale } from "./bench/groups/scale.ts";
+import { benchmarkSickNodes, sickRows } from "./bench/groups/sick-nodes.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
 import { benchmarkSteps } from "./bench/groups/steps.ts";
@@ -42,8 +44,10 @@ import { benchmarkBudgetEnds, benchmarkBudgets } from "./bench/groups/budgets.ts
 import { benchmarkOtherTransfers, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
-import { refusalOfPage, untilQuiet, writePage } from "./bench/page.ts";
+import { hasSection, refusalOfPage, untilQuiet, writePage, writeSection } from "./bench/page.ts";
 import { type BenchOptions, print } from "./bench/report.ts";
+import { faults } from "./bench/sick/faults.ts";
+import { systems as sickSystems } from "./bench/sick/systems.ts";
 
 type Benchmark = (options: BenchOptions) => Promise<void> | void;
 
@@ -73,6 +77,8 @@ const groups = {
   "cluster-postgres": [benchmarkClusterPostgres, "the SDK on a cluster, beside rows in PostgreSQL"],
   "cluster-cpu": [benchmarkClusterCpu, "processor time of a cluster for each increment"],
   "cluster-failover": [benchmarkClusterFailover, "time without a write when a node is killed"],
+  "sick-nodes": [benchmarkSickNodes, "a hung, slow or full disk, a starved process and a bad link, beside etcd"],
+  "hand-overs": [benchmarkHandOvers, "changes of leader in a healthy cluster at full load"],
   forwarding: [benchmarkForwarding, "increments through a node without a replica of the shard"],
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
@@ -134,14 +140,21 @@ const sections: Readonly<Record<string, readonly GroupName[]>> = {
 
 const described = Object.entries(groups).map(([name, [, what]]) => [name, what] as const);
 
-const help = `Usage: npm run bench -- [--only NAME[,NAME] | --write] [--pairs N] [--scale F] [--nodes N]
+const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--write] [OPTIONS]
 
   --only   which groups (default: all)
 ${described.map(([name, what]) => `             ${name.padEnd(18)} ${what}`).join("\n")}
-  --write  runs the groups of docs/benchmarks.md, and writes that page; needs an idle machine
+  --write  runs the groups of docs/benchmarks.md, and writes that page; needs an idle machine.
+           With --only, it writes the tables of those groups in docs/benchmarks-health.md
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cluster: 3, 5, or 1 for a single process in its place (default 3)
+
+For sick-nodes and hand-overs, which take none of the last three:
+  --rows     of sick-nodes, each alone or with :leader or :follower (default: all)
+               ${faults.map(({ name }) => name).join(",")}
+  --systems  ${sickSystems.map(({ name }) => name).join(",")} (default: all)
+  --minutes  of hand-overs, for each system (default 10)
 
 Needs Linux' /proc and what scripts/install-peers.sh installs: Redis, etcd, ZooKeeper and PostgreSQL.
 `;
@@ -169,7 +182,15 @@ function usage(problem: string): never {
   process.exit(2);
 }
 
-function readArguments(): BenchOptions & { readonly only: readonly GroupName[]; readonly writes: boolean } {
+/** Splits a list of names, all of which must be known. */
+function chosen(what: string, list: string | undefined, known: readonly string[]): readonly string[] | undefined {
+  const names = list?.split(",");
+  const strange = names?.filter((name) => !known.includes(name)) ?? [];
+  if (strange.length > 0) usage(`no such ${what}: ${strange.join(", ")}`);
+  return names;
+}
+
+function readArguments(): BenchOptions & { readonly only: readonly GroupName[] | undefined; readonly writes: boolean } {
   const { values } = parseArgs({
     options: {
       only: { type: "string" },
@@ -177,6 +198,9 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[]; 
       pairs: { type: "string", default: "7" },
       scale: { type: "string", default: "1" },
       nodes: { type: "string", default: "3" },
+      rows: { type: "string" },
+      systems: { type: "string" },
+      minutes: { type: "string", default: "10" },
       help: { type: "boolean", default: false },
     },
   });
@@ -184,24 +208,38 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[]; 
     process.stdout.write(help);
     process.exit(0);
   }
-  if (values.write && values.only !== undefined) usage("--write runs all groups of the page: leave out --only");
-  const only = values.only?.split(",") ?? Object.keys(groups);
-  const strange = only.filter((name) => !Object.hasOwn(groups, name));
-  if (strange.length > 0) usage(`no such group: ${strange.join(", ")}`);
+  const only = chosen("group", values.only, Object.keys(groups)) as readonly GroupName[] | undefined;
+  if (values.write && only?.every(hasSection) === false)
+    usage("--write runs all groups of docs/benchmarks.md: leave out --only");
+  const rows = chosen("row", values.rows, sickRows);
+  const systems = chosen(
+    "system",
+    values.systems,
+    sickSystems.map(({ name }) => name),
+  );
+  const minutes = Number(values.minutes);
+  if (!(minutes > 0)) usage("--minutes: a number above 0");
   const [pairs, scale, nodes] = [Number(values.pairs), Number(values.scale), Number(values.nodes)];
   if (!Number.isSafeInteger(pairs) || pairs < 1) usage("--pairs: a whole number, 1 or more");
   if (!(scale > 0)) usage("--scale: a number above 0");
   if (![1, 3, 5].includes(nodes)) usage("--nodes: 1, 3 or 5");
-  return { only: only as GroupName[], writes: values.write, pairs, scale, nodes };
+  return { only, writes: values.write, pairs, scale, nodes, rows, systems, minutes };
 }
 
 const { only, writes, ...options } = readArguments();
-// Exit normally on a signal, so that the servers that this process started end with it.
-for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, () => process.exit(130));
+// Exit normally on a signal, so that the servers that this process started end with it. The handlers stay, because npm
+// repeats a Ctrl-C, which would otherwise interrupt the cleanup.
+for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => process.exit(130));
 
-if (writes) {
-  const refusal = refusalOfPage(options);
-  if (refusal !== undefined) usage(refusal);
+const refusal = writes ? refusalOfPage(options) : undefined;
+if (refusal !== undefined) usage(refusal);
+if (writes && only !== undefined) {
+  for (const name of only) {
+    await untilQuiet();
+    await groups[name][0](options);
+    writeSection(name);
+  }
+} else if (writes) {
   for (const [title, names] of Object.entries(sections)) {
     print(`\n## ${title}`);
     for (const name of names) {
@@ -215,5 +253,5 @@ if (writes) {
     described.filter(([name]) => !measured.has(name)),
   );
 } else {
-  for (const name of only) await groups[name][0](options);
+  for (const name of only ?? (Object.keys(groups) as GroupName[])) await groups[name][0](options);
 }

@@ -1,8 +1,9 @@
-/** Writes docs/benchmarks.md from one run, and refuses to do so unless its figures can be trusted and repeated. */
+/** Writes the pages of benchmarks from one run, and refuses to do so unless its figures can be trusted and repeated. */
 import { execFileSync } from "node:child_process";
-import { writeFileSync } from "node:fs";
+import { readFileSync, writeFileSync } from "node:fs";
 import os from "node:os";
 import { setTimeout as pause } from "node:timers/promises";
+import { etcdMissing } from "@quipu/processes";
 import { type BenchOptions, printed } from "./report.ts";
 
 const pairsMin = 3;
@@ -29,19 +30,48 @@ export async function untilQuiet(): Promise<void> {
     await pause(1_000);
     if (busyMs() - beforeMs <= 1_000 * busyCoresMax) return;
   }
-  throw new Error("other processes keep this machine busy, so docs/benchmarks.md was not written; stop them first");
+  throw new Error("other processes keep this machine busy, so the page was not written; stop them first");
 }
 
-/** Writes the page from everything that was printed. `others` are the groups that did not run, with their descriptions. */
-export function writePage({ pairs, scale }: BenchOptions, others: readonly (readonly [string, string])[]): void {
+function dateAndCommit(): string {
+  return `on ${new Date().toISOString().slice(0, 10)}, at commit\n${output("git", "rev-parse", "--short", "HEAD")}`;
+}
+
+function machine(): string {
   const cpus = os.cpus();
+  return `${cpus.length} cores (${cpus[0]?.model}) and ${Math.round(os.totalmem() / 2 ** 30)} GiB, with Node.js ${process.versions.node}`;
+}
+
+const healthPage = new URL("../../docs/benchmarks-health.md", import.meta.url);
+const sectionOf = (group: string): RegExp => new RegExp(`(?<=<!-- ${group} -->\n).*?(?=<!-- end -->)`, "s");
+
+/** True if docs/benchmarks-health.md has a place for the tables of this group. */
+export function hasSection(group: string): boolean {
+  return sectionOf(group).test(readFileSync(healthPage, "utf8"));
+}
+
+/** Replaces the tables of one group in docs/benchmarks-health.md by everything that was printed since the last call. */
+export function writeSection(group: string): void {
+  const etcd = etcdMissing() === undefined ? ` and etcd ${/[\d.]+/.exec(output("etcd", "--version"))?.[0]}` : "";
+  const section = `
+\`npm run bench -- ${process.argv.slice(2).join(" ")}\` wrote these figures ${dateAndCommit()}. Do not edit them. The machine has ${machine()}${etcd}.
+${printed.splice(0).join("\n")}
+
+`;
+  writeFileSync(
+    healthPage,
+    readFileSync(healthPage, "utf8").replace(sectionOf(group), () => section),
+  );
+}
+
+/** Writes docs/benchmarks.md from everything that was printed. `others` are the groups that did not run, with their descriptions. */
+export function writePage({ pairs, scale }: BenchOptions, others: readonly (readonly [string, string])[]): void {
   const redis = /v=(\S+)/.exec(output("redis-server", "--version"))?.[1];
   const page = `# Benchmarks
 
-One run of \`npm run bench -- --write --pairs ${pairs} --scale ${scale}\` wrote this page, on ${new Date().toISOString().slice(0, 10)}, at commit
-${output("git", "rev-parse", "--short", "HEAD")}. Do not edit it.
+One run of \`npm run bench -- --write --pairs ${pairs} --scale ${scale}\` wrote this page, ${dateAndCommit()}. Do not edit it.
 
-**The machine** has ${cpus.length} cores (${cpus[0]?.model}) and ${Math.round(os.totalmem() / 2 ** 30)} GiB, with Node.js ${process.versions.node} and Redis ${redis}. It was idle before each
+**The machine** has ${machine()} and Redis ${redis}. It was idle before each
 group. All nodes, the other systems and the load generators share its cores and one disk. So trust the ratios more than the rates.
 
 **The method.** Quipu and the other system run in turns, ${pairs} times after a warm-up. A ratio compares two neighbouring runs, and the

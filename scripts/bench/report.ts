@@ -8,6 +8,11 @@ export interface BenchOptions {
   readonly scale: number;
   /** Nodes of our cluster; 1 means a single process. */
   readonly nodes: number;
+  /** The rows of `sick-nodes`, and the systems of that group and of `hand-overs`. Undefined means all. */
+  readonly rows: readonly string[] | undefined;
+  readonly systems: readonly string[] | undefined;
+  /** The duration of `hand-overs`. */
+  readonly minutes: number;
 }
 
 /** Everything that {@link print} has printed. */

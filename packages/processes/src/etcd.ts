@@ -17,6 +17,10 @@ export interface EtcdOptions {
   readonly tls?: { readonly caFile: string; readonly certFile: string; readonly keyFile: string };
   /** The endpoint of a running etcd. The members begin with a snapshot of its data. */
   readonly copyOf?: string | undefined;
+  /** A data directory for each member. By default, they are temporary. */
+  readonly dataDirectories?: readonly string[] | undefined;
+  /** Starts a proxy in front of a member's peer port. Resolves to the port that the other members then use. */
+  readonly proxyOf?: ((member: number, peerPort: number) => Promise<number>) | undefined;
 }
 
 const program = "/usr/bin/etcd";
@@ -46,9 +50,17 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<LocalService
   const ports = await freePorts(2 * members);
   const clientPorts = ports.slice(0, members);
   const endpoints = clientPorts.map((port) => `${tls === undefined ? "http" : "https"}://127.0.0.1:${port}`);
-  const peers = ports.slice(members).map((port) => `http://127.0.0.1:${port}`);
+  const peerPorts = ports.slice(members);
+  const peers = await Promise.all(
+    peerPorts.map(async (port, member) => `http://127.0.0.1:${(await options.proxyOf?.(member, port)) ?? port}`),
+  );
   const identityOf = (member: number): readonly string[] => [
-    ...["--name", `e${member}`, "--data-dir", path.join(directory.path, `e${member}`)],
+    ...[
+      "--name",
+      `e${member}`,
+      "--data-dir",
+      options.dataDirectories?.[member] ?? path.join(directory.path, `e${member}`),
+    ],
     ...["--initial-advertise-peer-urls", peers[member] ?? "", "--initial-cluster-token", directory.path],
     ...["--initial-cluster", peers.map((url, at) => `e${at}=${url}`).join(",")],
   ];
@@ -68,7 +80,7 @@ export async function startEtcd(options: EtcdOptions = {}): Promise<LocalService
       arguments: [
         ...identityOf(member),
         ...["--listen-client-urls", endpoints[member] ?? "", "--advertise-client-urls", endpoints[member] ?? ""],
-        ...["--listen-peer-urls", peers[member] ?? "", "--initial-cluster-state", "new"],
+        ...["--listen-peer-urls", `http://127.0.0.1:${peerPorts[member]}`, "--initial-cluster-state", "new"],
         ...["--logger", "zap", "--log-level", "error"],
         ...(tls === undefined ? [] : ["--trusted-ca-file", tls.caFile, "--client-cert-auth"]),
         ...(tls === undefined ? [] : ["--cert-file", tls.certFile, "--key-file", tls.keyFile]),

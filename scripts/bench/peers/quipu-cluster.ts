@@ -32,7 +32,7 @@ function endpointsOf(ports: readonly number[]): string {
   return ports.map((port) => `127.0.0.1:${port}`).join(",");
 }
 
-function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): string {
+export function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): string {
   if (name !== "postgresql") return `${name}://${endpointsOf(ports)}`;
   return `postgres://postgres@${endpointsOf(ports)}/postgres?schema=${schema}`;
 }

@@ -26,21 +26,27 @@ export interface LinkFault {
 
 export const openLink: LinkFault = { out: "open", back: "open", delayMs: 0, damage: undefined };
 
+/** Names the node that has opened a connection, or returns undefined if it cannot tell yet. */
+type DiallerOf = (socket: Socket) => string | undefined;
+
 export class PeerProxy {
   readonly #server: Server;
   readonly #targetPort: number;
+  readonly #diallerOf: DiallerOf | undefined;
   readonly #faults = new Map<string, LinkFault>();
   readonly #connections = new Set<ProxiedConnection>();
 
-  private constructor(server: Server, targetPort: number) {
+  private constructor(server: Server, targetPort: number, diallerOf: DiallerOf | undefined) {
     this.#server = server;
+    this.#diallerOf = diallerOf;
     this.#targetPort = targetPort;
     server.on("connection", (socket: Socket) => this.#accept(socket));
   }
 
-  static async start(port: number, targetPort: number): Promise<PeerProxy> {
+  /** `diallerOf` takes the place of the hello, for nodes that speak another protocol. */
+  static async start(port: number, targetPort: number, diallerOf?: DiallerOf): Promise<PeerProxy> {
     const server = createServer({ noDelay: true });
-    const proxy = new PeerProxy(server, targetPort);
+    const proxy = new PeerProxy(server, targetPort, diallerOf);
     await new Promise<void>((resolve, reject) => {
       server.once("error", reject);
       server.listen(port, "127.0.0.1", resolve);
@@ -51,7 +57,7 @@ export class PeerProxy {
   /** Sets the fault for all connections that `dialler` opened or will open. */
   set(dialler: string, fault: LinkFault): void {
     this.#faults.set(dialler, fault);
-    for (const connection of this.#connections) if (connection.dialler === dialler) connection.obey(fault);
+    for (const connection of this.#connections) if (connection.dialler() === dialler) connection.obey(fault);
   }
 
   heal(): void {
@@ -65,6 +71,7 @@ export class PeerProxy {
 
   #accept(socket: Socket): void {
     const connection: ProxiedConnection = new ProxiedConnection(socket, this.#targetPort, {
+      diallerOf: this.#diallerOf,
       faultOf: (dialler) => this.#faults.get(dialler) ?? openLink,
       ended: () => this.#connections.delete(connection),
     });
@@ -73,12 +80,13 @@ export class PeerProxy {
 }
 
 interface ProxyOwner {
+  readonly diallerOf: DiallerOf | undefined;
   faultOf(dialler: string): LinkFault;
   ended(): void;
 }
 
 class ProxiedConnection {
-  dialler: string | undefined;
+  #dialler: string | undefined;
   readonly #owner: ProxyOwner;
   readonly #near: Socket;
   readonly #far: Socket;
@@ -101,11 +109,17 @@ class ProxiedConnection {
       parser.push(Uint8Array.from(chunk));
       if (!parser.next() && parser.fault === undefined) return;
       near.off("data", sniff);
-      this.dialler = parser.kind === linkKind.hello ? decodeHello(parser.payload)?.name : undefined;
-      if (this.dialler !== undefined) this.obey(this.#owner.faultOf(this.dialler));
+      if (owner.diallerOf === undefined && parser.kind === linkKind.hello)
+        this.#dialler = decodeHello(parser.payload)?.name;
+      const dialler = this.dialler();
+      if (dialler !== undefined) this.obey(owner.faultOf(dialler));
     };
     // Runs before the pipe's listener, so that the fault already applies to the hello.
     near.prependListener("data", sniff);
+  }
+
+  dialler(): string | undefined {
+    return (this.#dialler ??= this.#owner.diallerOf?.(this.#near));
   }
 
   obey({ out, back, delayMs, damage }: LinkFault): void {
