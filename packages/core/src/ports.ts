@@ -32,7 +32,7 @@ export interface DiskFile {
    * file.
    */
   read(into: Uint8Array, position: number): Promise<number>;
-  /** Like {@link DiskFile.read}, but blocks the thread. The state machine uses it, because it cannot wait. */
+  /** Like {@link DiskFile.read}, but blocks the thread. Only for replays that serve no clients. */
   readNow(into: Uint8Array, position: number): number;
   /** Writes `bytes` at `position`; resolves to the number of bytes written, which may be smaller (a short write). */
   write(bytes: Uint8Array, position: number): Promise<number>;

@@ -1,12 +1,12 @@
 /** A shard on a log to which several nodes write: its restarts, and what callers see of them. */
-import { InvariantViolation, SeededRandom } from "@quipu/core";
+import { InvariantViolation, type Lsn, SeededRandom } from "@quipu/core";
 import type { PeerMessage } from "@quipu/protocol";
 import { slotCount, SlotSet } from "@quipu/routing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
-import { loadMachine, type Manifest } from "@quipu/store";
+import { loadMachine, type Manifest, retainedFilesOf } from "@quipu/store";
 import { describe, expect, test } from "vitest";
-import { Shard, type ShardOptions, type ShardLink } from "../src/mod.ts";
+import { type HandlerRequest, Shard, type ShardOptions, type ShardLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
@@ -326,6 +326,87 @@ describe("restarts of a shard", () => {
     expect(one.fatal[0]).toBeInstanceOf(InvariantViolation);
     expect(one.shard.status.phase).toBe("stopped");
     expect(caller.replies).toEqual(["1:!INDOUBT/unknown"]);
+  });
+});
+
+describe("old retries on a disk that hangs", () => {
+  const once = (id: string): HandlerRequest<Lsn> => {
+    const command = { type: "add", database: 0, key: text("n"), delta: 1 } as const;
+    return { type: "write", command: { type: "once", id: text(id), retentionMs: dayMs, bornAtMs: null, command } };
+  };
+  const get = { type: "readInOrder", operation: { type: "get", database: 0, key: text("n") } } as const;
+
+  function pipeline(node: Node, ...requests: readonly HandlerRequest<Lsn>[]): readonly string[] {
+    const caller = new RecordingCaller();
+    for (const [tag, request] of requests.entries()) node.shard.handler.submit(caller, tag, request);
+    return caller.replies;
+  }
+
+  /** Writes a checkpoint, and lets the lookups in its files hang until the returned function is called. */
+  async function hang(node: Node): Promise<() => void> {
+    await node.shard.checkpoint();
+    let release = (): void => undefined;
+    const released = new Promise<void>((resolve) => (release = resolve));
+    for (const file of retainedFilesOf(node.shard.machine)) {
+      const find = file.find.bind(file);
+      file.find = (key) => released.then(() => find(key));
+      file.findNow = () => expect.unreachable("a read on the event loop");
+    }
+    return release;
+  }
+
+  test.each([1, 30])("pause only that replica, which then applies the %i later records in order", async (later) => {
+    const world = new World();
+    const [one, two] = [await world.node(1).start(), await world.node(2).start()];
+    for (const id of ["a", "b"]) await one.addOnce(id);
+    const release = await hang(two);
+    const replies = pipeline(two, once("a"), once("c"), get, once("b"));
+    await world.settle();
+    for (let count = 1; count <= later; count++) expect((await one.add("other")).replies).toEqual([`1:${count}`]);
+    expect(replies).toEqual([]);
+    release();
+    await world.settle();
+    expect(replies).toEqual(["0:1", "1:3", "2:3", "3:2"]);
+    expect((await two.add("other")).replies).toEqual([`1:${later + 1}`]);
+    expect(two.shard.machine.stateHash()).toBe(one.shard.machine.stateHash());
+  });
+
+  test("a read of an ended hold waits alone, and is refused in the end; another node answers it", async () => {
+    const world = new World();
+    const [one, two] = [await world.node(1).start(), await world.node(2).start()];
+    const [name, amounts] = [{ database: 0, key: text("h") }, [{ key: text("n"), delta: 1 }]];
+    const terms = { lifetimeMs: 10, owner: null, upTo: false, spread: null };
+    pipeline(one, { type: "write", command: { type: "hold", ...name, ...terms, amounts } });
+    await world.settle(2_000);
+    const release = await hang(two);
+    const info = { type: "read", operation: { type: "holdInfo", ...name } } as const;
+    const late = pipeline(two, info);
+    await world.settle(4_000);
+    const inTime = pipeline(two, info);
+    expect((await two.add("other")).replies).toEqual(["1:1"]);
+    await world.settle(1_100);
+    expect([late, inTime]).toEqual([["0:!OVERLOADED/definite"], []]);
+    const elsewhere = pipeline(one, info);
+    release();
+    await world.settle();
+    expect(inTime).toEqual([expect.stringContaining('"expired"')]);
+    expect(elsewhere).toEqual(inTime);
+  });
+
+  test("the check for damage keeps the order of a pipeline, and refuses only the retry", async () => {
+    const world = new World();
+    const one = await world.node(1).start();
+    await one.addOnce("a");
+    await one.damage("retained");
+    world.clock.advance(dayMs);
+    await world.settle(1_000);
+    const release = await hang(one);
+    const replies = pipeline(one, once("b"), get, once("a"), { type: "localReply" }, once("c"), get);
+    await world.settle();
+    expect(replies).toEqual([]);
+    release();
+    await world.settle();
+    expect(replies).toEqual(["0:2", "1:2", "2:!OVERLOADED/definite", "3:localReply", "4:3", "5:3"]);
   });
 });
 

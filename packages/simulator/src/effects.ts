@@ -23,6 +23,7 @@ export type Effect =
   | "state files compacted"
   | "retained files compacted"
   | "retry found on disk"
+  | "ended hold found on disk"
   | "damaged file repaired"
   | "backup restored"
   | "dump adopted"

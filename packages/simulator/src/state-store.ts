@@ -1,5 +1,5 @@
 /** The real state store on a simulated disk, with files so small that a short run compacts many of them. */
-import type { Disk, Random } from "@quipu/core";
+import { type Clock, type Disk, invariant, type Random, sleep } from "@quipu/core";
 import { StateStore, type StoreFailpoint, retainedFilesOf } from "@quipu/store";
 import type { CounterMachine } from "@quipu/state";
 import { runJob } from "@quipu/store/jobs";
@@ -10,16 +10,23 @@ export interface WatchedStoreOptions {
   readonly failpoint?: StoreFailpoint | undefined;
   /** True if damage should be found within a run. */
   readonly scrubsOften?: boolean;
+  /** The clock of a server. Its lookups may be slow, and must never block its event loop. */
+  readonly server?: Pick<Clock, "setTimer">;
   readonly count?: (effect: Effect) => void;
 }
+
+/** The first byte of the keys of ended holds. */
+const holdPrefix = "H".charCodeAt(0);
 
 /** Each process draws its own sizes, so replicas have different files for the same state. */
 export class WatchedStore extends StateStore {
   readonly #count: WatchedStoreOptions["count"];
+  /** Resolves when a lookup may begin. Undefined outside a server. */
+  readonly #delay: (() => Promise<void> | undefined) | undefined;
   readonly #watched = new WeakSet<object>();
   #updates = 0;
 
-  constructor(disk: Disk, { random, failpoint, count, scrubsOften }: WatchedStoreOptions) {
+  constructor(disk: Disk, { random, failpoint, count, scrubsOften, server }: WatchedStoreOptions) {
     const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
     const settings = {
       blockBytes: pick(64, 512, 4096),
@@ -40,6 +47,8 @@ export class WatchedStore extends StateStore {
       },
     });
     this.#count = count;
+    const delayMsMax = pick(0, 2, 40);
+    this.#delay = server && (() => (delayMsMax === 0 ? undefined : sleep(server, random.below(delayMsMax))));
   }
 
   /** True while a manifest is being replaced, or files are being compacted. */
@@ -64,15 +73,21 @@ export class WatchedStore extends StateStore {
         return close(replacement);
       };
       const find = open.find.bind(open);
-      open.find = (key) => {
+      open.find = async (key) => {
         try {
-          const entry = find(key);
-          if (entry !== undefined) this.#count?.("retry found on disk");
+          await this.#delay?.();
+          const entry = await find(key);
+          if (entry !== undefined)
+            this.#count?.(key[0] === holdPrefix ? "ended hold found on disk" : "retry found on disk");
           return entry;
         } catch (error) {
           if (this.failpoint === "damaged-block-counts-as-absent") return undefined;
           throw error;
         }
+      };
+      if (this.#delay === undefined) continue;
+      open.findNow = () => {
+        invariant(false, `a server has read ${open.file.name} on its event loop`);
       };
     }
     return opened;

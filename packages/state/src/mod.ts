@@ -23,6 +23,7 @@ export {
   operationsOf,
   type SessionCommand,
   type TransactionCommand,
+  namesHold,
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
 export { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
@@ -175,3 +176,4 @@ export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
 export { refusedAt } from "@quipu/tables/common/outcome";
 export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
+export type { Lookups } from "@quipu/tables/retained/lookups";

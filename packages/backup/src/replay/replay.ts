@@ -73,11 +73,26 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
       return apply(position, record, header);
     };
     for await (const chunk of log) {
-      for (let stop = this.advance(chunk, checked); stop !== undefined; stop = this.advance(chunk, checked)) {
+      for (;;) {
+        await this.readAhead(chunk);
+        const stop = this.advance(chunk, checked);
+        if (stop === undefined) break;
         yield stop.type === "split" ? { ...stop, child: await this.divide() } : stop;
       }
       await this.#options.workspace?.maintain(this.machine);
     }
+  }
+
+  /** Reads the blocks that the chunk needs, so that {@link Replay.advance} does not wait for the disk. */
+  async readAhead(chunk: Uint8Array): Promise<void> {
+    if (this.machine.retained.files.length === 0) return;
+    const records: Uint8Array[] = [];
+    try {
+      for (const [position, record] of recordsOf(chunk)) if (position > this.#position) records.push(record);
+    } catch {
+      // The replay reports a damaged chunk, after the records before the damage.
+    }
+    await this.machine.readAheadAll(records);
   }
 
   /**

@@ -62,6 +62,10 @@ class NodeDiskFile implements DiskFile {
   readonly #onClose: () => void;
   readonly #spare: SpareFile;
   readonly #syncPolicy = new SyncPolicy();
+  /** The number of reads in the thread pool. */
+  #reads = 0;
+  /** The descriptor of a closed file, until its last read has ended. */
+  #closing: number | undefined;
 
   constructor(
     descriptor: number,
@@ -83,9 +87,13 @@ class NodeDiskFile implements DiskFile {
     while (filled < into.length) {
       const at = filled;
       // A read may return fewer bytes than requested before the end of the file; only 0 bytes mean the end.
-      const count = await settle<number>(this.#name, "read", (done) =>
-        fs.read(this.#open("read"), into, at, into.length - at, position + at, done),
-      );
+      const count = await settle<number>(this.#name, "read", (done) => {
+        fs.read(this.#open("read"), into, at, into.length - at, position + at, (error, bytesRead) => {
+          if (--this.#reads === 0 && this.#closing !== undefined) fs.close(this.#closing, () => undefined);
+          done(error, bytesRead);
+        });
+        this.#reads++;
+      });
       if (count === 0) break;
       filled += count;
     }
@@ -153,6 +161,8 @@ class NodeDiskFile implements DiskFile {
     const descriptor = this.#open("close");
     this.#descriptor = undefined;
     this.#onClose();
+    // A read that waits for a thread must not get another file with this number. It may hang, so nobody waits for it.
+    if (this.#reads > 0) return void (this.#closing = descriptor);
     await settle<void>(this.#name, "close", (done) => fs.close(descriptor, done as fs.NoParamCallback));
   }
 

@@ -2,7 +2,6 @@
 import { dateMsMax, QuipuError } from "@quipu/core";
 import type { Command, CounterMachine } from "@quipu/state";
 import { damagedFilesOf } from "@quipu/store";
-import { isDamage } from "../common/log-errors.ts";
 import type { HandlerRequest, OnceAddRequest } from "../requests/caller.ts";
 
 /** Says where the damage is, until when it matters, and what to do. Returns undefined if none is known. */
@@ -21,17 +20,18 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
   ].join(". ");
 }
 
-/** Returns a definite error if the request needs a damaged block. In the log, it would stop the replica. */
-export function refusalOfDamaged(machine: CounterMachine, request: HandlerRequest): QuipuError | undefined {
+/**
+ * Resolves to a definite error if the request needs a damaged block. In the log, it would stop the replica. Returns
+ * undefined if it needs no block.
+ */
+export function refusalOfDamaged(
+  machine: CounterMachine,
+  request: HandlerRequest,
+): Promise<QuipuError | undefined> | undefined {
   if (request.type !== "write" && request.type !== "onceAdd") return undefined;
-  try {
-    machine.readRetainedOf(request.type === "write" ? request.command : commandOf(request));
-    return undefined;
-  } catch (error) {
-    if (!isDamage(error)) throw error;
-    const text = "a file is damaged, so this node cannot tell whether the request was made before (see quipu status)";
-    return new QuipuError("OVERLOADED", text);
-  }
+  const lookups = machine.lookUp(request.type === "write" ? request.command : commandOf(request));
+  const text = "a file is damaged, so this node cannot tell whether the request was made before (see quipu status)";
+  return lookups?.started()?.then(() => (lookups.error === undefined ? undefined : new QuipuError("OVERLOADED", text)));
 }
 
 function commandOf({

@@ -8,6 +8,7 @@ import type { QuipuError } from "@quipu/core";
 import { type Command, costOf, isStep, type ReadOperation, RecordBuilder } from "@quipu/state";
 import { tooLarge } from "../common/log-errors.ts";
 import type { Caller, OnceAddRequest, ReadRequest } from "../requests/caller.ts";
+import type { Screening } from "./screening.ts";
 
 /** The index of an item that is a local reply. Negative indexes mark items that are not commands of the record. */
 export const localReplyItem = -1;
@@ -61,6 +62,8 @@ export class Batch {
   openedMs = 0;
   /** True if its callers have got INDOUBT. The record itself is repeated until it is applied. */
   isGivenUp = false;
+  /** Set if a request has to be checked before the batch is written. */
+  screening: Screening | undefined;
 
   /** The sum of {@link costOf} of its commands and reads. */
   cost = 0;
@@ -219,6 +222,7 @@ export class Batch {
     this.maybeInLog = false;
     this.tooLarge = undefined;
     this.isGivenUp = false;
+    this.screening = undefined;
     this.cost = 0;
   }
 

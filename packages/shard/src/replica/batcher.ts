@@ -24,6 +24,7 @@ import type { GroupCommit } from "./group-commit.ts";
 import { Proposer, type ProposerLog } from "./proposer.ts";
 import type { WriterIdentity } from "./replica-options.ts";
 import { requestsOf, type ReturnedRequest } from "./returned-requests.ts";
+import { Screening } from "./screening.ts";
 
 type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
 
@@ -57,8 +58,8 @@ export interface BatcherOptions {
 
 export class Batcher implements Admitted {
   readonly proposer: Proposer;
-  /** If set, returns the error for a request that must not get into the log. */
-  screen: ((request: OrderedRequest) => QuipuError | undefined) | undefined;
+  /** If set, resolves to the error for a request that must not get into the log. Returns undefined if it may. */
+  screen: ((request: OrderedRequest) => Promise<QuipuError | undefined> | undefined) | undefined;
   readonly #options: BatcherOptions;
   readonly #clock: Clock;
   readonly #limits: ReplicaLimits;
@@ -121,9 +122,11 @@ export class Batcher implements Admitted {
   /** Adds a request to the open batch. A request that cannot be encoded fails alone. */
   #take(caller: Caller, tag: number, request: OrderedRequest): void {
     try {
-      const refusal = this.screen?.(request);
-      if (refusal === undefined) this.#encode(caller, tag, request);
-      else this.#batches.open.pushFailure(caller, tag, refusal);
+      const check = this.screen?.(request);
+      this.#encode(caller, tag, request);
+      if (check === undefined) return;
+      const batch = this.#batches.open;
+      (batch.screening ??= new Screening()).add(batch.itemCount - 1, check);
     } catch (error) {
       const batch = this.#batches.open;
       batch.builder.dropUnfinished();
@@ -202,9 +205,30 @@ export class Batcher implements Admitted {
       if (this.#holds > 0 || (batch.logs && !this.proposer.hasRoom)) return;
       // A batch that logs nothing still waits behind those in flight, to keep its callers' replies in order.
       if (!batch.logs && this.proposer.inFlight > 0) return;
+      const { screening, logs } = batch;
+      if (screening?.isDone === false) {
+        screening.onDone = () => this.closeLater();
+        // Otherwise new requests could keep it waiting for ever.
+        if (batch === this.#batches.open) this.#batches.closeOpen();
+        return;
+      }
       this.#batches.take();
-      if (batch.logs) this.#options.write(batch);
+      if (screening !== undefined && screening.refusals.size > 0) this.#takeOut(batch, screening.refusals);
+      if (logs) this.#options.write(batch);
       else this.finish(batch, () => this.#applier.answerWithoutRecord(batch));
+    }
+  }
+
+  /** Builds the batch again, with refusals in the place of some items. */
+  #takeOut(batch: Batch, refusals: Screening["refusals"]): void {
+    const requests = requestsOf(batch, batch.builder.finish({ ...this.proposer.identity, number: 1 }, 0));
+    batch.reset();
+    for (const [item, { caller, tag, request }] of requests.entries()) {
+      const error = request.type === "refused" ? request.error : refusals.get(item);
+      if (error !== undefined) batch.pushFailure(caller, tag, error);
+      else if (request.type === "write") batch.pushCommand(caller, tag, request.command, Infinity);
+      else if (request.type === "localReply") batch.push(caller, tag, localReplyItem);
+      else batch.pushRead(caller, tag, request as ReadRequest);
     }
   }
 

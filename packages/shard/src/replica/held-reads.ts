@@ -1,10 +1,17 @@
 /**
  * Linearizable reads that wait for prepared transactions (docs/design/transactions.md#reads). Another shard may already
  * show its part of such a transaction, so the read must not miss the part on this one. A read waits only for the
- * transactions that were prepared when it arrived, and delays no other caller.
+ * transactions that were prepared when it arrived, and delays no other caller. Reads of ended holds wait here for the disk.
  */
-import { type Clock, QuipuError } from "@quipu/core";
-import { clientDatabaseOf, type CounterMachine, eachKey, type ReadOperation } from "@quipu/state";
+import { type Clock, QuipuError, withTimeout } from "@quipu/core";
+import {
+  clientDatabaseOf,
+  type CounterMachine,
+  eachKey,
+  type Lookups,
+  namesHold,
+  type ReadOperation,
+} from "@quipu/state";
 import type { Caller } from "../requests/caller.ts";
 
 /**
@@ -34,7 +41,7 @@ export class HeldReads {
   readonly #byCaller = new Map<Caller, HeldOfCaller>();
   #cancelTimer: (() => void) | undefined;
 
-  /** `onLate`: called after reads were refused because they have waited for too long. */
+  /** `onLate`: called after reads have ended outside a record, by the disk or by their deadline. */
   constructor(machine: CounterMachine, clock: Pick<Clock, "monotonicMs" | "setTimer">, onLate: () => void) {
     this.#machine = machine;
     this.#clock = clock;
@@ -43,6 +50,20 @@ export class HeldReads {
 
   mustWait(operation: ReadOperation): boolean {
     return this.#machine.hasPreparedChange(operation);
+  }
+
+  /** Starts the lookups that the read needs now, except the `earlier` ones. Returns undefined if it needs no file. */
+  lookUp(operation: ReadOperation, earlier?: Lookups): Lookups | undefined {
+    return namesHold(operation) ? this.#machine.lookUp(operation, earlier) : undefined;
+  }
+
+  /** Calls `end` when the disk has answered, or with OVERLOADED after {@link heldReadMsMax}. */
+  holdUntil(reading: Promise<unknown>, end: HeldRead["end"]): void {
+    void withTimeout(this.#clock, heldReadMsMax, reading).then((read) => {
+      const text = `the disk has not answered within ${heldReadMsMax} ms; retry at another node`;
+      end(read === undefined ? new QuipuError("OVERLOADED", text) : undefined);
+      this.#onLate();
+    });
   }
 
   /**

@@ -14,6 +14,7 @@ import {
   type CommandId,
   commandIdText,
   keyText,
+  type Lookups,
   type OutcomeValue,
   type ReadOperation,
   type Resumed,
@@ -47,8 +48,10 @@ interface Owed {
 interface WaitingRead {
   readonly owed: Owed;
   readonly request: ReadRequest;
-  /** The number of commands and reads that it waits behind, plus 1 while it waits for prepared transactions. */
+  /** The number of commands and reads that it waits behind, plus 1 while it waits for prepared transactions or the disk. */
   ahead: number;
+  /** Set if it needs a file. */
+  lookups: Lookups | undefined;
   /** Its keys, as text. */
   readonly keys: readonly string[];
   /** The reads that wait directly behind it. */
@@ -65,7 +68,7 @@ export class OwedReplies {
   readonly #reads = new Map<string, WaitingRead[]>();
   /** Undefined in a remote shard, which has no state to read. */
   readonly #heldReads: HeldReads | undefined;
-  /** Reads that wait for prepared transactions, the oldest first. */
+  /** Reads that wait for prepared transactions or the disk, the oldest first. */
   readonly #held = new Set<WaitingRead>();
   /** The last waiting read of each key, for the callers in `#queues`. */
   readonly #lastReads = new Map<Caller, Map<string, WaitingRead>>();
@@ -112,26 +115,41 @@ export class OwedReplies {
     const { type, operation, ifReserved } = request;
     const isReserved = ifReserved !== "ignore" && this.#heldReads?.mustWait(operation) === true;
     const isBehind = this.#size > 0 && this.owes(caller);
-    if (!isReserved && !isBehind) return false;
+    const lookups = this.#heldReads?.lookUp(operation);
+    if (!isReserved && !isBehind && lookups === undefined) return false;
     const owed = this.#owe(caller, tag, { isWrite: false, isInOrder: true });
     const commandIds = isBehind && type === "readInOrder" ? this.#machine.waitingBefore(operation) : [];
     const { database, keys } = keysOfRead(operation);
     const texts = keys.map((key) => keyText(database, key));
-    const read = { owed, request, ahead: commandIds.length + 1, keys: texts, followers: [] };
+    const read = { owed, request, ahead: commandIds.length + 1, lookups, keys: texts, followers: [] };
     this.#followEarlierReads(read);
     for (const commandId of commandIds) append(this.#reads, commandIdText(commandId), read);
-    const end = (error?: QuipuError): void => {
-      this.#held.delete(read);
-      if (error !== undefined) owed.reply ??= { type: "failure", error };
-      this.#advance(read);
-      this.#deliver(owed);
-    };
+    const end = (error?: QuipuError): void => this.#endHold(read, error);
     if (!isReserved) end();
     else if (ifReserved === "refuse") end(reservedError());
     else {
       this.#held.add(read);
       this.#heldReads?.hold(caller, operation, end);
     }
+    return true;
+  }
+
+  #endHold(read: WaitingRead, error: QuipuError | undefined): void {
+    this.#held.delete(read);
+    if (error !== undefined) read.owed.reply ??= { type: "failure", error };
+    this.#advance(read);
+    this.#deliver(read.owed);
+  }
+
+  /** Holds a read whose turn has come, if the disk has yet to answer. The files may have changed since it arrived. */
+  #waitsForDisk(read: WaitingRead): boolean {
+    if (read.owed.reply !== undefined) return false;
+    read.lookups = this.#heldReads?.lookUp(read.request.operation, read.lookups);
+    const reading = read.lookups?.started();
+    if (reading === undefined) return false;
+    read.ahead = 1;
+    this.#held.add(read);
+    this.#heldReads?.holdUntil(reading, (error) => this.#endHold(read, error));
     return true;
   }
 
@@ -159,9 +177,9 @@ export class OwedReplies {
     // A loop, because a whole pipeline may follow.
     const reads = [first];
     for (const read of reads) {
-      if (--read.ahead > 0) continue;
+      if (--read.ahead > 0 || this.#waitsForDisk(read)) continue;
       // If it was given up meanwhile, it has a reply already.
-      read.owed.reply ??= replyOfRead(this.#machine, read.request.operation);
+      read.owed.reply ??= replyOfRead(this.#machine, read.request.operation, read.lookups);
       for (const key of read.keys) if (lastReads?.get(key) === read) lastReads.delete(key);
       for (const follower of read.followers) reads.push(follower);
     }
@@ -282,9 +300,13 @@ export function sendReply(caller: Caller, tag: number, reply: Reply | undefined)
 }
 
 /** Evaluates a read that is not logged. It changes nothing, so a bug in it fails only this request. */
-export function replyOfRead(machine: Pick<AppliedCommands, "read">, operation: ReadOperation): Reply {
+export function replyOfRead(
+  machine: Pick<AppliedCommands, "read">,
+  operation: ReadOperation,
+  lookups?: Lookups,
+): Reply {
   try {
-    return { type: "outcome", outcome: machine.read(operation) };
+    return { type: "outcome", outcome: machine.read(operation, lookups) };
   } catch (error) {
     return { type: "failure", error: new InternalError(error, "definite") };
   }

@@ -89,6 +89,8 @@ export class Replica implements ReplicaHandler {
   #isSplitting = false;
   /** True while applying is paused until a later turn, because records have taken many steps. */
   #isPausing = false;
+  /** While the next record waits for the disk: the deliveries that follow, from that record on. */
+  #waitingForDisk: LogDelivery[] | undefined;
   #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
   #recordBytesApplied = 0;
@@ -369,7 +371,12 @@ export class Replica implements ReplicaHandler {
 
   #delivered(delivery: LogDelivery): void {
     if (delivery.type === "records") this.#deliveredUpTo = delivery.first + delivery.records.length - 1;
+    this.#take(delivery);
+  }
+
+  #take(delivery: LogDelivery): void {
     if (this.#isOver) return;
+    if (this.#waitingForDisk !== undefined) return this.#keep(this.#waitingForDisk, delivery);
     try {
       if (delivery.type === "gap") {
         const isStarting = this.#startFailed !== undefined;
@@ -389,6 +396,7 @@ export class Replica implements ReplicaHandler {
           break;
         }
         const at = lsn(position++);
+        if (this.#waitsForDisk(at, delivery.records, at - delivery.first)) break;
         this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
         if (this.#isOver) return;
@@ -432,6 +440,27 @@ export class Replica implements ReplicaHandler {
     this.#startFailed = undefined;
     this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
     if (startFailed === undefined) this.#onFatal(error);
+  }
+
+  /** Pauses this shard, and returns true, if `records[next]` needs blocks that are not read yet. */
+  #waitsForDisk(position: Lsn, records: readonly Uint8Array[], next: number): boolean {
+    const reading = this.machine.readAhead(records, next);
+    if (reading === undefined) return false;
+    const waiting: LogDelivery[] = [{ type: "records", first: position, records: records.slice(next) }];
+    this.#waitingForDisk = waiting;
+    void reading.then(() => {
+      this.#waitingForDisk = undefined;
+      for (const delivery of waiting) this.#take(delivery);
+      if (this.#subscription === undefined && this.#waitingForDisk === undefined && !this.#isOver) this.#readAgain();
+    });
+    return true;
+  }
+
+  /** Keeps a delivery until the disk has answered. If that takes long, the log has to deliver the later ones again. */
+  #keep(waiting: LogDelivery[], delivery: LogDelivery): void {
+    if (waiting.push(delivery) < waitingDeliveriesMax) return;
+    this.#subscription?.close();
+    this.#subscription = undefined;
   }
 
   #pause(): void {
@@ -568,6 +597,8 @@ export class Replica implements ReplicaHandler {
   }
 }
 
+/** Enough for the records that arrive during a usual read. A delivery may have some megabytes. */
+const waitingDeliveriesMax = 8;
 /** About 5 ms of work. */
 const backlogPerTurn = 50_000;
 /** Wait before a log without a quorum is asked again. */

@@ -1,6 +1,6 @@
 /** Submits a request and returns a promise of its outcome and log position. */
 import { type Int64, type Lsn, QuipuError } from "@quipu/core";
-import type { Command, OutcomeValue, ReadOperation } from "@quipu/state";
+import { type Command, namesHold, type OutcomeValue, type ReadOperation } from "@quipu/state";
 import type { Caller, RequestHandler } from "./caller.ts";
 
 export interface Answer {
@@ -50,7 +50,8 @@ export function submit(replica: RequestHandler, command: Command): Promise<Answe
 
 /** Performs a linearizable read. */
 export function readNow(replica: RequestHandler, operation: ReadOperation): Promise<Answer> {
-  const machine = replica.readableNow();
+  // A hold may be on disk.
+  const machine = namesHold(operation) ? undefined : replica.readableNow();
   if (machine !== undefined) {
     return Promise.resolve({ outcome: machine.read(operation), position: machine.appliedLsn, shard: 0 });
   }

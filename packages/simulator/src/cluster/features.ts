@@ -110,6 +110,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
   "retained files compacted": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),
+  "ended hold found on disk": (swarm) => runs("budgets")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "damaged file repaired": (swarm) => hasBadBlocks(swarm) && !swarm.isInDatastore,
   "backup restored": ({ backsUp }) => backsUp,
   "dump adopted": (swarm) => swarm.backsUp && keepsDatastore(swarm),

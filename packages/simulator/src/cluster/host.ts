@@ -285,6 +285,7 @@ export class ClusterHost {
       failpoint: failpoints.store,
       count,
       scrubsOften: swarm.badBlocks > 0,
+      server: clock,
     });
     return new WholeNode({
       disk: this.disks.disk,

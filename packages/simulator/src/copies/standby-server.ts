@@ -73,6 +73,7 @@ export class StandbyServer {
     };
     const scratch = new WatchedStore(new SimulatedDisk({ random, complete: (action) => machine.complete(action) }), {
       random,
+      server: clock,
     });
     const location = locationOn(this.#copy, { clock, random, request });
     let loadMs = this.#options.swarm.standbyLoadMs;

@@ -170,7 +170,8 @@ export class RecordHistory {
     const { endHash } = readRecordId(bytes) ?? {};
     if (endHash === undefined) return this.observe(lsn, bytes);
     const logged = Uint8Array.from(bytes.subarray(0, -(25 + endHash.version.length)));
-    this.observe(lsn, logged.with(3, (logged[3] as number) & 1));
+    // Clear the two flags of the end hash.
+    this.observe(lsn, logged.with(3, (logged[3] as number) & ~6));
     const expected = this.hashAt(lsn);
     check(endHash.hash === expected, "state-hash", () => `a copy ends at ${lsn} with ${endHash.hash}, not ${expected}`);
   }

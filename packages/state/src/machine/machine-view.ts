@@ -1,6 +1,6 @@
 /** The read-only interface of a state machine. */
 import { type Int64, QuipuError } from "@quipu/core";
-import { keySlot, type ShardMerge, type SlotSet } from "@quipu/routing";
+import type { ShardMerge, SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import { databaseEnd, ruleDatabaseOf } from "@quipu/tables/common/field-name";
@@ -12,25 +12,23 @@ import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
 import type { HoldState } from "@quipu/tables/holds/hold";
-import { receiptName } from "@quipu/tables/holds/receipt";
+import { Lookups } from "@quipu/tables/retained/lookups";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
 import type { WarningStore } from "@quipu/tables/warnings/warning-store";
 import { valueForRead } from "../access/grant-ends.ts";
 import { findForRead } from "../access/overdue.ts";
 import { versionAt } from "../access/version.ts";
-import { scopeOf } from "../apply/apply-once.ts";
 import { awaitsTransactions } from "../merge/apply-merge.ts";
 import { evaluateRead, lookupsOf, type ReadOperation } from "../operations/operations.ts";
-import { type Command, operationsOf } from "../record/command.ts";
+import { type Command, mayLookUp } from "../record/command.ts";
 import { waitingBefore } from "../transactions/needs.ts";
 import { hasPreparedChange, type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
 import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
 import { nextTickMs } from "./end-due.ts";
-
-const namingHolds: ReadonlySet<string> = new Set(["hold", "settle", "release", "extend", "holdHead", "holdInfo"]);
+import { lookUpFor } from "./read-ahead.ts";
 
 /** The reads that need the current time. Log time would not do, because it stops while no record is written. */
 const readsTime: ReadonlySet<ReadOperation["type"]> = new Set(["timeToLive", "readScript", "info", "holdsList"]);
@@ -325,9 +323,16 @@ export abstract class MachineView {
     return transactionsInProgress(this.state);
   }
 
-  /** Reads the present state, between records or between the commands of a record. */
-  read(operation: ReadOperation): OutcomeValue {
+  /**
+   * Reads the present state, between records or between the commands of a record. It never waits for the disk: a hold
+   * that may be there, and is not among `lookups` ({@link MachineView.lookUp}), gets OVERLOADED.
+   */
+  read(operation: ReadOperation, lookups?: Lookups): OutcomeValue {
     const state = this.state;
+    const { retained } = state;
+    const ofRecords = retained.lookups;
+    retained.lookups = lookups ?? ofRecords;
+    retained.isReading = true;
     const nowMs = readsTime.has(operation.type) ? this.presentMs : state.logTimeMs;
     state.budget.begin(this.stepsOfReads());
     state.context.unloggedRead = ++this.#reads;
@@ -339,28 +344,27 @@ export abstract class MachineView {
       if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
       return outcome;
     } catch (error) {
-      // The store has noted the damage, and a read has changed nothing.
-      if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return failure("OVERLOADED");
+      // A read has changed nothing, and the store has noted any damage.
+      const needsDisk = error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "OVERLOADED");
+      if (needsDisk) return failure("OVERLOADED");
       throw error;
     } finally {
+      retained.lookups = ofRecords;
+      retained.isReading = false;
       state.context.unloggedRead = 0;
       state.context.doubtedMs = doubtedMs;
     }
   }
 
-  /** Looks up the idempotency key and the ended holds that a command names. Throws STORE_CORRUPT as applying it would. */
-  readRetainedOf(command: Command): void {
-    const { idempotency, holds } = this.state;
-    if (command.type === "once") {
-      const scope = scopeOf(command.command);
-      idempotency.find(scope === undefined ? 0 : keySlot(scope.key), command.id, 0, command.id.length);
-    } else if ("once" in command && command.once !== null) {
-      idempotency.find(command.transaction.primarySlot, command.once.id, 0, command.once.id.length);
-    }
-    for (const each of operationsOf(command)) {
-      if (namingHolds.has(each.type) && "key" in each) holds.closed.find(each.database, each.key)?.content();
-      if (each.type === "grant") holds.closed.find(each.database, receiptName(each.key, each.id));
-    }
+  /**
+   * Starts to look up, on disk, the idempotency key and the ended holds that a command names, except those that are in
+   * `earlier`. Returns undefined if it needs no file.
+   */
+  lookUp(command: Command, earlier?: Lookups): Lookups | undefined {
+    if (this.state.retained.files.length === 0 || !mayLookUp(command)) return undefined;
+    const lookups = earlier ?? new Lookups();
+    lookUpFor(this.state, lookups, command);
+    return lookups.bytes > 0 ? lookups : undefined;
   }
 
   /** The time from which relative expiry times count. Without a replica, log time. */

@@ -115,6 +115,20 @@ function keyCountOf(operation: Operation): number {
   return operation.type === "hold" ? operation.amounts.length : 1;
 }
 
+/** True if applying the command may look up an idempotency key or an ended hold, which may be on disk. */
+export function mayLookUp(command: Command): boolean {
+  return command.type === "once" || isStep(command) || operationsOf(command).some(namesHold);
+}
+
+type OnHold = "hold" | "settle" | "release" | "extend" | "followPrimary" | "holdHead" | "holdInfo" | "grant";
+
+/** True if the operation names a hold, or a grant, whose receipt is stored like an ended hold. */
+export function namesHold(operation: Operation): operation is Extract<Operation, { readonly type: OnHold }> {
+  const { type } = operation;
+  const changesHold = type === "hold" || type === "settle" || type === "release" || type === "extend";
+  return changesHold || type === "followPrimary" || type === "holdHead" || type === "holdInfo" || type === "grant";
+}
+
 /** The operations in a command. */
 export function operationsOf(command: Command): readonly Operation[] {
   if (command.type === "once") return operationsOf(command.command);

@@ -20,7 +20,7 @@ import {
 import { opcodeRun, readRun, runCountOffset, writeRun } from "@quipu/tables/common/run-layout";
 import { eachKey, levelOf, type Operation } from "../operations/operations.ts";
 import { readCommand, writeCommand, writeOnceHead } from "./codec.ts";
-import { type Command, operationsOf } from "./command.ts";
+import { type Command, mayLookUp, operationsOf } from "./command.ts";
 import { OpenRuns } from "./open-runs.ts";
 import { UserMarks } from "./record-users.ts";
 
@@ -42,6 +42,7 @@ export class RecordBuilder {
   #wholeBytes = recordHeaderBytes;
   /** The highest level of the commands. */
   #featureLevel: number = firstFeatureLevel;
+  #hasLookups = false;
 
   /** `seed` influences speed only. */
   constructor(seed: number = 0) {
@@ -66,6 +67,7 @@ export class RecordBuilder {
     this.#commandCount = 0;
     this.#wholeBytes = recordHeaderBytes;
     this.#featureLevel = firstFeatureLevel;
+    this.#hasLookups = false;
   }
 
   /**
@@ -99,6 +101,7 @@ export class RecordBuilder {
       return -1;
     }
     this.#featureLevel = Math.max(this.#featureLevel, featureLevelOf(command));
+    this.#hasLookups ||= mayLookUp(command);
     this.#users.note(this.#commandCount, user);
     return this.#count();
   }
@@ -118,6 +121,7 @@ export class RecordBuilder {
     user?: string,
   ): number {
     this.#runs.end();
+    this.#hasLookups = true;
     writeOnceHead(this.#writer, id, idStart, idEnd, retentionMs, bornAtMs, termForgetsRefusals);
     this.#writer.u8(opcodeRun);
     writeRun(this.#writer, database, 1, delta, bytes, start, end);
@@ -162,6 +166,7 @@ export class RecordBuilder {
     isClockHeard: boolean = false,
   ): Uint8Array {
     const commandCount = this.#commandCount;
+    const hasLookups = this.#hasLookups;
     const featureLevel = Math.max(level, this.#featureLevel);
     const { byteLength: usersBytes, hasExhausted } = this.#users;
     if (usersBytes > 0) {
@@ -185,6 +190,7 @@ export class RecordBuilder {
       commandCount,
       usersBytes,
       hasExhausted,
+      hasLookups,
       shortages,
       stepsMax,
       hash,

@@ -70,7 +70,7 @@ export function voidStep(state: State, step: TransactionStep): void {
   }
 }
 
-function transactionsOf(step: TransactionStep): readonly TransactionId[] {
+export function transactionsOf(step: TransactionStep): readonly TransactionId[] {
   if (step.type === "complete") return step.transactions.map(({ transaction }) => transaction);
   return step.type === "forget" ? step.transactions : [step.transaction];
 }

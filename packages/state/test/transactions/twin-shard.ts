@@ -10,6 +10,7 @@ import type { TransactionStep } from "../../src/record/step-commands.ts";
 import { bytes, plain } from "../bench.ts";
 import { must } from "./rule.ts";
 import { checkedMachine } from "../support/checked-machine.ts";
+import { applyFromFiles } from "../support/files-ahead.ts";
 
 export interface ResumedCommand {
   readonly lsn: number;
@@ -46,7 +47,7 @@ export class TwinShard {
     if (command !== undefined) this.#builder.command(command);
     const lsn = ++this.#lsn as Lsn;
     const record = this.#builder.finish({ node: 1, incarnation: 1, number: lsn }, timeMs);
-    this.#twin.apply(lsn, record);
+    applyFromFiles(this.#twin, lsn, record);
     const { machine } = this;
     machine.beginRecord(lsn, record);
     const result = machine.remainingCommands === 0 ? undefined : machine.applyNext();

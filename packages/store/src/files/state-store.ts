@@ -29,6 +29,7 @@ import {
   storeDirectory,
 } from "../format/state-file.ts";
 import { type DiskRoom, CompactionRoom } from "./compaction-room.ts";
+import { ReadSlots } from "./read-slots.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
 
@@ -102,6 +103,7 @@ export class StateStore {
   readonly #present = new Set<string>();
   readonly #pinCounts = new Map<string, number>();
   readonly #open = new Map<string, OpenRetainedFile>();
+  readonly #readSlots = new ReadSlots();
   /** Orders the adding, opening and deleting of files, because a name can come back. */
   readonly #names = new Serial();
   #reading: Promise<void> | undefined;
@@ -413,7 +415,8 @@ export class StateStore {
     const all: OpenRetainedFile[] = [];
     for (const file of files) {
       await this.#names.run(async () => {
-        const open = this.#open.get(file.name) ?? (await OpenRetainedFile.open(this.disk, file).catch(translate));
+        const open =
+          this.#open.get(file.name) ?? (await OpenRetainedFile.open(this.disk, file, this.#readSlots).catch(translate));
         this.#open.set(file.name, open);
         all.push(open);
       });

@@ -1,5 +1,5 @@
 /**
- * The header of a record, 40 bytes, little-endian: `u8 format | u8 flags | u8 feature level | u8 flags of hashes | u32
+ * The header of a record, 40 bytes, little-endian: `u8 format | u8 flags | u8 feature level | u8 more flags | u32
  * node | u32 incarnation | f64 number | f64 timestamp in ms | u32 command count | u32 epoch | u32 steps of each request`.
  *
  * Flags add trailers after the commands, in this order:
@@ -36,11 +36,13 @@ const ofExhausted = 32;
 /** The two highest flags are the `shortageBits` of the writer (shortage.ts). */
 const shortageFlags = 192;
 const shortageShift = 2;
-// The flags of hashes.
+// The second byte of flags.
 const hasHash = 1;
 const hasEndHash = 2;
 /** No majority is known to have the end hash. */
 const isUnconfirmed = 4;
+/** A command may look up a retained entry (docs/design/storage.md#reading-ahead). It is a hint, and changes no outcome. */
+const hasLookups = 8;
 const hashCharacters = 16;
 /** The size of a hash in a record, without its version. */
 const hashBytesMin = 8 + hashCharacters + 1;
@@ -52,7 +54,7 @@ export const usersLengthBytes = 4;
 
 const flagsOffset = 1;
 const featureLevelOffset = 2;
-const hashFlagsOffset = 3;
+const moreFlagsOffset = 3;
 const commandCountOffset = 28;
 const epochOffset = 32;
 const stepsOffset = 36;
@@ -118,6 +120,8 @@ export class RecordHeader {
   usersBytes = 0;
   /** True if the marks of users can change outcomes. */
   hasExhausted = false;
+  /** False if no command needs to be read ahead. */
+  hasLookups = false;
   shortages = 0;
   /** The commands to skip while this record is applied: its own, or earlier ones that resume during it. */
   voided: readonly CommandId[] = noneVoided;
@@ -135,7 +139,7 @@ export class RecordHeader {
     const format = reader.u8();
     const flags = reader.u8();
     this.featureLevel = reader.u8();
-    const hashFlags = reader.u8();
+    const moreFlags = reader.u8();
     this.node = reader.u32();
     this.incarnation = reader.u32();
     this.number = reader.f64();
@@ -143,7 +147,7 @@ export class RecordHeader {
     this.commandCount = reader.u32();
     this.epoch = reader.u32();
     this.stepsMax = reader.u32();
-    if (format !== recordFormat || !areFlags(flags) || hashFlags > (hasHash | hasEndHash | isUnconfirmed)) return false;
+    if (format !== recordFormat || !areFlags(flags) || moreFlags >= 2 * hasLookups) return false;
     if (this.featureLevel < firstFeatureLevel || this.featureLevel > levelMax) return false;
     if (this.stepsMax > requestStepsRange.max) return false;
     if (!Number.isSafeInteger(this.number) || this.number < 1) return false;
@@ -151,15 +155,16 @@ export class RecordHeader {
     this.clockMs = 0;
     this.isClockHeard = (flags & isHeard) !== 0;
     this.isRemote = (flags & ofForwarder) !== 0;
+    this.hasLookups = (moreFlags & hasLookups) !== 0;
     this.voided = noneVoided;
-    if ((hashFlags & hasEndHash) !== 0) {
+    if ((moreFlags & hasEndHash) !== 0) {
       const hash = takeHash(reader);
       if (hash === undefined) return false;
-      this.endHash = { ...hash, isConfirmed: (hashFlags & isUnconfirmed) === 0 };
+      this.endHash = { ...hash, isConfirmed: (moreFlags & isUnconfirmed) === 0 };
     }
     if ((flags & hasVoided) !== 0 && !this.#readVoided(reader)) return false;
     if ((flags & hasClock) !== 0 && !this.#readClock(reader)) return false;
-    if ((hashFlags & hasHash) !== 0 && (this.hash = takeHash(reader)) === undefined) return false;
+    if ((moreFlags & hasHash) !== 0 && (this.hash = takeHash(reader)) === undefined) return false;
     this.usersBytes = 0;
     this.shortages = (flags & shortageFlags) << shortageShift;
     this.hasExhausted = (flags & ofExhausted) !== 0;
@@ -248,7 +253,7 @@ export function readRecordId(
 export function withoutCommands(record: Uint8Array): Uint8Array {
   const empty = record.slice(0, recordHeaderBytes);
   empty[flagsOffset] = (record[flagsOffset] as number) & ofForwarder;
-  empty[hashFlagsOffset] = 0;
+  empty[moreFlagsOffset] = 0;
   new DataView(empty.buffer).setUint32(commandCountOffset, 0, true);
   return empty;
 }
@@ -276,8 +281,8 @@ export function withEndHash(record: Uint8Array, endHash: EndHash): Uint8Array {
   writer.raw(record);
   writeHash(writer, endHash);
   const marked = writer.copy();
-  marked[hashFlagsOffset] =
-    (record[hashFlagsOffset] as number) | hasEndHash | (endHash.isConfirmed ? 0 : isUnconfirmed);
+  marked[moreFlagsOffset] =
+    (record[moreFlagsOffset] as number) | hasEndHash | (endHash.isConfirmed ? 0 : isUnconfirmed);
   return marked;
 }
 
@@ -301,7 +306,7 @@ export function writeHeader(
   const users = (header.usersBytes > 0 ? hasUsers : 0) | (header.hasExhausted ? ofExhausted : 0);
   view.setUint8(flagsOffset, clock | (isRemote ? ofForwarder : 0) | users | (header.shortages >>> shortageShift));
   view.setUint8(featureLevelOffset, featureLevel);
-  view.setUint8(hashFlagsOffset, header.hash === undefined ? 0 : hasHash);
+  view.setUint8(moreFlagsOffset, (header.hash === undefined ? 0 : hasHash) | (header.hasLookups ? hasLookups : 0));
   view.setUint32(4, node, true);
   view.setUint32(8, incarnation, true);
   view.setFloat64(12, number, true);

@@ -10,6 +10,7 @@ import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { readOwnerPrefix } from "../common/owners.ts";
 import type { MergeTable } from "../merge/merge-table.ts";
+import type { Lookups } from "../retained/lookups.ts";
 import { closedHoldPrefix } from "../retained/retained-entry.ts";
 import type { RetainedTable, RetainingShard } from "../retained/retained-table.ts";
 import {
@@ -75,6 +76,17 @@ export class ClosedHolds {
       return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
     };
     return { id: -1, state, user, openedAtMs, granted, endsAtMs, contentBytes, content };
+  }
+
+  /** Starts the lookups on disk that {@link ClosedHolds.find} and the content of its result may need. */
+  lookUp(lookups: Lookups, database: number, id: Uint8Array): void {
+    const { retained, merge } = this.#shard;
+    const lookUp = (space: number): boolean => {
+      const { buffer, length } = this.#nameOf(space, id);
+      return retained.lookUp(lookups, closedHoldPrefix, keySlot(id), buffer, 0, length);
+    };
+    // A long content gets to disk together with its hold, unless a merge has brought them in different records.
+    if (lookUp(database) || merge.progress.hasImported) lookUp(database + contentSpace);
   }
 
   /** Returns the content as the primary entry of its spare parts, if a split has taken one of its counters away. */

@@ -6,17 +6,18 @@
  * Replicas move entries to disk and delete them at different times, so no outcome may depend on either. An entry is
  * gone when log time reaches its end, wherever it is. The counts are for operators and for checks before the log.
  */
-import { ByteReader, ByteWriter } from "@quipu/core";
+import { ByteReader, ByteWriter, QuipuError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { KeyHasher } from "../common/hash.ts";
 import { eachEntry, type EntryCursor } from "../common/store-entry.ts";
+import { type KeyedFile, Lookups } from "./lookups.ts";
 import { Memtable } from "./memtable.ts";
 import { endOf, nameOffset, RetainedCounts, RetainedKey } from "./retained-entry.ts";
 
 /** The port through which the state machine reads a file of retained entries. */
-export interface RetainedFile {
-  /** Returns the entry with this key, ended or not. Reads the disk synchronously, and throws if that fails. */
-  find(key: RetainedKey): EntryCursor | undefined;
+export interface RetainedFile extends KeyedFile {
+  /** False if the file certainly lacks the key. Reads no block. */
+  mayHave(key: RetainedKey): boolean;
   readonly entries: number;
   readonly counts: RetainedCounts;
   /** Estimates the fraction of the entries that is in these slots: less than 1 after a split or a cancelled merge. */
@@ -61,6 +62,12 @@ export class RetainedTable {
    * were added. A load checks that, so a lost file is noticed although no retained entry is read.
    */
   dropped = 0;
+  /** The results with which {@link RetainedTable.find} answers for the files. */
+  lookups: Lookups = new Lookups();
+  /** True while a read outside the log is evaluated. It fails rather than block on the disk. */
+  isReading = false;
+  /** Counts the times that {@link RetainedTable.lookUp} could not rule out a file. */
+  maybes = 0;
   /** True once a checkpoint has taken memtables. From then on, only checkpoints free them. */
   #hasStore = false;
   readonly #shard: RetainingShard;
@@ -100,7 +107,8 @@ export class RetainedTable {
 
   /**
    * Looks for the entry with the name `bytes[start, end)`. Returns its end in log time, and a reader of its payload that
-   * is valid until the next call. Returns undefined if there is none, or it has ended.
+   * is valid until the next call. Returns undefined if there is none, or it has ended. Blocks on the disk if the
+   * key needs a file and was not looked up ahead.
    */
   find(
     prefix: number,
@@ -132,9 +140,33 @@ export class RetainedTable {
       entry = (this.#sealed[at] as Counted).memtable.find(this.#keyHash, key.bytes, key.length);
     }
     for (let at = this.#files.length - 1; at >= 0 && entry === undefined; at--) {
-      entry = (this.#files[at] as RetainedFile).find(key);
+      const file = this.#files[at] as RetainedFile;
+      if (file.mayHave(key)) entry = this.#findIn(file);
     }
     return entry;
+  }
+
+  #findIn(file: RetainedFile): EntryCursor | undefined {
+    const result = this.lookups.resultOf(file, this.#key);
+    if (result?.error !== undefined) throw result.error;
+    if (result !== undefined) return result.entry;
+    if (this.isReading) throw new QuipuError("OVERLOADED", "the entry may be on disk");
+    return file.findNow(this.#key.bytes.subarray(0, this.#key.length));
+  }
+
+  /** Starts the lookups that {@link RetainedTable.find} may need for this name. Returns false if it needs no file. */
+  lookUp(lookups: Lookups, prefix: number, slot: number, bytes: Uint8Array, start: number, end: number): boolean {
+    const key = this.#key;
+    const files = this.#files;
+    const { maybes } = this;
+    key.set(prefix, slot, bytes, start, end);
+    for (let at = 0; at < files.length; at++) {
+      const file = files[at] as RetainedFile;
+      if (!file.mayHave(key)) continue;
+      this.maybes++;
+      lookups.start(file, key);
+    }
+    return this.maybes > maybes;
   }
 
   /**
