@@ -117,3 +117,28 @@ test("a shard without a majority leaves the node of its last replica ready", asy
   await cluster.run(10_000);
   expect(cluster.control(3).isServing).toBe(true);
 });
+
+test("a node whose disk hangs can be removed while it runs, and its shards get other replicas", async () => {
+  const cluster = new OperatedCluster(4);
+  [cluster.hasGates, cluster.plans] = [true, true];
+  await cluster.startAll();
+  await cluster.place(1, [3, 1, 2]);
+  await cluster.untilMoved(1, [3, 1, 2]);
+  slowDown(cluster, 3, Infinity);
+  await countFor(cluster, 1, cluster.keyOf(1), 4_000);
+  expect(cluster.control(1).peers?.planning?.draft()?.find(3)).toMatchObject({ isAlive: false });
+  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("no shard of its own");
+  expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("its process can be stopped");
+  expect(cluster.placement(1).nodes.toSorted()).toEqual([1, 2, 4]);
+  cluster.crash(3);
+  await countFor(cluster, 4, cluster.keyOf(1), 500);
+});
+
+test("a node whose disk hangs does not count as running, so the cluster keeps the well ones", async () => {
+  const cluster = await started(3);
+  await cluster.elect("metadata", 1);
+  slowDown(cluster, 3, Infinity);
+  await countFor(cluster, 1, cluster.keyOf(1), 4_000);
+  expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("the cluster needs n2");
+  await countFor(cluster, 2, cluster.keyOf(1), 500);
+});

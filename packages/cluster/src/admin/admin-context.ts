@@ -98,11 +98,14 @@ export class AdminContext {
 
   /** The numbers of the nodes that are members, and of those that run. Throws like {@link requireInCharge}. */
   get nodes(): { readonly all: readonly number[]; readonly running: readonly number[] } {
-    if (this.kind === "datastore")
-      return { all: this.topology.state.nodes, running: [this.node.member, ...this.node.reachable].map(nodeOf) };
+    if (this.kind === "datastore") {
+      const { member, reachable, isSick } = this.node;
+      const running = [member, ...reachable.filter((each) => !isSick(each))].map(nodeOf);
+      return { all: this.topology.state.nodes, running };
+    }
     const { view } = this.requireLeader();
     const all = ascending([...new Set(membersOf(view.configuration).map(nodeOf))]);
-    const running = runningMembers(view).map(nodeOf);
+    const running = runningMembers(view, this.node).map(nodeOf);
     return { all, running: all.filter((node) => running.includes(node)) };
   }
 

@@ -132,7 +132,11 @@ function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type
   return admin.waitFor(untilMs, what, () => {
     const departing = nodeNumbered(admin.topology.registry, node);
     if (departing === undefined || !isDeparting(departing)) return undefined;
-    return lackOfVoters(admin.requireLeader().view, node) ?? whyNeeded(admin, departing) ?? "its vote is being removed";
+    return (
+      lackOfVoters(admin.requireLeader().view, node, admin.node) ??
+      whyNeeded(admin, departing) ??
+      "its vote is being removed"
+    );
   });
 }
 
@@ -143,7 +147,7 @@ function removalAnswer({ topology }: AdminContext, { name, node }: RegisteredNod
 }
 
 function requireOthers(admin: AdminContext, node: number): void {
-  const lack = lackOfVoters(admin.requireLeader().view, node);
+  const lack = lackOfVoters(admin.requireLeader().view, node, admin.node);
   if (lack !== undefined) throw refuse(`the cluster needs ${admin.nameOf(node)}: ${lack}`);
 }
 
@@ -171,7 +175,7 @@ function whyInCharge(admin: AdminContext, { name, node }: RegisteredNode): strin
   const { view } = admin.requireLeader();
   if (nodeOf(view.member) === node) return `${name} still leads the cluster`;
   const { voters, outgoing, learners } = view.configuration;
-  const able = runningMembers(view).filter((member) => !admin.topology.draining.includes(nodeOf(member)));
+  const able = runningMembers(view, admin.node).filter((member) => !admin.topology.draining.includes(nodeOf(member)));
   const hasSuccessor = outgoing.length > 0 || able.some((member) => learners.includes(member));
   const votes = [...voters, ...outgoing].some((member) => nodeOf(member) === node);
   return votes && hasSuccessor ? `${name} still votes in the cluster` : undefined;

@@ -19,6 +19,8 @@ export interface ClusterControllerContext extends ControllerContext {
   /** Returns the chain of a shard whose log is open. */
   readonly chainOf: (shard: number) => ShardLog;
   readonly shards: NodeShards;
+  /** True if another member reports that it is sick. */
+  readonly isSick: (member: MemberId) => boolean;
   /** Called with an unexpected error, such as a broken invariant. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */

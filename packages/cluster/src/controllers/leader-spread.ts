@@ -19,7 +19,6 @@ import type { ClusterControllerContext } from "./controller-context.ts";
 export interface LeaderSpreadOptions extends ClusterControllerContext {
   readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
   readonly metadata: Pick<ClusterMetadata, "isStalled">;
-  readonly isSick?: ((member: MemberId) => boolean) | undefined;
 }
 
 const checkIntervalMs = 1_000;
@@ -142,7 +141,7 @@ export class LeaderSpread {
   /** True if the member is sick or being drained, or is this one and cannot follow the topology because its disk is full. */
   #mustNotLead(member: MemberId): boolean {
     if (member === this.#options.member && this.#options.metadata.isStalled) return true;
-    return this.#options.isSick?.(member) === true || this.#options.topology.draining.includes(nodeOf(member));
+    return this.#options.isSick(member) || this.#options.topology.draining.includes(nodeOf(member));
   }
 
   #mayTransfer(shard: number): boolean {

@@ -42,7 +42,7 @@ export class NodeController {
     const view = group.inspect();
     const successor = this.#successor(view, departing);
     if (successor !== undefined) return group.transferLeadership(successor);
-    const running = runningMembers(view).map(nodeOf);
+    const running = runningMembers(view, this.#options).map(nodeOf);
     for (const node of topology.draining) {
       await this.#loop.attempt(async () => {
         const request = { node, running, replicas: topology.replicas, nowMs: clock.wallMs() };
@@ -71,23 +71,29 @@ export class NodeController {
     if (view?.role !== "leader" || isJoint(view.configuration) || view.configurationIndex > view.committed) return;
     const step = nextNodeStep(topology.state, membersOf(view.configuration).map(nodeOf));
     if (step === undefined) return;
-    if (step.type !== "finishLeaving" && (step.node === nodeOf(view.member) || lackOfVoters(view, step.node))) return;
+    if (
+      step.type !== "finishLeaving" &&
+      (step.node === nodeOf(view.member) || lackOfVoters(view, step.node, this.#options))
+    )
+      return;
     if (step.type !== "removeMembers") return void (await topology.change(step));
     const stays = (member: MemberId): boolean => nodeOf(member) !== step.node;
     await group?.changeMembers(view.configuration.voters.filter(stays), view.configuration.learners.filter(stays));
   }
 }
 
-/** Returns the leader of a group, whose view this is, and the members that it has heard from recently. */
-export function runningMembers({ member, progress }: CoreView): readonly MemberId[] {
-  return [member, ...progress.filter(({ active }) => active).map((each) => each.member)];
+type Health = Pick<ClusterControllerContext, "isSick">;
+
+/** Returns the leader of a group, whose view this is, and the members that it has heard from recently and are well. */
+export function runningMembers({ member, progress }: CoreView, { isSick }: Health): readonly MemberId[] {
+  return [member, ...progress.flatMap((each) => (each.active && !isSick(each.member) ? each.member : []))];
 }
 
 /** Describes why the metadata group would have no running majority without the node. Undefined if it would have one. */
-export function lackOfVoters(view: CoreView, node: number): string | undefined {
+export function lackOfVoters(view: CoreView, node: number, health: Health): string | undefined {
   const voters = view.configuration.voters.filter((member) => nodeOf(member) !== node);
   if (voters.length === 0) return "it is the last voter of the cluster. Let another node join first";
-  const running = runningMembers(view).filter((member) => voters.includes(member));
+  const running = runningMembers(view, health).filter((member) => voters.includes(member));
   if (running.length * 2 > voters.length) return undefined;
   return `only ${running.length} of the ${voters.length} voters that would remain are running. Start them first`;
 }

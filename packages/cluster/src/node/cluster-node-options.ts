@@ -71,13 +71,13 @@ export interface ClusterMember {
   readonly node: number;
   /** Used only if the disk has no identity yet. */
   readonly bootstrap: ClusterBootstrap;
-  /** True if a member has reported a problem with its disk. It then gets no leaderships. */
+  /** True if a member reports that it is sick. It then gets no leaderships, and does not count as running. */
   readonly isSick?: ((member: MemberId) => boolean) | undefined;
   readonly datastore?: undefined;
 }
 
 /** The options of a node that has entered the cluster in a datastore. */
-export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node"> {
+export interface DatastoreMember extends Pick<ClusterMember, "cluster" | "node" | "isSick"> {
   readonly datastore: Datastore;
   readonly membership: Membership;
   readonly network: Network;

@@ -50,7 +50,6 @@ import { LogView, unopenedLog } from "../logs/log-view.ts";
 import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
-import type { NodeReport } from "../peers/node-report.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
@@ -295,15 +294,14 @@ export class ClusterNode {
     const [{ topology, engines: groups }, { datastore, settings, initialEngine }] = [opening, this.#options];
     const chainOf = (shard: number) => opening.chainOf(shard);
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
-    const context = { ...this.#context, member, topology, groups, chainOf, shards };
+    const context = { ...this.#context, member, topology, groups, chainOf, shards, isSick: this.isSick };
     const replicatedEngine = initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
     if (datastore !== undefined)
       this.#controllers.push(new CheckpointPublisher({ ...context, datastore, settings: settings?.publisher }));
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
-      const isSick = this.#options.datastore === undefined ? this.#options.isSick : undefined;
       singleNode.onFirst = (): void => shards.share();
-      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata, isSick }));
+      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata }));
     }
     this.#controllers.push(
       new PlacementController({ ...context, hub, replicatedEngine }),
@@ -384,7 +382,9 @@ export class ClusterNode {
    * True if the nodes with these reports are a majority in each group of this node, so that every log goes on without
    * it. In a datastore, one of them has to serve each of its shards.
    */
-  canBeSparedBy(reports: readonly Pick<NodeReport, "member" | "unserved">[]): boolean {
+  canBeSparedBy(
+    reports: readonly { readonly member: number; readonly unserved?: readonly number[] | undefined }[],
+  ): boolean {
     if (this.#datastore !== undefined) {
       const isServed = (shard: number): boolean => reports.some(({ unserved }) => unserved?.includes(shard) !== true);
       const own = this.#shards?.map.shards.filter((shard) => this.#shards?.hasReplica(shard) === true) ?? [];
@@ -469,6 +469,9 @@ export class ClusterNode {
   get reachable(): readonly MemberId[] {
     return this.#backend?.hub.peers() ?? [];
   }
+
+  /** True if another member reports that it is sick. */
+  readonly isSick = (member: MemberId): boolean => this.#options.isSick?.(member) === true;
 
   /** True if this node runs the shard's maintenance tasks: see {@link ShardLog.isLeader}. */
   leads(shard: number): boolean {

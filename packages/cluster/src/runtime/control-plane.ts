@@ -130,10 +130,11 @@ export class ControlPlane {
     if (this.peers === undefined) return own;
     this.peers.belongTo(membership);
     this.#options.onWaiting("a majority of the cluster");
-    const isSick = (member: number): boolean =>
-      this.peers?.othersNow.some((report) => report.member === member && report.sickness !== undefined) === true;
-    return { ...own, network: this.peers.network, isSick };
+    return { ...own, network: this.peers.network, isSick: this.#isSick };
   }
+
+  readonly #isSick = (member: number): boolean =>
+    this.peers?.othersNow.some((report) => report.member === member && report.sickness !== undefined) === true;
 
   /**
    * Enters the cluster in a datastore as a new node, and creates it if the datastore is empty. It waits as long as the
@@ -147,7 +148,7 @@ export class ControlPlane {
     this.#controllers = [...this.#controllers, new Controller({ clock, monitor, onFatal }, probes)];
     this.#options.log.info({ cluster: clusterText(member.cluster), node: member.node, name }, "in the cluster");
     this.#options.onWaiting("its shards, or the eviction of the nodes that had them");
-    return member;
+    return { ...member, isSick: this.#isSick };
   }
 
   /** Stops the background work, and cancels any wait for other nodes. The links stay open for the node's last messages. */
