@@ -108,10 +108,13 @@ export class ControlPlane {
       this.peers?.sendReport();
       this.peers?.measure();
     });
+    let told = "";
     const health = everyReport(this.#options, "health", async () => {
-      const wasWell = this.sickness === undefined;
       this.#health.check(this.peers ?? { peers: [], othersNow: [] });
-      if (wasWell && this.sickness !== undefined) this.peers?.sendReport(true);
+      // In a large cluster, the usual reports take seconds to reach everybody.
+      const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
+      if (trouble !== told) this.peers?.sendReport(true);
+      told = trouble;
       if (this.#health.isAside) await node()?.handOver();
     });
     this.#controllers = [...this.#controllers, reports, health];
@@ -190,6 +193,11 @@ export class ControlPlane {
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && view.isMember;
   }
 
+  get #stalled(): readonly number[] {
+    const shards = this.#options.node()?.openShards;
+    return shards?.map.shards.filter((each) => shards.waitingMsOf(each) >= stalledMs) ?? [];
+  }
+
   /** This node's report. Undefined until its log is open and it has announced its addresses. */
   get report(): NodeReport | undefined {
     const report = this.reportWithoutWork;
@@ -211,7 +219,7 @@ export class ControlPlane {
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
-    const stalled = shards.map.shards.filter((each) => shards.waitingMsOf(each) >= stalledMs);
+    const stalled = this.#stalled;
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
       const isEvery = host === "0.0.0.0" || host === "::";
