@@ -83,6 +83,7 @@ tests:
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stopped{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stalled{instance="n1", shard="0"}', values: "0x20 1x10" }
+      - { series: 'quipu_node_dropped_out{instance="n1"}', values: "0x20 1x10" }
       - { series: 'quipu_node_sick{instance="n1"}', values: "0x20 1x10" }
       - { series: 'quipu_clock_offset_seconds{instance="n1", shard="0"}', values: "-3600x30" }
     promql_expr_test:
@@ -95,6 +96,7 @@ tests:
           - { labels: '{alertname="QuipuRefusesChanges"}', value: 1 }
           - { labels: '{alertname="QuipuShardStalled"}', value: 1 }
           - { labels: '{alertname="QuipuNodeSick"}', value: 1 }
+          - { labels: '{alertname="QuipuNodeDroppedOut"}', value: 1 }
           - { labels: '{alertname="QuipuNodeUnreachable"}', value: 1 }
           - { labels: '{alertname="QuipuNodeRelayed"}', value: 1 }
           - { labels: '{alertname="QuipuControllerFailing"}', value: 1 }

@@ -57,6 +57,14 @@ groups:
           meaning: The node is not ready. If the other nodes can do without it, it has left its leaderships and its clients to them.
           action: quipu status says which it is. Repair that, or replace the node. It serves again by itself when it has recovered.
 
+      - alert: QuipuNodeDroppedOut
+        expr: quipu_node_dropped_out == 1
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped out, because its disk or its memory is full"
+          meaning: The other nodes go on without it, so its shards have one copy less until it returns or is replaced.
+          action: quipu status says how much it lacks. Free some space, or give it more memory. It then returns by itself.
+
       - alert: QuipuNodeUnreachable
         expr: quipu_peer_reachable == 0
         for: 1m
@@ -98,7 +106,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk left"
-          meaning: On a full disk, the node refuses changes. Reads work.
+          meaning: On a full disk, the node drops out. If the others cannot do without it, its shards refuse new keys.
           action: quipu_disk_used_bytes shows what Quipu uses. Free some space, or enlarge the volume. You do not have to restart the node.
 
       - alert: QuipuFullSoon
@@ -107,7 +115,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The {{ $labels.resource }} of {{ $labels.instance }} is full, or will be soon"
-          meaning: When it is full, the shards of this node refuse new keys and holds; with a full disk or no memory at all, new idempotency keys too. Existing counters go on counting.
+          meaning: When it is full, the node drops out if the others have room. Otherwise its shards refuse new keys and holds; with a full disk or no memory at all, new idempotency keys too. Existing counters go on counting.
           action: quipu status says when it will be full. Delete keys or let them expire, shorten the retention of idempotency keys, use a larger machine, or add nodes.
 
       - alert: QuipuWritesSlow

@@ -113,6 +113,10 @@ const suspected = { ...away, isSuspected: true } as const;
 
 const hung = { isReady: false, sickness: { part: "disk", text: "has not finished a sync for 4 s" } } as const;
 
+const out = { isReady: false, shortage: { resource: "disk", effect: "droppedOut", missingMebibytes: 27 } } as const;
+const full = { shortage: { resource: "memory", effect: "refusesKeys" } } as const;
+const ofFour = shard(0, { replicas: ["n1", "n2", "n3", "n4"] });
+
 /** Five nodes, of which the last ones are down. The last three have shard 1. */
 function ofFive(down: number, leader: string | null): NodeStatus {
   const nodes = [1, 2, 3, 4, 5].map((number) => node(`n${number}`, number > 5 - down ? away : {}));
@@ -140,6 +144,38 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { ...hung, stalledShards: [0] }), node("n3")]) }),
     true,
     /^The cluster accepts changes, but n2 is not ready: the disk of n2 has not .* If one more node fails/,
+  ],
+  [
+    "a node has dropped out",
+    statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3", out)]) }),
+    true,
+    /n3 is not ready\. If one more node fails, .* n3 has dropped out because its disk is full\. Free 27 MiB there/,
+  ],
+  [
+    "a node has dropped out, and another has taken its vote",
+    statusOf({
+      cluster: clusterOf([node("n1"), node("n2"), node("n3", { ...out, membership: "learner" }), node("n4")], [ofFour]),
+    }),
+    true,
+    /n3 is not ready\. n3 has dropped out/,
+  ],
+  [
+    "this node has dropped out",
+    statusOf({ ready: false, cluster: clusterOf([node("n1", out), node("n2"), node("n3")]) }),
+    false,
+    /^This server has dropped out because its disk is full\. Free 27 MiB there, [^.]*\.$/,
+  ],
+  [
+    "other nodes are full, and cannot drop out",
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", full), node("n3", full)]) }),
+    false,
+    /^New keys are refused, because the memory of n2, n3 is nearly full\. Delete keys/,
+  ],
+  [
+    "refusals outlast a shortage",
+    statusOf({ cluster: clusterOf([node("n1"), node("n2", { refusingShards: [0] }), node("n3")]) }),
+    false,
+    /^New keys are refused for a few more seconds/,
   ],
   [
     "the disks of both followers hang",

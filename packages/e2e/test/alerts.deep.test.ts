@@ -17,7 +17,7 @@ import { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { openLink } from "@quipu/testkit/chaos/peer-proxy";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { locationOf } from "quipudb/backup/location";
 import { quipuCommand } from "quipudb/quipu-command";
 
@@ -163,6 +163,21 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
       await cluster.heal();
       await writing;
     }
+  });
+
+  test("a follower that restarts with too little memory", async () => {
+    await cluster.whenWhole();
+    const [[victim], keys] = [followers, Array.from({ length: 100 }, (_, at) => `large:${at}`)];
+    for (const key of keys) await RawConnection.askOnce(leader.server.respPort, "SET", key, "x".repeat(120_000));
+    await cluster.stop(victim);
+    vi.stubEnv("QUIPU_MEMORY_MEBIBYTES", "128");
+    // It may drop out before it is ready.
+    cluster.restart(victim).catch(() => undefined);
+    vi.unstubAllEnvs();
+    await raised("QuipuNodeDroppedOut", at(victim));
+    await RawConnection.askOnce(leader.server.respPort, "DEL", ...keys);
+    await cluster.kill(victim);
+    await cluster.restart(victim);
   });
 
   test("a follower that stands still", async () => {

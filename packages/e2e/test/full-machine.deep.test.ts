@@ -1,11 +1,12 @@
 /** A real server whose disk or memory is full: what it refuses, what goes on, and how it recovers. */
 import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { appendFileSync, mkdtempSync, readFileSync, rmSync, statSync } from "node:fs";
+import { appendFileSync, mkdtempSync, readFileSync, rmSync, statSync, truncateSync } from "node:fs";
 import path from "node:path";
-import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError, type RawReply } from "@quipu/testkit/raw-connection";
+import { healthOf } from "quipudb/admin/node-health";
 import { expect, onTestFinished, test } from "vitest";
 
 const root = temporaryDirectory();
@@ -92,6 +93,52 @@ test.skipIf(!canMount)("with a full log too, it starts again and again, and read
   rmSync(path.join(disk, "filler"));
   await expect.poll(() => ask("INCR", "c"), patiently).toBe(count + 1);
 });
+
+test.skipIf(!canMount)(
+  "a leader on a full disk drops out, and the others refuse nothing",
+  { timeout: 120_000 },
+  async () => {
+    const disk = await smallDisk();
+    const cluster = await LocalCluster.start({
+      directory: path.join(root, "cluster"),
+      nodes: 3,
+      extraArguments: ["--checkpoint-seconds", "1"],
+      argumentsOf: (name) => (name === "n3" ? ["--data", path.join(disk, "data")] : []),
+    });
+    onTestFinished(() => cluster.killNow());
+    const [well, full] = [cluster.node("n1"), cluster.node("n3")];
+    const body = JSON.stringify({ type: "transferLeadership", to: "n3" });
+    const request = { method: "POST", headers: { "content-type": "application/json" }, body };
+    await expect
+      .poll(async () => (await fetch(`${well.server.httpUrl}/v1/cluster/requests`, request)).ok, patiently)
+      .toBe(true);
+    const connection = await RawConnection.open(well.server.respPort);
+    const replies: RawReply[] = [];
+    /** Creates a key, and returns the health at a node. */
+    const step = async (at = well): Promise<string> => {
+      replies.push(await connection.ask("Q.ONCE", `id${replies.length}`, "INCR", `new${replies.length}`));
+      const status = await cluster.status([at]);
+      return status === undefined ? "" : healthOf(status).sentence;
+    };
+    await expect.poll(step, patiently).toMatch(/^The cluster is healthy/);
+    fillUp(disk);
+    await expect
+      .poll(step, patiently)
+      .toMatch(/^The cluster accepts changes.* n3 has dropped out because its disk is full/);
+    expect((await fetch(`${full.server.httpUrl}/readyz`)).status).toBe(503);
+    expect(await setAll(connection.ask.bind(connection), 5_000)).toBe("OK");
+    // Frees what the status asks for. That grows once the checkpoints of the others have the new keys.
+    const follow = async (): Promise<string> => {
+      const [sentence, filler] = [await step(full), path.join(disk, "filler")];
+      truncateSync(filler, statSync(filler).size - Number(/Free (\d+) MiB/.exec(sentence)?.[1] ?? 0) * mebibyte);
+      return sentence;
+    };
+    await expect.poll(follow, { ...patiently, interval: 1_000 }).toMatch(/^The cluster is healthy/);
+    expect(new Set(replies)).toEqual(new Set([1]));
+    expect(await RawConnection.askOnce(full.server.respPort, "DBSIZE")).toBe(5_000 + replies.length);
+    expect(statSync(path.join(disk, "filler")).size).toBeGreaterThan(20 * mebibyte);
+  },
+);
 
 test(
   "full memory refuses new keys in time, counting goes on, and deletions make room",

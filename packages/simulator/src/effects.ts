@@ -98,6 +98,7 @@ export type Effect =
   | "refused for lack of memory"
   | "refused for lack of disk"
   | "refused for a time in doubt"
+  | "majority served beside a full node"
   | "shortage met a transaction"
   | "shortage met a hold"
   | "shortage met a split"

@@ -8,8 +8,10 @@
 import type { MemberId } from "@quipu/consensus";
 import type { QuipuError } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
-import type { ShardLink, WriterIdentity } from "@quipu/shard";
+import type { PeerMessage } from "@quipu/protocol";
+import type { ShardLink, WriteGate, WriterIdentity } from "@quipu/shard";
 import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
+import { metadataGroup } from "../metadata/group-numbers.ts";
 import type { IdentityRegister } from "../metadata/identity.ts";
 
 export interface LogBackend {
@@ -35,4 +37,13 @@ export interface LogBackend {
   /** Makes the node's own log refuse writes with `reason`, until this is called with undefined. */
   suspend(reason: QuipuError | undefined): void;
   close(): Promise<void>;
+}
+
+/**
+ * Returns the test for the messages that a node drops while it is out. For the logs of its shards it is then dead, so it
+ * stores nothing, and nobody keeps records for it. It still follows the metadata.
+ */
+export function mutedWhileOut(gate: WriteGate | undefined): (message: PeerMessage) => boolean {
+  return (message) =>
+    gate?.isOut === true && ("group" in message ? message.group !== metadataGroup : message.type === "stored");
 }

@@ -5,6 +5,7 @@
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
 import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
 import { fileMetadataStore, type LogFailpoint, type MetadataStore, openPeerHub, setAside } from "@quipu/log";
+import type { WriteGate } from "@quipu/shard";
 import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
 import { type ClusterChainOptions, openClusterChain, type OpeningChain } from "../logs/cluster-chain.ts";
@@ -13,7 +14,7 @@ import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } 
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { clusterMetadataDirectory, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
-import type { LogBackend } from "./log-backend.ts";
+import { type LogBackend, mutedWhileOut } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
 export type ClusterBootstrap =
@@ -27,6 +28,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
   readonly node: number;
   /** Used only if the disk has no identity. An initial member that lost its disk has to join. */
   readonly bootstrap: ClusterBootstrap;
+  readonly gate?: WriteGate | undefined;
   /** Tests only. */
   readonly failpoints?: NonNullable<ClusterChainOptions["failpoints"]> & { readonly log?: LogFailpoint };
 }
@@ -139,7 +141,8 @@ async function openMember(
   if (typeof wal === "string") return wal;
   const closersBefore = closers.length;
   closers.push(() => wal.wal.close());
-  const own = openPeerHub({ network: options.network ?? noNetwork, cluster: options.cluster, member: identity.member });
+  const { network = noNetwork, cluster, gate } = options;
+  const own = openPeerHub({ network, cluster, member: identity.member, mutes: mutedWhileOut(gate) });
   let opening: OpeningChain | undefined;
   const configuration = (): Configuration | undefined => opening?.engines.group(metadataGroup)?.configuration;
   const rollbackCheck = new RollbackCheck({

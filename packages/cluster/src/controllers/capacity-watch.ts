@@ -31,6 +31,9 @@ export interface Capacity {
   readonly fullInSeconds: number | null;
 }
 
+/** The use at which the memory or the disk of a node is at its very end. */
+export type Ceilings = Readonly<Record<"memory" | "disk", number>>;
+
 export interface CapacityWatchOptions {
   readonly clock: Clock;
   readonly log: Logger;
@@ -40,6 +43,8 @@ export interface CapacityWatchOptions {
   readonly datastoreRoom?: () => ExternalService["room"];
   /** Returns the states of a standby, which has no replicas. */
   readonly standbyStates?: () => readonly Pick<CounterMachine, "memoryBytes" | "filterBytes">[];
+  /** Gets each measurement. Returns true if the shards can do without this node, and so need not refuse anything for it. */
+  readonly isSpared?: (capacities: readonly Capacity[], ceilings: Ceilings) => boolean;
   readonly monitor?: ControllerMonitor | undefined;
 }
 
@@ -76,6 +81,8 @@ export class CapacityWatch {
   /** The smallest state since then, and the highest memory of the process before the state grew again. */
   #low = this.#peak;
   #reportedMs = -Infinity;
+  /** The resources for which new keys are refused. */
+  #short: readonly Capacity["resource"][] = [];
 
   constructor(options: CapacityWatchOptions) {
     this.#options = options;
@@ -102,24 +109,28 @@ export class CapacityWatch {
     if (readings === undefined) return;
     const { diskBytes, freeDiskBytes } = readings;
     const reserveBytes = diskReserveBytes(diskBytes);
-    const [before, room] = [this.status, this.#options.datastoreRoom?.()];
+    const [before, room] = [this.#short, this.#options.datastoreRoom?.()];
     this.status = [
       this.#memory(readings),
       // Some file systems report no size.
       ...(diskBytes > 0 ? [this.#capacity("disk", diskBytes - freeDiskBytes, diskBytes - reserveBytes)] : []),
       ...(room === undefined ? [] : [this.#capacity("datastore", room.usedBytes, datastoreShareMax * room.bytesMax)]),
     ];
+    const ceilings = { memory: (1 - lastMemoryShare) * readings.memoryBytes, disk: diskBytes };
+    const isSpared = this.#options.isSpared?.(this.status, ceilings) === true;
+    this.#short = this.status.flatMap(({ resource, fullInSeconds }) =>
+      fullInSeconds === 0 && (resource === "datastore" || !isSpared) ? resource : [],
+    );
     let shortages = 0;
     for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
-      const isFull = fullInSeconds === 0;
-      const wasFull = before.some((each) => each.resource === resource && each.fullInSeconds === 0);
+      const [isFull, wasFull] = [this.#short.includes(resource), before.includes(resource)];
       if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
-      if (wasFull && !isFull) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
+      if (wasFull && fullInSeconds !== 0) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
       if (!isFull) continue;
       shortages |= resource === "memory" ? shortageBits.memory : shortageBits.disk;
       this.#controller.alarm(advice[resource]);
     }
-    if (this.#haveFiltersNoRoom(readings)) {
+    if (!isSpared && this.#haveFiltersNoRoom(readings)) {
       // Only the shortage of the disk refuses idempotency keys.
       shortages = shortageBits.memory | shortageBits.disk;
       this.#controller.alarm(advice.filters);

@@ -17,10 +17,11 @@ import {
   type ShardLink,
   ShardLinks,
   type SnapshotLink,
+  type WriteGate,
   type WriterIdentity,
 } from "@quipu/shard";
 import { z } from "zod";
-import type { LogBackend } from "../backends/log-backend.ts";
+import { type LogBackend, mutedWhileOut } from "../backends/log-backend.ts";
 import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
 import { replicasLink } from "../logs/placed-members.ts";
 import { createShardLog } from "../logs/shard-log.ts";
@@ -43,6 +44,7 @@ export interface DatastoreBackendOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly monitor?: ControllerMonitor | undefined;
+  readonly gate?: WriteGate | undefined;
   /** The number of shards and their replicas, if the cluster is created now. */
   readonly shards?: number;
   readonly replicas?: number;
@@ -90,7 +92,8 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const { datastore, membership, clock } = options;
     this.member = membership.member;
     const network = amongMembers(options.network, datastore);
-    this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member });
+    const mutes = mutedWhileOut(options.gate);
+    this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member, mutes });
     this.#ticks = startTicks(clock, routeTicks, () => this.hub.tick(silenceTicks));
     this.#links = new ShardLinks(this.hub);
     datastore.shareMetadata(this.#links.of(metadataShard));

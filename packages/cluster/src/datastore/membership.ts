@@ -49,7 +49,7 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
   /** Returns the names of the nodes that this one can reach. */
   readonly reachable: () => readonly string[];
   readonly isServing: () => boolean;
-  /** True while this node is sick, and should lead nothing. */
+  /** True while this node is sick or has dropped out, and should lead nothing. */
   readonly isAside: () => boolean;
   /** True if the node had to wait for the datastore while it started. */
   readonly hasWaited: boolean;

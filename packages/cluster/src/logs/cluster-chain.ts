@@ -69,6 +69,8 @@ export interface ClusterChainOptions {
   readonly replicas?: number;
   readonly onFatal: (error: unknown) => void;
   readonly monitor?: ControllerMonitor | undefined;
+  /** True if a member has dropped out because it is full. A learner then takes its vote. */
+  readonly hasDroppedOut?: ((member: MemberId) => boolean) | undefined;
   /** Returns true when the node is stopping, which ends all waiting. */
   readonly isStopped?: () => boolean;
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
@@ -276,7 +278,9 @@ class ClusterChain {
         // gets the data, and leaves later.
         return staysOn(placement, node) || (placement.phase === "copying" && placement.leaving.includes(node));
       },
-      yields: (member) => this.#stores?.topology.draining.includes(nodeOf(member)) === true,
+      yields: (member) =>
+        this.#stores?.topology.draining.includes(nodeOf(member)) === true ||
+        this.#options.hasDroppedOut?.(member) === true,
       zoneOf: (member) => this.#stores?.topology.zoneOf(nodeOf(member)),
       votersMax: () => this.#stores?.topology.votersMax ?? groupSettings.votersMax(),
       placementOf: (group) =>

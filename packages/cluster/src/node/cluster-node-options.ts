@@ -73,6 +73,8 @@ export interface ClusterMember {
   readonly bootstrap: ClusterBootstrap;
   /** True if a member reports that it is sick. It then gets no leaderships, and does not count as running. */
   readonly isSick?: ((member: MemberId) => boolean) | undefined;
+  /** True if a member has dropped out because it is full. A learner then takes its vote. */
+  readonly hasDroppedOut?: ((member: MemberId) => boolean) | undefined;
   readonly datastore?: undefined;
 }
 

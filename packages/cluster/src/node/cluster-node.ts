@@ -550,6 +550,11 @@ export class ClusterNode {
     return this.#shards?.isServing ?? false;
   }
 
+  /** True while the node drops out, because its disk or its memory is full. */
+  get isFull(): boolean {
+    return this.#options.gate?.full !== undefined;
+  }
+
   /** The bytes that the disk takes before new entries are refused. Infinity if unknown. */
   get diskRoomBytes(): number {
     return this.#options.gate?.diskRoomBytes ?? Infinity;

@@ -33,6 +33,14 @@ export const sicknessSchema = z.object({
   text: z.string().max(remarkLengthMax).describe("Such as: takes 150 ms for a sync"),
 });
 
+export const shortageSchema = z.object({
+  resource: z.enum(["memory", "disk", "datastore"]),
+  effect: z
+    .enum(["none", "refusesKeys", "droppedOut"])
+    .describe("none: it is nearly full; refusesKeys: its shards do; droppedOut: the others go on without it"),
+  missingMebibytes: amount.optional().describe("What a node that has dropped out lacks to return"),
+});
+
 const workReportSchema = z.object({
   /** The node's processor usage over the last few seconds. */
   busyPercent: amount,
@@ -107,6 +115,10 @@ export const nodeReportSchema = z.object({
   sickness: sicknessSchema.optional(),
   /** The shards for which a record of this node has been waiting for seconds. Absent if there are none. */
   stalled: z.array(count).max(shardsMax).optional(),
+  /** Absent if the node has enough room to stand in for a full one. */
+  shortage: shortageSchema.optional(),
+  /** The shards of the node that refuse new keys, for whichever of their replicas. Absent if there are none. */
+  refusing: z.array(count).max(shardsMax).optional(),
   /** The node's load. Absent until the node serves. */
   work: workReportSchema.optional(),
   /** The address of the node's RESP server. `http` is that of its HTTP server. */
@@ -123,6 +135,8 @@ export const nodeReportSchema = z.object({
 export type NodeReport = Frozen<z.infer<typeof nodeReportSchema>>;
 /** A replica that a bug or a damaged file has stopped while it applied a record. */
 export type StoppedReplica = Frozen<z.infer<typeof stoppedReplicaSchema>>;
+/** What a node is short of, and what follows from that. */
+export type Shortage = Frozen<z.infer<typeof shortageSchema>>;
 /** The load of a node, for the planner and the autoscaler. */
 export type WorkReport = Frozen<z.infer<typeof workReportSchema>>;
 /** The load of a process. */
@@ -141,6 +155,19 @@ export function stoppedReplicas(node: ClusterNode | undefined): readonly Stopped
     const { position, commandId, what, damage } = failure;
     const command = commandId === undefined ? null : commandIdText(commandId);
     return [{ shard, position: String(position), command, what, damage }];
+  });
+}
+
+/** True if the node with this report or status has left its shards to the others, because it is full. */
+export function hasDroppedOut(node: Pick<NodeReport, "shortage"> | undefined): boolean {
+  return node?.shortage?.effect === "droppedOut";
+}
+
+/** Returns the shards whose replicas on this node refuse new keys at present. */
+export function refusingShards({ openShards, isFull }: ClusterNode): readonly number[] {
+  return [...(isFull ? [] : (openShards?.entries() ?? []))].flatMap(([shard, { parts, machine }]) => {
+    const endMs = machine.shortageEndMs;
+    return endMs > machine.logTimeMs && endMs > (parts.replica?.stampNowMs() ?? Infinity) ? shard : [];
   });
 }
 

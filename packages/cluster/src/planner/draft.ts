@@ -216,11 +216,12 @@ function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settin
 }
 
 function availabilityOf(
-  { isAlive, sinceMs, isDraining }: PlannedNode,
+  { isAlive, sinceMs, isDraining, isFull = false }: PlannedNode,
   { lostMs, healthyMs }: PlannerSettings,
 ): Availability {
   // A draining node that is down counts as lost at once, since it was going to be shut down anyway.
-  if (!isAlive) return isDraining || sinceMs >= lostMs ? "lost" : "away";
+  // A full node is not restarting, so only a compaction is worth waiting for.
+  if (!isAlive) return isDraining || sinceMs >= (isFull ? lostMs / 20 : lostMs) ? "lost" : "away";
   if (isDraining) return "draining";
   return sinceMs >= healthyMs ? "healthy" : "new";
 }

@@ -22,6 +22,8 @@ export interface PlannedNode {
   readonly sinceMs: number;
   /** True if the node is being drained, so that it can be shut down. */
   readonly isDraining: boolean;
+  /** True if it has dropped out because it is full, and then is not alive, or if its shards refuse keys for its disk. */
+  readonly isFull?: boolean;
   /** The share of its processor time in use over about the last minute, from 0 to 1. */
   readonly cpuShare: number;
   /** The memory that the node has for shards. Undefined if unknown. */

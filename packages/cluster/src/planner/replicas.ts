@@ -109,12 +109,13 @@ function repair(draft: Draft, shard: DraftShard): void {
     shard.hasStepOrIsBusy = true;
     return;
   }
-  const leaving = lost ?? nodes.find((node) => draft.availabilityOf(node) === "draining");
+  const isFull = (node: number): boolean => draft.find(node)?.isFull === true;
+  const leaving = lost ?? nodes.find((node) => draft.availabilityOf(node) === "draining") ?? nodes.find(isFull);
   const staying = leaving === undefined ? nodes : without(nodes, leaving);
   const why =
     leaving === undefined
       ? `it has ${nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`} and is to have ${draft.replicas}`
-      : `${draft.nameOf(leaving)} is ${lost === undefined ? "drained" : "lost"}`;
+      : `${draft.nameOf(leaving)} is ${isFull(leaving) ? "full" : lost === undefined ? "drained" : "lost"}`;
   if (staying.length < draft.replicas) addReplica(draft, shard, staying, why);
   else if (nodes.length > draft.replicas) place(draft, shard, onlyNeeded(draft, staying), why);
 }

@@ -3,7 +3,7 @@
  * node watches all the time, so that a new leader knows at once how long each node has been down.
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import type { NodeReport } from "../peers/node-report.ts";
+import { hasDroppedOut, type NodeReport } from "../peers/node-report.ts";
 import type { RegisteredNode } from "../topology/node-registry.ts";
 import type { ObservedCluster, ObservedShard } from "./planner-driver.ts";
 
@@ -62,8 +62,9 @@ export class ClusterWatch {
   /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
   sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterObservation): void {
     for (const { name } of nodeRegistry) {
-      // A sick node gets nothing new, and is replaced as a dead one is.
-      const isAlive = reports.has(name) && reports.get(name)?.sickness === undefined;
+      const report = reports.get(name);
+      // A sick or full node gets nothing new, and is replaced as a dead one is.
+      const isAlive = report !== undefined && report.sickness === undefined && !hasDroppedOut(report);
       const watched = this.#nodes.get(name);
       // Nothing is known from before the first pass, so a node that is down counts as down from now on.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
@@ -96,10 +97,10 @@ export class ClusterWatch {
   observe(nowMs: number, observation: ClusterObservation): ObservedCluster | undefined {
     const { nodeRegistry, reports, draining } = observation;
     if (nodeRegistry.length === 0) return undefined;
-    if ([...reports.values()].some(({ work }) => work === undefined)) return undefined;
+    if ([...reports.values()].some((report) => report.work === undefined && !hasDroppedOut(report))) return undefined;
     const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
       const { isAlive, sinceMs } = this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
-      const work = reports.get(name)?.work;
+      const { work, shortage } = reports.get(name) ?? {};
       return {
         node,
         name,
@@ -107,6 +108,7 @@ export class ClusterWatch {
         isAlive,
         sinceMs: nowMs - sinceMs,
         isDraining: draining.includes(node),
+        isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,
         bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,

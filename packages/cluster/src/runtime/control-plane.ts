@@ -12,11 +12,12 @@ import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
 import { type ClusterRequest, execute, type LeaderRequest } from "../admin/execute.ts";
+import { DropOut } from "../health/drop-out.ts";
 import { HealthWatch, type HealthWatchOptions } from "../health/health-watch.ts";
 import { timedDisk } from "../health/timed-disk.ts";
 import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
-import { type NodeReport, stoppedReplicas } from "../peers/node-report.ts";
+import { hasDroppedOut, type NodeReport, refusingShards, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
 import type { DatastoreEntry } from "./datastore-start.ts";
@@ -51,6 +52,8 @@ const probeIntervalMs = 1_000;
 const firstStart = { timeoutMs: 15_000, pollMs: 25 };
 
 export class ControlPlane {
+  /** Decides if this node drops out when it is full. The watch over memory and disk drives it. */
+  readonly dropOut: DropOut;
   readonly #options: ControlPlaneOptions;
   readonly #startMode: StartMode;
   readonly #removal: RemovalWatch;
@@ -70,6 +73,8 @@ export class ControlPlane {
     const { gate, clock, monitor, onFatal } = options;
     this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
     this.#health = new HealthWatch(options);
+    const reports = (): readonly NodeReport[] => this.peers?.othersNow ?? [];
+    this.dropOut = new DropOut({ ...options, reports, onChange: () => this.peers?.sendReport(true) });
     this.#startMode = new StartMode({
       ...options,
       signal: this.#signal,
@@ -133,10 +138,14 @@ export class ControlPlane {
     if (this.peers === undefined) return own;
     this.peers.belongTo(membership);
     this.#options.onWaiting("a majority of the cluster");
-    return { ...own, network: this.peers.network, isSick: this.#isSick };
+    return { ...own, network: this.peers.network, isSick: this.#isSick, hasDroppedOut: this.#hasDroppedOut };
   }
 
+  readonly #hasDroppedOut = (member: number): boolean =>
+    [...(this.peers?.reports.values() ?? [])].some((report) => report.member === member && hasDroppedOut(report));
+
   readonly #isSick = (member: number): boolean =>
+    this.#hasDroppedOut(member) ||
     this.peers?.othersNow.some((report) => report.member === member && report.sickness !== undefined) === true;
 
   /**
@@ -184,7 +193,7 @@ export class ControlPlane {
    */
   get isServing(): boolean {
     const node = this.#options.node();
-    if (node?.isServing !== true || node.logProblem !== undefined) return false;
+    if (node?.isServing !== true || node.logProblem !== undefined || node.isFull) return false;
     if (this.#options.hasLostFiles() || this.sickness !== undefined) return false;
     const { view } = node;
     if (view === undefined) return false;
@@ -194,7 +203,8 @@ export class ControlPlane {
   }
 
   get #stalled(): readonly number[] {
-    const shards = this.#options.node()?.openShards;
+    const node = this.#options.node();
+    const shards = node?.isFull === true ? undefined : node?.openShards;
     return shards?.map.shards.filter((each) => shards.waitingMsOf(each) >= stalledMs) ?? [];
   }
 
@@ -219,7 +229,7 @@ export class ControlPlane {
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
-    const stalled = this.#stalled;
+    const [stalled, refusing] = [this.#stalled, refusingShards(node)];
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
       const isEvery = host === "0.0.0.0" || host === "::";
@@ -249,6 +259,8 @@ export class ControlPlane {
       failing: failing.length === 0 ? undefined : failing,
       ...this.#health.report,
       stalled: stalled.length === 0 ? undefined : stalled,
+      shortage: this.dropOut.shortage,
+      refusing: refusing.length === 0 ? undefined : refusing,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),

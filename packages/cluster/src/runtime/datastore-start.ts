@@ -91,7 +91,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { log, monitor, onFatal } = options;
     const archiving = archivingOf(datastore, watch, self, reachable);
     const context = { clock, log, monitor, onFatal };
-    const state = { reachable, isServing, isAside: (): boolean => entry.health.isAside };
+    const state = { reachable, isServing, isAside: (): boolean => entry.health.isAside || node()?.isFull === true };
     const onEvicted = (): void => node()?.abandon();
     membership = new Membership({ ...context, datastore, self, settings, ...state, hasWaited, onEvicted });
     writes.start(context, datastore.metadata);

@@ -118,6 +118,8 @@ function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPe
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
     ...(report?.sickness === undefined ? {} : { sickness: report.sickness }),
     ...(report?.stalled === undefined ? {} : { stalledShards: report.stalled }),
+    ...(report?.shortage === undefined ? {} : { shortage: report.shortage }),
+    ...(report?.refusing === undefined ? {} : { refusingShards: report.refusing }),
     problem: isOwn ? null : (link?.problem ?? null),
   };
 }

@@ -6,7 +6,7 @@ import type { Frozen, Lineage } from "@quipu/core";
 import type { ControllerStatus } from "@quipu/shard";
 import { z } from "zod";
 import type { Capacity } from "../controllers/capacity-watch.ts";
-import { sicknessSchema, stoppedReplicaSchema } from "../peers/node-report.ts";
+import { shortageSchema, sicknessSchema, stoppedReplicaSchema } from "../peers/node-report.ts";
 
 const address = z.object({ host: z.string(), port: z.number().int() });
 const count = z.number().int();
@@ -125,6 +125,8 @@ const clusterSchema = z
           .exactOptional()
           .describe("Absent unless it is reachable and serves"),
         sickness: sicknessSchema.exactOptional().describe("What keeps it from serving; absent: it is well"),
+        shortage: shortageSchema.exactOptional().describe("Absent: it has room"),
+        refusingShards: z.array(count).readonly().exactOptional().describe("Shards that refuse new keys there"),
         stalledShards: z
           .array(count)
           .readonly()

@@ -159,7 +159,7 @@ function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): Topol
   if (orphans.length === 0) return writes;
   const bytesOf = (shard: number): number => publishedOf(state, shard).checkpoints.at(-1)?.memoryBytes ?? 0;
   const able = (state.registry?.nodes ?? []).flatMap(({ node, state: life, process }) => {
-    if (process === undefined || process.isSuspected || life === "draining") return [];
+    if (process === undefined || process.isSuspected || process.isAside === true || life === "draining") return [];
     const own = shards.filter((shard) => hasOrGets(state.placementOf(shard), node));
     const freeBytes = own.reduce((free, shard) => free - bytesOf(shard), memoryShareMax * process.memoryBytes);
     return { node, freeBytes, shards: own.length };

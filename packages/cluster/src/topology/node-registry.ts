@@ -42,7 +42,7 @@ export interface NodeProcess {
   /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
   readonly suspicions: number;
   readonly isSuspected: boolean;
-  /** Set while it is sick. It then leads only what no other node can. */
+  /** Set while it is sick, or has dropped out because it is full. It then leads only what no other node can. */
   readonly isAside?: true | undefined;
 }
 

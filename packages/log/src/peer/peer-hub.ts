@@ -71,6 +71,8 @@ export interface PeerHubOptions {
   /** The cluster's id, below 2^48. Frames of other clusters are dropped. */
   readonly cluster: number;
   readonly member: MemberId;
+  /** Returns true for a message that this member neither sends nor receives at present. It still relays such messages. */
+  readonly mutes?: ((message: PeerMessage) => boolean) | undefined;
 }
 
 export function openPeerHub(options: PeerHubOptions): PeerHub {
@@ -90,12 +92,14 @@ class FramingPeerHub implements PeerHub {
   readonly #cluster: number;
   readonly #handlers: Map<PeerMessageType, (from: MemberId, message: PeerMessage) => void> = new Map();
   readonly #routes: PeerRoutes;
+  readonly #mutes: PeerHubOptions["mutes"];
   readonly #counts = { passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 };
 
   constructor(options: PeerHubOptions) {
     this.member = options.member;
     this.#network = options.network;
     this.#cluster = options.cluster;
+    this.#mutes = options.mutes;
     this.#routes = new PeerRoutes({
       member: options.member,
       network: options.network,
@@ -128,6 +132,7 @@ class FramingPeerHub implements PeerHub {
   }
 
   send(to: MemberId, message: PeerMessage): void {
+    if (this.#mutes?.(message) === true) return;
     if (to === this.member) {
       void Promise.resolve().then(() => this.#dispatch(to, message));
       return;
@@ -197,6 +202,6 @@ class FramingPeerHub implements PeerHub {
   #dispatch(from: MemberId, message: PeerMessage): void {
     const handler = this.#handlers.get(message.type);
     if (handler === undefined) this.#counts.unhandled++;
-    else handler(from, message);
+    else if (this.#mutes?.(message) !== true) handler(from, message);
   }
 }

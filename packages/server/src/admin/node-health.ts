@@ -4,6 +4,7 @@
  */
 import type { ClusterPeerStatus, ClusterShardStatus, ClusterStatus, NodeStatus, StandbyStatus } from "@quipu/cluster";
 import { type ErrorCode, type NodePart, sicknessText, writeWatchName } from "@quipu/core";
+import { droppedOutText, refusedKeysText } from "./shortage-texts.ts";
 
 export interface NodeHealth {
   /** False if the node refuses or delays some changes. */
@@ -77,7 +78,9 @@ function archiveText({ archive }: NodeStatus): string {
 export function healthOf(status: NodeStatus): NodeHealth {
   const warnings = status.ready ? warningsOfStatus(status) : controllerWarnings(status);
   const health = healthOfService(status, warnings.length === 0);
-  return { ...health, sentence: [health.sentence, ...warnings].join(" ") };
+  const { name: own, nodes = [] } = status.cluster ?? {};
+  const out = nodes.flatMap((node) => (node.name === own ? undefined : droppedOutText(node, node.name)) ?? []);
+  return { ...health, sentence: [health.sentence, ...out, ...warnings].join(" ") };
 }
 
 /** Returns the health without warnings. `isWell` is true if there are none, so that the sentence may say "healthy". */
@@ -92,6 +95,8 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const own = cluster?.nodes.find(({ name }) => name === cluster.name);
   if (own?.sickness !== undefined)
     return refusing("NOT_READY", `T${sicknessText(own.sickness, "this server").slice(1)}. ${adviceFor([own])}`);
+  const out = own && droppedOutText(own, "This server");
+  if (out !== undefined) return refusing("NOT_READY", out);
   const stopped = stoppedHealth(status);
   if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
   if (!ready) {
@@ -106,7 +111,10 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
     const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
     return { acceptsChanges: false, sentence };
   }
-  const stuck = cluster === null ? undefined : (shardLost(cluster, isKeptByNodes(status)) ?? stalledText(cluster));
+  const stuck =
+    cluster === null
+      ? undefined
+      : (shardLost(cluster, isKeptByNodes(status)) ?? stalledText(cluster) ?? refusedKeysText(cluster));
   if (stuck !== undefined) return { acceptsChanges: false, sentence: stuck };
   const healthy =
     cluster === null
@@ -284,7 +292,9 @@ export function nodesToSpare(cluster: ClusterStatus): number {
     nodes.filter(({ isReachable, isReady }) => isReachable && isReady).length -
     (cluster.datastore === undefined ? majorityOf(nodes.length) : 1);
   if (cluster.datastore !== undefined) return spare(cluster.nodes);
-  const ofShards = cluster.shards.map((shard) => replicasOf(cluster, shard)).filter(({ length }) => length > 0);
+  // A shard on all nodes has the voters of the cluster, and its other replicas do not count.
+  const isPlaced = ({ length }: readonly ClusterPeerStatus[]): boolean => length > 0 && length < cluster.nodes.length;
+  const ofShards = cluster.shards.map((shard) => replicasOf(cluster, shard)).filter(isPlaced);
   return Math.min(...[votersOf(cluster), ...ofShards].map(spare));
 }
 

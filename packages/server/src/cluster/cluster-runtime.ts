@@ -178,6 +178,7 @@ class ClusterRuntime implements NodeRuntime {
     if (lost !== undefined) return `its files: ${lost.message}`;
     const { sickness } = this.#control;
     if (sickness !== undefined) return `its ${sickness.part}, which ${sickness.text}`;
+    if (this.#node?.isFull === true) return `room: its ${this.dropOut.shortage?.resource} is full`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;
@@ -331,6 +332,10 @@ class ClusterRuntime implements NodeRuntime {
     const node = this.#node;
     if (node?.openShards === undefined) return undefined;
     return lineageOf(this.#clusterId, node.openShard?.machine);
+  }
+
+  get dropOut(): ControlPlane["dropOut"] {
+    return this.#control.dropOut;
   }
 
   get datastoreRoom(): NodeRuntime["datastoreRoom"] {

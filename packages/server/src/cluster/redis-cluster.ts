@@ -83,8 +83,9 @@ interface KnownNode {
 /**
  * True if the node serves the shard. A node that lacks some of its shards is not ready, but still serves the others.
  */
-function serves({ report: { ready, unserved = [], sickness }, isReachable }: KnownNode, shard: number): boolean {
-  if (!isReachable || sickness !== undefined) return false;
+function serves({ report, isReachable }: KnownNode, shard: number): boolean {
+  const { ready, unserved = [], sickness, shortage } = report;
+  if (!isReachable || sickness !== undefined || shortage?.effect === "droppedOut") return false;
   // On a ready node, an unserved shard is one whose replicas are on other nodes.
   if (ready) return !unserved.includes(shard);
   // If the node is not ready although it lacks no shard, the whole node is out: it has no majority, or was removed.

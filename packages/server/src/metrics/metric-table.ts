@@ -82,6 +82,11 @@ const node: Families = [
       "1 while the node's disk hangs, or its disk, process or network is far slower than those of the other nodes.",
       (s) => s.cluster?.nodes.some(({ name, sickness }) => name === s.cluster?.name && sickness !== undefined),
     ],
+    quipu_node_dropped_out: [
+      "1 while the node has left its shards to the others, because its disk or its memory is full.",
+      (s) =>
+        s.cluster?.nodes.some(({ name, shortage }) => name === s.cluster?.name && shortage?.effect === "droppedOut"),
+    ],
     quipu_node_overloaded: [
       "1 while the node refuses changes because a limit is reached, or the disk is full.",
       (s) => s.overloaded,

@@ -225,6 +225,7 @@ async function watchCapacity(
   const capacity = new CapacityWatch({
     ...parts,
     datastoreRoom: () => runtime.datastoreRoom,
+    isSpared: (capacities, ceilings) => runtime.dropOut?.check(capacities, ceilings) === true,
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();

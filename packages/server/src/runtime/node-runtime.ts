@@ -3,7 +3,14 @@
  * implementation.
  */
 import type { NodeBackupSource } from "@quipu/backup";
-import type { ClusterAnswer, ClusterRequest, DatastoreArchiving, NodeEndpoints, NodeStatus } from "@quipu/cluster";
+import type {
+  ClusterAnswer,
+  ClusterRequest,
+  ControlPlane,
+  DatastoreArchiving,
+  NodeEndpoints,
+  NodeStatus,
+} from "@quipu/cluster";
 import type { Lineage, PeerStatus, QuipuError } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import type { RequestHandler, WatchedShards } from "@quipu/shard";
@@ -30,6 +37,8 @@ export type RuntimeStatus = Pick<
 export interface NodeRuntime {
   /** How full the node's datastore is. Undefined without one, or if it has no known limit. */
   readonly datastoreRoom?: ExternalService["room"];
+  /** Decides if the node drops out when it is full. Absent on a standby. */
+  readonly dropOut?: ControlPlane["dropOut"];
   readonly dataDirectory: string;
   /** The handler of clients' requests. It refuses them until the runtime serves. */
   readonly handler: RequestHandler;

@@ -115,7 +115,7 @@ export class Shard {
       () => (this.#isStopped ? stopping() : this.#failure === undefined ? notYet() : replicaStopped(this.#failure)),
     );
     this.handler = this.#handler;
-    const takesForwards = (): boolean => this.isServing && !this.isDrained && options.gate?.sick === undefined;
+    const takesForwards = (): boolean => this.isServing && !this.isDrained && options.gate?.aside === undefined;
     this.#service = new ForwardingService(options, this.#handler, () =>
       takesForwards() && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
     );
@@ -156,7 +156,7 @@ export class Shard {
   }
 
   get isLeaderless(): boolean {
-    return this.#options.log.isLeaderless?.() === true;
+    return this.#options.gate?.isOut === true || this.#options.log.isLeaderless?.() === true;
   }
 
   get isServing(): boolean {
@@ -444,6 +444,12 @@ export class Shard {
     if (this.#isStopped) throw stopping();
   }
 
+  /** Ends the fetching or the loading of a snapshot if the shard has stopped, or the node has no room for it. */
+  #requireRoom(): void {
+    this.#throwIfStopped();
+    if (this.#options.gate?.full !== undefined) throw new QuipuError("DISK_FULL", "this node has dropped out");
+  }
+
   #newMachine(): CounterMachine {
     return new CounterMachine({ seed: this.#options.random.uint32(), ...this.#options.machine });
   }
@@ -671,6 +677,7 @@ export class Shard {
     let installed: InitialState | undefined;
     for (let { source } = wanted; installed === undefined && !isOver();) {
       try {
+        this.#requireRoom();
         installed = await this.#install(await this.#fetcher.fetch(source, wanted.atLeast));
       } catch (error) {
         if (this.#isStopped) return undefined;
@@ -693,7 +700,7 @@ export class Shard {
     const { store, shard, link } = this.#options;
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
-    const options = { store, shard, member: link.member, replication, checkStopped: () => this.#throwIfStopped() };
+    const options = { store, shard, member: link.member, replication, checkStopped: () => this.#requireRoom() };
     const machine = this.#newMachine();
     await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
     this.#counts.snapshotsInstalled += 1;

@@ -87,7 +87,7 @@ export class Replica implements ReplicaHandler {
   #isFrozen: boolean;
   /** True while the state is being split. Nothing is applied meanwhile. */
   #isSplitting = false;
-  /** True while applying is paused until a later turn, because records have taken many steps. */
+  /** True while applying is paused until a later turn, because records have taken many steps, or the node is out. */
   #isPausing = false;
   /** While the next record waits for the disk: the deliveries that follow, from that record on. */
   #waitingForDisk: LogDelivery[] | undefined;
@@ -261,7 +261,7 @@ export class Replica implements ReplicaHandler {
 
   readableNow(): CounterMachine | undefined {
     if (this.#isOver || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
-    if (this.#gate?.replaced !== undefined || this.#gate?.sick !== undefined) return undefined;
+    if (this.#gate?.replaced !== undefined || this.#gate?.aside !== undefined) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
@@ -377,6 +377,7 @@ export class Replica implements ReplicaHandler {
   #take(delivery: LogDelivery): void {
     if (this.#isOver) return;
     if (this.#waitingForDisk !== undefined) return this.#keep(this.#waitingForDisk, delivery);
+    if (this.#gate?.isOut === true) return this.#pause();
     try {
       if (delivery.type === "gap") {
         const isStarting = this.#startFailed !== undefined;
@@ -465,9 +466,13 @@ export class Replica implements ReplicaHandler {
 
   #pause(): void {
     this.#isPausing = true;
-    this.#clock.setTimer(1, () => {
+    const isOut = this.#gate?.isOut === true;
+    if (isOut) this.#subscription?.close();
+    this.#clock.setTimer(isOut ? outPollMs : 1, () => {
       this.#isPausing = false;
-      if (!this.#isOver) this.#readAgain();
+      if (this.#isOver) return;
+      if (this.#gate?.isOut === true) this.#pause();
+      else this.#readAgain();
     });
   }
 
@@ -601,6 +606,8 @@ export class Replica implements ReplicaHandler {
 const waitingDeliveriesMax = 8;
 /** About 5 ms of work. */
 const backlogPerTurn = 50_000;
+/** The interval at which the replica of a node that has dropped out checks if it is back. */
+const outPollMs = 100;
 /** Wait before a log without a quorum is asked again. */
 const tailRetryMs = 100;
 

@@ -35,10 +35,19 @@ export class WriteGate {
   removed: QuipuError | undefined;
   /** The error for clients while this node stands aside because of its disk. It applies to linearizable reads too. */
   sick: QuipuError | undefined;
+  /** The same while this node drops out, because its disk or its memory is full. */
+  full: QuipuError | undefined;
+  /** True once it has dropped out. Its replicas then apply nothing. */
+  isOut = false;
+
+  /** The error for changes and linearizable reads that other nodes would serve. */
+  get aside(): QuipuError | undefined {
+    return this.sick ?? this.full;
+  }
 
   /** The error for changes, or undefined if the gate is open. */
   get refusal(): QuipuError | undefined {
-    return this.replaced ?? this.removed ?? this.sick;
+    return this.replaced ?? this.removed ?? this.aside;
   }
 
   /**
@@ -52,7 +61,7 @@ export class WriteGate {
   /** Returns {@link refusal} if the gate stops this request, otherwise undefined. */
   refusalOf(request: HandlerRequest): QuipuError | undefined {
     if (this.refusal === undefined) return undefined;
-    const ofReads = this.replaced ?? this.sick;
+    const ofReads = this.replaced ?? this.aside;
     switch (request.type) {
       case "localReply":
       case "readAfter":

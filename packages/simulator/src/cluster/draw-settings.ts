@@ -81,6 +81,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
+    minorityStaysFull: later.chance(2, 3),
   };
   // Only a cluster that shrinks makes the planner merge, so most of those have it.
   const plansShards =
@@ -106,7 +107,9 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   };
   const swarm = usual.isInDatastore ? { ...usual, ...drawDatastoreSwarm(ofDatastore, usual), ...fixed } : usual;
   // If only the number of nodes is fixed, more initial members than nodes may have been drawn.
-  return { ...swarm, initialMembers: Math.min(swarm.initialMembers, swarm.nodes) };
+  const initialMembers = Math.min(swarm.initialMembers, swarm.nodes);
+  const minorityStaysFull = swarm.minorityStaysFull && swarm.shortages > 0 && swarm.nodes >= 3;
+  return { ...swarm, initialMembers, minorityStaysFull };
 }
 
 /** Restores and standbys replay the log with the limits of a real server, so the node must have had the same. */

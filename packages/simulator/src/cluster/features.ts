@@ -41,6 +41,7 @@ export function drawFeatures(
   | "adminRequests"
   | "resolvesTransactions"
   | "shortages"
+  | "minorityStaysFull"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
@@ -77,6 +78,7 @@ const runs = (name: WorkloadName) => (swarm: ClusterSwarm) => swarm.workloads.in
 const hasShards = ({ shards, splits }: ClusterSwarm): boolean => shards > 1 || splits > 0;
 const keepsDatastore = ({ isInDatastore, losesBatches }: ClusterSwarm): boolean => isInDatastore && !losesBatches;
 const hasShortages = ({ shortages }: ClusterSwarm): boolean => shortages > 0;
+const hasFullNode = (swarm: ClusterSwarm): boolean => swarm.minorityStaysFull && !swarm.losesBatches;
 /** True if operators send requests, and the cluster serves long enough during the faults to get several. */
 const hasRequests = ({
   adminRequests,
@@ -185,6 +187,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "refused for lack of memory": hasShortages,
   "refused for lack of disk": hasShortages,
   "refused for a time in doubt": (swarm) => swarm.wallJumps >= 200 && runs("budgets")(swarm),
+  "majority served beside a full node": (swarm) => hasFullNode(swarm) && !swarm.minorityStaysDead,
   "shortage met a transaction": (swarm) => hasShortages(swarm) && hasShards(swarm),
   "shortage met a hold": (swarm) => hasShortages(swarm) && runs("sale")(swarm),
   "shortage met a split": (swarm) => hasShortages(swarm) && swarm.splits > 0,

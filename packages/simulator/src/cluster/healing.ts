@@ -16,6 +16,7 @@ import type { ClusterCoverage } from "./cluster-state.ts";
 import type { ChainCheckers } from "./chain-checkers.ts";
 import type { Chaos } from "./chaos.ts";
 import { isPossible } from "./features.ts";
+import type { FullNode } from "./full-node.ts";
 import type { Growth } from "./growth.ts";
 import type { ClusterHost } from "./host.ts";
 import type { Load } from "./load.ts";
@@ -39,6 +40,7 @@ export interface HealingOptions {
   readonly chaos: Chaos;
   readonly standing: Standing;
   readonly growth: Growth;
+  readonly fullNode: FullNode;
   readonly chains: ChainCheckers;
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   readonly histories: readonly RecordHistory[];
@@ -65,6 +67,8 @@ const quietAloneMs = 75_000 + strayUsMax / 1000;
 /** The time within which the replica's own ticks must have removed everything that has expired. */
 const overdueMsMax = 1_000;
 const evictionMsMax = 30_000;
+/** The rest of the healing waits until a full node has got room. */
+const fullMsMax = 21_000;
 const lookEveryUs = 50_000;
 
 type Step = "resolving" | "quiet" | "stopping" | "restarting" | "sick" | "done";
@@ -122,7 +126,8 @@ export class Healing {
     const doubtMs = this.#options.effects.get("refused for a time in doubt") > 0 ? quietAloneMs : 0;
     // A node is evicted late if it has just refuted a suspicion, or after an outage of the datastore.
     const evictionsMs = swarm.isInDatastore ? (2 * evictionMsMax * swarm.membershipPercent) / 100 : 0;
-    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs) * 1000) return;
+    const fullMs = swarm.minorityStaysFull ? fullMsMax : 0;
+    if (scheduler.nowUs - this.#sinceUs <= (msMax + doubtMs + evictionsMs + fullMs) * 1000) return;
     // A single node refuses what needs a damaged file. Once it has that file back, nothing is excused.
     if (hosts.some((host) => host.repairOnlyCopy())) {
       this.#sinceUs = scheduler.nowUs;
@@ -189,6 +194,7 @@ export class Healing {
         // Only nodes that an operator removed are added again; the others must come back by themselves.
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
+        if (!this.#options.fullNode.advance()) return;
         if (!this.#evictOnce() || !this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
         this.#damageOnce();
         load.finish?.();

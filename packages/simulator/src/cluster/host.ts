@@ -27,7 +27,7 @@ import { HostDisks } from "./host-disks.ts";
 import { HostStores } from "./host-stores.ts";
 import type { HostSurroundings } from "./host-surroundings.ts";
 import { LoneDisk } from "./lone-disk.ts";
-import type { NodeUnderTest } from "./node-under-test.ts";
+import type { Fullness, NodeUnderTest } from "./node-under-test.ts";
 import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
 import { WholeNode } from "./whole-node.ts";
@@ -85,6 +85,8 @@ export class ClusterHost {
   #isRejoining = false;
   /** True if the host stays off: permanently, or until it joins a growing cluster. */
   isRetired: boolean;
+  /** It outlasts a restart. */
+  fullness: Fullness = {};
   /** True if the node has opened its log since its disk was new or damaged. Until then it may lack its identity. */
   hasIdentity = false;
   /** True once an operator has asked to remove the node. */
@@ -290,6 +292,7 @@ export class ClusterHost {
     return new WholeNode({
       disk: this.disks.disk,
       store: this.#store,
+      fullness: () => this.fullness,
       openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
       random: split(),

@@ -81,10 +81,15 @@ export interface NodeUnderTest {
   describe(): string;
 }
 
+/** The use of memory and disk, in percent. What is absent has room. */
+export type Fullness = Readonly<Partial<Record<"memory" | "disk", number>>>;
+
 /** The ports, settings and callbacks of one incarnation of a node. */
 export interface IncarnationOptions {
   readonly disk: Disk;
   readonly store: StateStore;
+  /** Returns how full the machine is for a long time. */
+  readonly fullness: () => Fullness;
   readonly openLinks: MachinePort["openLinks"];
   readonly clock: Clock;
   readonly random: Random;

@@ -50,6 +50,12 @@ export class Standing {
     );
   }
 
+  /** True if `hosts` are a majority in every group that stores a log. */
+  haveMajorities(hosts: readonly ClusterHost[]): boolean {
+    if (!this.#areGroupsKnown || this.#chains.isKeptAlone || this.#open.some(isJoint)) return false;
+    return this.#open.every((checker) => isMajority(hosts, checker.configuration));
+  }
+
   /** True if a cluster that is being bootstrapped would have a majority without the disk of `host`. */
   mayWipeEarly(host: ClusterHost, initialMembers: number): boolean {
     return (

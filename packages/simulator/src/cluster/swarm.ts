@@ -100,8 +100,10 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly disturbsBootstrap: boolean;
   /** The rate of requests to switch the engine or to transfer leadership, per 10,000 steps of the chaos. */
   readonly adminRequests: number;
-  /** The number of times that the memory or the disk of a node is nearly full. Needs `workloads`. */
+  /** The number of times that the memory or the disks of all nodes are nearly full. Needs `workloads`. */
   readonly shortages: number;
+  /** True if one node is full from some moment on, until the others have served without it. Needs `shortages`. */
+  readonly minorityStaysFull: boolean;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -260,6 +262,7 @@ export type Features = Pick<
   | "adminRequests"
   | "resolvesTransactions"
   | "shortages"
+  | "minorityStaysFull"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -290,6 +293,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> 
   disturbsBootstrap: false,
   adminRequests: 0,
   shortages: 0,
+  minorityStaysFull: false,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

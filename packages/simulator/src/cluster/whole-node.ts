@@ -40,6 +40,8 @@ import type { ClusterSwarm } from "./swarm.ts";
 const nowhere = { host: "0.0.0.0", port: 0 };
 const endpoints = { resp: nowhere, http: nowhere, cluster: nowhere };
 const usage = { busyPercent: 0, memoryMebibytes: 100, memoryMebibytesMax: 1_024 };
+/** Just above the limits. */
+const shortPercent = { memory: 87, disk: 99 };
 
 export class WholeNode implements NodeUnderTest {
   readonly #options: IncarnationOptions;
@@ -67,7 +69,7 @@ export class WholeNode implements NodeUnderTest {
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
       machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
       node: () => this.#node,
-      gate: swarm.sickness === "none" ? undefined : this.#gate,
+      gate: swarm.sickness === "none" && swarm.shortages === 0 ? undefined : this.#gate,
       shards: swarm.shards,
       plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
@@ -81,11 +83,14 @@ export class WholeNode implements NodeUnderTest {
     });
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
-      clock.monotonicMs() < this.#shortUntilMs[resource] ? 99 : 10;
+      clock.monotonicMs() < this.#shortUntilMs[resource]
+        ? shortPercent[resource]
+        : (options.fullness()[resource] ?? 10);
     this.#capacity = new CapacityWatch({
       clock,
       gate: this.#gate,
       log: { info: write, warn: write, error: write },
+      isSpared: (capacities, ceilings) => this.#control.dropOut.check(capacities, ceilings),
       read: () =>
         Promise.resolve({
           ...{ memoryBytes: 100e9, residentBytes: 0, heapBytes: percentOf("memory"), heapBytesMax: 100 },

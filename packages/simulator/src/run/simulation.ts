@@ -16,6 +16,7 @@ import { drawSettings } from "../cluster/draw-settings.ts";
 import { Enrolment } from "../cluster/enrolment.ts";
 import { describe } from "../cluster/error-text.ts";
 import { isSnapshotChunk } from "../cluster/frames.ts";
+import { FullNode } from "../cluster/full-node.ts";
 import { GroupChecker } from "../cluster/group-checker.ts";
 import { Growth } from "../cluster/growth.ts";
 import { Healing } from "../cluster/healing.ts";
@@ -77,6 +78,7 @@ const eventsMax = 3_000_000;
 /** Arbitrary constants that derive separate random streams from a run's seed. */
 const serviceSeed = 0x5e41;
 const growthSeed = 0x6207;
+const fullSeed = 0xf011;
 const lossSeed = 0x1055;
 const sicknessSeed = 0x51c5;
 const locationSeed = 0x91ace;
@@ -109,6 +111,7 @@ export class ClusterSimulation {
   readonly #chaos: Chaos;
   readonly #standing: Standing;
   readonly #growth: Growth;
+  readonly #fullNode: FullNode;
   readonly #healing: Healing;
   /** True during the fault phase, false during healing. */
   #isFaulty = true;
@@ -175,6 +178,7 @@ export class ClusterSimulation {
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),
     });
+    this.#fullNode = this.#makeFullNode();
     this.#healing = this.#makeHealing();
   }
 
@@ -227,6 +231,7 @@ export class ClusterSimulation {
     this.#chaos.start();
     this.#growth.start();
     this.#maybeSicken();
+    this.#fullNode.start();
     if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
     new TotalLoss({
       random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
@@ -517,6 +522,15 @@ export class ClusterSimulation {
     };
   }
 
+  #makeFullNode(): FullNode {
+    return new FullNode({
+      random: new SeededRandom((this.#seed ^ fullSeed) >>> 0),
+      ...{ swarm: this.#swarm, scheduler: this.#scheduler, hosts: this.#hosts, standing: this.#standing },
+      ...{ chains: this.#chains, effects: this.#effects, load: this.#load },
+      note: (text) => this.#note(text),
+    });
+  }
+
   #makeHealing(): Healing {
     return new Healing({
       effects: this.#effects,
@@ -531,6 +545,7 @@ export class ClusterSimulation {
       chaos: this.#chaos,
       standing: this.#standing,
       growth: this.#growth,
+      fullNode: this.#fullNode,
       chains: this.#chains,
       checkerOf: (group) => this.#groupCheckers.get(group),
       histories: this.#histories,

@@ -3,13 +3,14 @@
  * requests of operators, and keep links only to registered nodes. Host 1 is named n1, and so on. The planner is off by default.
  */
 import {
+  CapacityWatch,
   type ClusterMember,
   type ClusterNodeOptions,
   type ClusterRequest,
   ControlPlane,
   type DatastoreMember,
 } from "@quipu/cluster";
-import { type Network, QuipuError, SeededRandom } from "@quipu/core";
+import { type Clock, type Network, QuipuError, SeededRandom } from "@quipu/core";
 import { type ControllerMonitor, WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
@@ -30,6 +31,8 @@ export class OperatedCluster extends PlacedCluster {
   plans = false;
   /** True if the nodes that start from now on refuse clients as a server does, for example while they stand aside. */
   hasGates = false;
+  /** Returns the use of a host's memory and disk, in percent of 1 GiB. If it is set, nodes with gates watch them. */
+  useOf: ((host: number) => { readonly memory?: number; readonly disk?: number }) | undefined;
   /** The monitor of the control planes that start from now on. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
@@ -138,11 +141,23 @@ export class OperatedCluster extends PlacedCluster {
       onFatal: (error) => host.fatal.push(error),
     });
     this.#processes.set(number, { control, incarnation });
+    if (gate.gate !== undefined && this.useOf !== undefined) this.#watchCapacity(number, control, gate.gate, clock);
     await this.begin(control, host);
     control.start();
     control.announce(endpoints, false);
     await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock });
     control.announce(endpoints, true);
+  }
+
+  #watchCapacity(number: number, { dropOut }: ControlPlane, gate: WriteGate, clock: Clock): void {
+    const [bytes, nothing] = [2 ** 30, (): void => undefined];
+    const read = async () => {
+      const { memory = 10, disk = 10 } = this.useOf?.(number) ?? {};
+      const ofMemory = { memoryBytes: bytes, residentBytes: 0, heapBytes: memory, heapBytesMax: 100 };
+      return { ...ofMemory, diskBytes: bytes, freeDiskBytes: (bytes * (100 - disk)) / 100 };
+    };
+    const log = { info: nothing, warn: nothing, error: nothing };
+    void new CapacityWatch({ clock, gate, log, read, isSpared: (...use) => dropOut.check(...use) }).check();
   }
 
   /** The control plane of a running node. */

@@ -47,6 +47,12 @@ export abstract class MachineView {
     this.state = state;
   }
 
+  /** The log time until which new keys are refused, because a replica has reported a shortage. */
+  get shortageEndMs(): number {
+    const { memoryMs, diskMs } = this.state.shortageEnds;
+    return Math.max(memoryMs, diskMs);
+  }
+
   get logTimeMs(): number {
     return this.state.logTimeMs;
   }

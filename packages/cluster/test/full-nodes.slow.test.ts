@@ -1,0 +1,182 @@
+/** A full minority drops out and stops nobody. If all nodes are nearly full, new keys are refused and every copy stays. */
+import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
+import { expect, test } from "vitest";
+
+type Use = { memory?: number; disk?: number };
+type Kind = "raft" | "multi-paxos" | "datastore";
+
+const settings = {
+  wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 },
+  checkpoints: { intervalMs: 500 },
+};
+
+/** Starts a cluster. A test sets the use of a host in percent, in `use`. */
+async function started(hosts: number, kind: Kind = "raft", plans = false) {
+  const cluster =
+    kind === "datastore"
+      ? new DatastoreCluster(hosts, { shards: 2 })
+      : new OperatedCluster(hosts, { initialEngine: kind, settings }, hosts === 4 ? 3 : hosts);
+  const use: Record<number, Use> = {};
+  Object.assign(cluster, { hasGates: true, plans, useOf: (host: number) => use[host] ?? {} });
+  if (cluster instanceof DatastoreCluster) await cluster.startEach(...cluster.hosts.map(({ number }) => number));
+  else {
+    await cluster.startAll();
+    // The fourth node joins, and gets no vote.
+    if (hosts === 4) await cluster.result(cluster.start(4));
+  }
+  await cluster.run(3_000);
+  let keys = 0;
+  const newKey = (host: number, shard = 1): Promise<string> => cluster.count(host, cluster.keyOf(shard, `${++keys}`));
+  /** Creates keys in both shards for this long. None may be refused. */
+  const createFor = async (host: number, ms: number): Promise<void> => {
+    for (const endMs = cluster.clock.monotonicMs() + ms; cluster.clock.monotonicMs() < endMs; await cluster.run(200))
+      for (const shard of [0, 1]) expect(await newKey(host, shard)).toBe("1:1");
+  };
+  const effectOn = (host: number) => cluster.control(host).report?.shortage?.effect;
+  const applied = (host: number) => cluster.host(host).up.openShards?.find(1)?.machine.appliedLsn;
+  return { cluster, use, newKey, createFor, effectOn, applied };
+}
+
+test.each([
+  ["raft", { disk: 97 }],
+  ["multi-paxos", { memory: 87 }],
+  ["datastore", { memory: 87 }],
+] as const)("%s: a leader with %o drops out, causes no refusal, and returns by itself", async (kind, full) => {
+  const { cluster, use, newKey, createFor, effectOn, applied } = await started(3, kind);
+  const sick = cluster.hosts.find(({ up }) => up.leads(1))?.number ?? 0;
+  const well = 1 + (sick % 3);
+  use[sick] = full;
+  await createFor(well, 3_000);
+  const position = applied(sick) ?? 0;
+  await createFor(well, 8_000);
+  expect([effectOn(sick), applied(sick), cluster.control(sick).isServing]).toEqual(["droppedOut", position, false]);
+  expect(cluster.host(sick).up.leads(1) || cluster.host(sick).up.leadsCluster).toBe(false);
+  expect(await newKey(sick)).toContain("NOT_READY");
+  // Nobody keeps the log for it.
+  if (kind !== "datastore")
+    for (const { up, number } of cluster.hosts) {
+      const { start, last } = up.logOf(1).group?.inspect() ?? expect.unreachable();
+      if (number !== sick) expect(last - start.index).toBeLessThan(15);
+    }
+  // A little room is not enough.
+  use[sick] = "disk" in full ? { disk: 94 } : { memory: 80 };
+  await createFor(well, 2_000);
+  expect(effectOn(sick)).toBe("droppedOut");
+  use[sick] = {};
+  await createFor(well, 3_000);
+  await createFor(sick, 200);
+  await cluster.until(() => applied(sick) === applied(well));
+  cluster.allFine();
+});
+
+test.each([
+  ["at the same moment", { 1: { disk: 97 }, 2: { disk: 97 }, 3: { disk: 97 } }],
+  ["nearly", { 1: { memory: 87 }, 2: { memory: 70 }, 3: { memory: 70 } }],
+  ["except one", { 1: { memory: 87 }, 2: { disk: 97 } }],
+])("if all nodes are full %s, new keys are refused and nobody drops out", async (_, full) => {
+  const { cluster, use, newKey } = await started(3);
+  Object.assign(use, full);
+  for (let ms = 0; ms < 3_000; ms += 50, await cluster.run(50))
+    expect(cluster.hosts.filter(({ up }) => up.isFull)).toEqual([]);
+  expect(await newKey(3)).toContain("OVERLOADED");
+  // The refusals outlast the shortage, and the reports say so.
+  for (const host of [1, 2, 3]) use[host] = {};
+  await cluster.run(1_000);
+  expect([await newKey(3), cluster.control(3).report?.refusing]).toEqual([
+    expect.stringContaining("OVERLOADED"),
+    [0, 1],
+  ]);
+  await cluster.until(() => cluster.control(3).report?.refusing === undefined, 5_000);
+  expect(await newKey(3)).toBe("1:1");
+});
+
+test("a node that has dropped out returns while the others need it, and leaves again", async () => {
+  const { cluster, use, newKey, createFor, effectOn } = await started(3);
+  const key = cluster.keyOf(1);
+  await cluster.count(1, key);
+  use[3] = { disk: 97 };
+  await createFor(1, 6_000);
+  cluster.crash(2);
+  await cluster.until(() => cluster.control(3).isServing && cluster.control(1).report?.refusing !== undefined, 8_000);
+  expect([await cluster.count(1, key), await newKey(1)]).toEqual(["1:2", expect.stringContaining("OVERLOADED")]);
+  await cluster.result(cluster.start(2));
+  await cluster.run(7_000);
+  await createFor(1, 1_000);
+  expect(effectOn(3)).toBe("droppedOut");
+  // If the others get full too, keys are refused anyway, and the third copy is worth more.
+  use[2] = { disk: 97 };
+  await cluster.until(() => cluster.control(3).isServing, 3_000);
+  cluster.allFine();
+});
+
+test("a node does not return if that would exceed its memory, even if the others need it", async () => {
+  const { cluster, use, createFor, effectOn } = await started(3);
+  use[3] = { memory: 95 };
+  await createFor(1, 2_000);
+  cluster.crash(2);
+  await cluster.run(8_000);
+  expect(effectOn(3)).toBe("droppedOut");
+  use[3] = { memory: 87 };
+  await cluster.until(() => cluster.control(3).isServing && cluster.control(1).isServing, 5_000);
+});
+
+test("the restart of a full node causes no refusal", async () => {
+  const { cluster, use, createFor, effectOn } = await started(3);
+  await cluster.stop(3);
+  use[3] = { disk: 97 };
+  const starting = cluster.start(3);
+  await createFor(1, 5_000);
+  expect(effectOn(3)).toBe("droppedOut");
+  use[3] = {};
+  await cluster.result(starting);
+  await cluster.until(() => cluster.control(3).isServing, 6_000);
+});
+
+test("a node that is soon full again stays out for longer", async () => {
+  const { cluster, use, effectOn } = await started(3);
+  const absences = [];
+  for (let round = 0; round < 3; round++) {
+    use[3] = { disk: 97 };
+    await cluster.until(() => effectOn(3) === "droppedOut");
+    const sinceMs = cluster.clock.monotonicMs();
+    use[3] = {};
+    await cluster.until(() => effectOn(3) === undefined);
+    absences.push(Math.round((cluster.clock.monotonicMs() - sinceMs) / 1_000));
+  }
+  expect(absences).toEqual([5, 10, 20]);
+});
+
+test.each(["raft", "multi-paxos", "datastore"] as const)(
+  "%s: a spare node takes the replicas and the vote of a full one, which keeps its files until then",
+  async (kind) => {
+    const { cluster, use, createFor } = await started(4, kind, true);
+    await cluster.until(() => cluster.placement(1).phase === "placed" && cluster.serving(1).length < 4);
+    await cluster.run(2_000);
+    const before = cluster.serving(1);
+    const [sick = 0, well = 0] = before;
+    use[sick] = { disk: 100 };
+    while (cluster.remains(1).includes(sick)) {
+      expect(cluster.clock.monotonicMs()).toBeLessThan(90_000);
+      await createFor(well, 1);
+    }
+    expect(cluster.serving(1)).toHaveLength(before.length);
+    if (kind !== "datastore") expect(cluster.members(0, well).voters).not.toContain(sick);
+    // So another node may fail.
+    cluster.crash(cluster.serving(1).find((host) => host !== well) ?? 0);
+    await cluster.run(8_000);
+    await createFor(well, 500);
+    cluster.allFine();
+  },
+);
+
+test("two full nodes of five stop nobody, and a shard that has both is moved off them", async () => {
+  const { cluster, use, newKey, createFor, effectOn } = await started(5, "raft", true);
+  await cluster.until(() => cluster.placement(1).phase === "placed");
+  const [first = 0, second = 0, well = 0] = cluster.placement(1).nodes;
+  use[first] = use[second] = { disk: 97 };
+  await cluster.until(() => effectOn(first) === "droppedOut" && effectOn(second) === "droppedOut");
+  await cluster.until(() => cluster.control(well).report?.refusing === undefined, 6_000);
+  expect(await newKey(well)).toBe("1:1");
+  await createFor(well, 2_000);
+  cluster.allFine();
+});

@@ -1,0 +1,38 @@
+/** The sentences of `quipu status` about nodes whose memory or disk is full. */
+import type { ClusterPeerStatus, ClusterStatus } from "@quipu/cluster";
+
+const adviceByResource = {
+  memory: "Delete keys, give nodes more memory, or add nodes.",
+  disk: "Free some space, or enlarge the volume.",
+  datastore: "Delete keys, or raise the limit of the datastore.",
+} as const;
+
+/** Describes why shards refuse new keys. Returns undefined if none does. */
+export function refusedKeysText({ nodes }: ClusterStatus): string | undefined {
+  const resources = (["datastore", "disk", "memory"] as const).flatMap((resource) => {
+    const full = nodes.filter(({ shortage }) => shortage?.effect === "refusesKeys" && shortage.resource === resource);
+    const whose =
+      resource === "datastore" || nodes.length === 1 ? "" : ` of ${full.map(({ name }) => name).join(", ")}`;
+    return full.length === 0
+      ? []
+      : { cause: `the ${resource}${whose} is nearly full`, advice: adviceByResource[resource] };
+  });
+  if (resources.length > 0) {
+    const [causes, advice] = [resources.map((each) => each.cause), resources.map((each) => each.advice)];
+    return `New keys are refused, because ${causes.join(", and ")}. ${advice.join(" ")}`;
+  }
+  if (nodes.every(({ refusingShards }) => refusingShards === undefined)) return undefined;
+  return "New keys are refused for a few more seconds, because a node was nearly full.";
+}
+
+/** Describes a node that has dropped out, and calls it `who`. Returns undefined for any other node. */
+export function droppedOutText({ shortage }: ClusterPeerStatus, who: string): string | undefined {
+  if (shortage?.effect !== "droppedOut") return undefined;
+  const { resource, missingMebibytes = 0 } = shortage;
+  if (missingMebibytes === 0) return `${who} has dropped out because its ${resource} was full, and returns shortly.`;
+  const advice =
+    resource === "disk"
+      ? `Free ${missingMebibytes} MiB there, or enlarge the volume`
+      : `It lacks ${missingMebibytes} MiB: give it more memory, or delete keys`;
+  return `${who} has dropped out because its ${resource} is full. ${advice}; it then returns by itself.`;
+}
