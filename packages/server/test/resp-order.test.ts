@@ -193,6 +193,20 @@ describe("read modes", () => {
 });
 
 describe("many connections", () => {
+  test("another client waits behind only a window of a long pipeline of idempotency keys", async () => {
+    const { client, appends } = await openTestServer();
+    const [replaying, other] = [await client(), await client()];
+    appends.hold();
+    replaying.lines(...Array.from({ length: 2_000 }, (_, index) => `Q.ONCE ${index} INCR n`), "PING");
+    await until(() => appends.waiting > 0);
+    await turns(5);
+    const reply = other.ask("INCRBY n 0");
+    await turns(5);
+    appends.release();
+    expect(await reply).toBe(":1024\r\n");
+    expect(await replaying.takeThrough("+PONG\r\n")).toContain(":2000\r\n");
+  });
+
   test("pipelines longer than the limit for pending commands are answered completely and in order", async () => {
     const { client } = await openTestServer({ limits: { pendingCommandsMax: 16 } });
     const clients = await Promise.all(Array.from({ length: 8 }, () => client()));

@@ -23,6 +23,7 @@ export {
   operationsOf,
   type SessionCommand,
   type TransactionCommand,
+  lookupCountOf,
   namesHold,
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";

@@ -9,7 +9,15 @@ import type { MemoryHolder } from "@quipu/platform/connections/client-memory";
 import { type ClientStream, onLeave, refuseConnection } from "@quipu/platform/connections/client-stream";
 import { RespRequestParser, type RespVersion, type RespWriter } from "@quipu/protocol";
 import type { Caller, RequestHandler } from "@quipu/shard";
-import { type Command, costOf, costOfKeys, isRead, type OutcomeValue, type ReadOperation } from "@quipu/state";
+import {
+  type Command,
+  costOf,
+  costOfKeys,
+  isRead,
+  lookupCountOf,
+  type OutcomeValue,
+  type ReadOperation,
+} from "@quipu/state";
 import { type CommandArguments, formatByContext, formatInteger, type Plan, type ReplyFormat } from "@quipu/state/redis";
 import { Fifo } from "../common/fifo.ts";
 import { bytesPerCommand, connectionBytes, unauthenticatedBytesMax } from "../common/limits.ts";
@@ -28,6 +36,7 @@ import { evictedText, failureText } from "./base/refusal.ts";
 import { Replies } from "./base/replies.ts";
 import { commandTag, replyMask, silentFlag } from "./base/reply-format.ts";
 import type { Turn } from "./base/script-queue.ts";
+import { LookupWindow } from "./base/lookup-window.ts";
 import { StepWindow } from "./base/step-window.ts";
 import { heldBytesOf, TransactionState } from "./base/transaction-state.ts";
 import { dispatch } from "./dispatch.ts";
@@ -105,6 +114,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   readonly #socket: ClientStream;
   readonly #parser = new RespRequestParser();
   readonly #replies: Replies;
+  readonly lookupWindow: LookupWindow;
   readonly #window = new StepWindow();
   /** The number of commands that have got their replies from the replica. */
   #settled = 0;
@@ -147,6 +157,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
 
   constructor(server: ConnectionOwner, socket: ClientStream, id: number) {
     this.server = server;
+    this.lookupWindow = new LookupWindow(server.clock);
     this.#replica = server.replica;
     this.#socket = socket;
     this.client = newClient(server, socket, id);
@@ -297,6 +308,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   /** Submits the request for the command, which counts as pending already. Long scripts wait for their turn first. */
   #submitInOrder(tag: number, request: Parameters<RequestHandler["submit"]>[2], command: Command): void {
     const { scriptQueue } = this.server;
+    this.lookupWindow.perCommand = lookupCountOf(command) || this.lookupWindow.perCommand;
     if (!this.#countCost(command) || !scriptQueue.concerns(command)) return this.#replica.submit(this, tag, request);
     const silence = this.#silence;
     this.#waits |= waitsFor.scriptQueue;
@@ -596,6 +608,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   #work(): boolean {
     const { statistics, limits, turns } = this.server;
     const replies = this.#replies;
+    const { lookupWindow } = this;
     const { commandsMax } = turns;
     const takenBefore = turns.taken;
     const pendingMax = Math.min(turns.pendingMax, limits.pendingCommandsMax);
@@ -604,6 +617,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
       if (replies.isFull || replies.isWaitingFull) return false;
       if (this.#isWaiting(waitsFor.scriptQueue) || this.#afterReads !== undefined) return false;
       if (this.pendingOrdered + this.pendingReads >= pendingMax) return false;
+      if (lookupWindow.perCommand > 0 && lookupWindow.isFull(this.pendingOrdered, this.#settled)) return false;
       if (turns.taken - takenBefore >= commandsMax || turns.isOver) {
         this.waitForTurn();
         return false;

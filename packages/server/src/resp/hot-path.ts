@@ -284,6 +284,7 @@ export class HotPath {
     const { client } = connection;
     const tag = this.#begin(this.#onceRow, formatInteger);
     connection.pendingOrdered += 1;
+    connection.lookupWindow.perCommand = 1;
     this.#onceAdding.bornAtMs = timeOfUuid7(bytes, id.start, id.end);
     this.#addOf(client.database, bytes, 3, 1);
     this.#replica.submit(connection, tag, this.#onceAdding);

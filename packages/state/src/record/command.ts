@@ -117,7 +117,14 @@ function keyCountOf(operation: Operation): number {
 
 /** True if applying the command may look up an idempotency key or an ended hold, which may be on disk. */
 export function mayLookUp(command: Command): boolean {
-  return command.type === "once" || isStep(command) || operationsOf(command).some(namesHold);
+  return isStep(command) || lookupCountOf(command) > 0;
+}
+
+/** Returns the number of idempotency keys and holds that a client's command names. */
+export function lookupCountOf(command: Command): number {
+  let count = command.type === "once" ? 1 : 0;
+  for (const operation of operationsOf(command)) if (namesHold(operation)) count++;
+  return count;
 }
 
 type OnHold = "hold" | "settle" | "release" | "extend" | "followPrimary" | "holdHead" | "holdInfo" | "grant";

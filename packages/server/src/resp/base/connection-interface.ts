@@ -12,6 +12,7 @@ import type { Turns } from "../../common/turns.ts";
 import type { HistoryReader } from "../../history/history-reader.ts";
 import type { User } from "../../users/rights.ts";
 import type { Users } from "../../users/users.ts";
+import type { LookupWindow } from "./lookup-window.ts";
 import type { ClusterPort, SlotInterval } from "./cluster-view.ts";
 import type { CommandRow, LatencyEvents, ServerStatistics, SlowLog } from "./statistics.ts";
 import type { ConnectionScripts } from "./connection-scripts.ts";
@@ -75,6 +76,7 @@ export interface RespConnection {
   protocol: RespVersion;
   /** The number of commands in the replica's batches. They get their replies in order. */
   pendingOrdered: number;
+  readonly lookupWindow: LookupWindow;
   /** The number of linearizable reads that wait. Always 0 while `pendingOrdered` is above 0. */
   readonly pendingReads: number;
   readonly buffers: ClientBuffers;
