@@ -45,6 +45,9 @@ test.each([
   const { cluster, use, newKey, createFor, effectOn, applied } = await started(3, kind);
   const sick = cluster.hosts.find(({ up }) => up.leads(1))?.number ?? 0;
   const well = 1 + (sick % 3);
+  use[sick] = { disk: 90 };
+  await createFor(well, 500);
+  expect([effectOn(sick), cluster.control(sick).dropOut.isShortAlone]).toEqual(["none", true]);
   use[sick] = full;
   await createFor(well, 3_000);
   const position = applied(sick) ?? 0;
@@ -78,7 +81,7 @@ test.each([
   Object.assign(use, full);
   for (let ms = 0; ms < 3_000; ms += 50, await cluster.run(50))
     expect(cluster.hosts.filter(({ up }) => up.isFull)).toEqual([]);
-  expect(await newKey(3)).toContain("OVERLOADED");
+  expect([await newKey(3), cluster.control(1).dropOut.isShortAlone]).toEqual(["1:!OVERLOADED", false]);
   // The refusals outlast the shortage, and the reports say so.
   for (const host of [1, 2, 3]) use[host] = {};
   await cluster.run(1_000);
@@ -118,6 +121,16 @@ test("a node does not return if that would exceed its memory, even if the others
   expect(effectOn(3)).toBe("droppedOut");
   use[3] = { memory: 87 };
   await cluster.until(() => cluster.control(3).isServing && cluster.control(1).isServing, 5_000);
+});
+
+test("operators cannot remove a well node that is needed, but can remove the full one", async () => {
+  const { cluster, use, createFor } = await started(3);
+  use[3] = { disk: 97 };
+  await createFor(1, 3_000);
+  expect(await cluster.operate(1, { type: "remove", name: "n2" })).toMatch(/^INVALID_ARGUMENT/);
+  await cluster.operate(1, { type: "remove", name: "n3" });
+  await cluster.until(() => cluster.host(1).up.topology?.registry?.nodes.length === 2);
+  await createFor(1, 500);
 });
 
 test("the restart of a full node causes no refusal", async () => {
@@ -169,7 +182,7 @@ test.each(["raft", "multi-paxos", "datastore"] as const)(
   },
 );
 
-test("two full nodes of five stop nobody, and a shard that has both is moved off them", async () => {
+test("two full nodes of five stop nobody, even if a shard is on both", async () => {
   const { cluster, use, newKey, createFor, effectOn } = await started(5, "raft", true);
   await cluster.until(() => cluster.placement(1).phase === "placed");
   const [first = 0, second = 0, well = 0] = cluster.placement(1).nodes;

@@ -88,6 +88,12 @@ export class DropOut {
     return isSpared;
   }
 
+  /** True if this node is short of room, and the others are not. Its room then says nothing about that of the cluster. */
+  get isShortAlone(): boolean {
+    const node = this.#options.node();
+    return this.shortage !== undefined && node !== undefined && canGoOn(node, this.#others, hasRoom);
+  }
+
   get #nowMs(): number {
     return this.#options.clock.monotonicMs();
   }

@@ -349,7 +349,9 @@ function followState(
 ): void {
   const { handler: replica } = runtime;
   closers.add("the users", users.follow(replica, clock, monitor));
-  const pools = { ...defaultLimits, roomOf: capacity.roomOf.bind(capacity) };
+  const roomOf = (resource: "memory" | "disk"): number =>
+    runtime.dropOut?.isShortAlone === true ? Infinity : capacity.roomOf(resource);
+  const pools = { ...defaultLimits, roomOf };
   const limits = new LimitController({
     limits: pools,
     replica,
