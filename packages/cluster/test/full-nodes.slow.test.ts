@@ -66,7 +66,9 @@ test.each([
   await createFor(well, 2_000);
   expect(effectOn(sick)).toBe("droppedOut");
   use[sick] = {};
-  await createFor(well, 3_000);
+  const missed = applied(well) ?? Infinity;
+  await cluster.until(() => cluster.control(sick).isServing, 3_000);
+  expect(applied(sick)).toBeGreaterThanOrEqual(missed);
   await createFor(sick, 200);
   await cluster.until(() => applied(sick) === applied(well));
   cluster.allFine();

@@ -6,8 +6,8 @@
  *             others have room without it                has answered its clients
  *     serving ─────────────────────────────► leaving ─────────────────────────────► out: it follows no shard's log
  *        ▲                                      │                                    │
- *        └──────────────────────────────────────┴────────────────────────────────────┘
- *                        its shards fit again, or the others need it
+ *        └────────────── returning ◄────────────┴────────────────────────────────────┘
+ *       it has caught up                its shards fit again, or the others need it
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
@@ -33,6 +33,8 @@ export interface DropOutOptions extends Pick<NodeContext, "clock" | "log" | "nod
 const patienceMs = 1_000;
 /** The longest wait for successors and for the requests in progress. */
 const leavingMsMax = 2_000;
+/** The longest wait for a replica that catches up. A single stuck shard must not keep the node unready. */
+const returningMsMax = 30_000;
 /** The time after its start in which a full node waits for the others to become ready. */
 const startingMs = 2_000;
 /** The shortest absence of a node that nobody needs. It doubles whenever the node is soon full again. */
@@ -53,7 +55,7 @@ interface Use extends Capacity {
 type State = { readonly type: "serving"; readonly fullSinceMs?: number } | Away;
 
 interface Away {
-  readonly type: "leaving" | "out";
+  readonly type: "leaving" | "out" | "returning";
   readonly resource: Resource;
   readonly sinceMs: number;
 }
@@ -69,6 +71,8 @@ export class DropOut {
   #firstServedMs = Infinity;
   /** The sizes of the shards, as their leaders last reported them while this node was away. */
   readonly #sizes = new Map<number, Sizes>();
+  /** While the node returns: the ends of its shards' logs, as far as they are known. */
+  #tails = new Map<number, number>();
   #handingOver: Promise<void> | undefined;
 
   constructor(options: DropOutOptions) {
@@ -81,6 +85,7 @@ export class DropOut {
     const uses = capacities.filter((each): each is Use => each.resource !== "datastore");
     if (node?.isServing === true) this.#firstServedMs = Math.min(this.#firstServedMs, this.#nowMs);
     if (state.type === "serving") this.#whileServing(node, uses, ceilings, state.fullSinceMs);
+    else if (node !== undefined && state.type === "returning") this.#whileReturning(node, state);
     else if (node !== undefined) this.#whileAway(node, uses, ceilings, state);
     const isSpared = this.#state.type !== "serving" || this.#state.fullSinceMs !== undefined || this.#awaitsOthers;
     if (this.#state.type === "serving") this.shortage = shortageOf(capacities, isSpared);
@@ -141,13 +146,13 @@ export class DropOut {
     const exceeded = uses.filter(({ resource, usedBytes }) => usedBytes + needs[resource] > ceilings[resource]);
     if (lacking === undefined && awayMs >= this.#absenceMs) {
       this.#returnedMs = this.#nowMs;
-      return this.#return("it has room again");
+      return this.#return(node, state, "it has room again");
     }
     // A full disk refuses writes, but a process without memory is killed.
     if (!exceeded.some(({ resource }) => resource === "memory") && !canGoOn(node, others, () => true))
-      return this.#return("the others need it");
+      return this.#return(node, state, "the others need it");
     if (exceeded.length === 0 && !isMinority && refuseAnyway(node, others))
-      return this.#return("the others are full too");
+      return this.#return(node, state, "the others are full too");
     const [resource, missingMebibytes] = lacking ? [lacking.resource, missingOf(lacking)] : [state.resource, 0];
     this.shortage = { resource, effect: "droppedOut", missingMebibytes };
     this.#handOver(node);
@@ -162,10 +167,30 @@ export class DropOut {
     this.#handingOver ??= node.handOver().finally(() => (this.#handingOver = undefined));
   }
 
-  #return(why: string): void {
+  #return(node: ClusterNode, { resource }: Away, why: string): void {
     this.#sizes.clear();
-    this.#enter({ type: "serving" });
+    this.#enter({ type: "returning", resource, sinceMs: this.#nowMs });
+    this.shortage = { resource, effect: "droppedOut", missingMebibytes: 0 };
     this.#options.log.info({}, `this node returns to its shards: ${why}`);
+    const tails = new Map(shardsOf(node).map((shard) => [shard, Infinity]));
+    this.#tails = tails;
+    for (const shard of tails.keys())
+      node
+        .logOf(shard)
+        .log.tail()
+        .then(
+          ({ tail }) => tails.set(shard, tail),
+          () => tails.delete(shard),
+        );
+  }
+
+  /** A replica that finds a gap in its log stops serving, and keeps the node unready by itself. */
+  #whileReturning({ openShards }: ClusterNode, { sinceMs }: Away): void {
+    const isBehind = ([shard, tail]: readonly [number, number]): boolean => {
+      const found = openShards?.find(shard);
+      return found?.isServing === true && (found.parts.replica?.nextPosition ?? tail) < tail;
+    };
+    if (this.#nowMs - sinceMs >= returningMsMax || ![...this.#tails].some(isBehind)) this.#enter({ type: "serving" });
   }
 
   #enter(state: State): void {

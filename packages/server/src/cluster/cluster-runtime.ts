@@ -178,7 +178,7 @@ class ClusterRuntime implements NodeRuntime {
     if (lost !== undefined) return `its files: ${lost.message}`;
     const { sickness } = this.#control;
     if (sickness !== undefined) return `its ${sickness.part}, which ${sickness.text}`;
-    if (this.#node?.isFull === true) return `room: its ${this.dropOut.shortage?.resource} is full`;
+    if (this.#node?.isFull === true) return `its return, after its ${this.dropOut.shortage?.resource} was full`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;

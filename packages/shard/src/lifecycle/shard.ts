@@ -447,7 +447,7 @@ export class Shard {
   /** Ends the fetching or the loading of a snapshot if the shard has stopped, or the node has no room for it. */
   #requireRoom(): void {
     this.#throwIfStopped();
-    if (this.#options.gate?.full !== undefined) throw new QuipuError("DISK_FULL", "this node has dropped out");
+    if (this.#options.gate?.isOut === true) throw new QuipuError("DISK_FULL", "this node has dropped out");
   }
 
   #newMachine(): CounterMachine {

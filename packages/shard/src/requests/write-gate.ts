@@ -35,9 +35,9 @@ export class WriteGate {
   removed: QuipuError | undefined;
   /** The error for clients while this node stands aside because of its disk. It applies to linearizable reads too. */
   sick: QuipuError | undefined;
-  /** The same while this node drops out, because its disk or its memory is full. */
+  /** The same from the moment when this node drops out because it is full, until it has caught up again. */
   full: QuipuError | undefined;
-  /** True once it has dropped out. Its replicas then apply nothing. */
+  /** True while its replicas apply and fetch nothing. */
   isOut = false;
 
   /** The error for changes and linearizable reads that other nodes would serve. */

@@ -81,7 +81,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     keysPerTurn: later.chance(1, 4) ? 2 : 2_048,
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
-    minorityStaysFull: later.chance(2, 3),
+    minorityStaysFull: later.chance(1, 2),
   };
   // Only a cluster that shrinks makes the planner merge, so most of those have it.
   const plansShards =
