@@ -147,6 +147,23 @@ test("the restart of a full node causes no refusal", async () => {
   await cluster.until(() => cluster.control(3).isServing, 6_000);
 });
 
+test("a starting node drops out before it loads a state that has outgrown its memory", async () => {
+  const { cluster, createFor, effectOn } = await started(3);
+  await cluster.stop(3);
+  await createFor(1, 4_000);
+  const { useOf } = cluster;
+  cluster.useOf = undefined;
+  const held = cluster.holdFrames({ type: "snapshotChunk" });
+  void cluster.start(3);
+  cluster.useOf = useOf;
+  const memory = { resource: "memory", usedBytes: 1e9 - 1, limitBytes: 1e9, fullInSeconds: null } as const;
+  for (let checks = 0; checks < 8; checks++, await cluster.run(250))
+    cluster.control(3).dropOut.check([memory], { memory: 2e9, disk: 2e9 });
+  held.release();
+  await createFor(1, 2_000);
+  expect([effectOn(3), cluster.host(3).up.openShards?.find(1)?.status.snapshotsInstalled]).toEqual(["droppedOut", 0]);
+});
+
 test("a node that is soon full again stays out for longer", async () => {
   const { cluster, use, effectOn } = await started(3);
   const absences = [];

@@ -69,7 +69,8 @@ export class DropOut {
   /** The time at which the node last returned because it had room. */
   #returnedMs = -Infinity;
   #firstServedMs = Infinity;
-  /** The sizes of the shards, as their leaders last reported them while this node was away. */
+  #hasCheckedStart = false;
+  /** The sizes of the shards, as their leaders last reported them while this node was starting or away. */
   readonly #sizes = new Map<number, Sizes>();
   /** While the node returns: the ends of its shards' logs, as far as they are known. */
   #tails = new Map<number, number>();
@@ -83,7 +84,8 @@ export class DropOut {
   check(capacities: readonly Capacity[], ceilings: Ceilings): boolean {
     const [node, state, before] = [this.#options.node(), this.#state, this.shortage];
     const uses = capacities.filter((each): each is Use => each.resource !== "datastore");
-    if (node?.isServing === true) this.#firstServedMs = Math.min(this.#firstServedMs, this.#nowMs);
+    if (node?.isServing === true && this.#firstServedMs === Infinity)
+      [this.#firstServedMs, this.#hasCheckedStart] = [this.#nowMs, true];
     if (state.type === "serving") this.#whileServing(node, uses, ceilings, state.fullSinceMs);
     else if (node !== undefined && state.type === "returning") this.#whileReturning(node, state);
     else if (node !== undefined) this.#whileAway(node, uses, ceilings, state);
@@ -116,7 +118,7 @@ export class DropOut {
   }
 
   #whileServing(node: ClusterNode | undefined, uses: readonly Use[], ceilings: Ceilings, sinceMs?: number): void {
-    const full = uses.find(({ fullInSeconds }) => fullInSeconds === 0);
+    const full = uses.find(({ fullInSeconds }) => fullInSeconds === 0) ?? (node && this.#outgrown(node, uses));
     if (full === undefined || node === undefined || !canGoOn(node, this.#others, hasRoom)) {
       this.#state = { type: "serving" };
       return;
@@ -135,6 +137,19 @@ export class DropOut {
     this.#options.log.warn({ usedBytes, limitBytes }, text);
     this.#options.onAside?.();
     this.#handOver(node);
+  }
+
+  /**
+   * Returns the memory if the shards have outgrown it while the node was down. Loading them could end the process before
+   * a measurement shows that. It checks only once, because a state that is being loaded would count twice.
+   */
+  #outgrown(node: ClusterNode, uses: readonly Use[]): Use | undefined {
+    if (this.#hasCheckedStart) return undefined;
+    const isLoaded = node.openShards?.all().every(({ status }) => status.phase !== "loading") === true;
+    if (!isLoaded || !canGoOn(node, this.#others, hasRoom)) return undefined;
+    const { memory } = this.#needs(node);
+    this.#hasCheckedStart = this.#sizes.size > 0;
+    return uses.find((use) => use.resource === "memory" && missing(use, memory, 0) > 0);
   }
 
   #whileAway(node: ClusterNode, uses: readonly Use[], ceilings: Ceilings, state: Away): void {
@@ -169,6 +184,7 @@ export class DropOut {
 
   #return(node: ClusterNode, { resource }: Away, why: string): void {
     this.#sizes.clear();
+    this.#hasCheckedStart = true;
     this.#enter({ type: "returning", resource, sinceMs: this.#nowMs });
     this.shortage = { resource, effect: "droppedOut", missingMebibytes: 0 };
     this.#options.log.info({}, `this node returns to its shards: ${why}`);
