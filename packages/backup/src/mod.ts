@@ -46,7 +46,7 @@ export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recover
 export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport, restoreStates } from "./restore/restore.ts";
-export { lastSystemState, restoreMachines, type Skipped } from "./restore/restored-machine.ts";
+export { lastSystemState, restoreMachines } from "./restore/restored-machine.ts";
 export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";
@@ -55,3 +55,4 @@ export { PromotionWatch, lineageOf } from "./standby/promotion-watch.ts";
 export { type StandbyDirectory, standbyDirectory, StandbyFiles } from "./standby/standby-files.ts";
 export { StandbyFollower } from "./standby/standby-follower.ts";
 export { type NoticeOptions, notifyReplaced, Standby } from "./standby/standby.ts";
+export type { Skipped } from "@quipu/state";

@@ -1,6 +1,6 @@
 /** The archive has every record, even if a shard moves to a node that starts from a snapshot. */
 import { QuipuError } from "@quipu/core";
-import { PlacedCluster } from "@quipu/simulator/testing";
+import { OperatedCluster, PlacedCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { MemoryLocation, sourceOf } from "./memory-backup.ts";
 
@@ -32,6 +32,32 @@ test.each(["raft", "multi-paxos"])("a shard on %s moves to a node that had no re
   }
   await cluster.run(11_000);
   expectWhole(cluster, location, 3);
+});
+
+test("after a recovery, the archive keeps the lost changes, reports a gap, and goes on with the new log", async () => {
+  const cluster = new OperatedCluster(5, { isArchived: () => true });
+  await cluster.startAll();
+  const [location, times] = [new MemoryLocation(), { intervalMs: 500, gapMs: 2_000, handOverMs: 2_000 }];
+  for (const { number, up } of cluster.hosts)
+    sourceOf(cluster, number, (shard) => up.leads(shard)).archive({ ...location.of(number), times });
+  await cluster.place(1, [4, 5, 3]);
+  await cluster.untilMoved(1, [3, 4, 5]);
+  await cluster.elect(1, 4);
+  cluster.holdFrames({ log: 1, to: 3 });
+  await cluster.count(4, cluster.keyOf(1));
+  await cluster.run(1_000);
+  const lostEnd = cluster.host(4).up.openShards?.of(1).machine.appliedLsn;
+  for (const node of [4, 5]) cluster.crash(node);
+  await cluster.run(3_000);
+  expect(await cluster.operate(1, { type: "recoverShard", shard: 1, skip: 0, acceptLoss: true })).toContain("on n3");
+  await cluster.until(() => location.gaps === 1);
+  expect(await cluster.count(1, cluster.keyOf(1))).toBe("1:1");
+  await cluster.run(1_000);
+  expect(location.rangesOf(1)).toEqual([
+    { after: 0, end: lostEnd },
+    { after: cluster.placement(1).recoveredAt, end: cluster.host(3).up.openShards?.of(1).machine.appliedLsn },
+  ]);
+  expect(location.failures.filter((error) => String(error).includes("rolled back"))).toEqual([]);
 });
 
 test("the old replica stays while the location is away", async () => {

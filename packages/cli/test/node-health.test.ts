@@ -118,9 +118,10 @@ const full = { shortage: { resource: "memory", effect: "refusesKeys" } } as cons
 const ofFour = shard(0, { replicas: ["n1", "n2", "n3", "n4"] });
 
 /** Five nodes, of which the last ones are down. The last three have shard 1. */
-function ofFive(down: number, leader: string | null): NodeStatus {
+function ofFive(down: number, leader: string | null, change: Partial<ClusterShardStatus> = {}): NodeStatus {
   const nodes = [1, 2, 3, 4, 5].map((number) => node(`n${number}`, number > 5 - down ? away : {}));
-  return statusOf({ cluster: clusterOf(nodes, [shard(0), shard(1, { leader, replicas: ["n3", "n4", "n5"] })]) });
+  const placed = shard(1, { leader, replicas: ["n3", "n4", "n5"], ...change });
+  return statusOf({ cluster: clusterOf(nodes, [shard(0), placed]) });
 }
 
 const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", away), node("n3", away)]) });
@@ -192,7 +193,20 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "two of five nodes had the same shard",
     ofFive(2, null),
     false,
-    /^Some changes are refused, because shard 1 has no majority\. Start n4, n5,/,
+    /^Some changes are refused, because shard 1 has no majority\. Start n4, n5, .* for good: quipu shards recover 1$/,
+  ],
+  [
+    "they have returned with empty disks",
+    ofFive(0, null, { isMajorityLost: true }),
+    false,
+    /no majority\. Too many nodes have returned without their data\. .*: quipu shards recover 1$/,
+  ],
+  ["the shard is being recovered", ofFive(2, null, { recoversFrom: "n3" }), false, /recovered from the copy on n3\.$/],
+  [
+    "the node with the copy is lost too",
+    ofFive(2, null, { recoversFrom: "n4" }),
+    false,
+    /on n4, which is not reachable\. Start it, or use another copy: quipu shards recover 1$/,
   ],
   [
     "one of five nodes had a shard",

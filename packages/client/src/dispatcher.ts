@@ -175,7 +175,9 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   refused(attempt: Attempt, error: ReplyError): void {
     const { batch } = attempt;
-    const code = replyErrorCode(error);
+    // A recovery ends a session on one shard. The others apply their part of a batch, and no repetition completes it.
+    const isHalfApplied = replyErrorCode(error) === "INDOUBT" && error.text.endsWith(": SESSION_EXPIRED");
+    const code = isHalfApplied ? "SESSION_EXPIRED" : replyErrorCode(error);
     // This attempt changed nothing. Only another answer can show whether an earlier attempt was applied, or still will
     // be.
     const isUndecided = batch.inDoubt || batch.pending > 1;
@@ -184,7 +186,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     if (this.#queue.length > 0) this.wake();
     if (batch.isOver) return;
     batch.lastRefusal = replyQuipuError(error);
-    if (code === "INDOUBT") batch.inDoubt = true;
+    if (code === "INDOUBT" || isHalfApplied) batch.inDoubt = true;
     if (this.#isInProgress(batch)) return;
     if (batch.sharers !== undefined && code !== "SESSION_EXPIRED") {
       // The cause may concern only some of the transactions, such as a shard without a majority.

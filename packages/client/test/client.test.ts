@@ -304,6 +304,15 @@ describe("INDOUBT", () => {
     );
   });
 
+  test("is final if one shard has ended the session, and later calls get a new one", async () => {
+    const client = await open();
+    const text = "INDOUBT 1 of 2 shards executed the request, another did not: SESSION_EXPIRED";
+    server.fault = () => (server.store.values.has("a") ? "none" : `applied:${text}`);
+    await expect(client.counter("a").add()).rejects.toMatchObject({ code: "SESSION_EXPIRED", outcome: "unknown" });
+    expect(await client.counter("a").add()).toBe(2n);
+    expect(new Set(batches().map((command) => command[1])).size).toBe(2);
+  });
+
   test("past the deadline: unknown", async () => {
     const clock = new ManualClock();
     const client = await open({ requestTimeoutMs: 1000, backoffFirstMs: 5000, backoffMaxMs: 5000, ports: { clock } });

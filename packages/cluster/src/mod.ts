@@ -39,7 +39,7 @@ export {
   type StoppedReplica,
   stoppedReplicas,
 } from "./peers/node-report.ts";
-export { isLogBeginning } from "./logs/log-beginning.ts";
+export { isLogBeginning } from "./topology/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { logStartAbove } from "./logs/stored-state.ts";
 export {
@@ -78,13 +78,7 @@ export { defaultPlannerSettings, type PlannerSettings } from "./planner/planner-
 export { planCluster } from "./planner/planner.ts";
 export { upperPart } from "./planner/splits.ts";
 export type { PlannerStep } from "./planner/draft.ts";
-export {
-  lostData,
-  nothingToRecover,
-  readStoppedNode,
-  type StoppedNode,
-  type SurvivingLog,
-} from "./recovery/stopped-node.ts";
+export { lostData, nothingToRecover, readStoppedNode, type StoppedNode } from "./recovery/stopped-node.ts";
 export { violationsOf } from "./topology/invariants.ts";
 export type { TopologyState } from "./topology/state.ts";
 export { topologyIn } from "./topology/stored-topology.ts";
@@ -113,3 +107,4 @@ export type {
 export { nodeStatusSchema } from "./status/node-status.ts";
 export { chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";
+export type { SurvivingLog } from "./logs/surviving-log.ts";

@@ -42,7 +42,9 @@ interface World {
 }
 
 /** An engine switch is no change of its own: it reserves a group, and announces it later. */
-export type Request = TopologyChange | { readonly type: "switchEngine" | "cancelAnyMerge"; readonly shard: number };
+export type Request =
+  | TopologyChange
+  | { readonly type: "switchEngine" | "cancelAnyMerge" | "recoverFromAnyCopy"; readonly shard: number };
 
 export interface Scenario {
   /** The nodes that have both logs and their data at the start. The others have just joined the cluster. */
@@ -122,7 +124,13 @@ function isAtRest({ topology, delayed }: World): boolean {
   const { registry, map } = topology;
   const isIdle = (shard: number): boolean => {
     const [placement, chain] = [topology.placementOf(shard), topology.chainOf(shard)];
-    return !awaitsReplicas(placement) && !placement.split && chain?.segments.length === 1 && !chain.next;
+    return (
+      !awaitsReplicas(placement) &&
+      !placement.split &&
+      !placement.recovery &&
+      chain?.segments.length === 1 &&
+      !chain.next
+    );
   };
   const areNodesDone = registry?.nodes.every(
     (node) => !isDeparting(node) && (!isDraining(node) || shardThatNeeds(topology, node) === undefined),
@@ -239,7 +247,13 @@ class Model {
     if (request.type === "cancelAnyMerge")
       for (const { id } of topology.map?.merges ?? [])
         yield* this.#make(world, { type: "cancelMerge", id, reason: "" });
-    else if (request.type === "switchEngine") {
+    else if (request.type === "recoverFromAnyCopy") {
+      const { shard } = request;
+      const [{ revision }, shards] = [topology.placementOf(shard), withChild(topology, shard)];
+      const copies = without(world.logs[shard]?.data ?? [], world.down);
+      for (const survivor of new Set([copies.slice(0, 1), copies.slice(-1)].flat().map((node) => memberOf(node, 0))))
+        yield* this.#make(world, { type: "recoverShards", shards, revision, survivor, position: 1, skip: 0 });
+    } else if (request.type === "switchEngine") {
       const chain = topology.chainOf(request.shard);
       if (chain === undefined || chain.next !== undefined || world.delayed !== undefined) return;
       const announced = (next: LogletName): Chain => ({ ...chain, version: chain.version + 1, next });
@@ -275,7 +289,12 @@ class Model {
     for (const { id, phase } of topology.map?.merges ?? [])
       yield { type: ({ copying: "commitMerge", certain: "finishMerge", cancelled: "dropMerge" } as const)[phase], id };
     for (const shard of liveShards(topology)) {
-      const { phase, leaving, split } = topology.placementOf(shard);
+      const { phase, leaving, split, recovery } = topology.placementOf(shard);
+      if (recovery !== undefined && nodeOf(recovery.survivor) !== down && topology.map?.shards.includes(shard)) {
+        const positionOf = (each: number): number => topology.placementOf(each).recovery?.jumpsTo ?? 0;
+        const states = withChild(topology, shard).map((each) => ({ shard: each, position: positionOf(each) }));
+        yield { type: "finishRecovery", survivor: recovery.survivor, states, nowMs: 0 };
+      }
       const [drains] = phase === "releasing" ? without(leaving, down) : [];
       if (drains !== undefined) yield { type: "markDrained", shard, nodes: without(leaving, down) };
       const log = observe(world, shard);
@@ -326,9 +345,15 @@ class Model {
         chain: { version: version + 1, segments: changed },
         revision: placement.revision,
       });
-    if (next !== undefined) yield* store([...segments, { base: lsn(1), ...next }]);
+    if (next !== undefined) yield* store([...segments, { base: segments[0]?.base ?? lsn(1), ...next }]);
     else if (segments.length > 1) yield* store(segments.slice(1));
   }
+}
+
+/** Returns the shard, and the child of its announced split. */
+function withChild({ map }: TopologyState, shard: number): readonly number[] {
+  const split = map?.splitOf(shard);
+  return split === undefined ? [shard] : [shard, split.child];
 }
 
 type LogletName = NonNullable<Chain["next"]>;
@@ -410,3 +435,6 @@ export const requests = {
   ],
   switches: [{ type: "switchEngine", shard: 1 }],
 } satisfies Record<string, readonly Request[]>;
+
+/** The rules do not ask whether the shard has a majority, so a recovery may meet any other work. */
+export const recovery: Request = { type: "recoverFromAnyCopy", shard: 1 };

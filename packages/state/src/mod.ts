@@ -103,7 +103,10 @@ export { hasSplit, mergeIn, readableCommandsOf, readBehindCut } from "./machine/
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";
-export { type OnlyUpCounter, OnlyUpSearch } from "./searches/only-up-search.ts";
+export type { OnlyUpCounter } from "./searches/only-up-search.ts";
+export { Invalidation } from "./restore/invalidation.ts";
+export { counterName, type GivenNumbers, onlyUpCounters, skipAhead, type Skipped } from "./restore/only-up.ts";
+export { RestoreWriter } from "./restore/restore-writer.ts";
 export { WindowSearch } from "./searches/window-search.ts";
 export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";
 export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";

@@ -3,7 +3,7 @@ import { fromStoredMap, newGeneration, type ShardStates } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
-import type { CounterMachine } from "@quipu/state";
+import { type CounterMachine, RestoreWriter, type Skipped } from "@quipu/state";
 import { Workspace } from "@quipu/store";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
 import { Replay, type ReplayOptions } from "../replay/replay.ts";
@@ -15,8 +15,6 @@ import {
   type RestoredMachine,
   type RestoredMachinesOptions,
   restoreMachines,
-  RestoreWriter,
-  type Skipped,
 } from "./restored-machine.ts";
 
 export interface RestoreBackupOptions

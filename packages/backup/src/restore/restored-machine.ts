@@ -3,18 +3,22 @@
  * resume at a later time.
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { int64FromBigInt, invariant, lsn, QuipuError } from "@quipu/core";
-import { keySlot, type ShardMap, type SlotSet } from "@quipu/routing";
+import { QuipuError } from "@quipu/core";
+import type { ShardMap } from "@quipu/routing";
 import {
   type Command,
   CounterMachine,
+  counterName,
   type FinishCommand,
+  type GivenNumbers,
   type KeyName,
   type OnlyUpCounter,
-  OnlyUpSearch,
+  onlyUpCounters,
   readBehindCut,
-  RecordBuilder,
   restoredAttempt,
+  RestoreWriter,
+  skipAhead,
+  type Skipped,
 } from "@quipu/state";
 import { filesFrom, loadIntoMemory, type StateFile } from "@quipu/store";
 import {
@@ -29,22 +33,11 @@ import {
 import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
 import { type ApplyRecord, type BeginReplay, Replay, type ReplayOptions } from "../replay/replay.ts";
 
-/** An ONLYUP counter that the restore has moved ahead. */
-export interface Skipped extends KeyName {
-  readonly from: string;
-  readonly to: string;
-  /** False if the counter got its ONLYUP rule after the cut, so that the restored state lets it decrease. */
-  readonly hasRule: boolean;
-}
-
-/** ONLYUP counters by database and key, each with the highest value that it has had. */
-type Numbers = ReadonlyMap<string, OnlyUpCounter>;
-
 /** The numbers and fencing tokens that were issued after the restored moment and must not be issued again. */
 export interface GivenOut {
-  readonly numbers: Numbers;
+  readonly numbers: GivenNumbers;
   /** The ONLYUP counters of clusters that may belong to another application. */
-  readonly unrelatedNumbers: Numbers;
+  readonly unrelatedNumbers: GivenNumbers;
   /** The highest fencing token. */
   readonly token: number;
 }
@@ -177,7 +170,7 @@ export function mapOfReplayed({ description }: StoredBackup, claims: readonly Sl
  * Returns the numbers of `options.later` together with those at the ends of all logs, since a later merge may have taken
  * a counter to any shard. Replays the shards a second time.
  */
-async function numbersGiven(options: RestoredMachinesOptions): Promise<Numbers> {
+async function numbersGiven(options: RestoredMachinesOptions): Promise<GivenNumbers> {
   const numbers = new Map(options.later?.numbers);
   // A difference after the cut must not keep an operator from going back to before it.
   const advice =
@@ -209,8 +202,8 @@ async function noteGivenOut(
 }
 
 function noteNumber(numbers: Map<string, OnlyUpCounter>, counter: OnlyUpCounter): void {
-  const before = numbers.get(nameOf(counter));
-  if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(nameOf(counter), counter);
+  const before = numbers.get(counterName(counter));
+  if (before === undefined || BigInt(before.value) < BigInt(counter.value)) numbers.set(counterName(counter), counter);
 }
 
 function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boolean {
@@ -293,18 +286,6 @@ function isReplacedIn({ description }: StoredBackup, child: number): boolean {
   return description.shards.some(({ shard }) => shard === child) || fromStoredMap(description.map).hasEnded(child);
 }
 
-function* onlyUpCounters(machine: CounterMachine): Generator<OnlyUpCounter, void> {
-  const search = new OnlyUpSearch();
-  for (let more = true; more;) {
-    more = machine.search(search);
-    yield* search.take();
-  }
-}
-
-function nameOf({ database, key }: KeyName): string {
-  return `${database}:${new TextDecoder("latin1").decode(key)}`;
-}
-
 /** Loads a shard's state. Rejects with BACKUP_CORRUPT if a file is damaged, or the hash or the position is wrong. */
 async function loaded(backup: StoredBackup, shard: BackupShard, options: ReplayOptions): Promise<Replay> {
   const { workspace } = options;
@@ -383,75 +364,6 @@ async function replayUpTo(
   };
 }
 
-/**
- * Moves the ONLYUP counters in `slots` ahead by `skip`, beyond the numbers in `given`, which were issued after the cut.
- * The extra distance covers the numbers of the last seconds, which are in no backup.
- */
-function skipAhead(
-  machine: CounterMachine,
-  writer: RestoreWriter,
-  skip: number,
-  { given, slots }: { readonly given: Numbers; readonly slots: SlotSet },
-): readonly Skipped[] {
-  const counters = [...onlyUpCounters(machine)];
-  const names = new Set(counters.map(nameOf));
-  // Add the counters that were created after the cut, such as next year's, or that got their rule after it.
-  for (const [name, { database, key, maximum }] of given) {
-    if (names.has(name) || !slots.has(keySlot(key))) continue;
-    const now = machine.read({ type: "get", database, key });
-    if (now.type === "integer" || now.type === "nil")
-      counters.push({ database, key, maximum, value: now.type === "nil" ? 0 : now.value });
-  }
-  writer.write(
-    counters.map((counter) => {
-      const { database, key, value, maximum } = counter;
-      const last = BigInt(given.get(nameOf(counter))?.value ?? value);
-      const ahead = (last > BigInt(value) ? last - BigInt(value) : 0n) + BigInt(skip);
-      // A counter moves no further than its maximum, if it has one.
-      const room = maximum === null ? ahead : BigInt(maximum) - BigInt(value);
-      const delta = int64FromBigInt(ahead < room ? ahead : room > 0n ? room : 0n) ?? 0;
-      return { type: "add", database, key, delta };
-    }),
-  );
-  // Search again, because the counters from after the cut were only just created.
-  const ruled = counters.length === names.size ? names : new Set([...onlyUpCounters(machine)].map(nameOf));
-  return counters.map(({ database, key, value }) => {
-    const now = machine.read({ type: "get", database, key });
-    const to = String(now.type === "integer" ? now.value : value);
-    return { database, key, from: String(value), to, hasRule: ruled.has(nameOf({ database, key })) };
-  });
-}
-
 function damaged(what: string): QuipuError {
   return new QuipuError("BACKUP_CORRUPT", `the backup is damaged: ${what}`);
-}
-
-/** The maximum number of commands in one record. */
-const commandsMax = 1_000;
-
-/**
- * Applies a restore's own changes as ordinary records, so that the state machine needs no second way to change state.
- */
-export class RestoreWriter {
-  readonly #machine: CounterMachine;
-  readonly #node: number;
-  readonly #stampMs: number;
-  #number = 0;
-
-  constructor(machine: CounterMachine, node: number, stampMs: number) {
-    this.#machine = machine;
-    this.#node = node;
-    this.#stampMs = stampMs;
-  }
-
-  write(commands: readonly Command[]): void {
-    for (let from = 0; from < commands.length; from += commandsMax) {
-      const builder = new RecordBuilder();
-      for (const command of commands.slice(from, from + commandsMax)) builder.command(command);
-      const origin = { node: this.#node, incarnation: 1, number: ++this.#number, epoch: this.#machine.epoch };
-      const position = lsn(this.#machine.appliedLsn + 1);
-      const admission = this.#machine.apply(position, builder.finish(origin, this.#stampMs));
-      invariant(admission === "apply", `B4: the restore's own record at ${position} is ${admission}`);
-    }
-  }
 }

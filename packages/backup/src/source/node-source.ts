@@ -7,6 +7,7 @@ import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore 
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { prepareEndHash, readSome } from "../archive/log-reader.ts";
 import { ancestorsOf, ChunkBuilder, type FollowedCluster, mergedAway, type OpenedState } from "../format/backup.ts";
+import { withSubject } from "../replay/replay.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
@@ -151,7 +152,10 @@ export class NodeBackupSource implements FollowedCluster {
   /** Waits until this node has applied everything that was acknowledged before the call. */
   async #appliedTail(shard: number): Promise<void> {
     this.#requirePresent(shard);
-    const { tail } = await this.#options.logOf(shard).tail();
+    const log = this.#options.logOf(shard);
+    const { tail } = await log
+      .tail()
+      .catch((error: unknown) => Promise.reject(withSubject(`shard ${shard}`, error) as Error));
     const hasAll = (): boolean => this.#replica(shard).nextPosition >= tail;
     if (!(await waitUntil(this.#options.clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);
   }

@@ -1,6 +1,7 @@
 /**
  * `quipu shards` shows the slots, leader, replicas and load of each shard. Its subcommands move a shard to other nodes
- * (`move`), split it (`split`), merge it into another (`merge`), cancel any of these (`cancel`), or let it skip a command that has stopped it (`void`).
+ * (`move`), split it (`split`), merge it into another (`merge`), cancel any of these (`cancel`), let it skip a command that has stopped it (`void`),
+ * or let it go on after it has lost its majority (`recover`).
  */
 import type { ClusterShardStatus, NodeStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
@@ -17,6 +18,7 @@ import {
   printResult,
   withRequest,
 } from "./output.ts";
+import { skipOption } from "./restore.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
@@ -49,7 +51,8 @@ Examples:
     .addCommand(splitCommand())
     .addCommand(mergeCommand())
     .addCommand(cancelCommand())
-    .addCommand(voidCommand());
+    .addCommand(voidCommand())
+    .addCommand(recoverCommand());
 }
 
 function cancelCommand(): Command {
@@ -79,6 +82,28 @@ Stop the client that has sent the command first: if it sends it again, the shard
       command: commandId,
       acceptLoss,
     }),
+  );
+}
+
+function recoverCommand(): Command {
+  const command = new Command("recover")
+    .description("let a shard go on from its best remaining copy, after most of its replicas are lost for good")
+    .argument("<SHARD>", "number of the shard; not 0", parseShard)
+    .option("--accept-loss", "recover it, although changes that only the lost nodes had are lost")
+    .addOption(skipOption())
+    .addHelpText(
+      "after",
+      `
+Without --accept-loss, this only says what may be lost or half applied. If the lost nodes can be started with their data, do that instead.
+The other shards serve meanwhile. If the cluster itself has no majority, use quipu cluster recover.
+
+Examples:
+  quipu shards recover 3
+  quipu shards recover 3 --accept-loss`,
+    );
+  return withRequest<[number], { acceptLoss?: true; skip: number }>(
+    command,
+    ([shard], { acceptLoss = false, skip }) => ({ type: "recoverShard", shard, skip, acceptLoss }),
   );
 }
 
@@ -175,11 +200,12 @@ function describePlanning(endpoint: string, { cluster }: NodeStatus): readonly s
 function describe(endpoint: string, shards: readonly ClusterShardStatus[], hasTerms: boolean): string {
   if (shards.length === 0)
     return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
-  const lines = shards.flatMap(({ shard, move, split, merge }) => {
+  const lines = shards.flatMap(({ shard, move, split, merge, recoversFrom }) => {
     const cancel = `; to cancel it: ${commandFor(endpoint, `quipu shards cancel ${shard}`)}`;
     const line = ({ phase }: { readonly phase: string }, text: string): string =>
       `shard ${shard} ${text}${phase === "copying" || phase === "preparing" ? cancel : ""}`;
     return [
+      recoversFrom === undefined ? null : `shard ${shard} is being recovered from the copy on ${recoversFrom}`,
       move && line(move, describeMove(move)),
       split && line(split, describeSplit(split)),
       merge && line(merge, `is being merged into shard ${merge.into} (${merge.phase})`),

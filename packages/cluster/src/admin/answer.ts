@@ -2,12 +2,15 @@
 import { z } from "zod";
 import { type KnownNode, joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
 import { type StoppedReplica, stoppedReplicaSchema } from "../peers/node-report.ts";
+import { type ShardCopy, shardCopySchema } from "../shards/shard-copy.ts";
 
 /** The answer to a cluster request. `text` is one sentence for the operator. */
 export interface ClusterAnswer {
   readonly text: string;
   /** Only in the answer to `replicaProgress`. */
   readonly progress?: ReplicaProgress | undefined;
+  /** Only in the answer to `shardCopy`. */
+  readonly copy?: ShardCopy | undefined;
   /** Only in the answer to `admit`. */
   readonly admitted?:
     | { readonly name: string; readonly node: number; readonly nodes: readonly KnownNode[] }
@@ -37,6 +40,7 @@ export const leaderAnswerSchema: z.ZodType<ClusterAnswer> = z.object({
       key: z.string().optional(),
     })
     .optional(),
+  copy: shardCopySchema.optional(),
   admitted: z
     .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(joinReplyNodesMax) })
     .optional(),

@@ -6,6 +6,7 @@ import type { AdminContext, NodeKind } from "./admin-context.ts";
 import { admitNode, type AdmitRequest } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
+import { type CopyRequest, shardCopy } from "./recover-shard.ts";
 import { howToFormCluster } from "./refusal.ts";
 import { type ProgressRequest, replicaProgress } from "./void-command.ts";
 import * as exported from "./operations.ts";
@@ -15,15 +16,18 @@ type AnyOperation = AdminOperation<{ readonly type: string }>;
 type RequestOf<Exported> = Exported extends AdminOperation<infer Request> ? Request : never;
 
 /** A request that operators may send. */
-export type ClusterRequest = Exclude<RequestOf<(typeof exported)[keyof typeof exported]>, ProgressRequest>;
+export type ClusterRequest = Exclude<
+  RequestOf<(typeof exported)[keyof typeof exported]>,
+  ProgressRequest | CopyRequest
+>;
 
 /** A request of an operator, or one that only nodes send to each other. */
-export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest;
+export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest | CopyRequest;
 
 const operations = Object.values<unknown>(exported).filter(
   (each): each is AnyOperation => each instanceof Object && "runsOn" in each,
 );
-const ofOperators = operations.filter(({ type }) => type !== replicaProgress.type);
+const ofOperators = operations.filter(({ type }) => type !== replicaProgress.type && type !== shardCopy.type);
 const all: readonly AnyOperation[] = [...operations, admitNode];
 
 function schemaOf<Request>(list: readonly AnyOperation[]): z.ZodType<Request, Request> {

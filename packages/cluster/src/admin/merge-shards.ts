@@ -2,7 +2,7 @@
 import { invariant, QuipuError, waitUntil } from "@quipu/core";
 import type { ShardMerge } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
-import { firstPositionAbove } from "../logs/log-beginning.ts";
+import { firstPositionAbove } from "../topology/log-beginning.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { Draft } from "../planner/draft.ts";
 import { lackOfRoomToMerge } from "../planner/merges.ts";

@@ -8,6 +8,7 @@ export * from "./init.ts";
 export * from "./merge-shards.ts";
 export * from "./move-shard.ts";
 export * from "./planning.ts";
+export * from "./recover-shard.ts";
 export * from "./remove-node.ts";
 export * from "./split-shard.ts";
 export * from "./standby.ts";

@@ -18,6 +18,8 @@ import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
 const checkIntervalMs = 500;
+/** A replica that has not begun to serve waits this long for a leader, before the node goes on without it. */
+const leaderlessMsMax = 3_000;
 
 /** The background task that adds and removes this node's replicas to match the placements. */
 export class ReplicaController {
@@ -30,6 +32,8 @@ export class ReplicaController {
   readonly #steps: Set<Promise<void>> = new Set();
   /** The shards that have no replica on this node and are known to have left nothing on its disk. */
   readonly #cleared: Set<number> = new Set();
+  /** The time since which each replica that does not serve has been without a leader. */
+  readonly #leaderlessMs: Map<number, number> = new Map();
 
   constructor(options: ClusterControllerContext) {
     this.#options = options;
@@ -84,11 +88,14 @@ export class ReplicaController {
     const { topology, chainOf, shards } = this.#options;
     if (topology.map?.hasEnded(shard) === true) return false;
     const placement = topology.placementOf(shard);
+    if (placement.recovery !== undefined) return false;
     const chain = chainOf(shard);
     const isWanted = hasReplicaOn(placement, this.#node);
     const replica = shards.find(shard);
     if (replica !== undefined) replica.isDrained = !isWanted || placement.drained.includes(this.#node);
-    if (!chain.hasReplica && (isWanted || chain.groups?.takesPart !== true)) {
+    // A recovery has stopped the replica, and left its log open.
+    const isStopped = isWanted && replica === undefined && placement.recoveredAt !== undefined;
+    if (isStopped || (!chain.hasReplica && (isWanted || chain.groups?.takesPart !== true))) {
       // A tied child gets its state from its parent's replica, and would look for a checkpoint if there were none.
       const { parent } = publishedOf(topology.state, shard);
       if (isWanted && parent !== undefined && shards.find(parent) === undefined) return false;
@@ -112,13 +119,31 @@ export class ReplicaController {
     }
     const stays = staysOn(placement, this.#node);
     if (stays || placement.phase === "copying") {
+      const lacksMajority = this.#lacksMajority(shard, chain);
       if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
-      else if (!stays && this.#isLeftOut(shard)) shards.serveElsewhere(shard);
+      else if (lacksMajority || (!stays && this.#isLeftOut(shard))) shards.serveElsewhere(shard);
       return false;
     }
     if (placement.leaving.includes(this.#node)) await this.#drain(shard);
     else shards.serveElsewhere(shard);
     return false;
+  }
+
+  /**
+   * True if the replica cannot begin to serve, because its log has had no leader for a while, although the cluster works. The
+   * other shards need this node, so neither its start nor its readiness may wait for this one.
+   */
+  #lacksMajority(shard: number, chain: ShardLog): boolean {
+    const { shards, logs, clock } = this.#options;
+    const hasLeader =
+      chain.groups === undefined || chain.isLeader || logs.get(shard)?.group?.leadership.leader !== undefined;
+    if (hasLeader || shards.find(shard)?.isServing === true || shards.find(0)?.isServing !== true) {
+      this.#leaderlessMs.delete(shard);
+      return false;
+    }
+    const sinceMs = this.#leaderlessMs.get(shard) ?? clock.monotonicMs();
+    this.#leaderlessMs.set(shard, sinceMs);
+    return clock.monotonicMs() - sinceMs >= leaderlessMsMax;
   }
 
   /**

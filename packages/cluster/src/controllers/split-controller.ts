@@ -15,7 +15,7 @@ import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { Controller, submit } from "@quipu/shard";
-import { firstPositionAbove } from "../logs/log-beginning.ts";
+import { firstPositionAbove } from "../topology/log-beginning.ts";
 import { newestBaseOf } from "../topology/chain-changes.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 

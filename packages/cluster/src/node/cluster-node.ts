@@ -17,11 +17,12 @@ import {
   type Role,
   term,
 } from "@quipu/consensus";
-import { invariant, QuipuError } from "@quipu/core";
+import { invariant, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import {
   type ControllerMonitor,
+  isTemporary,
   type ReplicaHandler,
   type Shard,
   type ShardOptions,
@@ -39,6 +40,7 @@ import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { MergeController } from "../controllers/merge-controller.ts";
 import { NodeController } from "../controllers/node-controller.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
+import { RecoveryController } from "../controllers/recovery-controller.ts";
 import { ReplicaController } from "../controllers/replica-controller.ts";
 import { SplitController } from "../controllers/split-controller.ts";
 import { WallClocks } from "../controllers/wall-clocks.ts";
@@ -52,6 +54,7 @@ import type { ClusterIdentity } from "../metadata/identity.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
+import { copyOf, type ShardCopy } from "../shards/shard-copy.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
 import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
@@ -95,6 +98,9 @@ export interface ClusterView {
   /** The last committed position in the log of the first shard. */
   readonly committedPosition: number;
 }
+
+/** The wait of a starting node for the topology, and the pause before it asks again. */
+const catchUp = { timeoutMs: 1_000, pauseMs: 100 };
 
 /**
  * A node with its logs, shards and controllers, but without protocol servers. Call {@link ClusterNode.start} before
@@ -194,6 +200,24 @@ export class ClusterNode {
     // After a rollback, the log of the previous member may finish opening late. It is closed, so ignore it.
     if (this.#isLeaving || this.#log !== log) return;
     await this.#serve(log, opened);
+    if (opened.map.shards.length > 1 && !log.isAlone()) await this.#catchUp(log);
+  }
+
+  /**
+   * Waits until this node has the cluster's topology. Two old replicas of a recovered shard may start together, and are a
+   * majority of its old log until they know of the new one (L4). A node that cannot store the topology does not wait.
+   */
+  async #catchUp({ opening: { topology, metadata } }: ClusterLog): Promise<void> {
+    const { clock } = this.#options;
+    for (; !metadata.isStalled; await sleep(clock, catchUp.pauseMs)) {
+      if (this.#isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
+      try {
+        const synced = topology.sync().then(() => true);
+        if ((await withTimeout(clock, catchUp.timeoutMs, synced)) === true) return;
+      } catch (error) {
+        if (!isTemporary(error)) throw error;
+      }
+    }
   }
 
   /** Starts the controllers and shards. */
@@ -211,11 +235,14 @@ export class ClusterNode {
       limits: shardExtras(this.#options).replica,
       shards: () => this.#shards,
       isDrained: (shard, member) => topology.placementOf(shard).drained.includes(nodeOf(member)),
+      recoveredAt: (shard) => topology.placementOf(shard).recoveredAt,
     });
     this.#remoteShards = remoteShards;
+    const isRecovering = (shard: number): boolean => topology.placementOf(shard).recovery !== undefined;
     const shards = new NodeShards({
       map,
-      logs: new Map([...logs].filter(([shard]) => chainOf(shard).hasReplica)),
+      logs: new Map([...logs].filter(([shard]) => chainOf(shard).hasReplica && !isRecovering(shard))),
+      isRecovering,
       store,
       remoteShards,
       logStartOf: (shard) => {
@@ -301,7 +328,7 @@ export class ClusterNode {
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
       singleNode.onFirst = (): void => shards.share();
-      this.#controllers.push(new LeaderSpread({ ...context, hub, metadata }));
+      this.#controllers.push(this.#followRecoveries(context), new LeaderSpread({ ...context, hub, metadata }));
     }
     this.#controllers.push(
       new PlacementController({ ...context, hub, replicatedEngine }),
@@ -310,6 +337,12 @@ export class ClusterNode {
       this.#followSplits(opening, context),
       this.#followMerges(opening, context),
     );
+  }
+
+  #followRecoveries(context: ClusterControllerContext): RecoveryController {
+    const [{ store, random }, { machine }] = [this.#options, shardExtras(this.#options)];
+    const onChange = (): void => this.#remoteShards?.replaceRecovered();
+    return new RecoveryController({ ...context, store, random, machine, onChange });
   }
 
   #followMerges(opening: ClusterLogs, context: ClusterControllerContext): MergeController {
@@ -558,6 +591,13 @@ export class ClusterNode {
   /** The bytes that the disk takes before new entries are refused. Infinity if unknown. */
   get diskRoomBytes(): number {
     return this.#options.gate?.diskRoomBytes ?? Infinity;
+  }
+
+  /** Resolves to this node's copy of a shard that may have lost its majority. Must not be called before the logs are open. */
+  copyOf(shard: number): Promise<ShardCopy> {
+    invariant(this.#shards !== undefined, "the node has not opened its log yet");
+    const { topology, engines: groups } = this.#opened.opening;
+    return copyOf(shard, { topology, groups, shards: this.#shards, store: this.#options.store });
   }
 
   diskBytesOf(shard: number): number {

@@ -2,6 +2,7 @@
  * The report about itself that a node sends to the other nodes a few times per second. `quipu status` shows one row for
  * each report.
  */
+import { membersOf, quorumIndex } from "@quipu/consensus";
 import { clusterNodesMax, type Frozen, labelsMax, nodeParts } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
 import { commandIdText } from "@quipu/state";
@@ -119,6 +120,8 @@ export const nodeReportSchema = z.object({
   shortage: shortageSchema.optional(),
   /** The shards of the node that refuse new keys, for whichever of their replicas. Absent if there are none. */
   refusing: z.array(count).max(shardsMax).optional(),
+  /** The shards whose voters, as this node's log has them, are mostly members that no longer exist. Absent if there are none. */
+  lost: z.array(count).max(shardsMax).optional(),
   /** The node's load. Absent until the node serves. */
   work: workReportSchema.optional(),
   /** The address of the node's RESP server. `http` is that of its HTTP server. */
@@ -168,6 +171,18 @@ export function refusingShards({ openShards, isFull }: ClusterNode): readonly nu
   return [...(isFull ? [] : (openShards?.entries() ?? []))].flatMap(([shard, { parts, machine }]) => {
     const endMs = machine.shortageEndMs;
     return endMs > machine.logTimeMs && endMs > (parts.replica?.stampNowMs() ?? Infinity) ? shard : [];
+  });
+}
+
+/** Returns the shards that can never elect a leader again, because too many nodes have returned without their data. */
+export function lostShards(node: ClusterNode): readonly number[] {
+  return (node.openShards?.map.shards ?? []).filter((shard) => {
+    const { group } = node.logOf(shard);
+    if (group === undefined || group.leadership.leader !== undefined || node.topology === undefined) return false;
+    const [{ configuration }, members] = [group, membersOf(node.topology.members)];
+    return (
+      configuration.voters.length > 0 && quorumIndex(configuration, (voter) => Number(members.includes(voter))) === 0
+    );
   });
 }
 

@@ -17,6 +17,13 @@ import {
 import { ShardMap } from "@quipu/routing";
 import { VoidedCommands } from "@quipu/shard";
 import { clusterWalDirectory, isUsed } from "../logs/node-wal.ts";
+import {
+  type PlacedRecord,
+  readChain,
+  segmentIn,
+  type StoredSegment,
+  type SurvivingLog,
+} from "../logs/surviving-log.ts";
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
@@ -39,25 +46,9 @@ export interface StoppedNode {
   readonly lastEntry: { readonly term: number; readonly index: number };
   /** Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be. */
   replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
-  /** Reads the log above a state, up to the first record that this node lacks. Rejects with LOG_CORRUPT. */
+  /** Reads the log above a state, with its voided commands marked. Rejects with LOG_CORRUPT. */
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
-
-export interface SurvivingLog {
-  /** The records as a machine must apply them, with their voided commands marked. */
-  readonly records: readonly PlacedRecord[];
-  /** The latest leader whose entries the node has: the first position of its segment, and its term or ballot there. */
-  readonly leader: { readonly base: number; readonly term: number };
-  /** True if the rest of the log was on the disk of one other node, with the engine `local`. */
-  readonly lacksRest: boolean;
-  /**
-   * Set if the log continues only after a later position than the state's. The others may have dropped a segment before
-   * this node has stored its state, so `records` are of use only to tell how far the node was.
-   */
-  readonly gap: { readonly upTo: Lsn; readonly error: QuipuError } | undefined;
-}
-
-type PlacedRecord = readonly [position: Lsn, record: Uint8Array];
 
 /** Rejects with INVALID_CONFIGURATION if the node was no member of a cluster, and with LOG_CORRUPT if its log is damaged. */
 export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
@@ -92,7 +83,7 @@ export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
     async logOf(shard, after) {
       const chain = topology.chainOf(shard);
       if (chain === undefined) throw lostData(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
-      const log = await readChain(wal, self, chain.segments, after);
+      const log = await readChain(chain.segments, after, (segment) => readSegment(wal, self, segment));
       return { ...log, records: log.records.map(([at, record]) => [at, voided.mark(shard, at, record)]) };
     },
   };
@@ -115,63 +106,11 @@ async function readMetadata(
   return { identity, known: await new KnownClusterRegister(metadata).load(), state };
 }
 
-async function readChain(
-  wal: StoredLog,
-  self: MemberId,
-  segments: readonly ChainSegment[],
-  after: Lsn,
-): Promise<SurvivingLog> {
-  let records: readonly PlacedRecord[] = [];
-  let leader = { base: 0, term: 0 };
-  let gap: SurvivingLog["gap"];
-  for (const segment of segments) {
-    const { base, end = Infinity, engine } = segment;
-    const reached = records.at(-1)?.[0] ?? after;
-    if (end - 1 <= reached) continue;
-    const group = engine === "local" && onlyMemberOf(segment) !== self ? undefined : groupOf(segment);
-    // Later segments cannot be applied without this one.
-    if (group === undefined) return { records, leader, gap, lacksRest: true };
-    const read = await (engine === "local" ? readLocalSegment : readGroupSegment)(wal, group, segment);
-    if (reached < read.after) {
-      const what = `the state store is at position ${reached}, but the log continues only after ${read.after}`;
-      const error = new QuipuError("STORE_CORRUPT", `${what}: was store/ removed? Recover another node instead.`);
-      gap = { upTo: read.after, error };
-    }
-    records = records.concat(read.records.filter(([position]) => position > reached));
-    leader = { base, term: read.term };
-    if (!read.isWhole) break;
-  }
-  return { records, leader, gap, lacksRest: false };
-}
-
-/** This node's part of a segment. */
-interface StoredSegment {
-  /** The position up to which it is trimmed. */
-  readonly after: Lsn;
-  readonly records: readonly PlacedRecord[];
-  /** The highest term or ballot of its entries. */
-  readonly term: number;
-  /** False if this node lacks its last entries, so that the next segment must not be applied. */
-  readonly isWhole: boolean;
-}
-
-async function readGroupSegment(wal: StoredLog, group: number, segment: ChainSegment): Promise<StoredSegment> {
-  const { start, entries } = await readGroup(wal, group);
-  const { end = Infinity } = segment;
-  const [after, records] = [positionInLog(segment, start.index), new Array<PlacedRecord>()];
-  let term: number = start.term;
-  let next = start.index + 1;
-  for (const entry of entries) {
-    // Stop at a gap: an entry that was accepted out of order has predecessors that this node lacks.
-    if (entry.index !== next) break;
-    const position = positionInLog(segment, entry.index);
-    term = Math.max(term, entry.term);
-    if (entry.kind === "seal") return { after, records, term, isWhole: true };
-    if (position >= end) break;
-    if (entry.kind === "record") records.push([position, entry.data]);
-    next += 1;
-  }
-  return { after, records, term, isWhole: positionInLog(segment, next - 1) + 1 >= end };
+function readSegment(wal: StoredLog, self: MemberId, segment: ChainSegment): Promise<StoredSegment> | undefined {
+  const group = groupOf(segment);
+  if (group === undefined) return undefined;
+  if (segment.engine !== "local") return readGroup(wal, group).then((restored) => segmentIn(restored, segment));
+  return onlyMemberOf(segment) === self ? readLocalSegment(wal, group, segment) : undefined;
 }
 
 async function readLocalSegment(wal: StoredLog, group: number, segment: ChainSegment): Promise<StoredSegment> {

@@ -17,7 +17,7 @@ import { HealthWatch, type HealthWatchOptions } from "../health/health-watch.ts"
 import { timedDisk } from "../health/timed-disk.ts";
 import type { ClusterMember, DatastoreMember } from "../node/cluster-node-options.ts";
 import { everyReport, type NodeContext } from "../peers/node-context.ts";
-import { hasDroppedOut, type NodeReport, refusingShards, stoppedReplicas } from "../peers/node-report.ts";
+import { hasDroppedOut, lostShards, type NodeReport, refusingShards, stoppedReplicas } from "../peers/node-report.ts";
 import { ShardLoads } from "../planning/shard-loads.ts";
 import type { ClusterPeers } from "./cluster-peers.ts";
 import type { DatastoreEntry } from "./datastore-start.ts";
@@ -229,7 +229,7 @@ export class ControlPlane {
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
-    const [stalled, refusing] = [this.#stalled, refusingShards(node)];
+    const [stalled, refusing, lost] = [this.#stalled, refusingShards(node), lostShards(node)];
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
       const isEvery = host === "0.0.0.0" || host === "::";
@@ -261,6 +261,7 @@ export class ControlPlane {
       stalled: stalled.length === 0 ? undefined : stalled,
       shortage: this.dropOut.shortage,
       refusing: refusing.length === 0 ? undefined : refusing,
+      lost: lost.length === 0 ? undefined : lost,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),

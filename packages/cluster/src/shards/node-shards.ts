@@ -27,7 +27,7 @@ import {
   type WatchedShards,
 } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
-import { firstPositionAbove } from "../logs/log-beginning.ts";
+import { firstPositionAbove } from "../topology/log-beginning.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
 import type { RemoteShards } from "./remote-shards.ts";
 import {
@@ -58,6 +58,8 @@ export interface NodeShardsOptions {
   readonly isElsewhere: (shard: number) => boolean;
   /** True if this node should have a replica of the shard. */
   readonly takesPart: (shard: number) => boolean;
+  /** True while no node may run a replica of the shard. */
+  readonly isRecovering: (shard: number) => boolean;
   /** The remote shards, which forward this node's requests for shards whose replicas are on other nodes. */
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
@@ -174,7 +176,7 @@ export class NodeShards implements ShardSet {
   }
 
   #open(shard: number, log: VirtualLog, isWanted: boolean, onServing?: () => void): void {
-    if (this.#isStopped) return;
+    if (this.#isStopped || this.#options.isRecovering(shard)) return;
     const opened = this.#newShard(shard, log);
     this.#shards.set(shard, opened);
     this.#step({ type: "opened", shard, isWanted });
@@ -203,12 +205,12 @@ export class NodeShards implements ShardSet {
   }
 
   /** Stops a replica that is no longer needed. Its state stays in the store. */
-  async close(shard: number): Promise<void> {
+  async close(shard: number, why: string = "has moved to other nodes"): Promise<void> {
     const closed = this.#shards.get(shard);
     this.#shards.delete(shard);
     this.#step({ type: "removed", shard });
     this.events.sources.refresh();
-    await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} has moved to other nodes`));
+    await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} ${why}`));
   }
 
   /** Stops the replica and the remote shard of a merged shard. Requests that they still have are in doubt. */

@@ -3,6 +3,7 @@
  * kept until the map forgets its shard.
  */
 import type { MemberId } from "@quipu/consensus";
+import { QuipuError } from "@quipu/core";
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import {
   defaultReplicaLimits,
@@ -35,11 +36,15 @@ export interface RemoteShardsOptions {
   readonly shards: () => ShardsOfNode | undefined;
   /** True if the member's replica is about to be removed, and takes no forwarded requests. */
   readonly isDrained: (shard: number, member: MemberId) => boolean;
+  /** See {@link Placement.recoveredAt}. */
+  readonly recoveredAt: (shard: number) => number | undefined;
 }
 
 export class RemoteShards {
   readonly #options: RemoteShardsOptions;
   readonly #remoteShards = new Map<number, RemoteShard>();
+  /** The last recovery of its shard when each remote shard was created. */
+  readonly #recoveredAt = new WeakMap<RemoteShard, number | undefined>();
   #isAbandoned = false;
 
   constructor(options: RemoteShardsOptions) {
@@ -77,14 +82,29 @@ export class RemoteShards {
         const first = shards()?.find(0);
         return first?.isServing === true ? first.parts.replica?.logClock : undefined;
       },
-      onReplaced: () => {
-        this.#remoteShards.delete(shard);
-        shards()?.handlersChanged();
-      },
+      onReplaced: () => this.#drop(shard),
     });
     this.#remoteShards.set(shard, remoteShard);
+    this.#recoveredAt.set(remoteShard, this.#options.recoveredAt(shard));
     if (this.#isAbandoned) remoteShard.close();
     return remoteShard;
+  }
+
+  #drop(shard: number): void {
+    this.#remoteShards.delete(shard);
+    this.#options.shards()?.handlersChanged();
+  }
+
+  /**
+   * Replaces the remote shards of shards that were recovered. The new state may lack their last records, and all later ones
+   * of the same writer would be void.
+   */
+  replaceRecovered(): void {
+    for (const [shard, remoteShard] of [...this.#remoteShards]) {
+      if (this.#recoveredAt.get(remoteShard) === this.#options.recoveredAt(shard)) continue;
+      this.#drop(shard);
+      remoteShard.close(new QuipuError("OVERLOADED", `shard ${shard} has just been recovered; retry`));
+    }
   }
 
   /** Returns the remote shard, or undefined if no client of this node has used it yet. */

@@ -213,6 +213,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
   for (const { loads: ofNode = [] } of reports) {
     for (const [shard, perSecond] of ofNode) loads.set(shard, (loads.get(shard) ?? 0) + perSecond);
   }
+  const lost = new Set(reports.flatMap((report) => report.lost ?? []));
   const voters = node.view?.configuration.voters ?? [];
   const nameOfNode = (number: number): string => names.get(number) ?? `node ${number}`;
   const running = new Set(nodes.filter(({ isReachable }) => isReachable).map(({ node: number }) => number));
@@ -234,6 +235,8 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       move: isMoving(placement) ? moveOf(placement, nameOfNode, running) : null,
       split: splitOf(node.topology?.map?.splitOf(shard) ?? shards.map.splitOf(shard), placement),
       merge: merge === undefined ? null : { phase: merge.phase, into: merge.target },
+      ...(leader === undefined && lost.has(shard) && { isMajorityLost: true }),
+      ...(placement.recovery && { recoversFrom: nameOf(placement.recovery.survivor) }),
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
       divergences: agreement?.divergences ?? 0,

@@ -181,6 +181,11 @@ const clusterSchema = z
           })
           .nullable()
           .describe("It is being merged into another shard; null: it is not"),
+        isMajorityLost: z
+          .literal(true)
+          .exactOptional()
+          .describe("Too many of its nodes have returned without their data, so only a recovery helps"),
+        recoversFrom: z.string().exactOptional().describe("The node from whose copy it is being recovered"),
         commandsPerSecond: count.describe("Over the last few seconds, at all nodes that can be reached"),
         followers: z
           .array(z.object({ name: z.string(), lag: count }))

@@ -66,6 +66,7 @@ function enteringGroup(
 ): number | undefined {
   const [present, placement] = [state.chainOf(shard), state.placementOf(shard)];
   if (chain.version !== (present?.version ?? 0) + 1) throw conflict(shard, "another node has changed it");
+  if (placement.recovery !== undefined) throw conflict(shard, "the shard is being recovered");
   // A segment is dropped when the nodes of the placement have its content.
   if (chain.segments.length < (present?.segments.length ?? 0) && revision !== placement.revision)
     throw conflict(shard, "the shard has other nodes now");

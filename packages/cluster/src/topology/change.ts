@@ -8,6 +8,7 @@ import { changeNode, type NodeChange } from "./node-life.ts";
 import { isDeparting, type NodeRegistry } from "./node-registry.ts";
 import { changePublishing, type PublishingChange } from "./publishing.ts";
 import { changeMerge, changeShard, type MergeChange, type ShardChange } from "./shard-life.ts";
+import { changeRecovery, type RecoveryChange } from "./shard-recovery.ts";
 import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
 
 /** A request or a step that changes the topology. Each can be repeated, and can arrive at any later time. */
@@ -18,6 +19,7 @@ export type TopologyChange =
   | NodeChange
   | ShardChange
   | MergeChange
+  | RecoveryChange
   | ChainChange
   | DatastoreNodeChange
   | PublishingChange;
@@ -87,6 +89,9 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "abandonUpload":
     case "publishCheckpoint":
       return changePublishing(state, change);
+    case "recoverShards":
+    case "finishRecovery":
+      return map === undefined ? noWrites : changeRecovery(state, map, change);
     default:
       if (!("shard" in change || "id" in change || "source" in change)) return changeNode(state, change);
       if (map === undefined) throw busy("the cluster is new, and has no shards yet; retry in a moment");

@@ -65,6 +65,13 @@ function judgeShard(state: TopologyState, map: ShardMap, shard: number): Verdict
     "T9, the groups since it last settled were founded by nodes that still have a replica": laterVoters.every(
       (node) => isRegistered(node) && hasReplicaOn(placement, node),
     ),
+    "T13, a recovery excludes new splits and merges, and covers both shards of an announced split":
+      (placement.recovery === undefined ||
+        (shard !== 0 && placement.split === undefined && merges.every(({ phase }) => phase !== "copying"))) &&
+      (split === undefined ||
+        state.placementOf(split.shard).recovery?.survivor === state.placementOf(split.child).recovery?.survivor),
+    "T14, its log has nothing from before its last recovery":
+      (chain?.segments[0]?.base ?? Infinity) > (placement.recoveredAt ?? 0),
     ...(state.datastore && judgePublished(state, shard)),
   };
 }

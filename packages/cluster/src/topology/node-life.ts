@@ -26,6 +26,7 @@
  * A shard that is on all nodes never moves, but its log may need a node for its majority or its data. So each step of
  * a drain or a removal enters the node in `leaving` of these shards, and the leader of each log releases it from there.
  */
+import { nodeOf } from "@quipu/consensus";
 import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
 import {
   hasNeverServed,
@@ -178,7 +179,10 @@ function mayDepart(state: TopologyState, registry: NodeRegistry, name: string, c
   }
   if (registry.nodes.length === 1) throw refuse(`${name} is the last node of the cluster. Let another node join first`);
   if (replacedAt !== undefined) requireFree(registry, name, replacedAt);
-  const shards = liveShards(state).filter((shard) => state.placementOf(shard).nodes.includes(node));
+  const shards = liveShards(state).filter((shard) => {
+    const { nodes, recovery } = state.placementOf(shard);
+    return nodes.includes(node) || (recovery !== undefined && nodeOf(recovery.survivor) === node);
+  });
   if (shards.length === 0 || replacedAt !== undefined) return true;
   const which = shards.length === 1 ? `shard ${shards[0]}` : `${shards.length} shards`;
   throw refuse(`${name} has a replica of ${which}; first: quipu cluster drain ${name}`);

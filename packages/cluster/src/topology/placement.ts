@@ -2,7 +2,7 @@
  * The placement of a shard: the nodes that have a replica, and the work that is in progress on it. shard-life.ts has
  * the phases and their transitions.
  */
-import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
+import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { nodeNumberMax } from "@quipu/core";
 import { slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
@@ -36,6 +36,10 @@ export interface Placement {
   readonly origin: readonly number[];
   /** The split that was requested and is not announced yet. The replicas copy its data in advance. */
   readonly split?: SplitRequest | undefined;
+  /** Set while the shard is being recovered from one copy. No node runs a replica meanwhile, and nothing else changes. */
+  readonly recovery?: RecoveryRequest | undefined;
+  /** The position of the state that the last recovery has made. Earlier states belong to a history that was given up. */
+  readonly recoveredAt?: number | undefined;
   /**
    * The log must continue in a group with a higher number than this. A node that should have a replica has deleted its
    * state of the groups up to this one, and must not rejoin them.
@@ -54,6 +58,15 @@ export interface SplitRequest {
   readonly leaving: SlotSet;
   /** True if the planner has asked for the split, and not an operator. */
   readonly isPlanned: boolean;
+}
+
+export interface RecoveryRequest {
+  /** The member whose copy is used. */
+  readonly survivor: MemberId;
+  /** The new state is at this position or a later one, which no earlier state of the shard has. */
+  readonly jumpsTo: number;
+  /** The amount by which ONLYUP counters jump ahead. */
+  readonly skip: number;
 }
 
 /** Identifies a configuration of a group, by the group's number and the log index of the configuration. */
@@ -139,6 +152,10 @@ const storedSchema = z.object({
   drained: nodeList,
   origin: nodeList,
   split: z.object({ leaving: z.array(z.tuple([slot, slot])), isPlanned: z.boolean() }).optional(),
+  recovery: z
+    .object({ survivor: count.transform((member) => member as MemberId), jumpsTo: count, skip: count })
+    .optional(),
+  recoveredAt: count.optional(),
   highestUnusableGroup: count.default(0),
   reason: z.string(),
   sinceMs: count,

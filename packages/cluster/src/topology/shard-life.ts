@@ -44,6 +44,7 @@ import {
   type SplitRequest,
 } from "./placement.ts";
 import { requireUntied, tie } from "./publishing.ts";
+import { requireNoRecovery } from "./shard-recovery.ts";
 import { busy, noWrites, refuse, type TopologyState, type TopologyWrites } from "./state.ts";
 
 export interface MoveShard {
@@ -107,6 +108,7 @@ const mapBytesMax = 512 * 1024;
 export function changeShard(state: TopologyState, map: ShardMap, change: ShardChange): TopologyWrites {
   const { shard } = change;
   const placement = state.placementOf(shard);
+  if (change.type !== "forgetShard") requireNoRecovery(state, shard);
   switch (change.type) {
     case "moveShard":
       return move(state, map, change);
@@ -282,7 +284,10 @@ export function changeMerge(state: TopologyState, map: ShardMap, change: MergeCh
     const splitting = [source, target].flatMap((shard) => refusalWhileSplitting(shard, state.placementOf(shard)) ?? []);
     const refusal = map.refusalOfMerge(source, target) ?? splitting[0];
     if (refusal !== undefined) throw refuse(refusal);
-    for (const shard of [source, target]) requireUntied(state, shard);
+    for (const shard of [source, target]) {
+      requireUntied(state, shard);
+      requireNoRecovery(state, shard);
+    }
     // Another merge may have let one of the logs jump since `base` was computed.
     if (map.lastMergeId !== change.lastMergeId || newestBaseOf(state.chainOf(source)) >= base)
       throw busy("another merge has just begun; retry");

@@ -254,7 +254,10 @@ function replicasOf({ nodes }: ClusterStatus, { replicas, move }: ClusterShardSt
 
 /** Describes the shards that have no leader, and too few reachable replicas to elect one. */
 function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefined {
+  const recovering = cluster.shards.find(({ recoversFrom }) => recoversFrom !== undefined);
+  if (recovering !== undefined) return recoveringText(cluster, recovering);
   const lost = cluster.shards.flatMap((each) => {
+    if (each.isMajorityLost === true) return [{ shard: each.shard, away: [] }];
     const replicas = replicasOf(cluster, each);
     const away = replicas.filter(({ isReachable }) => !isReachable);
     const hasMajority = replicas.length - away.length >= majorityOf(replicas.length);
@@ -263,7 +266,19 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
   if (!isKeptHere || lost.length === 0) return undefined;
   const away = cluster.nodes.filter((node) => lost.some((each) => each.away.includes(node)));
   const which = `${shardNames(lost.map(({ shard }) => shard))} ${have(lost)}`;
-  return `Some changes are refused, because ${which} no majority. Start ${names(away)}, or repair the network.`;
+  const first = lost[0]?.shard;
+  const command = first === 0 ? "quipu cluster recover" : `quipu shards recover ${first}`;
+  const todo =
+    away.length === 0
+      ? "Too many nodes have returned without their data. Go on with what is left"
+      : `Start ${names(away)}, or repair the network. If the data is lost for good`;
+  return `Some changes are refused, because ${which} no majority. ${todo}: ${command}`;
+}
+
+function recoveringText({ nodes }: ClusterStatus, { shard, recoversFrom }: ClusterShardStatus): string {
+  const isAway = !nodes.some(({ name, isReachable }) => name === recoversFrom && isReachable);
+  const todo = `, which is not reachable. Start it, or use another copy: quipu shards recover ${shard}`;
+  return `Some changes are refused, because shard ${shard} is being recovered from the copy on ${recoversFrom}${isAway ? todo : "."}`;
 }
 
 /** Describes the shards for which changes have been waiting on nodes that are well themselves, and the known causes. */

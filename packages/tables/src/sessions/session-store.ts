@@ -104,9 +104,11 @@ export class SessionStore implements EndingTable, TrackedEntries {
     this.owned.add(session.owner, 0, bytes);
   }
 
-  revokeAll(owner: string): void {
+  /** Revokes the sessions of a user, or without one, all sessions. */
+  revokeAll(owner?: string): void {
     for (const [id, session] of this.#sessions.entries()) {
-      if (session?.owner !== owner || session.lowestOpen === revoked) continue;
+      if (session === undefined || session.lowestOpen === revoked) continue;
+      if (owner !== undefined && session.owner !== owner) continue;
       this.acknowledge(id, revoked);
       this.#count(id, -1);
     }

@@ -1,0 +1,191 @@
+/**
+ * Implements `quipu shards recover`: finds the best copy of a shard that has lost its majority, says what may be lost, and
+ * if the operator accepts that, stores the request and waits for the controllers (docs/design/shard-recovery.md).
+ */
+import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { ShardMap } from "@quipu/routing";
+import { z } from "zod";
+import { lacksMergeText } from "../controllers/recovered-state.ts";
+import type { ShardCopy } from "../shards/shard-copy.ts";
+import { hasReplicaOn, replicaNodes } from "../topology/placement.ts";
+import { busy, refuse } from "../topology/state.ts";
+import type { AdminContext } from "./admin-context.ts";
+import { type AdminOperation, shardField } from "./operation.ts";
+
+/** Lets a shard without a majority go on from its best copy. Without `acceptLoss`, it only says what that would cost. */
+export interface RecoverShardRequest {
+  readonly type: "recoverShard";
+  readonly shard: number;
+  /** The amount by which ONLYUP counters jump ahead. */
+  readonly skip: number;
+  readonly acceptLoss: boolean;
+}
+
+export const recoverShard: AdminOperation<RecoverShardRequest> = {
+  type: "recoverShard",
+  fields: { shard: shardField, skip: z.number().int().min(0), acceptLoss: z.boolean() },
+  runsOn: ["cluster", "datastore", "single"],
+  isResumable: true,
+  async run(request, admin) {
+    const [{ shard, skip, acceptLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
+    if (admin.kind === "datastore") throw refuse(inDatastore);
+    await topology.sync();
+    const { map } = topology;
+    if (map?.shards.includes(shard) !== true)
+      throw refuse(`the cluster has no shard ${shard}; quipu shards lists them`);
+    const { recovery, revision } = topology.placementOf(shard);
+    let survivor = recovery?.survivor;
+    if (survivor === undefined || !runningMembers(admin).includes(survivor)) {
+      const best = await chooseCopy(admin, map, shard);
+      const shards = await withChildren(admin, map, shard, best.member);
+      if (!acceptLoss) throw refuse(lossText(admin, request, shards, best));
+      survivor = best.member;
+      await topology.change({ type: "recoverShards", shards, revision, survivor, position: best.position, skip });
+    }
+    const name = admin.nameOf(nodeOf(survivor));
+    await admin.waitFor(untilMs, `shard ${shard} is being recovered`, () =>
+      topology.placementOf(shard).recovery === undefined || topology.map?.hasEnded(shard) === true
+        ? undefined
+        : `${name} is storing its state; if that fails, quipu status says why`,
+    );
+    const next = topology.planning.isPaused
+      ? `The planner is off, so add the other replicas yourself: quipu shards move ${shard} --to ${name},…`
+      : "The planner adds the other replicas";
+    const lost = "Then take each lost node out: quipu cluster drain NAME, and quipu cluster remove NAME";
+    return { text: `shard ${shard} was recovered, and has one replica, on ${name}. ${next}. ${lost}` };
+  },
+};
+
+/** Asks for a node's copy of a shard. The leader sends it to each running replica before a recovery. */
+export interface CopyRequest {
+  readonly type: "shardCopy";
+  readonly shard: number;
+}
+
+export const shardCopy: AdminOperation<CopyRequest> = {
+  type: "shardCopy",
+  fields: { shard: shardField },
+  runsOn: ["cluster"],
+  run: async ({ shard }, { node }) => ({ text: "", copy: await node.copyOf(shard) }),
+};
+
+const inDatastore =
+  "this cluster is in a datastore, which has every change, so its shards need no majority and no recovery. " +
+  "The running nodes take over those of lost nodes by themselves; if none has room for a shard, start one that has";
+const restoreAdvice = "or else restore a backup (quipu restore), which takes the whole cluster back to one moment";
+
+interface MemberCopy extends ShardCopy {
+  readonly member: MemberId;
+}
+
+function runningMembers({ topology, nodes: { running } }: AdminContext): readonly MemberId[] {
+  return membersOf(topology.members).filter((member) => running.includes(nodeOf(member)));
+}
+
+/** Asks the running nodes with a replica. Rejects with OVERLOADED unless all of them answer. */
+function copiesOf(admin: AdminContext, shard: number): Promise<readonly MemberCopy[]> {
+  const { node, peers, topology } = admin;
+  const question: CopyRequest = { type: "shardCopy", shard };
+  const ask = async (member: MemberId): Promise<MemberCopy> => {
+    const answer = member === node.member ? undefined : await peers.ask(member, question)?.catch(() => undefined);
+    const copy = member === node.member ? await node.copyOf(shard) : answer?.copy;
+    if (copy !== undefined) return { ...copy, member };
+    throw busy(`${admin.nameOf(nodeOf(member))} runs, and may have the best copy, but does not answer; retry`);
+  };
+  const placement = topology.placementOf(shard);
+  return Promise.all(
+    runningMembers(admin)
+      .filter((member) => hasReplicaOn(placement, nodeOf(member)))
+      .map(ask),
+  );
+}
+
+/** True if the log has a leader, or can elect one. */
+function hasMajority(copies: readonly MemberCopy[]): boolean {
+  const isMajority = (voters: readonly number[]): boolean =>
+    2 * copies.filter(({ member }) => voters.includes(member)).length > voters.length;
+  const [latest] = copies.toSorted(latestFirst);
+  const canElect = latest !== undefined && latest.voters.length > 0 && latest.voters.every(isMajority);
+  return canElect || copies.some(({ hasLeader }) => hasLeader);
+}
+
+/** As in an election, the later leader counts first: a deposed one may have a longer log. A state is always committed. */
+function latestFirst(left: ShardCopy, right: ShardCopy): number {
+  if (left.applied > right.position || right.applied > left.position) return right.position - left.position;
+  return right.leader.base - left.leader.base || right.leader.term - left.leader.term || right.position - left.position;
+}
+
+/** Resolves to the best copy. Rejects with INVALID_ARGUMENT if the shard needs no recovery, or cannot have one. */
+async function chooseCopy(admin: AdminContext, map: ShardMap, shard: number): Promise<MemberCopy> {
+  const copies = admin.kind === "single" ? undefined : await copiesOf(admin, shard);
+  if (copies === undefined || (admin.topology.placementOf(shard).recovery === undefined && hasMajority(copies)))
+    throw refuse(`shard ${shard} has a majority, so it needs no recovery. If it does not serve, quipu status says why`);
+  const start = `Start ${absentNames(admin, shard)} if any of them still has its data`;
+  if (shard === 0)
+    throw refuse(
+      `shard 0 has the users and settings of all nodes. ${start}, or else stop the cluster, and use quipu cluster recover`,
+    );
+  const [best] = copies.filter(({ position }) => position > 0).sort(latestFirst);
+  if (best === undefined) {
+    const parent = map.originOf(shard)?.shard ?? 0;
+    const isLostToo = parent > 0 && !map.hasEnded(parent) && !hasMajority(await copiesOf(admin, parent));
+    const advice = isLostToo
+      ? `Recover shard ${parent} first, which may still have its keys`
+      : `${start}, ${restoreAdvice}`;
+    throw refuse(`no running node has a copy of shard ${shard}. ${advice}`);
+  }
+  if (map.merged.some(({ target, targetEpoch }) => target === shard && targetEpoch > (best.epoch ?? Infinity)))
+    throw refuse(`${lacksMergeText(shard)}. ${start}, ${restoreAdvice}`);
+  return best;
+}
+
+/**
+ * Resolves to the shard and the children that are recovered with it: that of an announced split, and lost ones that are
+ * nowhere but in the survivor's copy of their parent.
+ */
+async function withChildren(admin: AdminContext, map: ShardMap, shard: number, survivor: MemberId): Promise<number[]> {
+  const announced = map.splitOf(shard);
+  const shards = announced === undefined ? [shard] : [shard, announced.child];
+  for (const { child } of map.past.filter((split) => split.shard === shard && !map.hasEnded(split.child))) {
+    if (!hasReplicaOn(admin.topology.placementOf(child), nodeOf(survivor))) continue;
+    const copies = await copiesOf(admin, child);
+    if (copies.some(({ position, hasLeader }) => position > 0 || hasLeader)) continue;
+    shards.push(...(await withChildren(admin, map, child, survivor)));
+  }
+  return shards;
+}
+
+function absentNames({ topology, nodes: { running }, nameOf }: AdminContext, shard: number): string {
+  const absent = replicaNodes(topology.placementOf(shard)).filter((node) => !running.includes(node));
+  return absent.length === 0 ? "its old machines" : absent.map(nameOf).join(", ");
+}
+
+/** Tells the operator what the recovery would do. */
+function lossText(
+  admin: AdminContext,
+  { shard, skip }: RecoverShardRequest,
+  shards: readonly number[],
+  copy: MemberCopy,
+): string {
+  const { member, position, timeMs, transactions } = copy;
+  const [name, absent] = [admin.nameOf(nodeOf(member)), absentNames(admin, shard)];
+  const { map, state } = admin.topology;
+  const [merge, { split }] = [map?.mergeOf(shard), state.placementOf(shard)];
+  const time = timeMs === 0 ? "" : `, at ${new Date(timeMs).toISOString()}`;
+  const open = transactions === undefined ? "" : ` The copy has ${transactions} open ones, which will be ended.`;
+  const ofMerge = merge && `the merge of shard ${merge.source} into shard ${merge.target}`;
+  const lines = [
+    `shard ${shard} has no majority. Its best copy is on ${name}, and ends at position ${position}${time}. If it goes on from there:`,
+    `- Lost: every later change that was acknowledged without ${name}, with its idempotency key.`,
+    `- Half applied: transactions and holds over several shards from that time on, which the other shards keep.${open}`,
+    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and so do ONLYUP counters, by ${skip} (--skip).`,
+    ...shards.slice(1).map((child) => `- The same goes for shard ${child}, which is split from it.`),
+    ...(split === undefined ? [] : ["- Its split is cancelled."]),
+    ...(merge?.phase === "copying" ? [`- It cancels ${ofMerge}.`] : []),
+    ...(merge?.phase === "certain" ? [`- It completes ${ofMerge}. The latest changes of both may be lost.`] : []),
+    `- The other copies are deleted, also those of nodes that return.`,
+    `Nothing was changed. If you can start ${absent} with their data, do that instead: nothing is lost then.`,
+    `Otherwise make sure that they are off, because what they still acknowledge is lost too, and repeat with --accept-loss`,
+  ];
+  return lines.join("\n");
+}

@@ -1,0 +1,273 @@
+/** A shard without a majority waits while the others serve, until an operator recovers it. */
+import { keySlot } from "@quipu/routing";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { DatastoreCluster, type OperatedCluster } from "@quipu/simulator/testing";
+import type { Command, OutcomeValue } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+import { lostShards } from "../src/peers/node-report.ts";
+import { bytesOf } from "./counting.ts";
+import { askToRecover, fiveNodes, lose, recover, write } from "./lost-shards.ts";
+
+/** Counts once on all replicas, and twice more without n3. The old leader then writes a checkpoint. */
+async function countWithoutSurvivor(cluster: OperatedCluster): Promise<string> {
+  const key = cluster.keyOf(1);
+  expect(await cluster.count(1, key)).toBe("1:1");
+  await cluster.run(100);
+  const held = cluster.holdFrames({ log: 1, to: 3 });
+  expect([await cluster.count(4, key), await cluster.count(1, key)]).toEqual(["1:2", "1:3"]);
+  await cluster.result(cluster.host(4).up.checkpoint());
+  await lose(cluster, 4, 5);
+  held.drop();
+  return key;
+}
+
+describe.each(["raft", "multi-paxos"])("%s", (initialEngine) => {
+  test("the operator is told first, and old replicas return without their longer log", async () => {
+    const cluster = await fiveNodes({ initialEngine });
+    expect(await askToRecover(cluster, 1, true)).toContain("shard 1 has a majority, so it needs no recovery");
+    const key = await countWithoutSurvivor(cluster);
+    const before = cluster.placement(1);
+    const told = await askToRecover(cluster, 1, false);
+    expect(told).toMatch(
+      /^INVALID_ARGUMENT: shard 1 has no majority\. Its best copy is on n3, and ends at position \d+, at /,
+    );
+    expect(told).toMatch(/Lost: .*Half applied: .*Nothing was changed\. If you can start n4, n5 with their data/s);
+    expect(cluster.placement(1)).toBe(before);
+    await recover(cluster);
+    // Node 1 has forwarded a record that is lost now.
+    expect([await cluster.count(1, key), await cluster.count(3, key)]).toEqual(["1:2", "1:3"]);
+    expect(cluster.host(3).up.logOf(1).segment?.engine).toBe(initialEngine);
+
+    // Together they are a majority of the old log, and the topology is slow to reach them.
+    const topology = cluster.holdFrames({ log: "metadata", to: [4, 5] });
+    let started = 0;
+    for (const node of [4, 5]) void cluster.start(node).then(() => (started += 1));
+    await cluster.until(() => cluster.serving(1).length === 3);
+    await cluster.run(3_000);
+    expect(started).toBe(0);
+    topology.release();
+    await cluster.until(() => started === 2);
+    expect(await cluster.count(4, key)).toBe("1:4");
+    await cluster.untilMoved(1, [3]);
+    await cluster.place(1, [4, 5, 3]);
+    await cluster.untilMoved(1, [3, 4, 5]);
+    expect(await cluster.count(5, key)).toBe("1:5");
+  });
+
+  test("replicas that were only cut off give up what they have acknowledged, even if they get the shard again", async () => {
+    const cluster = await fiveNodes({ initialEngine });
+    const key = cluster.keyOf(1);
+    expect(await cluster.count(1, key)).toBe("1:1");
+    await cluster.run(100);
+    cluster.passes = (from, to) => from >= 4 === to >= 4;
+    await cluster.run(5_000);
+    await recover(cluster);
+    for (const value of [2, 3, 4]) expect(await cluster.count(4, key)).toBe(`1:${value}`);
+    await cluster.result(cluster.host(4).up.checkpoint());
+    await cluster.place(1, [3, 4]);
+    cluster.passes = () => true;
+    await cluster.until(
+      () => cluster.placement(1, 4).recoveredAt !== undefined && cluster.placement(1).phase === "placed",
+    );
+    await cluster.untilMoved(1, [3, 4]);
+    expect([await cluster.count(4, key), await cluster.count(5, key)]).toEqual(["1:2", "1:3"]);
+  });
+
+  test("a survivor starts, serves the other shards, and has what it had not applied", async () => {
+    const cluster = await fiveNodes({ initialEngine });
+    const key = cluster.keyOf(1);
+    for (const value of [1, 2]) expect(await cluster.count(1, key)).toBe(`1:${value}`);
+    await cluster.run(100);
+    await lose(cluster, 3, 4, 5);
+    await cluster.result(cluster.start(3));
+    await cluster.until(() => cluster.control(3).isServing);
+    expect(await cluster.count(3, cluster.keyOf(0))).toBe("1:1");
+    expect(await cluster.count(3, key)).toMatch(/^1:!\w+\/definite$/);
+    await cluster.run(1_000);
+    await recover(cluster);
+    expect(await cluster.count(3, key)).toBe("1:3");
+  });
+
+  test("nodes that return with empty disks serve the other shards, and are no majority", async () => {
+    const cluster = await fiveNodes({ initialEngine });
+    const key = cluster.keyOf(1);
+    expect(await cluster.count(1, key)).toBe("1:1");
+    await cluster.run(100);
+    await lose(cluster, 4, 5);
+    expect(lostShards(cluster.host(3).up)).toEqual([]);
+    for (const node of [4, 5]) {
+      cluster.host(node).wipe();
+      await cluster.result(cluster.start(node));
+    }
+    expect(await cluster.count(5, cluster.keyOf(0))).toBe("1:1");
+    expect(lostShards(cluster.host(3).up)).toEqual([1]);
+    await recover(cluster);
+    await cluster.until(() => cluster.placement(1, 5).recoveredAt !== undefined, 1_000);
+    await cluster.untilMoved(1, [3]);
+    expect(await cluster.count(5, key)).toBe("1:2");
+  });
+});
+
+test("nodes join and leave while a shard is lost, and afterwards the planner repairs it and the lost nodes go", async () => {
+  const cluster = await fiveNodes();
+  const key = await countWithoutSurvivor(cluster);
+  await cluster.result(cluster.start(6));
+  expect(await cluster.count(6, cluster.keyOf(0))).toBe("1:1");
+  expect(await cluster.operate(1, { type: "remove", name: "n6" })).toContain("n6 is out of the cluster");
+  cluster.crash(6);
+  // A drain of a lost node starts a move that cannot go on.
+  expect(await cluster.operate(1, { type: "drain", name: "n4", isCancelled: false })).toMatch(/^INDOUBT/);
+  expect(cluster.placement(1).phase).toBe("copying");
+  await recover(cluster);
+  cluster.plans = true;
+  for (const node of [1, 2, 3]) {
+    await cluster.stop(node);
+    await cluster.result(cluster.start(node));
+  }
+  await cluster.untilMoved(1, [1, 2, 3]);
+  for (const name of ["n4", "n5"]) {
+    expect(await cluster.operate(1, { type: "drain", name, isCancelled: false })).toContain(
+      `quipu cluster remove ${name}`,
+    );
+    expect(await cluster.operate(1, { type: "remove", name })).toContain("is out of the cluster");
+  }
+  await lose(cluster, 3);
+  expect(await cluster.count(1, key)).toBe("1:2");
+});
+
+test("tokens, ONLYUP counters and versions jump, and sessions and locks end", async () => {
+  const cluster = await fiveNodes();
+  const nameOf = (prefix: string) => ({ database: 0, key: bytesOf(cluster.keyOf(1, prefix)) });
+  const [invoice, reserved, plain] = [nameOf("invoice"), nameOf("invoice in a transaction"), nameOf("plain")];
+  const ask = async (command: Command, through = 4): Promise<string> => {
+    const caller = new RecordingCaller();
+    caller.deliver(1, (await write(cluster, through, 1, command)) as OutcomeValue);
+    return caller.replies.join().slice("1:".length);
+  };
+  const list = { version: 1, rules: [{ database: 0, prefix: bytesOf("invoice"), onlyUp: true }] };
+  await ask({ type: "adoptRules", database: null, list });
+  for (const name of [invoice, reserved, plain]) await ask({ type: "add", ...name, delta: 7 });
+  const lock = { type: "lock", ...plain, leaseMs: 600_000, waitMs: 0, permits: 1, delayMs: 0, owner: null } as const;
+  const tokenOf = async (through: number): Promise<number> => Number(/\d+/.exec(await ask(lock, through))?.[0]);
+  const token = await tokenOf(4);
+  const [expiresAtMs, operations] = [cluster.clock.wallMs() + 300_000, [{ type: "add", ...plain, delta: 1 }] as const];
+  const batch = { type: "session", session: bytesOf("s"), expiresAtMs, lowestOpen: 1, operations } as const;
+  expect(await ask({ ...batch, number: 1 })).toMatch(/\[8\]\]$/);
+  const step = { transaction: { primarySlot: 0, node: 9, incarnation: 1, number: 1 }, deadlineMs: expiresAtMs };
+  await ask({
+    ...{ type: "prepare", ...step, startedAtMs: 1, protocol: "two", remembers: false, once: null },
+    participants: [0, keySlot(reserved.key)],
+    work: {
+      watches: [],
+      conditions: [],
+      atomicity: "all",
+      operations: [0, 1].map((at) =>
+        at === 0 ? { type: "get", ...reserved } : { type: "add", ...reserved, delta: 1 },
+      ),
+      indexes: [0, 1],
+    },
+  });
+  await cluster.run(100);
+  const held = cluster.holdFrames({ log: 1, to: 3 });
+  expect(await ask({ type: "add", ...invoice, delta: 500 })).toBe("507");
+  await ask({ type: "add", ...plain, delta: 1 });
+  const lostVersion = cluster.host(4).up.openShards?.of(1).machine.lastChangeOf(plain).position.lsn ?? Infinity;
+  await lose(cluster, 4, 5);
+  held.drop();
+  await cluster.run(5_000);
+  expect(await askToRecover(cluster, 1, false)).toContain("The copy has 1 open");
+  await recover(cluster);
+
+  const { value, position } = cluster.host(3).up.openShards?.of(1).machine.lastChangeOf(plain) ?? {};
+  expect(value).toBe(8);
+  expect(position?.lsn).toBeGreaterThan(lostVersion);
+  expect(await ask({ type: "add", ...invoice, delta: 1 }, 1)).toBe("1008");
+  expect(await tokenOf(1)).toBeGreaterThan(token + 1_000_000_000_000);
+  expect(await ask({ ...batch, number: 2 }, 1)).toBe("!SESSION_EXPIRED");
+  expect(await ask({ ...batch, session: bytesOf("new"), number: 1 }, 1)).toMatch(/\[9\]\]$/);
+  // The jump of a reserved counter waits for its transaction, however long that takes.
+  await ask({ type: "finish", ...step, commit: true, decidedAtMs: 1 }, 1);
+  expect(await ask({ type: "add", ...reserved, delta: 1 }, 1)).toBe("1009");
+});
+
+test("the latest copy is chosen, and another one if its node is lost too", async () => {
+  const cluster = await fiveNodes();
+  await cluster.result(cluster.start(6));
+  await cluster.place(1, [4, 5, 3, 6]);
+  await cluster.untilMoved(1, [3, 4, 5, 6]);
+  await cluster.until(() => cluster.members(1, 4).voters.length === 4);
+  const key = cluster.keyOf(1);
+  expect(await cluster.count(4, key)).toBe("1:1");
+  await cluster.run(100);
+  const held = cluster.holdFrames({ log: 1, to: 3 });
+  expect(await cluster.count(4, key)).toBe("1:2");
+  await lose(cluster, 4, 5);
+  held.drop();
+  expect(await askToRecover(cluster, 1, false)).toContain("Its best copy is on n6");
+  // It stores the new state, and dies before it can say so.
+  const finish = cluster.holdFrames({ from: 6, type: "forward" });
+  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 0, acceptLoss: true });
+  await cluster.until(() => finish.messages.length > 0 && cluster.placement(1).recovery !== undefined);
+  await cluster.run(1_000);
+  expect((await cluster.host(6).store.manifest(1))?.position).toBe(cluster.placement(1).recovery?.jumpsTo);
+  await lose(cluster, 6);
+  finish.drop();
+  expect(await cluster.operate(1, { type: "moveShard", shard: 1, to: ["n1"] })).toContain("is being recovered");
+  expect(await askToRecover(cluster, 1, false)).toContain("Its best copy is on n3");
+  await recover(cluster);
+  await cluster.place(1, [3, 6]);
+  await cluster.result(cluster.start(6));
+  await cluster.untilMoved(1, [3, 6]);
+  expect(await cluster.count(6, key)).toBe("1:2");
+});
+
+test("a recovery goes on after crashes of the survivor, and counters jump once", async () => {
+  const cluster = await fiveNodes();
+  const key = cluster.keyOf(1);
+  const list = { version: 1, rules: [{ database: 0, prefix: bytesOf(key), onlyUp: true }] };
+  await write(cluster, 4, 1, { type: "adoptRules", database: null, list });
+  expect(await cluster.count(1, key)).toBe("1:1");
+  await cluster.run(100);
+  await lose(cluster, 4, 5);
+  const host = cluster.host(3);
+  const { complete } = host;
+  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 1_000, acceptLoss: true });
+  // Each process gets a little further with its disk, from the moment at which it knows of the recovery.
+  let crashes = 0;
+  for (let isDone = false; !isDone; crashes++) {
+    let left = 3 * crashes;
+    host.complete = (action) => {
+      const isCounted = host.node?.openShards !== undefined && cluster.placement(1, 3).recovery !== undefined;
+      if (!isCounted || left-- > 0) complete(action);
+    };
+    await cluster.until(() => left < 0 || (isDone = cluster.placement(1).recoveredAt !== undefined));
+    cluster.crash(3);
+    host.complete = complete;
+    void cluster.start(3);
+  }
+  expect(crashes).toBeGreaterThan(4);
+  await cluster.until(() => cluster.serving(1).includes(3));
+  expect(await cluster.count(1, key)).toBe("1:1002");
+});
+
+test("without a copy, or in a datastore, the answer says what to do", async () => {
+  const cluster = await fiveNodes();
+  await cluster.place(1, [4, 5]);
+  await cluster.untilMoved(1, [4, 5]);
+  const key = cluster.keyOf(1);
+  expect(await cluster.count(1, key)).toBe("1:1");
+  await lose(cluster, 4, 5);
+  expect(await askToRecover(cluster, 1, true)).toMatch(
+    /no running node has a copy of shard 1\. Start n4, n5 if any of them still has its data, or else restore a backup/,
+  );
+  expect(await askToRecover(cluster, 7, true)).toContain("the cluster has no shard 7");
+  await cluster.result(cluster.start(5));
+  await cluster.run(1_000);
+  expect(await askToRecover(cluster, 1, true)).toContain("has one replica, on n5");
+  await cluster.until(() => cluster.serving(1).includes(5));
+  expect(await cluster.count(1, key)).toBe("1:2");
+
+  const inDatastore = new DatastoreCluster(2);
+  for (const node of [1, 2]) await inDatastore.result(inDatastore.start(node));
+  expect(await askToRecover(inDatastore, 1, true)).toContain("its shards need no majority and no recovery");
+});
