@@ -132,7 +132,8 @@ export class DropOut {
     this.#absenceMs = isRelapse ? Math.min(2 * this.#absenceMs, absenceMsMax) : absenceMsMin;
     this.#returnedMs = -Infinity;
     this.#enter({ type: "leaving", resource, sinceMs: nowMs });
-    this.shortage = { resource, effect: "droppedOut", missingMebibytes: missing(full, 0, 1 / 2) };
+    const missingMebibytes = missing(full, Math.max(0, this.#needs(node)[resource]), 1 / 2);
+    this.shortage = { resource, effect: "droppedOut", missingMebibytes };
     const text = `the ${resource} is full: this node drops out, and the others go on without it`;
     this.#options.log.warn({ usedBytes, limitBytes }, text);
     this.#options.onAside?.();
