@@ -165,18 +165,20 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     }
   });
 
-  test("a follower that restarts with too little memory", async () => {
-    await cluster.whenWhole();
-    const [[victim], keys] = [followers, Array.from({ length: 100 }, (_, at) => `large:${at}`)];
-    for (const key of keys) await RawConnection.askOnce(leader.server.respPort, "SET", key, "x".repeat(120_000));
+  test("a follower with less memory than the others", async () => {
+    const [[victim], keys] = [followers, [] as string[]];
     await cluster.stop(victim);
-    vi.stubEnv("QUIPU_MEMORY_MEBIBYTES", "128");
-    // It may drop out before it is ready.
-    cluster.restart(victim).catch(() => undefined);
-    vi.unstubAllEnvs();
+    vi.stubEnv("QUIPU_MEMORY_MEBIBYTES", "512");
+    await cluster.restart(victim).finally(() => vi.unstubAllEnvs());
+    await cluster.whenWhole();
+    while (keys.length < 4_000 && (await cluster.status(victim))?.ready !== false) {
+      const more = Array.from({ length: 5 }, (_, index) => `large:${keys.length + index}`);
+      await RawConnection.askOnce(leader.server.respPort, "MSET", ...more.flatMap((key) => [key, "x".repeat(100_000)]));
+      keys.push(...more);
+    }
     await raised("QuipuNodeDroppedOut", at(victim));
-    await RawConnection.askOnce(leader.server.respPort, "DEL", ...keys);
-    await cluster.kill(victim);
+    while (keys.length > 0) await RawConnection.askOnce(leader.server.respPort, "DEL", ...keys.splice(0, 500));
+    await cluster.stop(victim);
     await cluster.restart(victim);
   });
 

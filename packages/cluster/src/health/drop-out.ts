@@ -74,7 +74,7 @@ export class DropOut {
   readonly #sizes = new Map<number, Sizes>();
   /** While the node returns: the ends of its shards' logs, as far as they are known. */
   #tails = new Map<number, number>();
-  #handingOver: Promise<void> | undefined;
+  #isHandingOver = false;
 
   constructor(options: DropOutOptions) {
     this.#options = options;
@@ -180,7 +180,9 @@ export class DropOut {
 
   /** The node still votes on the metadata, so it may be elected there at any time. */
   #handOver(node: ClusterNode): void {
-    this.#handingOver ??= node.handOver().finally(() => (this.#handingOver = undefined));
+    if (this.#isHandingOver) return;
+    this.#isHandingOver = true;
+    void node.handOver().finally(() => (this.#isHandingOver = false));
   }
 
   #return(node: ClusterNode, { resource }: Away, why: string): void {

@@ -106,6 +106,10 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...fixed,
   };
   const swarm = usual.isInDatastore ? { ...usual, ...drawDatastoreSwarm(ofDatastore, usual), ...fixed } : usual;
+  return consistent(swarm);
+}
+
+function consistent(swarm: ClusterSwarm): ClusterSwarm {
   // If only the number of nodes is fixed, more initial members than nodes may have been drawn.
   const initialMembers = Math.min(swarm.initialMembers, swarm.nodes);
   const minorityStaysFull = swarm.minorityStaysFull && swarm.shortages > 0 && swarm.nodes >= 3;
