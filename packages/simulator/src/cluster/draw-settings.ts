@@ -83,12 +83,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
     minorityStaysFull: later.chance(1, 2),
   };
-  // Only a cluster that shrinks makes the planner merge, so most of those have it.
-  const plansShards =
-    fixed.plansShards ??
-    (new SeededRandom((seed ^ plannerSeed) >>> 0).chance(features.grows ? 3 : 1, 4) &&
-      features.placements > 0 &&
-      fixed.plans !== false);
+  const plansShards = fixed.plansShards ?? (drawsPlanner(seed, features) && fixed.plans !== false);
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
   const usual = {
@@ -107,6 +102,11 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   };
   const swarm = usual.isInDatastore ? { ...usual, ...drawDatastoreSwarm(ofDatastore, usual), ...fixed } : usual;
   return consistent(swarm);
+}
+
+/** Only a cluster that shrinks makes the planner merge, so most of those have it. */
+function drawsPlanner(seed: number, { grows, placements }: Features): boolean {
+  return new SeededRandom((seed ^ plannerSeed) >>> 0).chance(grows ? 3 : 1, 4) && placements > 0;
 }
 
 function consistent(swarm: ClusterSwarm): ClusterSwarm {
