@@ -171,6 +171,7 @@ function lossText(
   const [name, absent] = [admin.nameOf(nodeOf(member)), absentNames(admin, shard)];
   const { map, state } = admin.topology;
   const [merge, { split }] = [map?.mergeOf(shard), state.placementOf(shard)];
+  // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
   const time = timeMs === 0 ? "" : `, at ${new Date(timeMs).toISOString()}`;
   const open = transactions === undefined ? "" : ` The copy has ${transactions} open ones, which will be ended.`;
   const ofMerge = merge && `the merge of shard ${merge.source} into shard ${merge.target}`;
