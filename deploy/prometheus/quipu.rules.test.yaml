@@ -81,6 +81,7 @@ tests:
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
       - { series: 'quipu_certificate_expiry_timestamp_seconds{instance="n1", use="clients"}', values: "1000000x30" }
       - { series: 'quipu_state_divergences_total{instance="n1", shard="0"}', values: "0x20 1x10" }
+      - { series: 'quipu_damaged_files{instance="n1"}', values: "0x10 1x20" }
       - { series: 'quipu_shard_stopped{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stalled{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_node_dropped_out{instance="n1"}', values: "0x20 1x10" }
@@ -109,6 +110,7 @@ tests:
           - { labels: '{alertname="QuipuConnectionsNearLimit"}', value: 1 }
           - { labels: '{alertname="QuipuCertificateEnds"}', value: 1 }
           - { labels: '{alertname="QuipuStatesDiverged"}', value: 1 }
+          - { labels: '{alertname="QuipuFilesDamaged"}', value: 1 }
           - { labels: '{alertname="QuipuShardStopped"}', value: 1 }
           - { labels: '{alertname="QuipuClockWrong"}', value: 1 }
 

@@ -176,6 +176,15 @@ groups:
           meaning: Faulty memory, a faulty disk or a bug changed it. Against a majority, the node discards its state and copies the right one.
           action: Test memory and disk of this machine, and keep its log. If no majority decides, compare the counters of both nodes before you remove one.
 
+      - alert: QuipuFilesDamaged
+        expr: quipu_damaged_files > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files that are not repaired yet"
+          meaning: No running node has a good copy of the damaged data, or the repair has no room. More damage may lose data.
+          action: quipu status at that node names the file, and says what to do. Start the nodes that are down, and check the disk.
+
       - alert: QuipuShardStopped
         expr: quipu_shard_stopped == 1 or increase(quipu_apply_failures_total[1h]) > 0
         for: 0s

@@ -267,6 +267,32 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     await raised("QuipuArchiveBehind", at({ server }));
   });
 
+  test("a single server with a damaged file, until that is put back", async () => {
+    const dataDirectory = path.join(root, "damaged");
+    const request = ["Q.ONCE", "order".repeat(40), "INCR", "orders"];
+    const start = async (): Promise<ChildServer> => {
+      const server = await ChildServer.start({ dataDirectory });
+      onTestFinished(() => server.killNow());
+      return server;
+    };
+    const first = await start();
+    const reply = await RawConnection.askOnce(first.respPort, ...request);
+    await first.stop("SIGTERM");
+    const [manifest = ""] = readFileSync(path.join(dataDirectory, "store/shard-0"), "utf8").split("\n");
+    const file = path.join(dataDirectory, "store", (JSON.parse(manifest) as Manifest).retained[0]?.name ?? "");
+    const copy = readFileSync(file);
+    writeFileSync(file, copy.with(30, (copy[30] as number) ^ 1));
+    const server = await start();
+    writeFileSync(laterTargets, JSON.stringify([{ targets: [hostOf(server.httpUrl)] }]));
+    await raised("QuipuFilesDamaged", at({ server }));
+    expect(await (await fetch(`${server.httpUrl}/v1/status`)).text()).toContain(
+      "stop the server and put the file back",
+    );
+    await server.stop("SIGTERM");
+    writeFileSync(file, copy);
+    expect(await RawConnection.askOnce((await start()).respPort, ...request)).toBe(reply);
+  });
+
   test("no alert of the file was left out", () => {
     const names = [...rulesText.matchAll(/- alert: (\w+)/g)].map(([, name = ""]) => name);
     const tried = hasOwnDisk

@@ -277,6 +277,8 @@ export interface MetadataStore {
   /** Durably deletes the registers whose key matches. These keys must never be used again. Only a node's own file has it. */
   remove?(matches: (key: string) => boolean): Promise<void>;
   close?(): Promise<void>;
+  /** For a store in a file: writes it again from memory if it is damaged, and resolves to a description of that damage. */
+  scrub?(): Promise<string | undefined>;
 }
 
 export interface Register {

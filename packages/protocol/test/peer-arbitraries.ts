@@ -383,6 +383,7 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
   }),
   snapshotRequest,
   snapshotChunk,
+  fc.record({ type: fc.constant("patch"), shard: u32, body: data }),
   fc.record({
     type: fc.constant("snapshotRefused"),
     shard: u32,

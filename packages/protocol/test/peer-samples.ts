@@ -350,6 +350,11 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
     "51504601 50ed0402 22000000 ffeeddccbbaa 01000000 03040000 50 00000000020209",
   ],
   [
+    "patch",
+    { type: "patch", shard: 0, body: Uint8Array.of(2, 9) },
+    "51504601 b3c07fef 22000000 ffeeddccbbaa 01000000 03040000 4a 00000000020209",
+  ],
+  [
     "shardReply, opened",
     { type: "shardReply", shard: 7, rpc: { kind: "opened", nonce: 9, ticket: 5 } },
     "51504601 4e572ef7 2c000000 ffeeddccbbaa 01000000 03040000 49 0700000000090000000000050000000000",

@@ -100,3 +100,12 @@ test("an urgent failure needs attention at once, until it is no longer reported"
   clock.advance(15_000);
   expect(health.status().needsAttention).toBe(false);
 });
+
+test("a failure needs no more attention as soon as it is cured", () => {
+  const health = new ControllerMonitor({ monotonicMs: () => 0 }, () => undefined).healthOf("state files");
+  let isCured = false;
+  health.failed("a file is damaged", 0, true, () => isCured);
+  expect(health.status().needsAttention).toBe(true);
+  isCured = true;
+  expect(health.status().needsAttention).toBe(false);
+});

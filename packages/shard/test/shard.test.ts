@@ -4,7 +4,7 @@ import type { PeerMessage } from "@quipu/protocol";
 import { slotCount, SlotSet } from "@quipu/routing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { CounterMachine } from "@quipu/state";
-import { loadMachine, type Manifest, retainedFilesOf } from "@quipu/store";
+import { loadMachine, type Manifest, retainedFilesOf, StateStore, type StoreSettings } from "@quipu/store";
 import { describe, expect, test } from "vitest";
 import { type HandlerRequest, Shard, type ShardOptions, type ShardLink } from "../src/mod.ts";
 import { text } from "../src/testing/busy-machine.ts";
@@ -51,8 +51,8 @@ class World {
     await this.clock.settle();
   }
 
-  node(member: number, options: Partial<ShardOptions> = {}): Node {
-    return new Node(this, member, options);
+  node(member: number, options: Partial<ShardOptions> = {}, settings: Partial<StoreSettings> = {}): Node {
+    return new Node(this, member, options, newDisk(member), settings);
   }
 }
 
@@ -60,6 +60,8 @@ class Node {
   readonly world: World;
   readonly log: ClusterLog;
   readonly disk: SimulatedDisk;
+  readonly store: StateStore;
+  readonly member: number;
   readonly shard: Shard;
   readonly fatal: unknown[] = [];
   readonly warnings: string[] = [];
@@ -67,14 +69,22 @@ class Node {
   incarnation = 0;
   readonly outcome: { started?: boolean; error?: unknown } = {};
 
-  constructor(world: World, member: number, options: Partial<ShardOptions>) {
+  constructor(
+    world: World,
+    member: number,
+    options: Partial<ShardOptions>,
+    disk: SimulatedDisk,
+    settings: Partial<StoreSettings>,
+  ) {
     this.world = world;
+    this.member = member;
     this.log = new ClusterLog(world.common);
-    this.disk = newDisk(member);
+    this.disk = disk;
+    this.store = new StateStore(disk, { settings });
     this.shard = new Shard({
       shard: 0,
       log: this.log,
-      store: storeOn(this.disk),
+      store: this.store,
       clock: world.clock,
       random: new SeededRandom(member),
       link: world.links.of(member),
@@ -97,6 +107,21 @@ class Node {
     return this;
   }
 
+  /** Starts another process on a copy of the disk. This one must have stopped. */
+  restart(): Promise<Node> {
+    this.log.connected = false;
+    const node = new Node(this.world, this.member, {}, this.disk.clone(), {});
+    node.incarnation = this.incarnation;
+    return node.start();
+  }
+
+  /** Flips a bit where a state file has this text. */
+  flip(content: string): void {
+    const offsetIn = (path: string): number => Buffer.from(this.disk.bytes(path)).indexOf(content);
+    const path = this.disk.paths().find((each) => offsetIn(each) >= 0) as string;
+    this.disk.flipBit(path, 8 * offsetIn(path));
+  }
+
   async add(key: string, caller: RecordingCaller = new RecordingCaller(), tag = 1): Promise<RecordingCaller> {
     this.shard.handler.submit(caller, tag, {
       type: "add",
@@ -110,10 +135,10 @@ class Node {
     return caller;
   }
 
-  /** Adds 1 to the key "n" under an idempotency key that is kept for a week. Resolves to the replies so far. */
-  async addOnce(id: string): Promise<readonly string[]> {
+  /** Adds 1 to a key under an idempotency key that is kept for a week. Resolves to the replies so far. */
+  async addOnce(id: string, key: string = "n"): Promise<readonly string[]> {
     const caller = new RecordingCaller();
-    const add = { type: "add", database: 0, key: text("n"), delta: 1 } as const;
+    const add = { type: "add", database: 0, key: text(key), delta: 1 } as const;
     const command = { type: "once", id: text(id), retentionMs: 7 * dayMs, bornAtMs: null, command: add } as const;
     this.shard.handler.submit(caller, 1, { type: "write", command });
     await this.world.settle(20);
@@ -123,7 +148,7 @@ class Node {
   /** Writes a checkpoint, and flips a bit in the first block of its first file of a kind. Resolves to the report. */
   async damage(kind: "files" | "retained"): Promise<string> {
     await this.shard.checkpoint();
-    const manifest = (await storeOn(this.disk).manifest(0)) as Manifest;
+    const manifest = (await this.store.manifest(0)) as Manifest;
     const path = `store/${manifest[kind][0]?.name}`;
     this.disk.flipBit(path, 8 * 20);
     return `${path} is damaged at offset 0`;
@@ -438,7 +463,7 @@ describe("damage to the store of a running shard", () => {
     },
   );
 
-  test("a damaged block that nobody asks for is found within a day, and repaired from a peer", async () => {
+  test("a damaged block that nobody asks for is found by the scrub, and repaired from a peer", async () => {
     const { world, two } = await pair();
     const report = await two.damage("retained");
     world.clock.advance(dayMs);
@@ -465,13 +490,97 @@ describe("damage to the store of a running shard", () => {
     await two.expectSoundStore();
   });
 
-  test("replicas that are all damaged go on serving, and send each other nothing", async () => {
+  test("replicas that have all lost the same entries go on serving, and send each other no snapshot", async () => {
     const { world, one, two } = await pair();
     for (const node of [one, two]) await node.damage("retained");
     world.clock.advance(dayMs);
     await world.settle(3_000);
     expect([await one.addOnce("c"), await two.addOnce("d")]).toEqual([["1:3"], ["1:4"]]);
     expect(one.shard.status.chunksSent + two.shard.status.chunksSent).toBe(0);
+  });
+
+  /** Three replicas with the idempotency keys "0" to "59", and a counter for each. Each has divided them among files differently. */
+  async function trio(): Promise<{ world: World; nodes: readonly Node[] }> {
+    const world = new World();
+    const nodes = [1, 2, 3].map((member) =>
+      world.node(member, {}, { blockBytes: 100 + 20 * member, compactionWidth: 9 }),
+    );
+    for (const node of nodes) await node.start();
+    for (let id = 0; id < 60; id++) {
+      await nodes[0]?.addOnce(`id-${id}-`, `key-${id}-`);
+      if (id % 20 === 9) await nodes[(id - 9) / 20]?.shard.checkpoint();
+    }
+    for (const node of nodes) await node.shard.checkpoint();
+    return { world, nodes };
+  }
+
+  async function expectRepaired(nodes: readonly Node[]): Promise<void> {
+    for (const node of nodes) {
+      expect(node.shard.status.phase).toBe("serving");
+      for (let id = 0; id < 60; id++) expect(await node.addOnce(`id-${id}-`, `key-${id}-`)).toEqual(["1:1"]);
+      expect([node.shard.damage, node.store.scrubStatus.damagedFiles]).toEqual([undefined, 0]);
+      await node.expectSoundStore();
+    }
+    expect(new Set(nodes.map(({ shard }) => shard.machine.stateHash())).size).toBe(1);
+  }
+
+  const places = [3, 35, 55];
+
+  test("replicas that are all damaged in different places repair each other while they serve", async () => {
+    const { world, nodes } = await trio();
+    nodes.forEach((node, at) => node.flip(`id-${places[at]}-`));
+    world.clock.advance(60_000);
+    await world.settle(3_000);
+    for (const { shard, store } of nodes)
+      expect([shard.status.incarnations, store.scrubber.filesRepaired]).toEqual([1, 1]);
+    await expectRepaired(nodes);
+  });
+
+  test("replicas that retries have stopped one after another repair each other", async () => {
+    const { world, nodes } = await trio();
+    nodes.forEach((node, at) => node.flip(`id-${places[at]}-`));
+    world.links.passes = () => false;
+    for (const place of places) await nodes[2]?.addOnce(`id-${place}-`, `key-${place}-`);
+    expect(nodes.map(({ shard }) => shard.status.phase)).toEqual(["failed", "failed", "failed"]);
+    world.links.passes = () => true;
+    await world.settle(5_000);
+    await expectRepaired(nodes);
+  });
+
+  test("replicas that all start with damaged counters in different places wait for each other, and repair them", async () => {
+    const { world, nodes } = await trio();
+    for (const node of nodes) await node.shard.abandon();
+    nodes.forEach((node, at) => node.flip(`key-${places[at]}-`));
+    const first = await (nodes[0] as Node).restart();
+    await world.settle(2_000);
+    expect(first.shard.status.phase).toBe("fetching");
+    expect(first.warnings.at(-1)).toMatch(/is damaged at offset.*start the nodes that are down/);
+    expect(first.store.scrubStatus.damagedFiles).toBe(1);
+    const all = [first, await (nodes[1] as Node).restart(), await (nodes[2] as Node).restart()];
+    await world.settle(5_000);
+    await expectRepaired(all);
+  });
+
+  test("the only copy builds a damaged index again at its start", async () => {
+    const before = await new World().node(1).start();
+    await before.addOnce("a");
+    await before.shard.stop();
+    const [file] = ((await before.store.manifest(0)) as Manifest).retained;
+    before.disk.flipBit(`store/${file?.name}`, 8 * ((file?.index?.offset ?? 0) + 20));
+    const one = await before.restart();
+    await one.world.settle(500);
+    expect([await one.addOnce("a"), await one.addOnce("b")]).toEqual([["1:1"], ["1:2"]]);
+    await one.expectSoundStore();
+  });
+
+  test("a damaged manifest is written again, also if the shard is idle", async () => {
+    const { world, two } = await pair();
+    await world.settle(2_000);
+    two.disk.flipBit("store/shard-0", 100);
+    world.clock.advance(60_000);
+    await world.settle(100);
+    expect(two.warnings).toEqual([expect.stringContaining("store/shard-0 is damaged")]);
+    await two.expectSoundStore();
   });
 
   test("the only copy reports a damaged block, goes on counting, refuses its retries, and is sound when they have ended", async () => {
@@ -501,10 +610,7 @@ describe("damage to the store of a running shard", () => {
     const report = await before.damage("retained");
     // The scrub waits until this record is in a checkpoint.
     await before.add("key");
-    const store = storeOn(before.disk.clone());
-    const nextIdentity = () => Promise.resolve({ node: 1, incarnation: 2 });
-    before.log.connected = false;
-    const one = await world.node(1, { store, nextIdentity }).start();
+    const one = await before.restart();
     expect([await one.addOnce("a"), await one.addOnce("b")]).toEqual([["1:!OVERLOADED/definite"], ["1:2"]]);
     expect(one.shard.damage).toContain(report);
     expect(one.shard.status).toMatchObject({ phase: "serving", applyFailures: 0 });

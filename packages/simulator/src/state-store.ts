@@ -33,14 +33,13 @@ export class WatchedStore extends StateStore {
       runBytes: pick(4096, 1 << 20, 1 << 20),
       compactionWidth: pick(2, 3, 4),
       smallFileBytes: pick(512, 1 << 20),
-      ...(scrubsOften === true ? { scrubIntervalMs: pick(1_000, 4_000) } : {}),
+      ...(scrubsOften === true ? { scrubIntervalMsMin: pick(1_000, 4_000) } : {}),
     };
     super(disk, {
       ...{ settings, failpoint },
       runJob: async (job, signal) => {
         const file = await runJob(disk, job, signal);
-        if (job.type === "write" && job.onlyKeysOf !== undefined) count?.("damaged file repaired");
-        else if (job.type === "write" && !(job.from instanceof Uint8Array)) {
+        if (job.type === "write" && !(job.from instanceof Uint8Array)) {
           count?.(job.retained === undefined ? "state files compacted" : "retained files compacted");
         }
         return file;
@@ -49,6 +48,11 @@ export class WatchedStore extends StateStore {
     this.#count = count;
     const delayMsMax = pick(0, 2, 40);
     this.#delay = server && (() => (delayMsMax === 0 ? undefined : sleep(server, random.below(delayMsMax))));
+    const countRepair = this.scrubber.countRepair.bind(this.scrubber);
+    this.scrubber.countRepair = () => {
+      count?.("damaged file repaired");
+      countRepair();
+    };
   }
 
   /** True while a manifest is being replaced, or files are being compacted. */

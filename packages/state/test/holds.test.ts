@@ -237,7 +237,17 @@ test("a settling that meets a damaged file fails as a command, which an operator
   const find = (): never => {
     throw new QuipuError("STORE_CORRUPT", "a damaged block");
   };
-  bench.machine.retained.setFiles([{ find, entries: 1, counts: new RetainedCounts(), shareOf: () => 1 }]);
+  bench.machine.retained.setFiles([
+    {
+      find,
+      findNow: find,
+      mayHave: () => true,
+      blockBytesOf: () => 0,
+      entries: 1,
+      counts: new RetainedCounts(),
+      shareOf: () => 1,
+    },
+  ]);
   // An open hold is in memory, and hides nothing on disk.
   expect(bench.run(settle("cart"))?.[0]).toBe("SETTLED");
   expect(() => bench.run(settle("earlier"))).toThrow();

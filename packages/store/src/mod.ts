@@ -4,6 +4,7 @@ export { loadCheckpoint, loadIntoMemory, loadMachine, readCheckpoint, readRetain
 export { Workspace } from "./checkpoint/workspace.ts";
 export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpoint/write.ts";
 export { diskReserveBytes } from "./files/compaction-room.ts";
+export type { Scrubber } from "./files/scrubber.ts";
 export type { StoreFailpoint, StoreSettings } from "./files/settings.ts";
 export { type IncomingFile, type Pins, Serial, StateStore } from "./files/state-store.ts";
 export {
@@ -20,3 +21,5 @@ export {
 } from "./format/manifest.ts";
 export { filesFrom } from "./format/reader.ts";
 export { type StateFile, storeDirectory, newNameHash, unsyncedBytesMax } from "./format/state-file.ts";
+export { isPatchFor, type Patch, type PatchRequest, readPatch } from "./repair/patches.ts";
+export { type FetchPatch, StoreRepair } from "./checkpoint/repair.ts";

@@ -210,7 +210,10 @@ describe("a manifest", () => {
     ["with another position", { position: 2 }],
     ["with a wrong number of entries", { files: [{ ...file, entries: 3 }] }],
     ["with a file in the wrong list", { files: [file, ...manifest.retained], retained: [] }],
-    ["with an index in the wrong place", { retained: [{ ...file, index: { offset: 8, checksum: 0, epoch: 1 } }] }],
+    [
+      "with an index in the wrong place",
+      { retained: [{ ...file, index: { offset: 8, checksum: 0, blocksHash: "", epoch: 1 } }] },
+    ],
     ["that was rejected", { isRejected: true }],
   ])("%s stops the start, which deletes nothing", async (_, change) => {
     const disk = sound.clone();

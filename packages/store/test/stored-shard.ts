@@ -67,6 +67,12 @@ export function apply(machine: CounterMachine, commands: readonly Command[], aft
   return replies;
 }
 
+/** A timer for the pauses of the scrub, which take no time here. */
+function endAtOnce(_: number, callback: () => void): () => void {
+  queueMicrotask(callback);
+  return () => undefined;
+}
+
 export class StoredShard {
   readonly store: StateStore;
   readonly shard: number;
@@ -82,7 +88,7 @@ export class StoredShard {
     this.machine = machine;
     this.compactor = new Compactor({
       ...{ store, shard, machine },
-      clock: { monotonicMs: () => this.#nowMs, setTimer: () => expect.unreachable() },
+      clock: { monotonicMs: () => this.#nowMs, setTimer: endAtOnce },
       isHeld: () => false,
       onDamage: (_, error) => this.failures.push(error),
       onFailure: (error) => this.failures.push(error),

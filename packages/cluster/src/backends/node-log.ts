@@ -4,7 +4,14 @@
  */
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
 import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
-import { fileMetadataStore, type LogFailpoint, type MetadataStore, openPeerHub, setAside } from "@quipu/log";
+import {
+  fileMetadataStore,
+  type LogFailpoint,
+  type MetadataStore,
+  openPeerHub,
+  setAside,
+  type WriteAheadLog,
+} from "@quipu/log";
 import type { WriteGate } from "@quipu/shard";
 import { type Rollback, RollbackCheck } from "../disk-rollback/rollback-check.ts";
 import { WatermarkRegister } from "../disk-rollback/watermark-register.ts";
@@ -37,6 +44,7 @@ export interface ClusterLogOptions extends ClusterChainOptions, WalOptions {
 export interface ClusterLog extends LogBackend {
   readonly identity: IdentityRegister;
   readonly opening: OpeningChain;
+  readonly files: { readonly wal: WriteAheadLog; readonly metadata: MetadataStore };
   /** The damage that made this node rejoin under a new generation at this start. Undefined if there was none. */
   readonly damage: string | undefined;
   /** The addresses of the cluster's nodes, stored for the next start. */
@@ -51,7 +59,10 @@ export interface ClusterLog extends LogBackend {
 }
 
 /** The parts of a {@link ClusterLog} that exist as soon as the files are open. */
-type OpenFiles = Pick<ClusterLog, "identity" | "known" | "hub" | "opening" | "damage" | "rollbackCheck" | "suspend">;
+type OpenFiles = Pick<
+  ClusterLog,
+  "identity" | "known" | "hub" | "opening" | "files" | "damage" | "rollbackCheck" | "suspend"
+>;
 
 /** The functions that close everything opened so far, in case of a failure. */
 type Closers = (() => Promise<void>)[];
@@ -135,7 +146,7 @@ async function openMember(
   options: ClusterLogOptions,
   { identity, metadata, onlyVoter, rollbackCheck: register }: Files,
   closers: Closers,
-): Promise<Pick<ClusterLog, "hub" | "opening" | "rollbackCheck" | "suspend"> | string> {
+): Promise<Pick<ClusterLog, "hub" | "opening" | "files" | "rollbackCheck" | "suspend"> | string> {
   const isNew = identity.present.state === "new";
   const wal = await openWal(options, identity);
   if (typeof wal === "string") return wal;
@@ -176,7 +187,13 @@ async function openMember(
     // no updates to such a member.
     if (opening.isKnown && !isNew) await Promise.race([opening.opened, rollbackCheck.rollback]);
     opening.opened.catch(() => undefined);
-    return { hub, opening, rollbackCheck, suspend: (reason) => wal.wal.suspend(reason) };
+    return {
+      hub,
+      opening,
+      files: { wal: wal.wal, metadata },
+      rollbackCheck,
+      suspend: (reason) => wal.wal.suspend(reason),
+    };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.
     if (isNew || !isLogDamage(error)) throw error;

@@ -1,10 +1,12 @@
 /**
  * Publishes checkpoints of the shards that this node leads in the datastore, one upload at a time, and removes the blobs
- * that no checkpoint needs any more. topology/publishing.ts has the rules, which hold whoever leads.
+ * that no checkpoint needs any more. It also scrubs the newest checkpoint, and replaces it if it is damaged.
+ * topology/publishing.ts has the rules, which hold whoever leads.
  */
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
+import type { Scrubber } from "@quipu/store";
 import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
 import type { Published } from "../topology/published.ts";
 import { mayPublish, publishedOf, uploadsInUse } from "../topology/publishing.ts";
@@ -20,6 +22,7 @@ export interface PublishingSettings {
 
 export interface CheckpointPublisherOptions extends ClusterControllerContext {
   readonly datastore: Datastore;
+  readonly scrubber: Scrubber;
   readonly settings?: Partial<PublishingSettings> | undefined;
 }
 
@@ -40,6 +43,10 @@ const otherLogShare = 1 / 2;
 const fullPauseMs = 30_000;
 /** The time after which the leader takes over from a former one that is still uploading. */
 const uploadMsMax = 600_000;
+/** A byte from the datastore costs about this many times as much as one from the node's disk, so it is scrubbed less often. */
+const scrubCostFactor = 4;
+/** The requests for the checkpoint of a shard cost as much as reading so many bytes. */
+const shardScrubBytes = 1024 * 1024;
 
 /** What this node remembers about one of its replicas. */
 interface Tracked {
@@ -55,6 +62,9 @@ interface Tracked {
   ownUpload: number | undefined;
   /** The register for which the blobs were last collected. */
   collected: Published | undefined;
+  /** The time of the last scrub of a published checkpoint, and the upload that a scrub has found damaged. */
+  scrubbedMs: number;
+  damagedUpload: number | undefined;
 }
 
 export class CheckpointPublisher {
@@ -64,6 +74,8 @@ export class CheckpointPublisher {
   readonly #tracked = new WeakMap<Shard, Tracked>();
   /** The merged shards whose checkpoints this node has removed. */
   #cleared: readonly number[] = [];
+  /** The time between two scrubs of a shard. It is computed again whenever it has passed. */
+  #scrubIntervalMs = 0;
   readonly #closed = new AbortController();
 
   constructor(options: CheckpointPublisherOptions) {
@@ -86,6 +98,11 @@ export class CheckpointPublisher {
       if (topology.map?.hasEnded(shard) === false && shards.find(shard) === replica)
         await this.#loop.attempt(() => this.#maintain(shard, replica), shard);
     }
+    const isDamaged = ([shard, replica]: readonly [number, Shard]): boolean => {
+      const upload = this.#tracked.get(replica)?.damagedUpload;
+      return upload !== undefined && upload === publishedOf(topology.state, shard).checkpoints.at(-1)?.upload;
+    };
+    this.#options.scrubber.otherDamaged = [...shards.entries()].filter(isDamaged).length;
     if (topology.clusterLeader !== member) return;
     const ended = topology.map?.merged.map(({ source }) => source) ?? [];
     for (const shard of ended)
@@ -107,8 +124,33 @@ export class CheckpointPublisher {
       await tracked.blobs.collect(kept, below);
       tracked.collected = published;
     }
+    this.#scrubIfDue(shard, published, tracked);
     const isTaken = uploader !== undefined && clock.monotonicMs() - tracked.seenMs < uploadMsMax;
     if (!isTaken && this.#isDue(replica, published, tracked)) await this.#publish(shard, replica, upload + 1, tracked);
+  }
+
+  /** Starts to read the newest checkpoint. No pass waits for that. */
+  #scrubIfDue(shard: number, { checkpoints }: Published, tracked: Tracked): void {
+    const { topology, shards, scrubber, clock } = this.#options;
+    const upload = checkpoints.at(-1)?.upload;
+    if (upload === undefined) return;
+    if (upload === tracked.damagedUpload) {
+      const next = "This node publishes its own state in its place: keep it running until then";
+      return this.#loop.alarm(`shard ${shard}: checkpoint ${upload} in the datastore is damaged. ${next}`);
+    }
+    if (scrubber.isBusy || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
+    const sizes = [...shards.entries()].map(
+      ([each]) => publishedOf(topology.state, each).checkpoints.at(-1)?.bytes ?? 0,
+    );
+    const bytes = sizes.reduce((sum, size) => sum + size + shardScrubBytes, 0);
+    this.#scrubIntervalMs = scrubber.intervalMsFor(scrubCostFactor * bytes);
+    if (clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
+    tracked.scrubbedMs = clock.monotonicMs();
+    const scrub = async (pace: (bytes: number) => Promise<void>): Promise<void> => {
+      const paced = (count: number): Promise<void> => pace(count).then(() => this.#closed.signal.throwIfAborted());
+      if (!(await tracked.blobs.isIntact(upload, paced))) tracked.damagedUpload = upload;
+    };
+    void this.#loop.attempt(() => scrubber.run(clock, scrub), shard);
   }
 
   #track(shard: number, replica: Shard, published: Published): Tracked {
@@ -116,6 +158,7 @@ export class CheckpointPublisher {
     const tracked = this.#tracked.get(replica) ?? {
       ...{ blobs: datastore.checkpointsOf(shard), seen: published, seenMs: clock.monotonicMs() },
       ...{ recordBytesBefore: 0, begun: undefined, ownUpload: undefined, collected: undefined },
+      ...{ scrubbedMs: clock.monotonicMs(), damagedUpload: undefined },
     };
     this.#tracked.set(replica, tracked);
     const recordBytes = replica.applied?.recordBytes ?? 0;
@@ -133,6 +176,8 @@ export class CheckpointPublisher {
     const { epoch, isFrozen, isSplitting } = machine;
     if (applied === undefined || isFrozen || isSplitting || !mayPublish(published, { ...applied, epoch })) return false;
     const newest = published.checkpoints.at(-1);
+    if (newest !== undefined && newest.upload === tracked.damagedUpload) return true;
+    if (applied.position === newest?.position) return false;
     // After a split or a merge, a new node should not have to repeat it.
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
     const { datastore, clock } = this.#options;
@@ -166,7 +211,9 @@ export class CheckpointPublisher {
       const { position, totalBytes: bytes } = snapshot.bytes;
       const memoryBytes = Math.ceil(machine.memoryBytes + machine.filterBytes);
       tracked.ownUpload = upload;
+      const replaced = begun.checkpoints.at(-1);
       await topology.change({ type: "publishCheckpoint", ...own, position, epoch, bytes, memoryBytes });
+      if (replaced !== undefined && replaced.upload === tracked.damagedUpload) this.#options.scrubber.countRepair();
     } finally {
       snapshot.bytes.close();
     }

@@ -37,6 +37,7 @@ import { ChainController } from "../controllers/chain-controller.ts";
 import { CheckpointPublisher } from "../controllers/checkpoint-publisher.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
+import { LogScrub } from "../controllers/log-scrub.ts";
 import { MergeController } from "../controllers/merge-controller.ts";
 import { NodeController } from "../controllers/node-controller.ts";
 import { PlacementController } from "../controllers/placement-controller.ts";
@@ -294,6 +295,10 @@ export class ClusterNode {
     };
   }
 
+  get scrub(): ClusterNodeOptions["store"]["scrubStatus"] {
+    return this.#options.store.scrubStatus;
+  }
+
   /** The monitor to which the controllers of this node report. */
   get monitor(): ControllerMonitor | undefined {
     return this.#options.monitor;
@@ -323,12 +328,18 @@ export class ClusterNode {
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
     const context = { ...this.#context, member, topology, groups, chainOf, shards, isSick: this.isSick };
     const replicatedEngine = initialEngine === "multi-paxos" ? "multi-paxos" : "raft";
+    const { scrubber } = this.#options.store;
     if (datastore !== undefined)
-      this.#controllers.push(new CheckpointPublisher({ ...context, datastore, settings: settings?.publisher }));
+      this.#controllers.push(
+        new CheckpointPublisher({ ...context, datastore, scrubber, settings: settings?.publisher }),
+      );
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
       singleNode.onFirst = (): void => shards.share();
       this.#controllers.push(this.#followRecoveries(context), new LeaderSpread({ ...context, hub, metadata }));
+      this.#controllers.push(
+        new LogScrub({ ...context, ...this.#log.files, scrubber, onDamage: this.#options.onGivenUp }),
+      );
     }
     this.#controllers.push(
       new PlacementController({ ...context, hub, replicatedEngine }),

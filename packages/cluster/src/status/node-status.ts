@@ -250,6 +250,14 @@ export const nodeStatusSchema = z
       .readonly()
       .exactOptional()
       .describe("Replicas that a bug or a damaged file has stopped while they applied a record"),
+    scrub: z
+      .object({
+        bytesRead: count.describe("Since the start"),
+        damagedFiles: count.describe("Files, and checkpoints in a datastore, that are damaged and not repaired yet"),
+        filesRepaired: count.describe("Since the start"),
+      })
+      .exactOptional()
+      .describe("The search for damage in the files of this node"),
     capacity: z.array(capacitySchema).readonly().exactOptional(),
     controllers: z.array(controllerSchema).readonly().exactOptional().describe("The background work of this node"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),

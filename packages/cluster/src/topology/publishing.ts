@@ -36,19 +36,21 @@ export function changePublishing(state: TopologyState, change: PublishingChange)
   const published = new Map<number, Published>([[shard, { ...present, uploader: undefined }]]);
   if (change.type !== "publishCheckpoint" || !mayPublish(present, change)) return { published };
   const { position, epoch, bytes, memoryBytes } = change;
-  const checkpoints = [...present.checkpoints.slice(-1), { upload, position, epoch, bytes, memoryBytes }];
+  // One at the same position takes the place of a damaged one.
+  const older = present.checkpoints.filter((each) => each.position < position);
+  const checkpoints = [...older.slice(-1), { upload, position, epoch, bytes, memoryBytes }];
   published.set(shard, { checkpoints, lastUpload: upload, child: present.child });
   if (present.parent !== undefined)
     published.set(present.parent, { ...publishedOf(state, present.parent), child: undefined });
   return { published };
 }
 
-/** True if a state is newer than the last checkpoint, and still has the keys of a tied child. */
+/** True if a state is not older than the last checkpoint, which may be damaged, and still has the keys of a tied child. */
 export function mayPublish(
   { checkpoints, child }: Published,
   { position, epoch }: Pick<PublishedCheckpoint, "position" | "epoch">,
 ): boolean {
-  return position > (checkpoints.at(-1)?.position ?? 0) && epoch < (child?.epoch ?? Infinity);
+  return position >= (checkpoints.at(-1)?.position ?? 1) && epoch < (child?.epoch ?? Infinity);
 }
 
 /** Returns the position up to which the log may be trimmed. The older checkpoint stays usable, in case the newer is damaged. */

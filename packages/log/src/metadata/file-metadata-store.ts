@@ -71,6 +71,19 @@ class FileMetadataStore implements MetadataStore {
     });
   }
 
+  scrub(): Promise<string | undefined> {
+    return this.#change(async () => {
+      try {
+        await load(this.#disk, this.#path);
+        return undefined;
+      } catch (error) {
+        if (!(error instanceof QuipuError) && !(error instanceof DiskError && error.code === "EIO")) throw error;
+        await this.#replace(encode(this.#registers));
+        return error.message;
+      }
+    });
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.#queue.catch(() => undefined);

@@ -112,7 +112,7 @@ async function scanSegment(
   }
 }
 
-async function openIfThere(disk: Disk, path: string): Promise<DiskFile | undefined> {
+export async function openIfThere(disk: Disk, path: string): Promise<DiskFile | undefined> {
   try {
     return await disk.open(path, { create: "no" });
   } catch (error) {
@@ -120,8 +120,9 @@ async function openIfThere(disk: Disk, path: string): Promise<DiskFile | undefin
     throw error;
   }
 }
+
 /** Reads whole frames from `position` on, verified and opened. */
-async function readChunk(file: DiskFile, segment: Segment, position: number, end: number): Promise<Uint8Array> {
+export async function readChunk(file: DiskFile, segment: Segment, position: number, end: number): Promise<Uint8Array> {
   let bytes = new Uint8Array(Math.min(readChunkBytes, end - position));
   await readFully(file, bytes, position);
   let whole = openFrames(bytes, segment, position);

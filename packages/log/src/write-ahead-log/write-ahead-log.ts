@@ -17,6 +17,7 @@ import {
   type WriteAheadLogOptions,
 } from "./options.ts";
 import { recover, type Recovered } from "./recovery.ts";
+import { findDamagedFrame, findUnclean, type Pace, wipeUnclean } from "./scrub.ts";
 import { diskFull, ensureDirectory, type Segment, segmentPath, writeAllAndSync } from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
 import { makePreparer, type PreparedSegment, type SegmentPreparer } from "./segment-preparer.ts";
@@ -66,6 +67,10 @@ export class WriteAheadLog {
   #unlinking: Promise<void> = Promise.resolve();
   #state: "open" | "closing" | "failed" = "open";
   #suspension: QuipuError | undefined;
+  /** The segments in which a scrub has found a damaged frame, with its description. */
+  readonly #damaged = new WeakMap<Segment, string>();
+  /** Repairs that run between two frames. */
+  readonly #repairs: (() => Promise<void>)[] = [];
 
   private constructor(
     options: WriteAheadLogOptions,
@@ -314,12 +319,63 @@ export class WriteAheadLog {
   }
 
   /**
+   * Reads all files, and awaits `pace` after each read. Zeroes unused space that is damaged, and resolves to descriptions
+   * of that. Damaged frames are left to {@link retireDamaged}.
+   */
+  async scrub(pace: Pace): Promise<readonly string[]> {
+    const [disk, { segments }] = [this.#disk, this.#tables];
+    const wiped: string[] = [];
+    for (const path of [
+      ...segments.map((each) => each.path),
+      segmentPath(this.#directory, this.#active().number + 1),
+    ]) {
+      const segment = (): Segment | undefined => segments.find((each) => each.path === path);
+      const [begun, usedBytes] = [segment(), (): number => segment()?.endPosition ?? 0];
+      const damage = begun && (await findDamagedFrame(disk, begun, pace));
+      if (damage !== undefined) this.#damaged.set(begun as Segment, damage);
+      for (const offset of await findUnclean(disk, path, usedBytes, pace)) {
+        await this.#betweenFrames(async () => {
+          // A segment that is being deleted has no used bytes any more.
+          if (begun !== undefined && segment() === undefined) return;
+          wiped.push(...[(await wipeUnclean(disk, path, offset, usedBytes())) ?? []].flat());
+        });
+      }
+    }
+    return wiped;
+  }
+
+  /**
+   * Takes a step toward deleting the segments with damaged frames: begins a new segment, whose head has all hard states,
+   * and lets the owners of the groups write their records again. Returns the damage that is left. Call it until none is.
+   */
+  retireDamaged(): readonly string[] {
+    const damage = this.#tables.segments.flatMap((segment) => this.#damaged.get(segment) ?? []);
+    if (damage.length === 0) return damage;
+    void this.#betweenFrames(async () => {
+      if (this.#damaged.has(this.#active()) && !(await this.#beginNext())) return;
+      this.#unlinking = this.#unlinking.then(() => this.#unlinkUnneeded());
+      if (this.#state === "open") this.#onSegmentBegun();
+    });
+    return damage;
+  }
+
+  /** Resolves when the repair has run, or the log cannot be written any more. */
+  #betweenFrames(repair: () => Promise<void>): Promise<void> {
+    if (this.#state !== "open" || this.#suspension !== undefined) return Promise.resolve();
+    return new Promise((resolve) => {
+      this.#repairs.push(() => repair().finally(resolve));
+      void (this.#running ??= this.#run()).then(resolve);
+    });
+  }
+
+  /**
    * Stops the log: it accepts no more writes, waiting callers get an unknown outcome, and `onFatal` is called. Also
    * used if a reader above threw, because its state is broken.
    */
   fail(error: unknown): void {
     if (this.#state === "failed") return;
     this.#state = "failed";
+    this.#repairs.length = 0;
     const inProgress = this.#inFlight.slice(this.#published);
     const waiters = [...inProgress, ...(this.#refusal?.writes ?? []), ...this.#queue.clear()];
     this.#inFlight = [];
@@ -358,11 +414,12 @@ export class WriteAheadLog {
 
   async #run(): Promise<void> {
     try {
-      while (!this.#queue.empty || this.#lastCalls.length > 0) {
+      while (!this.#queue.empty || this.#lastCalls.length > 0 || this.#repairs.length > 0) {
         // Writes from the rest of this callback, or turn, join the frame. The log may fail in the meantime.
         await this.#queue.gather();
         this.#callLast();
         if (!this.#queue.empty) await this.#commit();
+        if (this.#repairs.length > 0) await this.#repairs.shift()?.();
       }
     } catch (error) {
       this.fail(error);
@@ -374,14 +431,8 @@ export class WriteAheadLog {
   async #commit(): Promise<void> {
     let begun = false;
     if (!this.#fits(this.#active())) {
-      const next = await this.#preparer.take();
-      if (next === undefined) {
-        this.#refuse();
-      } else {
-        await this.#begin(next);
-        this.#preparer.begin();
-        begun = true;
-      }
+      begun = await this.#beginNext();
+      if (!begun) this.#refuse();
     }
     if (!this.#queue.empty) {
       const active = this.#active();
@@ -437,6 +488,15 @@ export class WriteAheadLog {
     if (write.firstNeeded !== undefined) tables.trim(group, write.firstNeeded);
     if (write.truncateFrom !== undefined) tables.truncate(group, write.truncateFrom);
     if (records.length > 0) tables.append(group, first, first + records.length - 1, segment, position);
+  }
+
+  /** Resolves to false if the disk has no room for another segment. */
+  async #beginNext(): Promise<boolean> {
+    const next = await this.#preparer.take();
+    if (next === undefined) return false;
+    await this.#begin(next);
+    this.#preparer.begin();
+    return true;
   }
 
   /** Makes a prepared segment the active one. Its head holds everything that a later start must know. */

@@ -196,5 +196,6 @@ export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("typ
   serviceBatch: [66, { shard: u32, log: u32, batch: keptBytes, token: keptBytes }],
   shardRequest: [72, { shard: u32, rpc: rpcRequest(bytesUpTo(forwardedBytesMax)) }],
   shardReply: [73, { shard: u32, rpc: rpcResponse(replyPart) }],
+  patch: [74, { shard: u32, body: bytesUpTo(forwardedBytesMax) }],
   events: [80, { shard: u32, body: bytesUpTo(eventsBytesMax) }],
 });

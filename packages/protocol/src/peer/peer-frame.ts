@@ -59,7 +59,7 @@ function frameBytesBound(message: PeerMessage): number {
     bytes += message.rpc.body.length;
   } else if (message.type === "shardReply" && message.rpc.kind === "reply") {
     bytes += message.rpc.body.data.length;
-  } else if (message.type === "events") {
+  } else if (message.type === "events" || message.type === "patch") {
     bytes += message.body.length;
   } else if (message.type === "stateHash") {
     bytes += message.hashes.length * stateHashBytesMax;

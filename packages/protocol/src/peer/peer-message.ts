@@ -27,6 +27,7 @@ export type PeerMessage =
   | SnapshotRequest
   | SnapshotChunk
   | SnapshotRefused
+  | PatchMessage
   | StateHashes
   | Stored
   | DiskWatermark
@@ -231,6 +232,14 @@ export interface SnapshotRefused {
   readonly transfer: number;
   /** `busy`: too many transfers; `unavailable`: there is no snapshot of that position, or the log no longer has it. */
   readonly reason: "busy" | "unavailable";
+}
+
+/** A request for the entries that a damaged file has lost, or its answer. */
+interface PatchMessage {
+  readonly type: "patch";
+  readonly shard: number;
+  /** Opaque to this package. */
+  readonly body: Uint8Array;
 }
 
 /**

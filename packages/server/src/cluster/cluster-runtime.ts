@@ -221,6 +221,7 @@ class ClusterRuntime implements NodeRuntime {
         return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
       }),
       ...this.#stoppedReplicas(),
+      ...(node === undefined ? {} : { scrub: node.scrub }),
       cluster: this.#clusterStatus(),
       ...(this.#notice === undefined ? {} : { notice: this.#notice }),
     };
@@ -471,7 +472,7 @@ class ClusterRuntime implements NodeRuntime {
       isStoreMissing: () => watch.lost !== undefined,
       onFatal: (error) => this.#fatal(error),
       onDamage: (damage) => this.#tellDamage(damage),
-      ...nodeWarnings(this.#options),
+      ...nodeWarnings(this.#options, store),
     };
   }
 

@@ -11,15 +11,17 @@ import { type RuntimeOptions, warnOfTornTail } from "../runtime/runtime-start.ts
 
 type Warnings = Required<Pick<NodeOptions, "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">>;
 
-export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions): Warnings {
+export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions, store: NodeOptions["store"]): Warnings {
   const checkpoints = monitor?.healthOf("checkpoints");
   const files = monitor?.healthOf("state files");
   return {
     onGivenUp: (error) => {
       if (error.code === "STORE_CORRUPT") {
-        if (files?.status().lastError !== error.message)
-          log.error({ error: error.message }, "the state store is damaged");
-        return files?.failed(error.message, 0, true);
+        if (files?.status().lastError !== error.message) log.error({ error: error.message }, "a file is damaged");
+        const before = store.scrubStatus.filesRepaired;
+        const isRepaired = (): boolean =>
+          store.scrubStatus.filesRepaired > before && store.scrubStatus.damagedFiles === 0;
+        return files?.failed(error.message, 0, true, isRepaired);
       }
       checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
       log.warn({ error: error.message }, "no room for a checkpoint or a compaction; it is tried again");

@@ -295,6 +295,14 @@ const disk: Families = [
       ],
     },
   ),
+  ...of((f) => f.status?.scrub, {
+    quipu_scrubbed_bytes_total: ["Bytes that were read in the background to find damage.", (s) => s.bytesRead],
+    quipu_damaged_files: [
+      "Files of this node, and checkpoints in a datastore, that are damaged and not repaired yet.",
+      (s) => s.damagedFiles,
+    ],
+    quipu_repaired_files_total: ["Damaged files that were repaired since the start.", (s) => s.filesRepaired],
+  }),
   ...ofShards({
     quipu_checkpoints_total: ["Checkpoints written since the start.", (s) => s.checkpoints],
     quipu_checkpointed_position: [

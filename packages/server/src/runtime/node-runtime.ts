@@ -32,6 +32,7 @@ export type RuntimeStatus = Pick<
   | "notice"
   | "follows"
   | "stoppedReplicas"
+  | "scrub"
 >;
 
 export interface NodeRuntime {

@@ -37,7 +37,8 @@ export interface CheckpointerOptions {
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
   /** Called from time to time while a file of retained entries is damaged. Only another replica has them. */
   readonly onDamage?: (() => void) | undefined;
-  readonly fetchCopy?: CompactorOptions["fetchCopy"];
+  readonly fetchPatch?: CompactorOptions["fetchPatch"];
+  readonly onUnrepaired?: CompactorOptions["onUnrepaired"];
   readonly settings?: Partial<CheckpointSettings> | undefined;
   /** The position of the state in the store. Default: the machine's applied position. */
   readonly storedUpTo?: Lsn;
@@ -159,9 +160,9 @@ export class Checkpointer {
     this.#lastMs = options.clock.monotonicMs();
     this.#lastBytes = options.machine.memoryBytes;
     this.#checkpointedUpTo = options.storedUpTo ?? options.machine.appliedLsn;
-    const { store, shard, machine, clock, fetchCopy } = options;
+    const { store, shard, machine, clock, fetchPatch, onUnrepaired } = options;
     this.#compactor = new Compactor({
-      ...{ store, shard, machine, clock, fetchCopy },
+      ...{ store, shard, machine, clock, fetchPatch, onUnrepaired },
       isHeld: () => this.#isHeld(),
       onDamage: (file, error) => this.#damaged(file, error),
       onFailure: (error) => this.#failed(error),
@@ -302,9 +303,9 @@ export class Checkpointer {
     else if (error.code !== "STATE_DIVERGED" && !(error.code === "SHUTTING_DOWN" && this.#isRetired)) onFatal(error);
   }
 
-  #damaged(file: StateFile, error: QuipuError): void {
-    if (file.index !== undefined) return this.#options.onDamage?.();
-    this.#mustRewrite = true;
+  #damaged(file: StateFile | undefined, error: QuipuError): void {
+    if (file?.index !== undefined) return this.#options.onDamage?.();
+    if (file !== undefined) this.#mustRewrite = true;
     this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. It is written again from memory`));
   }
 
@@ -366,7 +367,10 @@ export class Checkpointer {
     this.#lastBytes = machine.memoryBytes;
     const children = this.#children;
     await writeCheckpoint(store, shard, machine, { logStart, children, pause: growingPause, signal });
-    if (rewrites) this.#mustRewrite = false;
+    if (rewrites) {
+      this.#mustRewrite = false;
+      store.scrubber.countRepair();
+    }
     this.#children = this.#children.slice(children.length);
     this.#inherited.release();
     this.#compactor.stored(horizon);

@@ -152,6 +152,7 @@ export class ControllerHealth {
   #lastError: string | null = null;
   /** The monotonic times of the first and the last failure of the current series, and its end if no more follow. */
   #series: { readonly firstMs: number; readonly lastMs: number; readonly endMs: number } | undefined;
+  #isCured: (() => boolean) | undefined;
   #inProgress = 0;
   #needsAttention = false;
 
@@ -170,9 +171,10 @@ export class ControllerHealth {
     this.#inProgress -= 1;
   }
 
-  /** If `isUrgent`, the series needs attention at once. */
-  failed(text: string, pauseMs: number, isUrgent: boolean = false): void {
+  /** If `isUrgent`, the series needs attention at once. It ends early when `isCured` returns true. */
+  failed(text: string, pauseMs: number, isUrgent: boolean = false, isCured?: () => boolean): void {
     this.#endSeriesIfQuiet();
+    this.#isCured = isCured;
     const nowMs = this.#clock.monotonicMs();
     this.#failures += 1;
     this.#lastError = text;
@@ -197,7 +199,7 @@ export class ControllerHealth {
   /** Work in progress keeps the series open, because it may be waiting for a timeout that is longer than `quietMs`. */
   #endSeriesIfQuiet(): void {
     if (this.#series === undefined || this.#inProgress > 0) return;
-    if (this.#clock.monotonicMs() < this.#series.endMs) return;
+    if (this.#clock.monotonicMs() < this.#series.endMs && this.#isCured?.() !== true) return;
     const wasReported = this.#needsAttention;
     this.#needsAttention = false;
     this.#series = undefined;

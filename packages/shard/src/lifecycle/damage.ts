@@ -3,6 +3,7 @@ import { dateMsMax, QuipuError } from "@quipu/core";
 import type { Command, CounterMachine } from "@quipu/state";
 import { damagedFilesOf } from "@quipu/store";
 import type { HandlerRequest, OnceAddRequest } from "../requests/caller.ts";
+import type { ShardOptions } from "./shard-options.ts";
 
 /** Says where the damage is, until when it matters, and what to do. Returns undefined if none is known. */
 export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string | undefined {
@@ -15,9 +16,29 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
     `${files[0]?.damage?.message}${files.length > 1 ? ` (one of ${files.length} damaged files)` : ""}`,
     `It has idempotency keys and ended holds until ${until}, and is deleted then`,
     "Meanwhile, requests that need a damaged block are refused, and backups and new replicas cannot copy the shard from this node",
-    isOnlyCopy ? "This is the only copy" : "It is repaired as soon as a replica without damage answers",
+    isOnlyCopy
+      ? "This is the only copy: if you have a copy of the data directory with that file, stop the server and put the file back"
+      : "It is repaired as soon as a replica that has the lost entries answers: start the nodes that are down",
     "If you cannot wait, restore a backup into a new data directory (quipu restore)",
   ].join(". ");
+}
+
+/** Says what happens to a replica that cannot run on its damaged state, and what to do. */
+export function unusable(shard: number, damage: string): QuipuError {
+  const next = "The state is fetched again or repaired from the other replicas: start the nodes that are down";
+  const last = "If all have lost the same data, restore a backup (quipu restore)";
+  return new QuipuError("STORE_CORRUPT", `shard ${shard}: ${damage}. ${next}. ${last}`);
+}
+
+/** After so many failed repairs, the other replicas have written a checkpoint, and would have helped if they could. */
+const repairsMax = 4;
+
+/** Resolves to true if no replica has repaired a state, and a datastore has an intact one that can replace it. */
+export async function mayGiveUp({ link, checkpointLink }: ShardOptions, failedRepairs: number): Promise<boolean> {
+  const first = link.peers().length === 0 ? 1 : repairsMax;
+  // The check reads a whole checkpoint, so its intervals double.
+  if (failedRepairs < first || !Number.isInteger(Math.log2(failedRepairs))) return false;
+  return (await checkpointLink?.hasIntactState?.()) === true;
 }
 
 /**

@@ -1,9 +1,12 @@
-/** The phases of a {@link Shard}, each with its data. shard.ts has their diagram. */
+/** The phases of a {@link Shard}, each with its data, and its status. shard.ts has their diagram. */
 import type { MemberId } from "@quipu/consensus";
-import type { QuipuError } from "@quipu/core";
+import type { Lsn, QuipuError } from "@quipu/core";
 import type { ApplyFailure, CounterMachine } from "@quipu/state";
+import type { AgreementStatus } from "../agreement/agreement.ts";
 import type { Checkpointer } from "../checkpoint/checkpointer.ts";
+import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { Replica } from "../replica/replica.ts";
+import type { SnapshotFetcherStatistics } from "../snapshot/fetcher.ts";
 
 /** The parts that run on one loaded state. */
 export interface Incarnation {
@@ -15,6 +18,8 @@ export interface Incarnation {
 export interface WantedSnapshot {
   readonly source: MemberId;
   readonly atLeast: number;
+  /** Set if the stored state would do but for this damage, so that a repair can take the place of the snapshot. */
+  readonly damage?: string | undefined;
 }
 
 export type ShardPhase =
@@ -58,3 +63,24 @@ export const phaseNames = {
   stopping: "stopped",
   stopped: "stopped",
 } as const;
+
+/** The status of a shard on one node. */
+export interface ShardStatus {
+  readonly phase: (typeof phaseNames)[ShardPhase["type"]];
+  /** The number of entries loaded from the store so far, while the phase is "loading". */
+  readonly entriesLoaded: number;
+  readonly appliedLsn: Lsn;
+  readonly identity: WriterIdentity | undefined;
+  /** The number of replicas started so far. */
+  readonly incarnations: number;
+  readonly snapshotsInstalled: number;
+  /** The number of fetched snapshots that could not be decoded, or whose state did not match its hash. */
+  readonly snapshotsRejected: number;
+  /** The number of times that this node's own stored state was found damaged. */
+  readonly storesRejected: number;
+  /** The number of times that applying a record has thrown. */
+  readonly applyFailures: number;
+  readonly agreement: AgreementStatus;
+  readonly fetching: SnapshotFetcherStatistics;
+  readonly chunksSent: number;
+}

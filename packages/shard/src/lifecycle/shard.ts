@@ -13,14 +13,24 @@
  *           └──────── failed ◄──────────────────┘ applying a record throws
  *
  * After a failure, the state is fetched from a replica that could apply the record. If an operator voids the command
- * first, the next incarnation starts from the store (docs/design/state-machine.md#failed-commands).
+ * first, the next incarnation starts from the store (docs/design/state-machine.md#failed-commands). So it does after damage,
+ * if no replica has a whole state but the store can be repaired (docs/design/storage.md#repairs).
  */
 import { type MemberId, membersOf } from "@quipu/consensus";
 import { DiskError, invariant, type Lsn, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import { type ApplyFailure, CounterMachine } from "@quipu/state";
-import { type Checkpoint, damagedFilesOf, loadMachine, mayHaveDamage, type Pins } from "@quipu/store";
-import { Agreement, type AgreementStatus } from "../agreement/agreement.ts";
+import {
+  type Checkpoint,
+  damagedFilesOf,
+  type FetchPatch,
+  loadMachine,
+  type Manifest,
+  mayHaveDamage,
+  readPatch,
+  StoreRepair,
+} from "@quipu/store";
+import { Agreement } from "../agreement/agreement.ts";
 import { Checkpointer } from "../checkpoint/checkpointer.ts";
 import { diverged, isDamage, notYet, replicaStopped, stopping } from "../common/log-errors.ts";
 import { ForwardingService } from "../forwarding/forwarding-service.ts";
@@ -29,19 +39,22 @@ import { drainInTime, Replica } from "../replica/replica.ts";
 import { refuseAll, type SplitApplied } from "../replica/returned-requests.ts";
 import type { ReplicaHandler } from "../requests/caller.ts";
 import { StableHandler } from "../requests/stable-handler.ts";
-import {
-  type FetchedSnapshot,
-  peerAfter,
-  SnapshotFetcher,
-  type SnapshotFetcherStatistics,
-} from "../snapshot/fetcher.ts";
+import { type FetchedSnapshot, peerAfter, SnapshotFetcher } from "../snapshot/fetcher.ts";
 import { installSnapshot, restoreLogStart } from "../snapshot/install.ts";
 import { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "../snapshot/settings.ts";
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
-import { damageText, refusalOfDamaged } from "./damage.ts";
+import { damageText, mayGiveUp, refusalOfDamaged, unusable } from "./damage.ts";
+import { PatchLink } from "./patch-link.ts";
 import type { ReplicaEvent, ShardOptions } from "./shard-options.ts";
-import { type Incarnation, nextPhases, phaseNames, type ShardPhase, type WantedSnapshot } from "./shard-phase.ts";
+import {
+  type Incarnation,
+  nextPhases,
+  phaseNames,
+  type ShardPhase,
+  type ShardStatus,
+  type WantedSnapshot,
+} from "./shard-phase.ts";
 
 /** The pause before work that failed on a full disk or on a damaged snapshot is repeated. */
 const retryMs = 500;
@@ -55,27 +68,6 @@ interface InitialState {
   readonly logStart: Uint8Array | undefined;
 }
 
-/** The status of a shard on one node. */
-export interface ShardStatus {
-  readonly phase: (typeof phaseNames)[ShardPhase["type"]];
-  /** The number of entries loaded from the store so far, while the phase is "loading". */
-  readonly entriesLoaded: number;
-  readonly appliedLsn: Lsn;
-  readonly identity: WriterIdentity | undefined;
-  /** The number of replicas started so far. */
-  readonly incarnations: number;
-  readonly snapshotsInstalled: number;
-  /** The number of fetched snapshots that could not be decoded, or whose state did not match its hash. */
-  readonly snapshotsRejected: number;
-  /** The number of times that this node's own stored state was found damaged. */
-  readonly storesRejected: number;
-  /** The number of times that applying a record has thrown. */
-  readonly applyFailures: number;
-  readonly agreement: AgreementStatus;
-  readonly fetching: SnapshotFetcherStatistics;
-  readonly chunksSent: number;
-}
-
 export class Shard {
   readonly handler: ReplicaHandler;
   readonly #handler: StableHandler;
@@ -85,6 +77,9 @@ export class Shard {
   readonly #receiver: SnapshotReceiver;
   readonly #source: SnapshotSource;
   readonly #agreement: Agreement;
+  readonly #patches: PatchLink;
+  readonly #fetchPatch: FetchPatch = (request, signal) => this.#patches.fetch(request, signal);
+  readonly #stopped = new AbortController();
   /** Serves nodes without a replica of this shard. */
   readonly #service: ForwardingService;
   readonly #counts = {
@@ -134,6 +129,11 @@ export class Shard {
       onUnreadable: (error) => {
         if (!(error instanceof QuipuError) && !this.#isStopped) this.#fail(error);
       },
+    });
+    this.#patches = new PatchLink({
+      ...{ ...common, random },
+      read: async (request) => (this.#isTrusted ? await readPatch(options.store, shard, request) : undefined),
+      onFatal: (error) => this.#isStopped || this.#fail(error),
     });
     this.#agreement = new Agreement({
       shard,
@@ -269,9 +269,15 @@ export class Shard {
     return this.#options.checkpointLink ?? this.#options.link;
   }
 
-  /** True if nothing is repaired, because the node can start again from the datastore. */
+  /** True if a state that cannot be repaired is given up, because the node can start again from the datastore. */
   get #isDisposable(): boolean {
     return this.#options.checkpointLink !== undefined;
+  }
+
+  /** False if the stored state may be wrong although its checksums are right. */
+  get #isTrusted(): boolean {
+    const hasBug = this.#failure !== undefined && this.#failure.damage === undefined;
+    return !this.#isStopped && this.#phase.type !== "diverged" && !hasBug;
   }
 
   /** True if other nodes write to the log too, or may at any moment. */
@@ -395,7 +401,7 @@ export class Shard {
    * replace it by a snapshot.
    */
   async #load(): Promise<InitialState | undefined> {
-    const { store, shard, link } = this.#options;
+    const { store, shard } = this.#options;
     // A damaged state counts as present: it must be repaired, not replaced by the older state from the split (S6).
     if (!(await store.has(shard).catch(() => true)) && !this.#isStopped) {
       this.#enter({ type: "awaitingParent" });
@@ -411,20 +417,41 @@ export class Shard {
         phase.entriesLoaded = entries;
         this.#throwIfStopped();
       };
-      const logStart = (await loadMachine(store, shard, machine, { onProgress }))?.logStart;
-      this.#throwIfStopped();
-      await this.#withRoom(() => restoreLogStart(logStart, link.member, this.#replication));
-      return { machine, origin: "store", logStart: logStart?.bytes };
+      return await this.#fromStore(machine, await loadMachine(store, shard, machine, { onProgress }));
     } catch (error) {
       if (this.#isStopped) return undefined;
       // A stored log start that the log cannot decode counts as damage too.
-      if (!isDamage(error) || this.#isOnlyCopy || this.#isDisposable) throw error;
+      if (!isDamage(error) || this.#isDisposable) throw error;
+      const damage = (error as Error).message;
+      if (this.#isOnlyCopy) {
+        const repaired = await this.#repair(new StoreRepair(store, shard));
+        if (repaired === undefined && !this.#isStopped) throw error;
+        return repaired;
+      }
       this.#counts.storesRejected += 1;
-      const next = "The state is fetched again from another replica. If none has it, restore a backup";
-      this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${(error as Error).message}. ${next}`));
+      this.#options.onGivenUp?.(unusable(shard, damage));
       this.#machine = this.#newMachine();
-      this.#enter({ type: "fetching", wanted: this.#wanted(undefined, 0) });
+      this.#enter({ type: "fetching", wanted: { ...this.#wanted(undefined, 0), damage } });
       return undefined;
+    }
+  }
+
+  async #fromStore(machine: CounterMachine, manifest: Manifest | undefined): Promise<InitialState> {
+    this.#throwIfStopped();
+    await this.#withRoom(() => restoreLogStart(manifest?.logStart, this.#options.link.member, this.#replication));
+    return { machine, origin: "store", logStart: manifest?.logStart?.bytes };
+  }
+
+  /** Tries once to repair and load the stored state. Resolves to undefined if that is not possible at present. */
+  async #repair(repair: StoreRepair): Promise<InitialState | undefined> {
+    const machine = this.#newMachine();
+    this.#patches.preferNext();
+    try {
+      const manifest = await repair.attempt(machine, this.#fetchPatch, this.#stopped.signal);
+      return manifest && (await this.#fromStore(machine, manifest));
+    } catch (error) {
+      if (error instanceof QuipuError || this.#isStopped) return undefined;
+      throw error;
     }
   }
 
@@ -468,7 +495,8 @@ export class Shard {
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
       onDamage: () => this.#screenAndReportDamage(),
-      fetchCopy: (pins, signal) => this.#fetchCopy(pins, signal),
+      fetchPatch: this.#fetchPatch,
+      onUnrepaired: (attempts) => void this.#giveUpIfDisposable(attempts).catch((error: unknown) => this.#fail(error)),
       onFatal: (error) => {
         // Ignore the error of a checkpoint that was in progress when applying broke the state.
         if (machine.failure === undefined || error instanceof DiskError) this.#fail(error);
@@ -555,7 +583,8 @@ export class Shard {
     this.#counts.applyFailures += 1;
     this.#receiver.distrustFiles();
     this.#incarnation.checkpointer.abandon();
-    this.#enter({ type: "failed", failure, wanted: this.#wanted(undefined, failure.position) });
+    const damage = damagedFilesOf(this.machine)[0]?.damage?.message;
+    this.#enter({ type: "failed", failure, wanted: { ...this.#wanted(undefined, failure.position), damage } });
     this.#options.onApplyFailure?.(this.#options.shard, failure);
   }
 
@@ -570,28 +599,13 @@ export class Shard {
       replica.screenWith(undefined);
       return undefined;
     });
-    if (damage === undefined) return;
-    const error = new QuipuError("STORE_CORRUPT", damage);
-    if (this.#isDisposable) this.#fail(error);
-    else this.#options.onGivenUp?.(error);
+    if (damage !== undefined) this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", damage));
   }
 
-  /** Fetches the files of another replica for a repair, while this one serves. The end of the incarnation aborts it. */
-  async #fetchCopy(pins: Pins, signal: AbortSignal): Promise<Checkpoint | undefined> {
-    if (this.#isOnlyCopy || this.#isDisposable) return undefined;
-    const { link } = this.#options;
-    const cancel = (): void => this.#fetcher.cancel(stopping());
-    signal.addEventListener("abort", cancel);
-    try {
-      await this.#fetcher.fetch(peerAfter(link.peers(), link.member), this.machine.appliedLsn);
-      const copy = this.#receiver.received as Checkpoint;
-      pins.add(copy.retained);
-      return copy;
-    } finally {
-      signal.removeEventListener("abort", cancel);
-      await this.#receiver.clear();
-      this.#receiver.distrustFiles();
-    }
+  async #giveUpIfDisposable(attempts: number): Promise<void> {
+    if (!(await mayGiveUp(this.#options, attempts))) return;
+    const { damage } = this;
+    if (damage !== undefined && !this.#isStopped) this.#fail(new QuipuError("STORE_CORRUPT", damage));
   }
 
   /**
@@ -607,6 +621,7 @@ export class Shard {
   #halt(type: "stopping" | "stopped", reason?: QuipuError): void {
     const replica = this.#replica;
     this.#enter({ type });
+    this.#stopped.abort(stopping());
     this.#source.close();
     this.#fetcher.cancel(stopping());
     replica?.close(reason);
@@ -672,17 +687,28 @@ export class Shard {
     }
   }
 
-  /** Fetches snapshots until one is installed, or `isOver`. */
+  /** Fetches snapshots until one is installed, or `isOver`. Whenever no replica has one, it tries to repair the store. */
   async #fetchAndInstall(wanted: WantedSnapshot, isOver: () => boolean): Promise<InitialState | undefined> {
+    const [{ store, shard, clock }, { atLeast, damage }] = [this.#options, wanted];
+    const repair = new StoreRepair(store, shard);
     let installed: InitialState | undefined;
-    for (let { source } = wanted; installed === undefined && !isOver();) {
+    for (let [source, repairAtMs] = [wanted.source, -Infinity]; installed === undefined && !isOver();) {
       try {
         this.#requireRoom();
-        installed = await this.#install(await this.#fetcher.fetch(source, wanted.atLeast));
+        installed = await this.#install(await this.#fetcher.fetch(source, atLeast, damage !== undefined));
       } catch (error) {
         if (this.#isStopped) return undefined;
         if (!(error instanceof QuipuError)) throw error;
         if (isOver()) break;
+        if (error.code === "OVERLOADED" && damage !== undefined) {
+          this.#options.onGivenUp?.(unusable(shard, damage));
+          const startMs = clock.monotonicMs();
+          if (startMs < repairAtMs) continue;
+          installed = await this.#repair(repair);
+          // An attempt may read all files, so such attempts get at most half of the time.
+          repairAtMs = 2 * clock.monotonicMs() - startMs;
+          continue;
+        }
         if (isDamage(error)) {
           this.#counts.snapshotsRejected += 1;
           this.#receiver.distrustFiles();

@@ -8,13 +8,14 @@
  * The chunks have only the files that the previous checkpoint lacks. For the others, the manifest points to the chunks of
  * earlier uploads.
  */
+import { crc32 } from "node:zlib";
 import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { bytesOf, newNameHash } from "@quipu/store";
 import { z } from "zod";
 import { isDamage } from "../common/log-errors.ts";
 import type { OfferedSnapshot } from "./source.ts";
-import type { SnapshotBytes, SnapshotIdentity } from "./stream.ts";
+import { lengthBytes, type SnapshotBytes, type SnapshotIdentity } from "./stream.ts";
 
 export interface BlobCheckpointsOptions {
   readonly blobs: BlobStore;
@@ -105,6 +106,21 @@ export class BlobCheckpoints {
     return manifest;
   }
 
+  /** Reads all of an upload from the datastore, and compares it with its checksums. `pace` is awaited after each read. */
+  async isIntact(upload: number, pace?: (bytes: number) => Promise<void>): Promise<boolean> {
+    this.#manifests.delete(upload);
+    const manifest = await this.#readableManifest(upload);
+    if (manifest === undefined) return false;
+    const [head, ...files] = manifest.parts;
+    const pieces: Uint8Array[] = [];
+    await this.#readPart(head as Part, manifest.chunkBytes, (piece) => pieces.push(piece), pace);
+    let isIntact = crc32(Buffer.concat(pieces).subarray(lengthBytes)) === manifest.checksum;
+    for (const part of files) isIntact &&= await this.#hasItsHash(part, manifest.chunkBytes, pace);
+    // The next upload must not share a file without another look.
+    if (!isIntact) this.#checkedMs.clear();
+    return isIntact;
+  }
+
   /** Resolves to a chunk's worth of the snapshot from `offset` on, or to undefined if a part of that is missing. */
   async read({ chunkBytes, parts, totalBytes }: UploadManifest, offset: number): Promise<Uint8Array | undefined> {
     const pieces: Promise<Uint8Array | undefined>[] = [];
@@ -175,7 +191,7 @@ export class BlobCheckpoints {
       if (!this.#chunksOf(part, chunkBytes).every((name) => present.has(name))) continue;
       const [nowMs, lastMs] = [clock.monotonicMs(), this.#checkedMs.get(part.name) ?? -Infinity];
       const isDue = nowMs - lastMs >= checkIntervalMs;
-      if (isDue && !(await this.#isIntact(part, chunkBytes))) continue;
+      if (isDue && !(await this.#hasItsHash(part, chunkBytes))) continue;
       checkedMs.set(part.name, isDue ? nowMs : lastMs);
       shared.set(part.name, part);
     }
@@ -183,15 +199,26 @@ export class BlobCheckpoints {
     return shared;
   }
 
-  async #isIntact(part: Part, chunkBytes: number): Promise<boolean> {
+  async #hasItsHash(part: Part, chunkBytes: number, pace?: (bytes: number) => Promise<void>): Promise<boolean> {
     const hash = newNameHash();
+    await this.#readPart(part, chunkBytes, (piece) => hash.update(piece), pace);
+    return hash.digest("hex") === part.name;
+  }
+
+  /** Leaves out the chunks that are missing. */
+  async #readPart(
+    part: Part,
+    chunkBytes: number,
+    visit: (piece: Uint8Array) => void,
+    pace: ((bytes: number) => Promise<void>) | undefined,
+  ): Promise<void> {
     let from = part.offset % chunkBytes;
     for (const name of this.#chunksOf(part, chunkBytes)) {
       const chunk = await this.#options.blobs.get(name);
-      if (chunk !== undefined) hash.update(chunk.subarray(Math.max(0, from), from + part.bytes));
+      if (chunk !== undefined) visit(chunk.subarray(Math.max(0, from), from + part.bytes));
       from -= chunkBytes;
+      await pace?.(chunk?.length ?? 0);
     }
-    return hash.digest("hex") === part.name;
   }
 
   /** Writes a chunk, then pauses for the same time, so that other clients of the datastore are not blocked. */

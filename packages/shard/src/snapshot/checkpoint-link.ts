@@ -70,6 +70,18 @@ export class CheckpointLink implements SnapshotLink {
     if (this.#offered?.transfer === transfer) this.#giveUp(this.#offered);
   }
 
+  async hasIntactState(): Promise<boolean> {
+    const { blobs, published } = this.#options;
+    try {
+      for (const { upload } of published().toReversed()) if (await blobs.isIntact(upload)) return true;
+    } catch (error) {
+      if (error instanceof QuipuError) return false;
+      throw error;
+    }
+    // Without a checkpoint, the log has everything.
+    return published().length === 0;
+  }
+
   #giveUp(offer: Offer): void {
     const { published, onUnusable } = this.#options;
     offer.isUnusable = true;

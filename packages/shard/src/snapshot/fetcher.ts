@@ -50,6 +50,7 @@ const timeoutFactorMax = 4;
 
 interface Fetch {
   readonly atLeast: number;
+  readonly triesOnce: boolean;
   readonly resolve: (snapshot: FetchedSnapshot) => void;
   readonly reject: (error: unknown) => void;
   peer: MemberId;
@@ -63,6 +64,8 @@ interface Fetch {
   assembly: Assembly | undefined;
   /** Members tried since the last useful chunk. After a full round, the received part is discarded. */
   peersLeft: number;
+  /** Members tried in all, including those whose snapshots were damaged. */
+  membersFailed: number;
   /** Requested chunks, by offset. Before the first chunk has arrived, 0 stands for the first chunk of any snapshot. */
   readonly asked: Map<number, Asked>;
 }
@@ -83,13 +86,14 @@ export class SnapshotFetcher {
 
   /**
    * Fetches a snapshot at `atLeast` or later, first from `source`. Only one fetch at a time. Rejects if it is
-   * cancelled, or the chunks cannot be stored.
+   * cancelled, or the chunks cannot be stored. If it `triesOnce`, it rejects with OVERLOADED once all members have failed.
    */
-  fetch(source: MemberId, atLeast: number): Promise<FetchedSnapshot> {
+  fetch(source: MemberId, atLeast: number, triesOnce: boolean = false): Promise<FetchedSnapshot> {
     invariant(this.#fetch === undefined, "a second fetch started before the first one ended");
     return new Promise((resolve, reject) => {
       this.#fetch = {
         atLeast,
+        triesOnce,
         resolve,
         reject,
         peer: source,
@@ -97,6 +101,7 @@ export class SnapshotFetcher {
         silentSinceMs: this.#options.clock.monotonicMs(),
         assembly: undefined,
         peersLeft: 0,
+        membersFailed: 0,
         asked: new Map(),
       };
       this.#askMore(this.#fetch);
@@ -204,7 +209,7 @@ export class SnapshotFetcher {
       const fetch = this.#fetch;
       if (fetch === undefined) return;
       this.#tick(fetch);
-      this.#tickLater();
+      if (this.#fetch !== undefined) this.#tickLater();
     });
   }
 
@@ -214,6 +219,8 @@ export class SnapshotFetcher {
     // The disk is slow, not the member.
     if (fetch.asked.size === 0) fetch.silentSinceMs = nowMs;
     if (nowMs - fetch.silentSinceMs >= settings.peerTimeoutMs) this.#nextPeer(fetch);
+    if (fetch.triesOnce && fetch.membersFailed >= Math.max(this.#options.link.peers().length, 1))
+      return this.cancel(new QuipuError("OVERLOADED", "no member has a snapshot"));
     for (const [offset, { atMs, times }] of fetch.asked) {
       if (nowMs - atMs < settings.chunkTimeoutMs * Math.min(2 ** times, timeoutFactorMax)) continue;
       this.#counts.repeats += 1;
@@ -226,6 +233,7 @@ export class SnapshotFetcher {
     const peers = this.#options.link.peers().filter((peer) => peer !== this.#options.link.member);
     this.#counts.peersLeft += 1;
     fetch.peersLeft += 1;
+    fetch.membersFailed += 1;
     // No member has the same snapshot, or none answers: start again with any snapshot.
     if (fetch.peersLeft >= Math.max(peers.length, 1)) fetch.assembly = undefined;
     fetch.peer = peerAfter(peers, fetch.peer);

@@ -49,6 +49,7 @@ export type ShardMessageType =
   | "snapshotRequest"
   | "snapshotChunk"
   | "snapshotRefused"
+  | "patch"
   | "stateHash"
   | "stored"
   | "serviceAppend"
@@ -77,4 +78,6 @@ export interface ShardLink {
 export interface SnapshotLink extends Pick<ShardLink, "member" | "peers" | "send" | "handle"> {
   /** Called when the bytes of a transfer do not match their checksums. */
   onDamaged?(transfer: number): void;
+  /** Resolves to true if a new replica could get a state from here. It reads that state. */
+  hasIntactState?(): Promise<boolean>;
 }

@@ -19,7 +19,7 @@ import {
   type StateStore,
 } from "@quipu/store";
 
-const lengthBytes = 4;
+export const lengthBytes = 4;
 /** The manifest of ten thousand files is shorter. */
 const manifestBytesMax = 4 * 1024 * 1024;
 

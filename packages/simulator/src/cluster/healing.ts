@@ -22,6 +22,7 @@ import type { ClusterHost } from "./host.ts";
 import type { Load } from "./load.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import { type DirectedLink, drawLastingCut, shuffled } from "./partitions.ts";
+import { scatter } from "./scattered-damage.ts";
 import type { ClusterService } from "./service.ts";
 import { SicknessTrial } from "./sickness-trial.ts";
 import type { Standing } from "./standing.ts";
@@ -54,7 +55,7 @@ export interface HealingOptions {
 
 /** The time that healing may take, excluding the quiet time, before the run counts as stuck. */
 const healingMsMax = 57_000;
-/** A merge needs a free group in the write-ahead log. Runs have few, and old ones are kept this long for a standby. */
+/** Old records are kept this long for a standby. A merge waits for one of their few groups, and a damaged segment for its trim. */
 const keptForStandbyMs = 60_000;
 /** The quiet time: the cluster must still be converged after it. */
 const quietMs = 3_000;
@@ -78,6 +79,7 @@ export class Healing {
   #step: Step = "resolving";
   #sinceUs = 0;
   #hasDamaged = false;
+  #hasDamagedLogs = false;
   /** True if the cluster was converged after the last quiet time. A single node then trusts its clock. */
   #wasQuiet = false;
   /** The host that is paused until it is evicted. Null once it has woken up. */
@@ -121,7 +123,8 @@ export class Healing {
   checkTime(): void {
     if (this.#step === "sick") return;
     const { scheduler, hosts, load, standing, chains, histories, growth, swarm } = this.#options;
-    const msMax = healingMsMax + this.#quietMs + (swarm.merges > 0 && swarm.isFollowed ? keptForStandbyMs : 0);
+    const needsTrim = swarm.merges > 0 || this.#hasDamagedLogs;
+    const msMax = healingMsMax + this.#quietMs + (needsTrim && swarm.isFollowed ? keptForStandbyMs : 0);
     // Clients that were refused for a time in doubt can only finish once the clock is trusted.
     const doubtMs = this.#options.effects.get("refused for a time in doubt") > 0 ? quietAloneMs : 0;
     // A node is evicted late if it has just refuted a suspicion, or after an outage of the datastore.
@@ -258,11 +261,38 @@ export class Healing {
     return false;
   }
 
-  /** Damages a state file before the last requests. During the faults, the other nodes are seldom sound enough for that. */
+  /**
+   * Damages files before the last requests: on all nodes in different places if that is possible, or else on one. During
+   * the faults, the other nodes are seldom sound enough for that.
+   */
   #damageOnce(): void {
-    const { swarm, random } = this.#options;
+    const { swarm, random, chains } = this.#options;
     if (swarm.badBlocks === 0 || this.#hasDamaged) return;
-    const [host, ...others] = shuffled(this.#living, random);
+    const living = this.#living;
+    const areSound = living.length > 1 && !living.some(({ isUnsound }) => isUnsound);
+    const places = areSound
+      ? scatter(
+          living.map(({ disks }) => disks.disk),
+          0,
+          random,
+        )
+      : undefined;
+    // A log on one node is read from its files, and not only from memory.
+    if (areSound && !swarm.isInDatastore && !chains.isKeptAlone && random.chance(1, 2)) {
+      for (const host of living) {
+        const place = host.disks.placeInLog(random);
+        if (place !== undefined) host.damageAt(place);
+      }
+      this.#hasDamaged = this.#hasDamagedLogs = true;
+      living[0]?.met("logs of all nodes damaged");
+    }
+    if (places !== undefined) {
+      for (const [at, place] of places.entries()) living[at]?.damageAt(place);
+      this.#hasDamaged = true;
+      living[0]?.met("all replicas damaged");
+    }
+    if (this.#hasDamaged) return;
+    const [host, ...others] = shuffled(living, random);
     // Shard 0 is on every node.
     this.#hasDamaged = others.some(({ isUnsound }) => !isUnsound) && host?.damageBlock(0) === true;
   }

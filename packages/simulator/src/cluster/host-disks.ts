@@ -6,6 +6,7 @@ import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
 import { storeOn } from "../state-store.ts";
 import type { DiskImage } from "./disk-past.ts";
 import { durableFiles } from "./durable-store.ts";
+import type { Place } from "./scattered-damage.ts";
 
 export interface HostDisksOptions {
   readonly split: () => Random;
@@ -18,8 +19,8 @@ export interface HostDisksOptions {
 export class HostDisks implements DiskImage {
   readonly #options: HostDisksOptions;
   disk: SimulatedDisk;
-  /** The first wrong byte that {@link HostDisks.damageBlock} has left. */
-  #bad: { readonly path: string; readonly at: number; readonly byte: number | undefined } | undefined;
+  /** The first wrong byte of each bad block. */
+  readonly #bad: { readonly path: string; readonly at: number; readonly byte: number | undefined }[] = [];
 
   constructor(options: HostDisksOptions) {
     this.#options = options;
@@ -71,17 +72,43 @@ export class HostDisks implements DiskImage {
     if (path === undefined) return undefined;
     const bytes = this.disk.bytes(path);
     const at = random.chance(1, 2) ? 0 : random.below(bytes.length);
-    const wrong = bytes.slice(at, at + (random.chance(1, 4) ? 1 : 4_096)).map((byte) => byte ^ 1);
+    return this.#invert(path, at, random.chance(1, 4) ? 1 : 4_096);
+  }
+
+  /** Damages one byte of the place, or the rest of it from there on. Returns a description. */
+  damageAt(random: Random, { path, start, end }: Place): string {
+    const at = start + random.below(end - start);
+    return this.#invert(path, at, random.chance(1, 2) ? 1 : end - at);
+  }
+
+  /** Returns the durable frames of a segment of the write-ahead log. */
+  placeInLog(random: Random): Place | undefined {
+    const places = this.disk
+      .paths()
+      .filter((path) => /^wal\/wal-\d+$/.test(path))
+      .map((path) => ({
+        path,
+        start: 0,
+        end: Math.min(4_096, this.disk.durable(path)?.findLastIndex((byte) => byte !== 0) ?? 0),
+      }))
+      .filter(({ end }) => end > 0);
+    return places[random.below(Math.max(1, places.length))];
+  }
+
+  #invert(path: string, at: number, length: number): string {
+    const wrong = this.disk
+      .bytes(path)
+      .slice(at, at + length)
+      .map((byte) => byte ^ 1);
     this.disk.overwrite(path, at, wrong);
-    this.#bad = { path, at, byte: wrong[0] };
+    this.#bad.push({ path, at, byte: wrong[0] });
     return `${wrong.length} wrong bytes at ${at} of ${path}`;
   }
 
-  /** True until the file that {@link HostDisks.damageBlock} has damaged is replaced, or no manifest names it. */
+  /** True until each file with a bad block is replaced or deleted, or no manifest names it. */
   get hasBadBlock(): boolean {
-    if (this.#bad === undefined) return false;
-    const { path, at, byte } = this.#bad;
-    return this.disk.durable(path)?.[at] === byte && durableFiles(this.disk, false).includes(path);
+    const isUsed = (path: string): boolean => path.startsWith("wal/") || durableFiles(this.disk, false).includes(path);
+    return this.#bad.some(({ path, at, byte }) => this.disk.durable(path)?.[at] === byte && isUsed(path));
   }
 
   #newDisk(): SimulatedDisk {

@@ -30,6 +30,7 @@ import { LoneDisk } from "./lone-disk.ts";
 import type { Fullness, NodeUnderTest } from "./node-under-test.ts";
 import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
+import type { Place } from "./scattered-damage.ts";
 import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
@@ -617,6 +618,13 @@ export class ClusterHost {
     this.met("bad block");
     this.#around.note(`node ${this.node}: ${text}`);
     return true;
+  }
+
+  /** Damages a place in a file under the running node. */
+  damageAt(place: Place): void {
+    this.#hadBadBlock = true;
+    this.met("bad block");
+    this.#around.note(`node ${this.node}: ${this.disks.damageAt(this.#random, place)}`);
   }
 
   /**

@@ -8,8 +8,9 @@ import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { FileContent, Horizon } from "../format/jobs.ts";
-import { bytesOf, type Checkpoint, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
-import { isStoreDamage, type StateFile } from "../format/state-file.ts";
+import { bytesOf, entriesIn, filesOf, type Manifest } from "../format/manifest.ts";
+import { intervalOf, isStoreDamage, type StateFile } from "../format/state-file.ts";
+import type { Hole } from "../repair/block-file.ts";
 import {
   liveEntriesOf,
   compactedBytesOf,
@@ -17,6 +18,7 @@ import {
   type Span,
   stateCompactions,
 } from "./compaction-policy.ts";
+import { type FetchPatch, fetchPatches, findHoles, writePatched } from "./repair.ts";
 import { retainedFilesOf } from "./write.ts";
 
 export interface CompactorOptions {
@@ -26,13 +28,15 @@ export interface CompactorOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Returns true while a split child that is in no store yet may be using the machine's files. */
   readonly isHeld: () => boolean;
-  /** Called with a damaged file, and again from time to time while the manifest names it. */
-  readonly onDamage: (file: StateFile, error: QuipuError) => void;
   /**
-   * Copies the files of another replica's checkpoint to the store, and pins them. Its position is not below the machine's
-   * at the time of the call. Resolves to undefined if there is no other replica.
+   * Called with a damaged file, and again from time to time while the manifest names it. `file` is undefined for the
+   * manifest itself, which is written again at once.
    */
-  readonly fetchCopy?: ((pins: Pins, signal: AbortSignal) => Promise<Checkpoint | undefined>) | undefined;
+  readonly onDamage: (file: StateFile | undefined, error: QuipuError) => void;
+  /** Absent if there are no other replicas. */
+  readonly fetchPatch?: FetchPatch | undefined;
+  /** Called after each attempt that has left a file of retained entries damaged, with their number in a row. */
+  readonly onUnrepaired?: ((attempts: number) => void) | undefined;
   /** Called with any other failure. The work is tried again later. */
   readonly onFailure: (error: unknown) => void;
 }
@@ -64,6 +68,8 @@ const retryMsMin = 1_000;
 const retryMsMax = 60_000;
 /** The shortest interval between checks that copies of the state ask for. */
 const scrubIntervalMsMin = 600_000;
+/** The longest pause between two attempts at a repair. */
+const repairPauseMsMax = 8_000;
 const heldPauseMs = 50;
 /** The interval at which lasting damage is reported, so that it stays in the status. */
 const damageReportMs = 5_000;
@@ -85,6 +91,11 @@ export class Compactor {
   #nextScrubMs: number;
   #nextReportMs = -Infinity;
   #hasDamage = false;
+  /** True if the present round looks for damage that is suspected, or may be from before the start. It has no pauses. */
+  #isUrgent = true;
+  /** The holes of the damaged files, by the error that has reported each. */
+  readonly #holes = new WeakMap<QuipuError, readonly Hole[]>();
+  #failedRepairs = 0;
 
   constructor(options: CompactorOptions) {
     this.#options = options;
@@ -107,7 +118,7 @@ export class Compactor {
     // The load has read the other files.
     this.#toVerify = new Set(retainedFilesOf(options.machine).map(({ file }) => file.name));
     for (const open of retainedFilesOf(options.machine)) open.isUnchecked = true;
-    this.#nextScrubMs = options.clock.monotonicMs() + options.store.settings.scrubIntervalMs;
+    this.#nextScrubMs = options.clock.monotonicMs() + options.store.scrubIntervalMs;
   }
 
   /** The stored horizon with the slots that the shard has imported since, because the newest file may have those. */
@@ -138,7 +149,7 @@ export class Compactor {
   poll(): void {
     const nowMs = this.#options.clock.monotonicMs();
     if (this.#horizon === undefined) return;
-    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs;
+    this.#scrubbing.mayHaveWork ||= nowMs >= this.#nextScrubMs || this.#toVerify.size > 0;
     const hadDamage = this.#hasDamage;
     this.#repairing.mayHaveWork = this.#hasDamage = this.#report();
     // Compactions have skipped the damaged files.
@@ -205,7 +216,11 @@ export class Compactor {
       const inputs = files.slice(...span);
       const dropsDeletions = span[0] === 0 || store.failpoint === "compaction-drops-deletions";
       const outputBytes = dropsDeletions ? compactedBytesOf(inputs, machine.memoryBytes) : bytesOf(inputs);
-      return { inputBytes: bytesOf(inputs), outputBytes, content: { from: inputs, dropsDeletions } };
+      return {
+        inputBytes: bytesOf(inputs),
+        outputBytes,
+        content: { from: inputs, dropsDeletions, interval: intervalOf(inputs) },
+      };
     });
     if (compaction === undefined) return false;
     const { span } = compaction;
@@ -229,57 +244,65 @@ export class Compactor {
       const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(slots), 0);
       const from = live.map(({ file }) => file);
       const outputBytes = (bytesOf(from) * expected) / Math.max(1, entriesIn(from));
-      const content = { from, dropsDeletions: true, retained: { ...horizon, expected } };
+      const content = { from, dropsDeletions: true, interval: intervalOf(from), retained: { ...horizon, expected } };
       return { inputBytes: bytesOf(from), outputBytes, content };
     });
     if (compaction === undefined) return false;
     const inputs = files.slice(...compaction.span);
     pins.add(inputs.map(({ file }) => file));
-    await this.#replaceRetained(inputs, compaction, pins);
+    await this.#replaceRetained(inputs, compaction.inputBytes === 0 ? [] : await this.#write(compaction, pins));
     return true;
   }
 
-  /**
-   * Writes damaged files of retained entries again, from the files of another replica (docs/design/storage.md#damage).
-   * Those are divided differently, so the filter of each damaged file selects its keys.
-   */
+  /** Writes damaged files of retained entries again (docs/design/storage.md#repairs). */
   async #repair(pins: Pins): Promise<boolean> {
-    const { store, machine } = this.#options;
+    const { machine, clock, onUnrepaired } = this.#options;
     const damaged = damagedFilesOf(machine);
-    if (damaged.length === 0) return false;
-    // The other replicas may be away for long, and waiting for them must not keep other shards from compacting.
-    store.compactions--;
-    const copy = await this.#olderCopy(pins).finally(() => store.compactions++);
-    if (copy === undefined) return false;
-    // If the copy has the same file, that has replaced the damaged one already. This makes it durable.
-    await this.#update(() => ({}));
-    for (const open of damaged.filter(({ damage }) => damage !== undefined)) {
-      const retained = { ...this.#safeHorizon, expected: open.entries };
-      const from = copy.retained;
-      const content = { from, dropsDeletions: true, retained, onlyKeysOf: open.indexBytes };
-      // A repair may use the reserve of the disk.
-      await this.#replaceRetained([open], { content, inputBytes: bytesOf(from), outputBytes: open.file.bytes }, pins);
-    }
-    return true;
+    pins.add(damaged.map(({ file }) => file));
+    let isRepaired = true;
+    for (const open of damaged) if (!(await this.#slowly(() => this.#repairFile(open, pins)))) isRepaired = false;
+    this.#failedRepairs = isRepaired ? 0 : this.#failedRepairs + 1;
+    if (isRepaired) return false;
+    const pauseMs = Math.min(repairPauseMsMax, retryMsMin * 2 ** (this.#failedRepairs - 1));
+    this.#repairing.notBeforeMs = clock.monotonicMs() + pauseMs;
+    this.#repairing.mayHaveWork = false;
+    onUnrepaired?.(this.#failedRepairs);
+    return false;
   }
 
-  /** Fetches a copy, and waits until the stored state is as new. A replay must not find entries of its own future. */
-  async #olderCopy(pins: Pins): Promise<Checkpoint | undefined> {
-    const { store, shard, clock, fetchCopy } = this.#options;
-    const { signal } = this.#abort;
-    signal.throwIfAborted();
-    const copy = await fetchCopy?.(pins, signal);
-    while (((await store.manifest(shard))?.position ?? 0) < (copy?.position ?? 0)) {
+  /** Resolves to false if the other replicas cannot fill the holes at present. */
+  async #repairFile(open: OpenRetainedFile, pins: Pins): Promise<boolean> {
+    const { store, shard, clock, fetchPatch = () => Promise.resolve(undefined) } = this.#options;
+    const [{ file, damage }, { signal }] = [open, this.#abort];
+    if (damage === undefined) return true;
+    const options = { store, fetchPatch, pins, signal };
+    const holes = this.#holes.get(damage) ?? (await findHoles(store, file, signal));
+    this.#holes.set(damage, holes);
+    const patches = await fetchPatches(options, file, holes, Number.MAX_SAFE_INTEGER);
+    if (patches === undefined) return false;
+    // A replay must not find entries of its own future.
+    while (((await store.manifest(shard))?.position ?? 0) < patches.position) {
       await sleep(clock, heldPauseMs);
       signal.throwIfAborted();
     }
-    return copy;
+    // If the rest fails, the file may have further holes.
+    this.#holes.delete(damage);
+    await this.#replaceRetained([open], await writePatched(options, file, holes, patches.files, this.#safeHorizon));
+    store.scrubber.countRepair();
+    return true;
   }
 
-  /** Replaces adjacent files by a new one, unless other work has replaced one of them meanwhile. */
-  async #replaceRetained(inputs: readonly OpenRetainedFile[], compaction: Compaction, pins: Pins): Promise<void> {
+  /** Runs work that mostly waits, and so must not keep other shards from compacting. */
+  async #slowly<Result>(action: () => Promise<Result>): Promise<Result> {
+    const { store } = this.#options;
+    store.compactions--;
+    return await action().finally(() => store.compactions++);
+  }
+
+  /** Replaces adjacent files by the `written` ones, unless other work has replaced one of them meanwhile. */
+  async #replaceRetained(inputs: readonly OpenRetainedFile[], written: readonly StateFile[]): Promise<void> {
     const { store, machine } = this.#options;
-    const output = await store.openRetained(compaction.inputBytes === 0 ? [] : await this.#write(compaction, pins));
+    const output = await store.openRetained(written);
     let after: readonly OpenRetainedFile[] = [];
     let dropped = 0;
     const change = (present: Manifest): Partial<Manifest> => {
@@ -331,16 +354,13 @@ export class Compactor {
 
   async #scrub(manifest: Manifest, pins: Pins): Promise<boolean> {
     const { store, machine, clock, onDamage } = this.#options;
-    const [files, nowMs] = [filesOf(manifest), clock.monotonicMs()];
-    if (nowMs >= this.#nextScrubMs) {
-      this.#toVerify = new Set(files.map(({ name }) => name));
-      this.#scrubbedMs = nowMs;
-      this.#nextScrubMs = nowMs + store.settings.scrubIntervalMs;
-    }
+    const files = filesOf(manifest);
+    if (clock.monotonicMs() >= this.#nextScrubMs) return await this.#beginRound(files);
     const file = files.find(({ name }) => this.#toVerify.has(name));
-    if (file === undefined) return false;
+    if (file === undefined) this.#toVerify.clear();
+    if (file === undefined || (!this.#isUrgent && store.scrubber.isBusy)) return false;
     pins.add([file]);
-    await store.verify(file, this.#abort.signal).catch((error: unknown) => {
+    await this.#verify(file).catch((error: unknown) => {
       if (!isStoreDamage(error)) throw error;
       if (file.index !== undefined) this.#report();
       else if (!this.#abort.signal.aborted) onDamage(file, error);
@@ -348,6 +368,30 @@ export class Compactor {
     this.#toVerify.delete(file.name);
     for (const open of retainedFilesOf(machine)) if (open.file.name === file.name) open.isUnchecked = false;
     return true;
+  }
+
+  /** Notes the files to check, and checks the manifest. */
+  async #beginRound(files: readonly StateFile[]): Promise<true> {
+    const { store, shard, clock, onDamage } = this.#options;
+    // A round that has not ended goes on, or its last files might never be read.
+    if (this.#toVerify.size === 0 || this.#nextScrubMs === -Infinity) {
+      this.#isUrgent = this.#nextScrubMs === -Infinity;
+      this.#toVerify = new Set(files.map(({ name }) => name));
+    }
+    this.#scrubbedMs = clock.monotonicMs();
+    this.#nextScrubMs = this.#scrubbedMs + store.scrubIntervalMs;
+    const damage = await store.checkManifest(shard);
+    if (damage === undefined) return true;
+    onDamage(undefined, damage);
+    await this.#update(() => ({}));
+    store.scrubber.countRepair();
+    return true;
+  }
+
+  #verify(file: StateFile): Promise<void> {
+    const [{ store, clock }, { signal }] = [this.#options, this.#abort];
+    if (this.#isUrgent) return store.verify(file, signal);
+    return this.#slowly(() => store.scrubber.run(clock, (pace) => store.verify(file, signal, pace)));
   }
 }
 

@@ -10,7 +10,7 @@ import type { OpenRetainedFile } from "../files/retained-file.ts";
 import type { Pins, StateStore } from "../files/state-store.ts";
 import type { Horizon } from "../format/jobs.ts";
 import { entriesIn, type Manifest, type StoredLogStart } from "../format/manifest.ts";
-import type { StateFile } from "../format/state-file.ts";
+import { intervalOf, type StateFile } from "../format/state-file.ts";
 
 export interface WriteOptions {
   /** The log start for the machine's present position. */
@@ -71,20 +71,25 @@ export async function writeCheckpoint(
   const { logStart, children, pause, signal } = options;
   const frozen = machine.freezeChanges();
   const [stateHash, horizon, pins] = [machine.stateHash(), horizonOf(machine), store.pin()];
+  const inMemory = frozen.memtables.reduce((sum, { size }) => sum + size, 0);
+  const older = retainedFilesOf(machine).map(({ file }) => file);
+  const interval = { after: intervalOf(older).upTo, upTo: machine.retained.dropped + entriesIn(older) + inMemory };
   let isWritten = false;
   try {
     const changes = await writeChanges(store, frozen, pins, options);
     const added: OpenRetainedFile[] = [];
     for (const { bytes, size } of frozen.memtables) {
-      const content = { from: bytes.slice(), dropsDeletions: true, retained: { ...horizon, expected: size } };
+      const content = { from: bytes.slice(), dropsDeletions: true, interval, retained: { ...horizon, expected: size } };
       added.push(...(await store.openRetained(await store.write(content, pins))));
     }
-    const dropped = frozen.memtables.reduce((sum, { size }) => sum + size, 0) - entriesIn(added);
+    const dropped = inMemory - entriesIn(added);
     // A compaction may replace older files at any time before it is this update's turn.
     const allRetained = (): readonly OpenRetainedFile[] => [...retainedFilesOf(machine), ...added];
     const change = (present: Manifest | undefined): Manifest => {
       signal?.throwIfAborted();
-      const files = frozen.isWhole ? changes : [...(present?.files ?? []), ...changes];
+      const before = frozen.isWhole ? undefined : present;
+      const changed = { after: before?.position ?? 0, upTo: frozen.position };
+      const files = [...(before?.files ?? []), ...changes.map((file) => ({ ...file, interval: changed }))];
       return {
         position: frozen.position,
         dropped: machine.retained.dropped + dropped,

@@ -9,8 +9,8 @@ export interface StoreSettings {
   readonly compactionWidth: number;
   /** Below this size, a file is cheap to write again and to back up again. */
   readonly smallFileBytes: number;
-  /** The interval at which all files are compared with their names. */
-  readonly scrubIntervalMs: number;
+  /** The interval at which the files of a small store are compared with their names. */
+  readonly scrubIntervalMsMin: number;
 }
 
 export const defaultStoreSettings: StoreSettings = {
@@ -18,7 +18,7 @@ export const defaultStoreSettings: StoreSettings = {
   runBytes: 8 * 1024 * 1024,
   compactionWidth: 4,
   smallFileBytes: 1024 * 1024,
-  scrubIntervalMs: 24 * 3_600_000,
+  scrubIntervalMsMin: 60_000,
 };
 
 /** Deliberate bugs, which the simulator must catch (docs/testing.md). */

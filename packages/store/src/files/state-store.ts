@@ -31,6 +31,7 @@ import {
 import { type DiskRoom, CompactionRoom } from "./compaction-room.ts";
 import { ReadSlots } from "./read-slots.ts";
 import { OpenRetainedFile } from "./retained-file.ts";
+import { Scrubber, type ScrubPace } from "./scrubber.ts";
 import { defaultStoreSettings, type StoreFailpoint, type StoreSettings } from "./settings.ts";
 
 export interface StateStoreOptions {
@@ -85,6 +86,8 @@ const manifestPattern = /^shard-(\d+)$/;
 const unfinishedPrefix = "unfinished-";
 /** The size of the pieces in which a file is copied. */
 const copyBytes = 1024 * 1024;
+/** Opening the files of a shard costs a scrub as much as reading so many bytes. */
+const shardScrubBytes = 1024 * 1024;
 
 /**
  * All methods that write reject with DISK_FULL or DATA_DIRECTORY_LOST, which may pass, or with a DiskError, which is
@@ -97,10 +100,13 @@ export class StateStore {
   /** The number of compactions in progress, of all shards. */
   compactions = 0;
   readonly room: CompactionRoom | undefined;
+  readonly scrubber: Scrubber;
   readonly #runJob: JobRunner;
   readonly #shards = new Map<number, ShardEntry>();
   /** The names of the state files and unfinished files on the disk, except those that are being written. */
   readonly #present = new Set<string>();
+  /** The names of those that a check has found damaged. */
+  readonly #damaged = new Set<string>();
   readonly #pinCounts = new Map<string, number>();
   readonly #open = new Map<string, OpenRetainedFile>();
   readonly #readSlots = new ReadSlots();
@@ -116,6 +122,7 @@ export class StateStore {
     this.disk = disk;
     this.room = options.readRoom && new CompactionRoom(options.readRoom);
     this.settings = { ...defaultStoreSettings, ...options.settings };
+    this.scrubber = new Scrubber(this.settings.scrubIntervalMsMin);
     this.failpoint = options.failpoint;
     this.#runJob = options.runJob ?? ((job, signal) => runJob(disk, job, signal));
   }
@@ -126,6 +133,21 @@ export class StateStore {
       this.#isClosed = true;
       for (const open of this.#open.values()) await open.close();
     });
+  }
+
+  /** The time between two scrubs of a shard's files. */
+  get scrubIntervalMs(): number {
+    const bytes = [...this.#shards.keys()].reduce((sum, shard) => sum + shardScrubBytes + this.bytesOf(shard), 0);
+    return this.scrubber.intervalMsFor(bytes);
+  }
+
+  /** `damagedFiles` counts what is known to be damaged and is still in use, on the whole node. */
+  get scrubStatus(): Readonly<Record<"bytesRead" | "damagedFiles" | "filesRepaired", number>> {
+    const { bytesRead, filesRepaired, otherDamaged } = this.scrubber;
+    const open = [...this.#open].flatMap(([name, { damage }]) => (damage === undefined ? [] : name));
+    const manifests = [...this.#shards.values()].filter(({ manifest }) => manifest instanceof QuipuError);
+    const damagedFiles = new Set([...open, ...this.#damaged]).size + manifests.length + otherDamaged;
+    return { bytesRead, damagedFiles, filesRepaired };
   }
 
   // Manifests
@@ -278,17 +300,28 @@ export class StateStore {
   }
 
   async #readManifest(shard: number): Promise<void> {
+    const manifest = await this.#storedManifest(shard);
+    if (manifest instanceof QuipuError) this.#entryOf(shard).manifest = manifest;
+    else this.#set(this.#entryOf(shard), manifest);
+  }
+
+  /** Resolves to the reason why the shard's manifest cannot be read from the disk any more, if there is one. */
+  async checkManifest(shard: number): Promise<QuipuError | undefined> {
+    const manifest = await this.#entryOf(shard).changes.run(() => this.#storedManifest(shard).catch(translate));
+    return manifest instanceof QuipuError ? manifest : undefined;
+  }
+
+  async #storedManifest(shard: number): Promise<Manifest | QuipuError> {
     const file = await this.disk.open(manifestPath(shard), { create: "no" });
     try {
       const bytes = new Uint8Array(await file.size());
       await file.read(bytes, 0).catch((error: unknown) => readFailed(error, { name: `shard-${shard}` }, 0));
       const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
-      if (named !== shard)
-        throw new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
-      this.#set(this.#entryOf(shard), manifest);
+      if (named === shard) return manifest;
+      return new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
     } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-      this.#entryOf(shard).manifest = error;
+      if (error instanceof QuipuError) return error;
+      throw error;
     } finally {
       await file.close();
     }
@@ -334,13 +367,20 @@ export class StateStore {
     return this.#present.has(name);
   }
 
-  /** Reads a pinned file completely. Rejects with STORE_CORRUPT if it is missing or damaged. */
-  async verify(file: StateFile, signal?: AbortSignal): Promise<void> {
-    await this.#runJob({ type: "verify", path: pathOf(file), file }, signal).catch((error: unknown) => {
-      const open = this.#open.get(file.name);
-      if (open !== undefined && isStoreDamage(error)) open.damage ??= error;
-      translate(error);
-    });
+  /**
+   * Reads a pinned file completely. Rejects with STORE_CORRUPT if it is missing or damaged. With `pace`, the calling thread
+   * reads it in slices, so that an idle node starts no other thread.
+   */
+  async verify(file: StateFile, signal?: AbortSignal, pace?: ScrubPace): Promise<void> {
+    const job = { type: "verify", path: pathOf(file), file } as const;
+    await (pace === undefined ? this.#runJob(job, signal) : runJob(this.disk, job, signal, pace)).catch(
+      (error: unknown) => {
+        const open = this.#open.get(file.name);
+        if (open !== undefined && isStoreDamage(error)) open.damage ??= error;
+        else if (isStoreDamage(error) && this.#pinCounts.has(file.name)) this.#damaged.add(file.name);
+        translate(error);
+      },
+    );
   }
 
   /** Begins to receive a file, and pins it. Resolves to undefined if the store has a good copy already. */
@@ -429,6 +469,7 @@ export class StateStore {
     return this.#names.run(async () => {
       await this.disk.rename(path, pathOf(file));
       this.#present.add(file.name);
+      this.#damaged.delete(file.name);
       await this.#open.get(file.name)?.close(await openStateFile(this.disk, file));
     });
   }
@@ -437,6 +478,7 @@ export class StateStore {
   async #deleteUnused(names: Iterable<string>): Promise<void> {
     const unused = [...names].filter((name) => !this.#pinCounts.has(name));
     if (unused.length === 0) return;
+    for (const name of unused) this.#damaged.delete(name);
     await this.#names.run(async () => {
       for (const name of unused) {
         if (this.#isClosed || this.#pinCounts.has(name) || !this.#present.delete(name)) continue;

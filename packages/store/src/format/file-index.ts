@@ -1,7 +1,7 @@
 /**
  * The index of a file of retained entries. It is all that a node keeps of them in memory: about 3.3 bytes for each.
  *
- *     u32 words of the filter | u32 blocks | u32 epoch | u32 0 | filter |
+ *     u32 words of the filter | u32 blocks | u32 epoch | u32 end of the interval | filter |
  *     f64 head of each block's first key | f64 offset of each block | counts
  *
  * The filter is a split block Bloom filter (Putze, Sanders and Singler, 2007): a key has one bit in each of eight
@@ -70,9 +70,9 @@ export class IndexBuilder {
     this.#counts.add(entry, this.#nowMs);
   }
 
-  /** Returns the bytes of the index, in pieces. With the epoch in it, files of one name have one description. */
-  finish(epoch: number): readonly Uint8Array[] {
-    const head = Uint32Array.of(this.#filter.length, this.#heads.length, epoch, 0);
+  /** Returns the bytes of the index, in pieces. With the epoch and the interval in it, files of one name have one description. */
+  finish(epoch: number, upTo: number): readonly Uint8Array[] {
+    const head = Uint32Array.of(this.#filter.length, this.#heads.length, epoch, upTo);
     const numbers = [head, this.#filter, Float64Array.from(this.#heads), Float64Array.from(this.#offsets)];
     const counts: StoredCounts = [...this.#counts.groups].map(([group, periods]) => [group, [...periods.values()]]);
     return [...numbers.map(({ buffer }) => new Uint8Array(buffer)), new TextEncoder().encode(JSON.stringify(counts))];

@@ -5,10 +5,19 @@
 import { type Disk, QuipuError } from "@quipu/core";
 import { type Slots, SlotSet } from "@quipu/routing";
 import { EntryCursor } from "@quipu/tables/common/store-entry";
-import { endOf, keyHashOffset } from "@quipu/tables/retained/retained-entry";
-import { FileIndex, IndexBuilder } from "./file-index.ts";
+import { endOf } from "@quipu/tables/retained/retained-entry";
+import { IndexBuilder } from "./file-index.ts";
 import { filesOn, readNewest } from "./reader.ts";
-import { damagedAt, NewFile, newNameHash, openStateFile, readFailed, type StateFile, u32At } from "./state-file.ts";
+import {
+  damagedAt,
+  type FilePart,
+  type Interval,
+  NewFile,
+  newNameHash,
+  openStateFile,
+  readFailed,
+  type StateFile,
+} from "./state-file.ts";
 import { sortEntries } from "./sort.ts";
 import { FileWriter } from "./writer.ts";
 
@@ -24,13 +33,12 @@ export interface Horizon {
 /** The content of a new file. */
 export interface FileContent {
   /** Entries in any order, in a buffer that the job takes over; or files, oldest first. */
-  readonly from: Uint8Array<ArrayBuffer> | readonly StateFile[];
+  readonly from: Uint8Array<ArrayBuffer> | readonly FilePart[];
   /** True if no older file has entries that deletions must hide. */
   readonly dropsDeletions: boolean;
   /** Set for a file of retained entries. `expected` estimates how many it will have. */
   readonly retained?: Horizon & { readonly expected: number };
-  /** The index of a damaged file that this one replaces. Only the entries that pass its filter are written. */
-  readonly onlyKeysOf?: ArrayBuffer;
+  readonly interval?: Interval;
 }
 
 export interface WriteJob extends FileContent {
@@ -53,13 +61,18 @@ export type JobRunner = (job: Job, signal: AbortSignal | undefined) => Promise<S
 
 /**
  * Resolves to the file at the job's path, whose content is durable. Rejects with STORE_CORRUPT, a DiskError, or
- * SHUTTING_DOWN if it is aborted. The caller removes what a failed job has left.
+ * SHUTTING_DOWN if it is aborted. The caller removes what a failed job has left. A check awaits `pace` after each read.
  */
-export function runJob(disk: Disk, job: Job, signal: AbortSignal | undefined): Promise<StateFile> {
+export function runJob(
+  disk: Disk,
+  job: Job,
+  signal: AbortSignal | undefined,
+  pace?: (bytes: number) => Promise<void>,
+): Promise<StateFile> {
   const checkSignal = (): void => {
     if (signal?.aborted === true) throw new QuipuError("SHUTTING_DOWN", "the work on a state file was given up");
   };
-  return job.type === "write" ? write(disk, job, checkSignal) : verify(disk, job, checkSignal);
+  return job.type === "write" ? write(disk, job, checkSignal) : verify(disk, job, checkSignal, pace);
 }
 
 /** Returns the number of bytes that a job reads. */
@@ -71,7 +84,6 @@ export function bytesOfJob(job: Job): number {
 async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promise<StateFile> {
   const { from, retained, dropsDeletions } = job;
   const slots = retained?.slots && SlotSet.of(retained.slots);
-  const only = job.onlyKeysOf && new FileIndex(job.onlyKeysOf);
   const file = await NewFile.create(disk, job.path);
   try {
     const writer = new FileWriter(
@@ -82,8 +94,7 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
     const add = (entry: EntryCursor): void => {
       if (entry.isDeletion && dropsDeletions) return;
       if (retained !== undefined && (endOf(entry) <= retained.nowMs || slots?.has(entry.slot) === false)) return;
-      const hashAt = entry.keyStart + keyHashOffset;
-      if (only?.mayHave(u32At(entry.bytes, hashAt), u32At(entry.bytes, hashAt + 4) | 0) !== false) writer.add(entry);
+      writer.add(entry);
     };
     if (from instanceof Uint8Array) {
       const [entry, starts] = [new EntryCursor(), sortEntries(from)];
@@ -98,7 +109,7 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
         if (writer.isFull) await writer.flush();
       });
     }
-    const written = await writer.finish(retained?.epoch);
+    const written = await writer.finish(retained?.epoch, job.interval);
     await file.sync();
     return written;
   } finally {
@@ -106,18 +117,23 @@ async function write(disk: Disk, job: WriteJob, checkSignal: () => void): Promis
   }
 }
 
-const verifiedBytesAtOnce = 1024 * 1024;
+const verifiedBytesAtOnce = 256 * 1024;
 
-async function verify(disk: Disk, { file, path }: VerifyJob, checkSignal: () => void): Promise<StateFile> {
+async function verify(
+  disk: Disk,
+  { file, path }: VerifyJob,
+  checkSignal: () => void,
+  pace: ((bytes: number) => Promise<void>) | undefined,
+): Promise<StateFile> {
   const open = (): ReturnType<typeof openStateFile> => openStateFile(disk, file, path);
   const [opened, hash] = [await open(), newNameHash()];
   try {
     const buffer = new Uint8Array(Math.min(file.bytes, verifiedBytesAtOnce));
     for (let at = 0; at < file.bytes; at += buffer.length) {
       checkSignal();
-      hash.update(
-        buffer.subarray(0, await opened.read(buffer, at).catch((error: unknown) => readFailed(error, file, at))),
-      );
+      const count = await opened.read(buffer, at).catch((error: unknown) => readFailed(error, file, at));
+      hash.update(buffer.subarray(0, count));
+      await pace?.(count);
     }
   } finally {
     await opened.close();

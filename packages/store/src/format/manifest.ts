@@ -50,8 +50,9 @@ const file = {
   name: z.string().regex(fileNamePattern, "not the name of a state file"),
   bytes: count.min(1),
   entries: count,
+  interval: z.object({ after: count, upTo: count }).optional(),
 };
-const index = z.object({ offset: count, checksum: count, epoch: count });
+const index = z.object({ offset: count, checksum: count, blocksHash: z.string(), epoch: count });
 const isPossible = (each: StateFile): boolean => each.entries < each.bytes && (each.index?.offset ?? 0) < each.bytes;
 
 export const checkpointSchema: z.ZodType<Checkpoint> = z.object({

@@ -6,6 +6,7 @@ import {
   blockChecksum,
   blockHeadBytes,
   damagedAt,
+  type FilePart,
   openStateFile,
   readFailed,
   type StateFile,
@@ -48,22 +49,23 @@ class FileReader {
   readonly index: number;
   /** The first three bytes of the key, which decide most comparisons. */
   head = 0;
-  readonly #file: StateFile;
+  readonly #file: FilePart;
   readonly #opened: Pick<DiskFile, "read">;
   readonly #blocksEnd: number;
   #buffer = new Uint8Array(0);
   /** The offset of the buffer in the file. The other offsets are in the buffer. */
-  #base = 0;
+  #base: number;
   #filled = 0;
   #next = 0;
   #blockEnd = 0;
   #entries = 0;
 
-  constructor(file: StateFile, index: number, opened: Pick<DiskFile, "read">) {
+  constructor(file: FilePart, index: number, opened: Pick<DiskFile, "read">) {
     this.#file = file;
     this.index = index;
     this.#opened = opened;
-    this.#blocksEnd = file.index?.offset ?? file.bytes;
+    this.#base = file.part?.start ?? 0;
+    this.#blocksEnd = file.part?.end ?? file.index?.offset ?? file.bytes;
   }
 
   /** Moves to the next entry. Returns false if that is not in the buffer: then call {@link FileReader.fill}. */
@@ -105,7 +107,7 @@ class FileReader {
       this.#filled = rest.length + count;
       if (this.advance()) return true;
     }
-    if (this.#entries === this.#file.entries) return false;
+    if (this.#entries === this.#file.entries || this.#file.part !== undefined) return false;
     throw this.#damaged(`the file has ${this.#entries} entries instead of ${this.#file.entries}`);
   }
 
@@ -141,7 +143,7 @@ class FileReader {
  * STORE_CORRUPT, which names the file and the offset.
  */
 export async function readNewest(
-  files: readonly StateFile[],
+  files: readonly FilePart[],
   source: FileSource,
   visit: (entry: EntryCursor) => void,
   between?: (entries: number) => Promise<void> | void,

@@ -23,6 +23,28 @@ export interface StateFile {
   readonly entries: number;
   /** Set for a file of retained entries. */
   readonly index?: IndexExtent | undefined;
+  /** Absent for a temporary file. */
+  readonly interval?: Interval | undefined;
+}
+
+/**
+ * The part of a shard's history whose changes are in a file, so that a repair finds them in the files of another replica.
+ * For counters, these are positions of the log. For retained entries, they are the numbers of entries added so far.
+ */
+export interface Interval {
+  readonly after: number;
+  readonly upTo: number;
+}
+
+/** Returns the shortest interval that includes those of all files. */
+export function intervalOf(files: readonly StateFile[]): Interval {
+  const all = files.map(({ interval }) => interval ?? { after: 0, upTo: Number.MAX_SAFE_INTEGER });
+  return { after: Math.min(...all.map(({ after }) => after)), upTo: Math.max(0, ...all.map(({ upTo }) => upTo)) };
+}
+
+/** A file, or only the blocks in the bytes `[start, end)` of a damaged one. */
+export interface FilePart extends StateFile {
+  readonly part?: { readonly start: number; readonly end: number };
 }
 
 export interface IndexExtent {
@@ -30,6 +52,8 @@ export interface IndexExtent {
   readonly offset: number;
   /** CRC-32 of the index. */
   readonly checksum: number;
+  /** The hash of the blocks alone, which shows that they are intact if the index is not. */
+  readonly blocksHash: string;
   /** The epoch of the shard when the file was written. After a later split, it has entries of another shard too. */
   readonly epoch: number;
 }
@@ -41,6 +65,11 @@ export const blockBytesMax: number = 128 * 1024 * 1024;
 /** Begins the hash of a file's content. Its hexadecimal digest is the name of the file. */
 export function newNameHash(): Hash {
   return createHash("sha256");
+}
+
+/** Returns the {@link IndexExtent.blocksHash} of the bytes so far. */
+export function blocksHashOf(hash: Hash): string {
+  return hash.copy().digest("hex").slice(0, 16);
 }
 
 export function pathOf({ name }: Pick<StateFile, "name">): string {
@@ -73,13 +102,13 @@ export function readFailed(error: unknown, file: Pick<StateFile, "name">, offset
 }
 
 /** Opens a state file. Rejects with STORE_CORRUPT if it is missing or has another size. */
-export async function openStateFile(disk: Disk, file: StateFile, path: string = pathOf(file)): Promise<DiskFile> {
+export async function openStateFile(disk: Disk, file: FilePart, path: string = pathOf(file)): Promise<DiskFile> {
   const opened = await disk.open(path, { create: "no" }).catch(async (cause: unknown) => {
     if (!(cause instanceof DiskError) || cause.code !== "ENOENT" || !(await disk.exists(storeDirectory))) throw cause;
     throw new QuipuError("STORE_CORRUPT", `${pathOf(file)} is missing`);
   });
   const size = await opened.size();
-  if (size === file.bytes) return opened;
+  if (file.part === undefined ? size === file.bytes : size >= file.part.end) return opened;
   await opened.close();
   throw damagedAt(file, Math.min(size, file.bytes), `it has ${size} bytes instead of ${file.bytes}`);
 }

@@ -3,7 +3,15 @@ import { crc32 } from "node:zlib";
 import { ByteWriter } from "@quipu/core";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import type { IndexBuilder } from "./file-index.ts";
-import { blockChecksum, blockHeadBytes, type NewFile, newNameHash, type StateFile } from "./state-file.ts";
+import {
+  blockChecksum,
+  blockHeadBytes,
+  blocksHashOf,
+  type Interval,
+  type NewFile,
+  newNameHash,
+  type StateFile,
+} from "./state-file.ts";
 
 /** The size of one write. */
 const writeBytes = 512 * 1024;
@@ -50,14 +58,19 @@ export class FileWriter {
   }
 
   /** Writes the rest, and describes the file. `epoch` is needed for a file with an index. */
-  async finish(epoch: number = 0): Promise<StateFile> {
+  async finish(epoch: number = 0, interval?: Interval): Promise<StateFile> {
     await this.flush();
-    const index = { offset: this.#file.size, checksum: 0, epoch };
-    for (const piece of this.#index?.finish(epoch) ?? []) {
+    const index = { offset: this.#file.size, checksum: 0, blocksHash: blocksHashOf(this.#hash), epoch };
+    for (const piece of this.#index?.finish(epoch, interval?.upTo ?? 0) ?? []) {
       index.checksum = crc32(piece, index.checksum);
       await this.#append(piece);
     }
-    const file = { name: this.#hash.digest("hex"), bytes: this.#file.size, entries: this.#entries };
+    const file = {
+      name: this.#hash.digest("hex"),
+      bytes: this.#file.size,
+      entries: this.#entries,
+      ...(interval && { interval }),
+    };
     return this.#index === undefined ? file : { ...file, index };
   }
 
