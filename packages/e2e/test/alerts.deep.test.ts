@@ -285,7 +285,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     const server = await start();
     writeFileSync(laterTargets, JSON.stringify([{ targets: [hostOf(server.httpUrl)] }]));
     await raised("QuipuFilesDamaged", at({ server }));
-    expect(await (await fetch(`${server.httpUrl}/v1/status`)).text()).toContain(
+    expect(await (await fetch(`${server.httpUrl}/v1/cluster`)).text()).toContain(
       "stop the server and put the file back",
     );
     await server.stop("SIGTERM");
