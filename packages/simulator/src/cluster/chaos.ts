@@ -62,6 +62,8 @@ const replaceUsMax = 1_500_000;
  * for 32 groups, not for 4,096.
  */
 const failedSwitchesMax = 12;
+/** The errors of two machines differ by a multiple of this. No few jumps add up to one, so that their clocks never agree. */
+const straysApartMs = 737_000;
 const outageUsMax = 5_000_000;
 const shortageMsMax = 2_000;
 /** The share of a run before each shortage, so that some keys, holds and transactions exist. */
@@ -424,7 +426,7 @@ export class Chaos {
     if (!random.chance(1, 3)) return;
     for (const host of hosts) {
       host.met("wall clock days off for a moment");
-      host.wall.stray(strayMs + host.node * 600_000, strayUsMax);
+      host.wall.stray(strayMs + host.node * straysApartMs, strayUsMax);
     }
   }
 
@@ -434,7 +436,7 @@ export class Chaos {
     if (random.chance(1, 3) && logTimeMs() > 0) {
       host.met("wall clock days off for a moment");
       // Each machine has an error of its own. A majority whose clocks agree to the second is trusted, by design.
-      const byMs = strayMs + host.node * 600_000;
+      const byMs = strayMs + host.node * straysApartMs;
       return host.wall.stray(random.chance(2, 3) ? byMs : -byMs, random.below(strayUsMax));
     }
     const byMs = wallJumpsMs[random.below(wallJumpsMs.length)] as number;
