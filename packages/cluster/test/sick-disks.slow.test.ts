@@ -129,7 +129,7 @@ test("a node whose disk hangs can be removed while it runs, and its shards get o
   expect(cluster.control(1).peers?.planning?.draft()?.find(3)).toMatchObject({ isAlive: false });
   expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("no shard of its own");
   expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("its process can be stopped");
-  expect(cluster.placement(1).nodes.toSorted()).toEqual([1, 2, 4]);
+  expect(cluster.placement(1).nodes.toSorted((left, right) => left - right)).toEqual([1, 2, 4]);
   cluster.crash(3);
   await countFor(cluster, 4, cluster.keyOf(1), 500);
 });

@@ -50,6 +50,7 @@ test("the loss of all nodes in a datastore meets every feature that does not nee
     "healed cluster recovered",
     "recovery repeated after a power cut",
     "lost batches refused",
+    "stalled shard reported",
   ]);
 });
 

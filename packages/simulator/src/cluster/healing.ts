@@ -1,7 +1,7 @@
 /**
  * The second phase of a run, without faults. Every request must be answered, and all nodes must reach the same state
  * and be voters again. Then all stop, start once more, and must have the same state. Each step polls until its
- * condition holds. Some runs end with a {@link SicknessTrial}.
+ * condition holds. Some runs end with a sickness (run/sickness-trial.ts).
  */
 import type { Random } from "@quipu/core";
 import { hasUnsplitFiles } from "../state-store.ts";
@@ -24,9 +24,8 @@ import type { SimulatedNetwork } from "./network.ts";
 import { type DirectedLink, drawLastingCut, shuffled } from "./partitions.ts";
 import { scatter } from "./scattered-damage.ts";
 import type { ClusterService } from "./service.ts";
-import { SicknessTrial } from "./sickness-trial.ts";
 import type { Standing } from "./standing.ts";
-import type { ClusterSwarm } from "./swarm.ts";
+import type { ClusterSwarm, SicknessName } from "./swarm.ts";
 
 export interface HealingOptions {
   readonly random: Random;
@@ -49,6 +48,8 @@ export interface HealingOptions {
   readonly checkStates: (host: ClusterHost) => void;
   /** Called when the cluster is at rest and checked, before its nodes stop. */
   readonly healed: () => void;
+  /** Begins the last phase, which ends the run. */
+  readonly trySickness: (sickness: SicknessName, hasCut: boolean) => void;
   readonly guard: (action: () => void) => void;
   readonly note: (text: string) => void;
 }
@@ -231,7 +232,7 @@ export class Healing {
     // With a cut, less can be demanded.
     const hasCut = linkStaysCut !== "none" && this.#options.random.chance(1, 4);
     if (!hasCut) this.#options.network.heal();
-    void new SicknessTrial({ ...this.#options, sickness, hasCut, onEnd: () => this.end() });
+    this.#options.trySickness(sickness, hasCut);
   }
 
   /**

@@ -4,8 +4,7 @@ import type { Scheduler } from "../scheduler.ts";
 import type { ClusterHost } from "./host.ts";
 import type { SimulatedNetwork } from "./network.ts";
 import type { ClusterService } from "./service.ts";
-
-export type SicknessName = "hung disk" | "slow disk" | "starved process" | "bad link" | "lost datastore";
+import type { SicknessName } from "./swarm.ts";
 
 export interface SicknessesOptions {
   readonly random: Random;
@@ -15,10 +14,16 @@ export interface SicknessesOptions {
   readonly hosts: readonly ClusterHost[];
 }
 
-/** Draws a sickness for one run in four. No change waits for a slow disk in a datastore. */
+/** Draws a sickness for five runs in eighteen: a hung disk twice as often, since it may hit a majority. No change waits for a slow disk in a datastore. */
 export function drawSickness(random: Random, isInDatastore: boolean): SicknessName | "none" {
-  const names = ["hung disk", "starved process", "bad link", isInDatastore ? "lost datastore" : "slow disk"] as const;
-  return names[random.below(4 * names.length)] ?? "none";
+  const names = [
+    "hung disk",
+    "hung disk",
+    "starved process",
+    "bad link",
+    isInDatastore ? "lost datastore" : "slow disk",
+  ] as const;
+  return names[random.below(18)] ?? "none";
 }
 
 /** Makes a host sick, also in its later processes. Returns a function that heals it. */

@@ -8,7 +8,8 @@ import type { FaultRates } from "../faults.ts";
 import type { WorkloadShape } from "../model/workload.ts";
 import type { EngineFaultRates } from "./engine-faults.ts";
 import type { LinkCut } from "./partitions.ts";
-import type { SicknessName } from "./sicknesses.ts";
+
+export type SicknessName = "hung disk" | "slow disk" | "starved process" | "bad link" | "lost datastore";
 
 /** Rates of the network's faults; chances are per 10,000 frames. */
 export interface NetworkRates {

@@ -45,6 +45,7 @@ import { RecordHistory } from "../model/record-history.ts";
 import { Scheduler } from "../scheduler.ts";
 import { Trace } from "../trace.ts";
 import { MixedLoad } from "./mixed-load.ts";
+import { SicknessTrial } from "./sickness-trial.ts";
 
 export interface ClusterSimulationOptions {
   readonly seed: number;
@@ -551,6 +552,13 @@ export class ClusterSimulation {
       histories: this.#histories,
       coverage: this.#coverage,
       checkStates: (host) => this.#checkStates(host),
+      trySickness: (sickness, hasCut) =>
+        void new SicknessTrial({
+          ...{ sickness, hasCut, random: this.#random, hosts: this.#hosts, effects: this.#effects },
+          ...{ scheduler: this.#scheduler, network: this.#network, service: this.#service },
+          guard: (action) => this.#guard(action),
+          onEnd: () => this.#healing.end(),
+        }),
       healed: () => this.#recoveries?.copy(true),
       guard: (action) => this.#guard(action),
       note: (text) => this.#note(text),

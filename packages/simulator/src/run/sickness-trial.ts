@@ -8,9 +8,10 @@ import { healthOf, nodesToSpare } from "quipudb/admin/node-health";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { CallbackCaller } from "../workloads/asker.ts";
-import type { ClusterHost } from "./host.ts";
-import { shuffled } from "./partitions.ts";
-import { inflict, type SicknessesOptions, type SicknessName } from "./sicknesses.ts";
+import type { ClusterHost } from "../cluster/host.ts";
+import { shuffled } from "../cluster/partitions.ts";
+import { inflict, type SicknessesOptions } from "../cluster/sicknesses.ts";
+import type { SicknessName } from "../cluster/swarm.ts";
 
 export interface SicknessTrialOptions extends SicknessesOptions {
   readonly sickness: SicknessName;
@@ -94,7 +95,7 @@ export class SicknessTrial {
   #alarm(): string | undefined {
     for (const host of this.#well) {
       const status = host.process?.status;
-      if (status?.cluster == null) return `${host.name} does not serve`;
+      if (!status?.cluster) return `${host.name} does not serve`;
       const { acceptsChanges, sentence } = healthOf(status);
       const ready = status.cluster.nodes.filter(({ isReady }) => isReady).map(({ name }) => name);
       if (!acceptsChanges || this.#well.some(({ name }) => !ready.includes(name))) return `${host.name}: ${sentence}`;
@@ -145,7 +146,7 @@ export class SicknessTrial {
     const status = this.#well[0]?.process?.status;
     const isCopied = status?.shards.every(({ chain }) => chain.at(-1)?.engine !== "local") === true;
     this.#isSpare =
-      status?.cluster != null &&
+      !!status?.cluster &&
       count === 1 &&
       !hasCut &&
       isCopied &&
