@@ -16,6 +16,7 @@ import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
 import { benchmarkPaxos, benchmarkServices } from "./bench/groups/engines.ts";
 import { benchmarkDatastore, benchmarkDatastoreNodes, benchmarkDatastoreStart } from "./bench/groups/datastore.ts";
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
+import { benchmarkFullCluster, benchmarkFullDatastore } from "./bench/groups/full-cluster.ts";
 import { benchmarkGrowth, benchmarkPlannedGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHandOvers } from "./bench/groups/hand-overs.ts";
@@ -85,6 +86,8 @@ const groups = {
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
   growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
   "growth-planned": [benchmarkPlannedGrowth, "the same with the planner's shards; one caller beside Redis"],
+  "full-cluster": [benchmarkFullCluster, "keys and memory of three full nodes that become six, and then nine"],
+  "full-datastore": [benchmarkFullDatastore, "the same on PostgreSQL"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],

@@ -18,7 +18,10 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     diskBytes: 100_000,
     freeDiskBytes: 90_000,
   };
-  const replica = { moveTime: vi.fn<() => void>(), machine: { memoryBytes: 0, filterBytes: 0 } };
+  const replica = {
+    moveTime: vi.fn<() => void>(),
+    machine: { memoryBytes: 0, filterBytes: 0, copyBytes: 0, unfreedBytes: 0 },
+  };
   gate.replicas.add(replica);
   const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
   const read = () =>
@@ -27,6 +30,7 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
       memoryBytes: readings.memoryBytes * mebibyte,
       residentBytes: readings.residentBytes * mebibyte,
     });
+  const collectGarbage = vi.fn<() => void>();
   const monitor = new ControllerMonitor(clock, () => undefined);
   const watch = new CapacityWatch({
     clock,
@@ -34,6 +38,7 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     log,
     read,
     monitor,
+    collectGarbage,
     datastoreRoom: () => room,
     standbyStates: () => [replica.machine],
   });
@@ -48,38 +53,58 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     await watch.check();
     return gate.shortages;
   };
-  return { gate, monitor, watch, replica, shortagesAt };
+  return { gate, monitor, watch, replica, shortagesAt, collectGarbage };
 }
 
 test("memory is full at 85 %, and has room after deletions although the process does not shrink", async () => {
   const { replica, shortagesAt } = watched();
-  expect(await shortagesAt({ residentBytes: 840 }, 700)).toBe(0);
+  expect(await shortagesAt({ residentBytes: 840 }, 600)).toBe(0);
   expect(replica.moveTime).not.toHaveBeenCalled();
-  expect(await shortagesAt({ residentBytes: 860 }, 720)).toBe(shortageBits.memory);
+  expect(await shortagesAt({ residentBytes: 860 }, 620)).toBe(shortageBits.memory);
   expect(replica.moveTime).toHaveBeenCalledOnce();
   expect(await shortagesAt({}, 300)).toBe(0);
-  expect(await shortagesAt({}, 715)).toBe(shortageBits.memory);
+  expect(await shortagesAt({}, 615)).toBe(shortageBits.memory);
 });
 
 test("memory is full again if new entries do not reuse what was freed", async () => {
   const { shortagesAt } = watched();
-  await shortagesAt({ residentBytes: 860 }, 720);
+  await shortagesAt({ residentBytes: 860 }, 620);
   expect(await shortagesAt({}, 0)).toBe(0);
-  expect(await shortagesAt({ residentBytes: 890 }, 30)).toBe(shortageBits.memory);
+  expect(await shortagesAt({ residentBytes: 960 }, 100)).toBe(shortageBits.memory);
 });
 
 test("the memory that deletions take themselves does not keep the node full", async () => {
   const { shortagesAt } = watched();
-  await shortagesAt({ residentBytes: 860 }, 720);
+  await shortagesAt({ residentBytes: 860 }, 620);
   await shortagesAt({}, 0);
   expect(await shortagesAt({ residentBytes: 920 }, 1)).toBe(0);
   expect(await shortagesAt({}, 300)).toBe(0);
 });
 
+test("an idle node keeps room for the memory that load would take", async () => {
+  expect(await watched().shortagesAt({ residentBytes: 730 }, 630)).toBe(shortageBits.memory);
+});
+
+test("the copy of a split refuses no keys, is collected when the original is freed, and then counts as free", async () => {
+  const { gate, replica, shortagesAt, collectGarbage } = watched();
+  await shortagesAt({ residentBytes: 840 }, 500);
+  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(55 * mebibyte), isFreeing: false });
+  replica.machine.copyBytes = 50 * mebibyte;
+  expect(await shortagesAt({ residentBytes: 890 })).toBe(0);
+  Object.assign(replica.machine, { copyBytes: 0, unfreedBytes: 50 * mebibyte });
+  expect(await shortagesAt({})).toBe(0);
+  replica.machine.unfreedBytes = 0;
+  await shortagesAt({});
+  expect([gate.memory?.isFreeing, collectGarbage.mock.calls.length]).toEqual([true, 0]);
+  await shortagesAt({});
+  expect([gate.memory?.isFreeing, collectGarbage.mock.calls.length]).toEqual([false, 1]);
+  expect(gate.memory?.shardBytesMax).toBeCloseTo(510 * mebibyte);
+});
+
 test("growth beside the state counts after a deletion too, and filters cannot take the last memory", async () => {
   const { replica, shortagesAt } = watched();
   await shortagesAt({ residentBytes: 300 }, 100);
-  expect(await shortagesAt({ residentBytes: 940 }, 99)).toBe(shortageBits.memory);
+  expect(await shortagesAt({ residentBytes: 945 }, 99)).toBe(shortageBits.memory);
   replica.machine.filterBytes = 600 * mebibyte;
   expect(await shortagesAt({})).toBe(shortageBits.memory | shortageBits.disk);
   expect(await shortagesAt({ residentBytes: 900 })).toBe(shortageBits.memory);

@@ -63,7 +63,7 @@ export { type Answer, readNow, submit } from "./requests/promise-caller.ts";
 export { StableHandler } from "./requests/stable-handler.ts";
 export { searchElsewhere, type SearchResult, searchShard, type ShardSearch } from "./requests/shard-search.ts";
 export type { ShardSet } from "./requests/shard-set.ts";
-export { type Admitted, WriteGate } from "./requests/write-gate.ts";
+export { type Admitted, type MachineSizes, WriteGate } from "./requests/write-gate.ts";
 export { type RecordTimes, type WriteStage, WriteTimes } from "./requests/write-times.ts";
 export { ParkedCommands } from "./router/parked-commands.ts";
 export { commandOf } from "./router/reach.ts";

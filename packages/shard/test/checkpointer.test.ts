@@ -226,6 +226,25 @@ test("a few long entries start a checkpoint before its interval is over", async 
   expect([await trimsAt(10), await trimsAt(20), await trimsAt(30)]).toEqual([[], [3], [3]]);
 });
 
+test("a long log starts a checkpoint before its interval is over, even if the state hardly changes", async () => {
+  const world = new World();
+  const { store, log, machine, clock } = world;
+  let mebibytes = 0;
+  const recordBytes = (): number => mebibytes * 1024 * 1024;
+  const onFatal = (error: unknown): unknown => world.fatal.push(error);
+  const checkpointer = new Checkpointer({ store, shard: 0, log, machine, clock, onFatal, recordBytes });
+  checkpointer.start();
+  const counts: number[] = [];
+  for (mebibytes of [60, 70, 80]) {
+    world.write("a");
+    clock.advance(1_000);
+    await settleWithDisks(clock);
+    counts.push(checkpointer.statistics.checkpoints);
+  }
+  expect(counts).toEqual([0, 1, 1]);
+  await checkpointer.retire();
+});
+
 test("checkpoints do not grow without end if clients change more in each turn than a usual slice writes", async () => {
   const world = new World();
   const { store, log, machine } = world;

@@ -2,8 +2,9 @@
 import { QuipuError, waitUntil } from "@quipu/core";
 import { type ShardSplit, slotCount, SlotSet } from "@quipu/routing";
 import { z } from "zod";
+import { pieceThatFits } from "../planner/memory.ts";
 import type { SlotSpan } from "../planner/planner-input.ts";
-import { lackOfRoomToSplit, upperPart } from "../planner/splits.ts";
+import { upperPart } from "../planner/splits.ts";
 import { tiedTo } from "../topology/publishing.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
@@ -44,7 +45,8 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     const half = (): readonly SlotSpan[] =>
       own.length === 0 ? [] : upperPart({ slots: own, busiestSlots: [], commandsPerSecond: 0 }, "keys");
     const leaving = SlotSet.of((slots ?? half()).map(({ first, last }) => [first, last]));
-    requireRoom(admin, shard, leaving);
+    const spans = leaving.ranges.map(([first, last]) => ({ first, last }));
+    requireRoom(admin, shard, spans);
     const { topology, node, clock } = admin;
     const { map: before } = await topology.change({ type: "requestSplit", shard, leaving, isPlanned: false });
     const epoch = (before?.epochOf(shard) ?? 0) + 1;
@@ -66,15 +68,26 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     // In a datastore, the next request for either shard would be refused until the new one is published.
     const isFree = (): boolean => tiedTo(topology.state, shard) === undefined;
     await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isFree);
-    const names = leaving.ranges.map(([first, last]) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
-    return { text: `shard ${split.child} is new: it has the slots ${names} of shard ${shard}` };
+    return { text: `shard ${split.child} is new: it has the slots ${namesOf(spans)} of shard ${shard}` };
   },
 };
 
-/** Throws if a node has no memory for the split. It assumes that the keys are spread evenly over the slots. */
-function requireRoom(admin: AdminContext, shard: number, leaving: SlotSet): void {
-  const [draft, own] = [admin.draft(), admin.node.shards.map.slotsOf(shard)];
+/** Throws if a node has no memory for the split. */
+function requireRoom(admin: AdminContext, shard: number, wanted: readonly SlotSpan[]): void {
+  const draft = admin.draft();
   const parent = draft?.shards.find((each) => each.shard === shard);
-  const lack = draft && parent && lackOfRoomToSplit(draft, parent, 1 - own.without(leaving).size / own.size);
-  if (lack !== undefined) throw new QuipuError("INVALID_ARGUMENT", lack);
+  if (draft === undefined || parent === undefined) return;
+  const { slots, lack } = pieceThatFits(draft, parent, wanted);
+  if (slots === wanted) return;
+  if (lack === undefined)
+    throw new QuipuError(
+      "OVERLOADED",
+      `the nodes of shard ${shard} need their memory for other shards; retry in a moment`,
+    );
+  const advice = slots.length > 0 ? `split off the slots ${namesOf(slots)} first` : "give that node more memory";
+  throw new QuipuError("INVALID_ARGUMENT", `${lack}: ${advice}`);
+}
+
+function namesOf(slots: readonly SlotSpan[]): string {
+  return slots.map(({ first, last }) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
 }

@@ -4,19 +4,14 @@
  */
 import type { Clock, Logger } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
-import { Controller, type ControllerMonitor, type WriteGate } from "@quipu/shard";
-import { type CounterMachine, shortageBits, shortageMs } from "@quipu/state";
+import { Controller, type ControllerMonitor, type MachineSizes, type WriteGate } from "@quipu/shard";
+import { shortageBits, shortageMs } from "@quipu/state";
 import { diskReserveBytes } from "@quipu/store";
 import { datastoreShareMax } from "../datastore/datastore.ts";
+import { MemoryAccount, type MemoryReadings } from "./memory-account.ts";
 
 /** What the operating system reports, in bytes. */
-export interface MachineReadings {
-  /** The memory of the machine or the container, or the part of it that the operator has given to this node. */
-  readonly memoryBytes: number;
-  readonly residentBytes: number;
-  /** The old generation of the JavaScript heap has a limit of its own. Strings, locks and sessions are there. */
-  readonly heapBytes: number;
-  readonly heapBytesMax: number;
+export interface MachineReadings extends MemoryReadings {
   readonly diskBytes: number;
   readonly freeDiskBytes: number;
 }
@@ -42,23 +37,17 @@ export interface CapacityWatchOptions {
   /** Returns how full the node's datastore is, if that has a known limit. */
   readonly datastoreRoom?: () => ExternalService["room"];
   /** Returns the states of a standby, which has no replicas. */
-  readonly standbyStates?: () => readonly Pick<CounterMachine, "memoryBytes" | "filterBytes">[];
+  readonly standbyStates?: () => readonly MachineSizes[];
+  /** Runs a full garbage collection. */
+  readonly collectGarbage?: () => void;
   /** Gets each measurement. Returns true if the shards can do without this node, and so need not refuse anything for it. */
   readonly isSpared?: (capacities: readonly Capacity[], ceilings: Ceilings) => boolean;
   readonly monitor?: ControllerMonitor | undefined;
 }
 
 const checkIntervalMs = 250;
-/** The rest of the memory is for clients, checkpoints, and the filters of idempotency keys, which go on growing. */
-const memoryShareMax = 0.85;
-/** The share of the memory that not even these filters get. */
+/** The share of the memory that not even the filters of idempotency keys get. */
 const lastMemoryShare = 0.07;
-/** Dead buffers, waiting requests and a checkpoint take this much on any machine. A tiny one keeps a quarter instead. */
-const headroomBytesMin = 128 * 1024 ** 2;
-/** A state may always have this size. In a tiny container the process alone reaches the limit, and no deletion helps. */
-const stateBytesMin = 8 * 1024 ** 2;
-/** A process that has grown by this share of its limit has not reused the memory that was freed. */
-const regrowthShare = 0.02;
 
 const advice = {
   memory:
@@ -76,16 +65,15 @@ export class CapacityWatch {
   readonly #options: CapacityWatchOptions;
   readonly #controller: Controller;
   readonly #trends = { memory: new Trend(), disk: new Trend(), datastore: new Trend() };
-  /** The size of the state when the process had its highest memory so far. */
-  #peak = { processBytes: 0, stateBytes: 0 };
-  /** The smallest state since then, and the highest memory of the process before the state grew again. */
-  #low = this.#peak;
+  readonly #account: MemoryAccount;
   #reportedMs = -Infinity;
   /** The resources for which new keys are refused. */
   #short: readonly Capacity["resource"][] = [];
 
   constructor(options: CapacityWatchOptions) {
     this.#options = options;
+    this.#account = new MemoryAccount(options.collectGarbage);
+    options.gate.collectGarbage = options.collectGarbage;
     this.#controller = new Controller(options, {
       name: "capacity",
       intervalMs: checkIntervalMs,
@@ -142,7 +130,7 @@ export class CapacityWatch {
     for (const replica of gate.replicas) replica.moveTime();
   }
 
-  #sum(what: "memoryBytes" | "filterBytes"): number {
+  #sum(what: keyof MachineSizes): number {
     const { gate, standbyStates } = this.#options;
     const states = gate.replicas.size > 0 ? [...gate.replicas].map(({ machine }) => machine) : standbyStates?.();
     return (states ?? []).reduce((sum, state) => sum + state[what], 0);
@@ -156,40 +144,13 @@ export class CapacityWatch {
   }
 
   #memory(readings: MachineReadings): Capacity {
-    const { memoryBytes, heapBytes, heapBytesMax } = readings;
-    const stateBytes = this.#sum("memoryBytes");
-    const usedBytes = Math.max(
-      this.#usedMemory(readings, stateBytes),
-      this.#haveFiltersNoRoom(readings) ? readings.residentBytes : 0,
-    );
-    const limitBytes = Math.min(
-      memoryShareMax * memoryBytes,
-      memoryBytes - Math.min(headroomBytesMin, memoryBytes / 4),
-    );
-    const isTiny = stateBytes + this.#sum("filterBytes") < stateBytesMin && heapBytes < memoryShareMax * heapBytesMax;
-    return this.#capacity(
-      "memory",
-      usedBytes,
-      Math.max(limitBytes, isTiny ? usedBytes + stateBytesMin - stateBytes : 0),
-    );
-  }
-
-  /** The process keeps the memory of deleted entries for new ones. So what was deleted since its peak counts as free. */
-  #usedMemory({ residentBytes, heapBytes, heapBytesMax, memoryBytes }: MachineReadings, stateBytes: number): number {
-    const processBytes = Math.max(residentBytes, (heapBytes / heapBytesMax) * memoryBytes);
-    const [low, regrowthBytes] = [this.#low, regrowthShare * memoryBytes];
-    // Deletions and their checkpoint take memory too. Only growth with new entries makes a new peak.
-    const hasGrown = stateBytes > low.stateBytes + regrowthBytes / 4;
-    if (stateBytes >= this.#peak.stateBytes || (hasGrown && processBytes > low.processBytes + regrowthBytes)) {
-      this.#peak = this.#low = { processBytes, stateBytes };
-    } else if (!hasGrown) {
-      this.#low = {
-        processBytes: Math.max(low.processBytes, processBytes),
-        stateBytes: Math.min(low.stateBytes, stateBytes),
-      };
-    }
-    const freedBytes = this.#peak.stateBytes - stateBytes;
-    return Math.max(0, Math.min(processBytes, Math.max(processBytes, this.#peak.processBytes) - freedBytes));
+    const { usedBytes, limitBytes, budget } = this.#account.update(this.#options.clock.monotonicMs(), readings, {
+      ...{ memoryBytes: this.#sum("memoryBytes"), filterBytes: this.#sum("filterBytes") },
+      ...{ copyBytes: this.#sum("copyBytes"), unfreedBytes: this.#sum("unfreedBytes") },
+    });
+    this.#options.gate.memory = budget;
+    const ofFilters = this.#haveFiltersNoRoom(readings) ? readings.residentBytes : 0;
+    return this.#capacity("memory", Math.max(usedBytes, ofFilters), limitBytes);
   }
 
   #capacity(resource: Capacity["resource"], usedBytes: number, limitBytes: number): Capacity {

@@ -29,6 +29,7 @@ import {
   type ShardSet,
   type ShardStatus,
   VoidedCommands,
+  type WriteGate,
 } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import type { LogBackend } from "../backends/log-backend.ts";
@@ -609,6 +610,11 @@ export class ClusterNode {
     invariant(this.#shards !== undefined, "the node has not opened its log yet");
     const { topology, engines: groups } = this.#opened.opening;
     return copyOf(shard, { topology, groups, shards: this.#shards, store: this.#options.store });
+  }
+
+  /** Undefined if unknown. */
+  get memory(): WriteGate["memory"] {
+    return this.#options.gate?.memory;
   }
 
   diskBytesOf(shard: number): number {

@@ -42,12 +42,22 @@ export const shortageSchema = z.object({
   missingMebibytes: amount.optional().describe("What a node that has dropped out lacks to return"),
 });
 
+/** A full node has room to copy at least three times the memory that one of these slots stands for. */
+export const sampledSlotCount = 64;
+
 const workReportSchema = z.object({
   /** The node's processor usage over the last few seconds. */
   busyPercent: amount,
   memoryMebibytes: amount,
   /** The memory limit of the node's process. */
   memoryMebibytesMax: amount,
+  /** What the memory takes: the shards together, and the copy of a split. Undefined if unknown. */
+  budget: z.object({ shardKibibytes: amount, copyKibibytes: amount, isFreeing: z.boolean() }).optional(),
+  /** For each large shard that the node leads: slots that stand for equal shares of its memory. */
+  sampled: z
+    .array(z.tuple([amount, z.array(amount).max(sampledSlotCount)]))
+    .max(shardsMax)
+    .optional(),
   /** What the disk takes before new entries are refused. Undefined if unknown. */
   diskRoomMebibytes: amount.optional(),
   /** The memory usage and the size of the files of each shard that the node leads. */

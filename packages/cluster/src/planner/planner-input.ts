@@ -26,8 +26,12 @@ export interface PlannedNode {
   readonly isFull?: boolean;
   /** The share of its processor time in use over about the last minute, from 0 to 1. */
   readonly cpuShare: number;
-  /** The memory that the node has for shards. Undefined if unknown. */
+  /** The size of its shards at which the node refuses new keys. Undefined if unknown. */
   readonly bytesMax: number | undefined;
+  /** The most that a split may copy on it at present. Default: Infinity. */
+  readonly splitBytesMax?: number;
+  /** True while it has not freed the memory of an earlier split or move. */
+  readonly isFreeing?: boolean;
   /** What its disk takes before new entries are refused. Infinity if unknown. */
   readonly diskRoomBytes: number;
 }
@@ -45,6 +49,8 @@ export interface PlannedShard {
   /** Who has made the shard. If absent, the planner does not end it. */
   readonly origin?: "bootstrap" | "operator" | "planner";
   readonly bytes: number;
+  /** Slots that stand for equal shares of `bytes`. If there are none, the keys count as evenly spread. */
+  readonly sampledSlots?: readonly number[];
   /** The size of its files. With idempotency keys, it can be many times its memory. */
   readonly diskBytes: number;
   /** The shard's command rate over about the last minute. */

@@ -14,7 +14,7 @@ export interface PlannerSettings {
   readonly copiesPerNodeMax: number;
   /** A node above this CPU utilization (0 to 1) gets no replicas for balance, because copying would slow down its clients. */
   readonly cpuShareMax: number;
-  /** The maximum share of a node's memory that is filled with shards. */
+  /** Above this share of its memory for shards, a node gives shards away, and gets none for the sake of even work. */
   readonly memoryShareMax: number;
   /** A shard below both this size and `splitCommandsMin` (per second) is not split, however uneven the load is. */
   readonly splitBytesMin: number;

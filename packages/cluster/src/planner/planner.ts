@@ -5,18 +5,19 @@
  * Each shard gets at most one step. In order of priority (docs/design/sharding.md#planner):
  *
  *   1. replace lost or missing replicas
- *   2. split shards that are too large
- *   3. spread replicas over zones
- *   4. balance the load over the nodes
- *   5. balance the leaders over the nodes
- *   6. if nothing else is to do: split a shard so that the load can be balanced, or merge two
+ *   2. move shards away from nodes that are nearly full
+ *   3. split shards that are too large
+ *   4. spread replicas over zones
+ *   5. balance the load over the nodes
+ *   6. balance the leaders over the nodes
+ *   7. if nothing else is to do: split a shard so that the load can be balanced, or merge two
  */
 import { Draft, type Plan, sizeLabel } from "./draft.ts";
 import { planLeaders } from "./leaders.ts";
 import { planMerge } from "./merges.ts";
 import type { PlannerInput } from "./planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
-import { repairReplicas, spreadReplicas } from "./replicas.ts";
+import { relieveFullNodes, repairReplicas, spreadReplicas } from "./replicas.ts";
 import { planSplit, planSplitForBalance } from "./splits.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
@@ -29,6 +30,7 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
   const draft = new Draft(input, settings);
   remarkUnmetSettings(draft, input.replicas);
   repairReplicas(draft);
+  relieveFullNodes(draft);
   planSplit(draft);
   spreadReplicas(draft);
   planLeaders(draft);

@@ -16,14 +16,17 @@ import {
   smallest,
   sum,
 } from "./draft.ts";
+import { bytesIn, fullnessOf, isNearlyFull, upperBytes } from "./memory.ts";
 import { systemShard } from "./planner-input.ts";
-import { shardsToSplit } from "./splits.ts";
+import { isFirstShardLeaving, isFree, maySplit, shardsToSplit, splitOff } from "./splits.ts";
 
 /** The load counts as balanced if every node is within this share of the average. */
 const unevenMin = 0.1;
 /** A move must reduce the load of the busier of its two nodes by at least this share of the average. */
 const gainMin = 0.05;
 const farLess = 0.6;
+/** A move for memory must make the fuller of its two nodes emptier by this share. The figures vary by about as much. */
+const reliefMin = 0.04;
 
 /** A new replica needs this multiple of its files on the disk. The rest is for its log and its compactions. */
 const diskFactor = 1.5;
@@ -35,10 +38,12 @@ export function repairReplicas(draft: Draft): void {
   const toSplit = shardsToSplit(draft);
   for (const shard of placed(draft)) {
     // A shard that all nodes have is split first. Its parts can then go to any of them without a copy.
+    // On full nodes it waits only until all replicas serve, so that it can leave the fullest ones.
     const waits =
       shard.placement === undefined &&
-      isSettled(draft, shard) &&
-      (shard.isJustSplit === true || toSplit.includes(shard));
+      (shard.nodes.some((node) => isNearlyFull(draft, node))
+        ? shard.isJustSplit === true && !isSettled(draft, shard)
+        : isSettled(draft, shard) && (shard.isJustSplit === true || toSplit.includes(shard)));
     if (waits || isOnEveryNode(draft, shard)) continue;
     if (shard.placement === undefined) placeOnFew(draft, shard);
     else if (shard.nodes.length === 0)
@@ -63,9 +68,75 @@ export function spreadReplicas(draft: Draft): void {
   }
   for (const shard of placed(draft))
     if (shard.placement !== undefined && isSettled(draft, shard)) spreadOverZones(draft, shard);
+  if (isFirstShardLeaving(draft)) return;
   while (evenOut(draft)) {
     // This terminates: each move uses up a shard, which gets no second step.
   }
+}
+
+/**
+ * Moves shards from nodes that are nearly full to emptier ones, because the fullest node decides when keys are refused.
+ * If no whole shard helps, splits off a piece that does.
+ */
+export function relieveFullNodes(draft: Draft): void {
+  if (isFirstShardLeaving(draft)) return;
+  const members = draft.nodes.filter(({ availability }) => availability === "healthy");
+  for (const source of members.toSorted((left, right) => fullnessOf(right) - fullnessOf(left))) {
+    // A node that is loading a replica does not know yet how much it can hold.
+    if (!isNearlyFull(draft, source.node) || source.copies > 0) continue;
+    const own = draft.shards.filter(({ nodes }) => nodes.includes(source.node));
+    const moves = own
+      .filter((shard) => mayMove(draft, shard))
+      .flatMap((shard) => members.map((target) => ({ shard, target })))
+      .filter(({ shard, target }) => !shard.nodes.includes(target.node) && keepsZones(draft, shard, source, target));
+    if (moveForRoom(draft, source, moves) || !maySplit(draft)) continue;
+    if (own.every((shard) => shard.shard === systemShard || isFree(draft, shard))) splitForRoom(draft, source, moves);
+  }
+}
+
+function moveForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): boolean {
+  const fuller = ({ shard, target }: Move): number =>
+    Math.max(fullnessOf(source, -shard.bytes), fullnessOf(target, shard.bytes));
+  const best = smallest(
+    moves.filter(({ shard, target }) => canTake(draft, target, shard)),
+    (move) => [fuller(move), fullnessOf(move.target, move.shard.bytes)],
+  );
+  if (best === undefined || fuller(best) > fullnessOf(source) - reliefMin) return false;
+  const { shard, target } = best;
+  const why = `${source.name} is nearly full, and ${target.name} has room; the replica moves there`;
+  draft.copy(shard, target);
+  place(draft, shard, [...without(shard.nodes, source.node), target.node], why, true);
+  return true;
+}
+
+function splitForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): void {
+  const sourceBytes = source.bytesMax ?? Infinity;
+  // With this much, both nodes are equally full.
+  const evenBytes = ({ shard, target }: Move): number =>
+    Math.min(
+      shard.bytes / 2,
+      (fullnessOf(source) - fullnessOf(target)) / (1 / sourceBytes + 1 / (target.bytesMax ?? Infinity)),
+    );
+  const best = smallest(
+    moves.filter((move) =>
+      canTake(draft, move.target, { bytes: evenBytes(move), diskBytes: move.shard.diskBytes / 2 }),
+    ),
+    (move) => [-evenBytes(move), -move.shard.bytes],
+  );
+  if (best === undefined) return;
+  const { shard, target } = best;
+  const slots = upperBytes(shard, shard.slots, evenBytes(best));
+  if (bytesIn(shard, slots) >= 1.25 * reliefMin * sourceBytes)
+    splitOff(
+      draft,
+      shard,
+      slots,
+      `${source.name} is nearly full, and ${target.name} has room for a part of this shard`,
+    );
+}
+
+function keepsZones(draft: Draft, { nodes }: DraftShard, source: DraftNode, target: DraftNode): boolean {
+  return draft.zoneConflicts([...without(nodes, source.node), target.node]) <= draft.zoneConflicts(nodes);
 }
 
 function placed({ shards }: Draft): readonly DraftShard[] {
@@ -154,34 +225,39 @@ function mayGetWork(availability: DraftNode["availability"]): boolean {
   return availability === "healthy" || availability === "new";
 }
 
-/** Returns the best node for a new replica: preferably in another zone than the others, and then the least loaded. */
+/** Returns the best node for a new replica: preferably in another zone than the others, with room to spare, and then the least loaded. */
 function bestTarget(draft: Draft, shard: DraftShard, others: readonly number[]): DraftNode | undefined {
   const work = replicaWork(shard);
   const able = draft.nodes.filter((node) => !others.includes(node.node) && canTake(draft, node, shard));
-  return smallest(able, (node) => [draft.zoneConflicts([...others, node.node]), (node.work + work) / node.size]);
+  return smallest(able, (node) => [
+    draft.zoneConflicts([...others, node.node]),
+    Math.max(draft.settings.memoryShareMax, fullnessOf(node, shard.bytes)),
+    (node.work + work) / node.size,
+  ]);
 }
 
-function canTake(draft: Draft, node: DraftNode, shard: DraftShard): boolean {
-  return (
-    node.availability === "healthy" && node.copies < draft.settings.copiesPerNodeMax && hasRoomFor(draft, node, shard)
-  );
+type Size = Pick<DraftShard, "bytes" | "diskBytes">;
+
+function canTake(draft: Draft, node: DraftNode, size: Size, fullnessMax: number = 1): boolean {
+  const isReady = node.availability === "healthy" && node.copies < draft.settings.copiesPerNodeMax;
+  return isReady && hasRoomFor(node, size, fullnessMax);
 }
 
-/** True if the node has memory and disk for one more copy of the shard. */
-export function hasRoomFor({ settings }: Draft, node: DraftNode, { bytes, diskBytes }: DraftShard): boolean {
-  if (diskFactor * (node.copiedBytes + diskBytes) >= node.diskRoomBytes) return false;
-  return node.bytesMax === undefined || node.bytes + bytes <= node.bytesMax * settings.memoryShareMax;
+/** True if the node has memory and disk for one more copy of a shard. */
+export function hasRoomFor(node: DraftNode, { bytes, diskBytes }: Size, fullnessMax: number): boolean {
+  return diskFactor * (node.copiedBytes + diskBytes) < node.diskRoomBytes && fullnessOf(node, bytes) <= fullnessMax;
 }
 
 /**
  * Returns the node whose replica is best dropped: a lost one, or else the one whose removal leaves the best spread over
- * zones, and then the most loaded.
+ * zones, then the fullest if any is nearly full, and then the most loaded.
  */
 function bestToDrop(draft: Draft, nodes: readonly number[]): number {
   const rank = (number: number): readonly number[] => {
     const node = draft.find(number);
     if (node === undefined || node.availability === "lost") return [-1];
-    return [draft.zoneConflicts(without(nodes, number)), -relativeLoad(node)];
+    const fullness = isNearlyFull(draft, number) ? fullnessOf(node) : 0;
+    return [draft.zoneConflicts(without(nodes, number)), -fullness, -relativeLoad(node)];
   };
   return smallest(nodes, rank) as number;
 }
@@ -232,8 +308,6 @@ function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[]
   for (const shard of draft.shards) {
     if (!shard.nodes.includes(source.node) || !mayMove(draft, shard)) continue;
     const work = replicaWork(shard);
-    const rest = without(shard.nodes, source.node);
-    const present = draft.zoneConflicts(shard.nodes);
     // The takers are sorted by load, so the first eligible one is the best, apart from differences in size.
     const target = targets.find(
       ({ node, sinceMs }) =>
@@ -242,8 +316,8 @@ function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[]
         // another. Nor does it to one with far less work, which no noise explains.
         (shard.movedAgoMs >= Math.min(draft.settings.moveCooldownMs, sinceMs + 1) ||
           relativeLoad(draft.node(node)) < farLess * relativeLoad(source)) &&
-        draft.zoneConflicts([...rest, node]) <= present &&
-        canTake(draft, draft.node(node), shard),
+        keepsZones(draft, shard, source, draft.node(node)) &&
+        canTake(draft, draft.node(node), shard, draft.settings.memoryShareMax),
     );
     if (target === undefined) continue;
     const busier = Math.max((source.work - work) / source.size, (target.work + work) / target.size);

@@ -19,6 +19,7 @@ import {
   smallest,
   sum,
 } from "./draft.ts";
+import { isNearlyFull, pieceThatFits, slotsFrom, slotsIn } from "./memory.ts";
 import { type SlotSpan, systemShard } from "./planner-input.ts";
 
 /** A shard with a larger share is split: see {@link sharesOf}. */
@@ -47,7 +48,7 @@ export function enoughShards({ nodes }: Draft): number {
   return 1 + Math.ceil(1.5 * nodes.length);
 }
 
-function maySplit({ nodes, replicas, shards, settings }: Draft): boolean {
+export function maySplit({ nodes, replicas, shards, settings }: Draft): boolean {
   const staying = nodes.filter(({ availability }) => availability !== "draining" && availability !== "lost");
   if (staying.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
   return nodes.every(({ availability }) => availability !== "away");
@@ -61,24 +62,12 @@ function isWorthIt({ settings }: Draft, { slots, commandsPerSecond, bytes }: Dra
   );
 }
 
-/** Says on which node a split would not fit, if any. Each replica copies the `share` that leaves, and cannot refuse to. */
-export function lackOfRoomToSplit(
-  draft: Draft,
-  { shard, nodes, bytes }: DraftShard,
-  share: number = shard === systemShard ? 1 : 0.5,
-): string | undefined {
-  const full = nodes.find((number) => {
-    const node = draft.find(number);
-    return node?.bytesMax !== undefined && node.bytes + share * bytes > node.bytesMax * draft.settings.memoryShareMax;
-  });
-  if (full === undefined) return undefined;
-  const why = `${draft.nameOf(full)} has no memory for a copy of the keys that would leave it: give that node more memory`;
-  return `shard ${shard} is not split, because ${why}`;
-}
-
 /** Returns the shards that are too large or too busy, and that their nodes can split. */
 export function shardsToSplit(draft: Draft): readonly DraftShard[] {
-  return overloadedShards(draft).filter((shard) => lackOfRoomToSplit(draft, shard) === undefined);
+  return overloadedShards(draft).filter((shard) => {
+    const { slots, lack } = pieceThatFits(draft, shard, shard.slots);
+    return slots.length > 0 || lack === undefined;
+  });
 }
 
 function overloadedShards(draft: Draft): readonly DraftShard[] {
@@ -86,31 +75,53 @@ function overloadedShards(draft: Draft): readonly DraftShard[] {
   if (!maySplit(draft)) return [];
   const shareOf = sharesOf(draft);
   const sharesZones = draft.zoneConflicts(nodes.map(({ node }) => node)) > 0;
+  const isTight = nodes.some(({ node }) => isNearlyFull(draft, node));
   return shards.filter((shard) =>
     shard.shard === systemShard
-      ? (sharesZones && shard.slots.length > 0) ||
+      ? ((sharesZones || isTight) && shard.slots.length > 0) ||
         isWorthIt(draft, shard, Math.max(1, (nodes.length - replicas) / replicas))
       : isWorthIt(draft, shard) && (shard.bytes > settings.shardBytesMax || shareOf(shard) > shareMax),
   );
 }
 
-function isFree(draft: Draft, shard: DraftShard): boolean {
-  return !shard.hasStepOrIsBusy && shard.isJustSplit !== true && isSettled(draft, shard);
+/** True while the first shard leaves full nodes in pieces. Other moves and splits would take the memory that these need. */
+export function isFirstShardLeaving(draft: Draft): boolean {
+  const isTight = draft.nodes.some(({ node }) => isNearlyFull(draft, node));
+  const mayBeSplit = draft.nodes.every(({ availability }) => availability !== "lost");
+  return isTight && mayBeSplit && shardsToSplit(draft).some(({ shard }) => shard === systemShard);
+}
+
+export function isFree(draft: Draft, shard: DraftShard): boolean {
+  // On full nodes, the first shard gives away its slots whatever its load is.
+  const isUrgent = shard.shard === systemShard && shard.nodes.some((node) => isNearlyFull(draft, node));
+  return !shard.hasStepOrIsBusy && (shard.isJustSplit !== true || isUrgent) && isSettled(draft, shard);
 }
 
 /** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
-  draft.remarks.push(...overloadedShards(draft).flatMap((each) => lackOfRoomToSplit(draft, each) ?? []));
-  const shard = smallest(
-    shardsToSplit(draft).filter((each) => isFree(draft, each)),
-    (each) => [-replicaWork(each)],
+  const isUrgent = isFirstShardLeaving(draft);
+  const free = overloadedShards(draft).filter(
+    (each) => isFree(draft, each) && (!isUrgent || each.shard === systemShard),
   );
-  if (shard === undefined) return;
-  if (shard.shard === systemShard) return spareFirstShard(draft, shard);
+  for (const shard of free.toSorted((left, right) => replicaWork(right) - replicaWork(left)))
+    if (shard.shard === systemShard ? spareFirstShard(draft, shard) : splitOverloaded(draft, shard)) return;
+}
+
+function splitOverloaded(draft: Draft, shard: DraftShard): boolean {
   const share = sharesOf(draft)(shard);
   const figures = `${Math.round(shard.commandsPerSecond)} commands/s and keys of ${Math.round(shard.bytes / 1024 ** 2)} MiB`;
   const why = share > shareMax ? `enough for ${share.toFixed(1)} nodes to lead` : "too much to copy quickly";
-  split(draft, shard, Math.max(2, Math.round(share)), `it has ${figures}, ${why}`);
+  return split(draft, shard, Math.max(2, Math.round(share)), `it has ${figures}, ${why}`);
+}
+
+/** Plans a split that takes these slots, or as many as fit into the memory. Returns false if none do at present. */
+export function splitOff(draft: Draft, shard: DraftShard, wanted: readonly SlotSpan[], why: string): boolean {
+  if (draft.steps.some(({ type }) => type === "split")) return false;
+  const { slots, lack } = pieceThatFits(draft, shard, wanted);
+  const reason = lack === undefined ? why : `${why}, in pieces that fit into the memory`;
+  if (slots.length > 0) draft.add(shard, { type: "split", shard: shard.shard, slots, reason });
+  else if (lack !== undefined) draft.remarks.push(`${lack}: give that node more memory`);
+  return slots.length > 0;
 }
 
 /** Halves a shard of the busiest node, if the nodes are uneven and no move is left to make. */
@@ -130,13 +141,13 @@ export function planSplitForBalance(draft: Draft): void {
   const of = members.some((node) => Math.abs(relative("work", node) - 1) > unevenMax) ? "work" : "leaderLoad";
   const busiest = smallest(members, (node) => [-relative(of, node)]);
   if (busiest === undefined || (of === "leaderLoad" && relative(of, busiest) <= shareMax)) return;
+  // The smaller parts could not move for even work anyway.
+  if (members.some(({ node }) => isNearlyFull(draft, node))) return;
   const own = shards.filter((shard) =>
     of === "work" ? shard.nodes.includes(busiest.node) : shard.leader === busiest.node,
   );
   const shard = smallest(
-    own.filter(
-      (each) => each.shard !== systemShard && isWorthIt(draft, each) && lackOfRoomToSplit(draft, each) === undefined,
-    ),
+    own.filter((each) => each.shard !== systemShard && isWorthIt(draft, each)),
     (each) => [-replicaWork(each)],
   );
   if (shard !== undefined)
@@ -144,7 +155,7 @@ export function planSplitForBalance(draft: Draft): void {
 }
 
 /** Plans the first of the splits that cut a shard into equal `parts`. */
-function split(draft: Draft, shard: DraftShard, parts: number, why: string): void {
+function split(draft: Draft, shard: DraftShard, parts: number, why: string): boolean {
   const hottest = hottestSlot(draft, shard);
   const leaving = Math.floor(parts / 2) / parts;
   const of = shard.commandsPerSecond >= draft.settings.splitCommandsMin ? "commands" : "keys";
@@ -153,13 +164,13 @@ function split(draft: Draft, shard: DraftShard, parts: number, why: string): voi
     hottest === undefined
       ? `${Math.round(100 * leaving)} % leave it`
       : `most commands are for slot ${hottest}, which leaves it`;
-  draft.add(shard, { type: "split", shard: shard.shard, slots, reason: `${why}; ${how}` });
+  return splitOff(draft, shard, slots, `${why}; ${how}`);
 }
 
-function spareFirstShard(draft: Draft, first: DraftShard): void {
+function spareFirstShard(draft: Draft, first: DraftShard): boolean {
   const { nodes, replicas } = draft;
   const reason = `all ${nodes.length} nodes have its keys, and ${replicas} are enough; all its slots leave it`;
-  draft.add(first, { type: "split", shard: first.shard, slots: first.slots, reason });
+  return splitOff(draft, first, first.slots, reason);
 }
 
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {
@@ -191,14 +202,9 @@ export function upperPart(
     if (weight + next / 2 > kept) break;
     weight += next;
   }
-  const from = numbers[Math.min(staying, count - 1)] as number;
-  return slots.flatMap(({ first, last }) => (last < from ? [] : [{ first: Math.max(first, from), last }]));
+  return slotsFrom(slots, numbers[Math.min(staying, count - 1)] as number);
 }
 
 function numbersOf(slots: readonly SlotSpan[]): readonly number[] {
   return slots.flatMap(({ first, last }) => Array.from({ length: last - first + 1 }, (_, at) => first + at));
-}
-
-function slotsIn(slots: readonly SlotSpan[]): number {
-  return sum(slots, ({ first, last }) => last - first + 1);
 }

@@ -11,7 +11,13 @@ import { requestMerge } from "../admin/merge-shards.ts";
 import { usefulNodes } from "../autoscaler/autoscaler.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { NodeContext } from "../peers/node-context.ts";
-import { cutRemarks, type NodeReport, type ProcessUsage, type WorkReport } from "../peers/node-report.ts";
+import {
+  cutRemarks,
+  type NodeReport,
+  type ProcessUsage,
+  sampledSlotCount,
+  type WorkReport,
+} from "../peers/node-report.ts";
 import type { Draft } from "../planner/draft.ts";
 import { defaultPlannerSettings } from "../planner/planner-settings.ts";
 import type { Topology } from "../topology/topology.ts";
@@ -28,6 +34,8 @@ export interface ClusterPlanningOptions extends Omit<NodeContext, "node"> {
 }
 
 const kibibyte = 1024;
+/** Any node has room for a copy of a smaller shard, so it does not matter where its keys are. */
+const sampledBytesMin = 8 * 1024 ** 2;
 
 /**
  * A node in a datastore never comes back, so there is no restart to wait for. And in a rolling replacement, each node leads
@@ -97,15 +105,24 @@ export class ClusterPlanning {
 
   get report(): WorkReport {
     const { node } = this.#options;
-    const led = [...(node.openShards?.entries() ?? [])].flatMap(([shard, { machine }]) => {
-      if (node.leadershipOf(shard).role !== "leader") return [];
+    const { memory } = node;
+    const own = [...(node.openShards?.entries() ?? [])].filter(([shard]) => node.leadershipOf(shard).role === "leader");
+    const led = own.map(([shard, { machine }]) => {
       const kibibytes = Math.ceil((machine.memoryBytes + machine.filterBytes) / kibibyte);
-      return [[shard, kibibytes, Math.ceil(node.diskBytesOf(shard) / kibibyte)] as const];
+      return [shard, kibibytes, Math.ceil(node.diskBytesOf(shard) / kibibyte)] as const;
     });
     return {
       ...this.#usage,
       diskRoomMebibytes: node.diskRoomBytes === Infinity ? undefined : Math.floor(node.diskRoomBytes / kibibyte ** 2),
+      budget: memory && {
+        shardKibibytes: Math.floor(memory.shardBytesMax / kibibyte),
+        copyKibibytes: Math.floor(memory.copyBytesMax / kibibyte),
+        isFreeing: memory.isFreeing,
+      },
       led,
+      sampled: own
+        .filter(([, { machine }]) => machine.memoryBytes >= sampledBytesMin)
+        .map(([shard, { machine }]) => [shard, machine.sampleSlots(sampledSlotCount)] as const),
       busiest: (node.openShards?.busiestSlots ?? []).map(
         ({ shard, slot, share }) => [shard, slot, Math.round(100 * share)] as const,
       ),

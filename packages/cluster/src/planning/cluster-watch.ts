@@ -51,6 +51,7 @@ interface FoundShard {
   leader: number | undefined;
   bytes: number;
   diskBytes: number;
+  sampledSlots?: readonly number[];
 }
 
 export class ClusterWatch {
@@ -110,7 +111,9 @@ export class ClusterWatch {
         isDraining: draining.includes(node),
         isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,
-        bytesMax: work === undefined ? undefined : work.memoryMebibytesMax * mebibyte,
+        bytesMax: work?.budget && work.budget.shardKibibytes * 1024,
+        splitBytesMax: (work?.budget?.copyKibibytes ?? Infinity) * 1024,
+        isFreeing: work?.budget?.isFreeing === true,
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
       };
     });
@@ -147,6 +150,7 @@ export class ClusterWatch {
         led.bytes = Math.max(led.bytes, kibibytes * 1024);
         led.diskBytes = Math.max(led.diskBytes, diskKibibytes * 1024);
       }
+      for (const [shard, sampledSlots] of work?.sampled ?? []) Object.assign(found.get(shard) ?? {}, { sampledSlots });
       for (const [shard, slot, percent] of work?.busiest ?? []) {
         const busy = found.get(shard);
         if (busy === undefined) continue;

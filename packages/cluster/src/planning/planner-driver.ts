@@ -17,7 +17,7 @@ import type { Topology } from "../topology/topology.ts";
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface ObservedShard extends Pick<
   PlannedShard,
-  "bytes" | "diskBytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
+  "bytes" | "sampledSlots" | "diskBytes" | "commandsPerSecond" | "leader" | "busiestSlots" | "isBusy" | "isJustSplit"
 > {
   /** The nodes whose replica is up to date and serving. */
   readonly serving: readonly number[];
@@ -152,6 +152,8 @@ export class PlannerDriver {
           replicas: [...new Set(replicaNodes(placement))].map((node) => ({ node, isServing: serving.includes(node) })),
           isBusy:
             known.isBusy ||
+            // A node knows a split child before the cluster does.
+            !register.shards.includes(shard) ||
             tiedTo(topology.state, shard) !== undefined ||
             (placement.split ?? register.splitOf(shard) ?? map.splitOf(shard)) !== undefined ||
             (register.mergeOf(shard) ?? map.mergeOf(shard)) !== undefined ||

@@ -211,6 +211,7 @@ export class NodeShards implements ShardSet {
     this.#step({ type: "removed", shard });
     this.events.sources.refresh();
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} ${why}`));
+    await closed?.discardKeys();
   }
 
   /** Stops the replica and the remote shard of a merged shard. Requests that they still have are in doubt. */

@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { planCluster } from "../../src/planner/planner.ts";
 import { defaultPlannerSettings } from "../../src/planner/planner-settings.ts";
 import { upperPart } from "../../src/planner/splits.ts";
-import { ToyCluster } from "./toy-cluster.ts";
+import { slotsOf, ToyCluster } from "./toy-cluster.ts";
 
 const minuteMs = 60_000;
 const mebibyte = 1024 ** 2;
@@ -331,20 +331,73 @@ test("a node whose memory is nearly full gets nothing", () => {
   expect(cluster.shards.slice(1).filter(({ replicas }) => replicas.has(4)).length).toBe(4);
 });
 
-test.each([
-  [700, 0],
-  [350, 1],
-])(
-  "when a node joins three with 1,000 MiB of memory, a shard of %i MiB gets %i splits: each needs a copy",
-  (size, count) => {
+describe("full nodes", () => {
+  const bytesOn = (cluster: ToyCluster, node: number): number =>
+    cluster.picture.shards.reduce(
+      (all, { replicas, bytes }) => all + bytes * replicas.filter((each) => each.node === node).length,
+      0,
+    );
+  /** Each node takes 160 MiB, and has 40 more for the copy of a split. */
+  function limit(cluster: ToyCluster): void {
+    for (const node of cluster.nodes) {
+      const splitBytesMax = 200 * mebibyte - bytesOn(cluster, node.node);
+      Object.assign(node, { bytesMax: 160 * mebibyte, splitBytesMax });
+    }
+  }
+
+  /** Plans for a while. No split may exceed the memory of a node. */
+  function plan(cluster: ToyCluster): void {
+    for (let second = 0; second < 30; second++) {
+      limit(cluster);
+      const { shards, nodes } = cluster.picture;
+      for (const step of planCluster(cluster.picture).steps) {
+        if (step.type !== "split") continue;
+        const copyBytes = step.slots.flatMap(slotsOf).reduce((all, slot) => all + (cluster.bytes[slot] as number), 0);
+        const on = shards.find(({ shard }) => shard === step.shard)?.replicas.map(({ node }) => node);
+        for (const { node, splitBytesMax = 0 } of nodes)
+          if (on?.includes(node) === true) expect(copyBytes).toBeLessThan(splitBytesMax + 3 * mebibyte);
+      }
+      cluster.advance(1_000);
+    }
+  }
+
+  test.each([
+    [4, 1.2],
+    [6, 1.8],
+    [9, 2.7],
+  ])("three become %i, and take %f times their keys", (nodes, factor) => {
+    const cluster = new ToyCluster(3, 1);
+    cluster.fill(160 * mebibyte, 0);
+    while (cluster.nodes.length < nodes) cluster.join();
+    for (let step = 0; step <= 4; step++) {
+      cluster.fill(160 * mebibyte * (1 + ((factor - 1) * step) / 4), 0);
+      plan(cluster);
+    }
+    expect(Math.max(...cluster.nodes.map(({ node }) => bytesOn(cluster, node)))).toBeLessThan(160 * mebibyte);
+    expect(cluster.advance(1e9).steps).toEqual([]);
+  });
+
+  test("pieces follow the keys, if few slots have them all", () => {
+    const cluster = new ToyCluster(6, 1);
+    cluster.bytes.fill(mebibyte, 16_000, 16_160);
+    cluster.isSampled = true;
+    plan(cluster);
+    expect(Math.max(...cluster.nodes.map(({ node }) => bytesOn(cluster, node)))).toBeLessThan(130 * mebibyte);
+  });
+
+  test("a slot that no node can copy is named, and more memory helps", () => {
     const cluster = new ToyCluster(4, 1);
-    cluster.fill(size * mebibyte, 50_000);
-    for (const at of [0, 1, 2]) cluster.nodes[at] = { ...cluster.node(at + 1), bytesMax: 1_000 * mebibyte };
-    const { steps, remarks } = cluster.advance(1_000);
-    expect(steps.filter(({ type }) => type === "split")).toHaveLength(count);
-    expect(remarks.filter((remark) => remark.includes("n1 has no memory for a copy"))).toHaveLength(1 - count);
-  },
-);
+    cluster.bytes[7] = 160 * mebibyte;
+    cluster.isSampled = true;
+    limit(cluster);
+    expect(cluster.advance(1_000)).toEqual({
+      steps: [],
+      remarks: [expect.stringContaining("n1 has no memory for a copy")],
+    });
+    for (const node of cluster.nodes) Object.assign(node, { splitBytesMax: 160 * mebibyte });
+    expect(cluster.advance(1_000).steps).toMatchObject([{ type: "split", shard: 0 }]);
+  });
+});
 
 test.each([
   [0, 0, 0],

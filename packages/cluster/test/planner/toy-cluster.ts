@@ -42,6 +42,8 @@ export class ToyCluster {
   readonly commands = new Float64Array(slotCount);
   /** A slot with more commands than this is reported individually. */
   readonly hotCommands = 1_000;
+  /** True if the shards report where their memory is. */
+  isSampled = false;
   copied = 0;
   stepsTaken = 0;
 
@@ -224,6 +226,14 @@ export class ToyCluster {
     });
   }
 
+  #sample({ slots }: ToyShard, bytes: number): readonly number[] {
+    const sampled: number[] = [];
+    let below = 0;
+    for (const slot of slots.flatMap(slotsOf))
+      for (below += this.bytes[slot] as number; ((sampled.length + 0.5) * bytes) / 64 < below;) sampled.push(slot);
+    return sampled;
+  }
+
   #describe(shard: ToyShard): PlannedShard {
     let bytes = 0;
     let commandsPerSecond = 0;
@@ -240,6 +250,7 @@ export class ToyCluster {
       ...shard,
       replicas: [...shard.replicas].map(([node, isServing]) => ({ node, isServing })),
       bytes,
+      sampledSlots: this.isSampled ? this.#sample(shard, bytes) : [],
       diskBytes: 10 * bytes,
       commandsPerSecond,
       busiestSlots,

@@ -1,7 +1,8 @@
 /** Reads the sizes of the machine's memory and disk, and how much of them is used. */
 import { statfs } from "node:fs/promises";
 import { totalmem } from "node:os";
-import { getHeapSpaceStatistics, getHeapStatistics } from "node:v8";
+import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { controlGroupMemoryBytes } from "./control-group.ts";
 
 /** The limit of a container can change while it runs, and is read again after this time. */
@@ -27,6 +28,15 @@ export function readMemory(): Readonly<Record<"residentBytes" | "heapBytes" | "h
     heapBytes: old.reduce((sum, space) => sum + space.space_used_size, 0),
     heapBytesMax: Math.max(limit / 2, limit - youngBytesMax),
   };
+}
+
+let collect: (() => void) | undefined;
+
+/** Runs a full garbage collection. Only a new context gets the function for that, so the global object stays as it is. */
+export function collectGarbage(): void {
+  if (collect === undefined) setFlagsFromString("--expose-gc");
+  collect ??= runInNewContext("gc") as () => void;
+  collect();
 }
 
 /** Returns the size of the file system of `directory`, and its free space without what it reserves for root. */

@@ -49,7 +49,7 @@ import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch"
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import { Controller, type RequestHandler, Router } from "@quipu/shard";
+import { defaultSnapshotSettings, Controller, type RequestHandler, Router } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -455,6 +455,8 @@ class ClusterRuntime implements NodeRuntime {
     const { engine, shards, replicas, checkpointSeconds } = configuration;
     const isAlone = !this.#control.startMode.bootstrapsWithOthers;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
+    // A log is in memory until it is trimmed, and must fit beside a full state.
+    const logBytes = Math.min(defaultSnapshotSettings.heldLogBytesMax, Math.floor(memoryBytesOf(configuration) / 16));
     return {
       store,
       clock: ports.clock,
@@ -466,7 +468,9 @@ class ClusterRuntime implements NodeRuntime {
       ...(gate === undefined ? {} : { gate }),
       settings: {
         ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
-        checkpoints: { intervalMs: checkpointSeconds * 1000 },
+        checkpoints: { intervalMs: checkpointSeconds * 1000, recordBytesSoon: logBytes / 2 },
+        raft: { followerPinBytesMax: logBytes },
+        snapshots: { heldLogBytesMax: logBytes },
         replica: replicaLimitsOf(configuration),
       },
       isStoreMissing: () => watch.lost !== undefined,

@@ -14,7 +14,7 @@ import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { SpareFile } from "@quipu/platform/ports/spare-file";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
-import { readDisk, readMemory } from "@quipu/platform/process/machine";
+import { collectGarbage, readDisk, readMemory } from "@quipu/platform/process/machine";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
@@ -224,6 +224,7 @@ async function watchCapacity(
   const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
+    collectGarbage,
     datastoreRoom: () => runtime.datastoreRoom,
     isSpared: (capacities, ceilings) => runtime.dropOut?.check(capacities, ceilings) === true,
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],

@@ -44,6 +44,8 @@ export interface CheckpointerOptions {
   readonly storedUpTo?: Lsn;
   /** Returns the highest position to which the log may be trimmed at present, even if the checkpoint is further. */
   readonly trimLimit?: () => number;
+  /** Returns the size of the records that the machine has applied. */
+  readonly recordBytes?: () => number;
   /** For a replicated log: the log start, which is written beside each state. */
   readonly logStart?:
     | {
@@ -62,6 +64,8 @@ export interface CheckpointSettings {
   readonly dirtyEntriesSoon: number;
   /** The growth of the state that does the same. Long entries that change during a checkpoint are in memory twice. */
   readonly grownBytesSoon: number;
+  /** The bytes of records that do the same. They are in memory until the log is trimmed, even if they change little. */
+  readonly recordBytesSoon: number;
   /** The longest time for which one slice of a checkpoint may block the event loop. */
   readonly sliceMs: number;
   /**
@@ -74,6 +78,7 @@ export const defaultCheckpointSettings: CheckpointSettings = {
   intervalMs: 5_000,
   dirtyEntriesSoon: 120_000,
   grownBytesSoon: 16 * 1024 * 1024,
+  recordBytesSoon: 64 * 1024 * 1024,
   sliceMs: 0.25,
   hurriedSliceMs: 2,
 };
@@ -107,6 +112,8 @@ const sliceGrowthMax = 64;
 /** From this pressure on, entries change faster than a checkpoint at the normal pace writes them. */
 const pressedMin = 1 / 2;
 const idleCheckIntervalMs = 1_000;
+/** After a smaller split, the next checkpoint comes at its usual time, so that a node that is away still finds the log. */
+const unfreedBytesSoon = 4 * 1024 * 1024;
 /** The number of entries hashed in one slice: about a millisecond. */
 const backlogEntriesPerSlice = 10_000;
 /** The number of entries hashed between two checks of the clock. */
@@ -130,6 +137,7 @@ export class Checkpointer {
   #lastMs: number;
   /** The size of the state when the last checkpoint began. */
   #lastBytes: number;
+  #lastRecordBytes = 0;
   #cancelTimer: (() => void) | undefined;
   #phase: Phase = { type: "running" };
   readonly #abandoned = new AbortController();
@@ -289,6 +297,8 @@ export class Checkpointer {
     const { appliedLsn } = this.#machine;
     if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
       return false;
+    // The keys that have left in a split take memory until their deletion is stored.
+    if (this.#machine.unfreedBytes >= unfreedBytesSoon && !this.#hasFailed) return true;
     const intervals = (clock.monotonicMs() - this.#lastMs) / this.#settings.intervalMs;
     if (intervals < 1) return !this.#hasFailed && this.#pressure >= 1;
     const isQuiet =
@@ -365,6 +375,7 @@ export class Checkpointer {
     const [position, horizon, bytes] = [machine.appliedLsn, horizonOf(machine), starts?.at(machine.appliedLsn)];
     const logStart = starts && bytes && { member: starts.member, isOwn: true, bytes };
     this.#lastBytes = machine.memoryBytes;
+    this.#lastRecordBytes = this.#options.recordBytes?.() ?? 0;
     const children = this.#children;
     await writeCheckpoint(store, shard, machine, { logStart, children, pause: growingPause, signal });
     if (rewrites) {
@@ -416,8 +427,9 @@ export class Checkpointer {
   /** The new changes, as a fraction of those that start a checkpoint at once. */
   get #pressure(): number {
     const { dirtyCount, memoryBytes } = this.#machine;
-    const { dirtyEntriesSoon, grownBytesSoon } = this.#settings;
-    return Math.max(dirtyCount / dirtyEntriesSoon, (memoryBytes - this.#lastBytes) / grownBytesSoon);
+    const { dirtyEntriesSoon, grownBytesSoon, recordBytesSoon } = this.#settings;
+    const ofLog = ((this.#options.recordBytes?.() ?? 0) - this.#lastRecordBytes) / recordBytesSoon;
+    return Math.max(dirtyCount / dirtyEntriesSoon, (memoryBytes - this.#lastBytes) / grownBytesSoon, ofLog);
   }
 }
 

@@ -58,6 +58,8 @@ import {
 
 /** The pause before work that failed on a full disk or on a damaged snapshot is repeated. */
 const retryMs = 500;
+/** A removed replica with less memory than this is left to the garbage collector. */
+const discardedBytesMin = 1024 * 1024;
 
 /** The state with which an incarnation begins. */
 interface InitialState {
@@ -412,6 +414,7 @@ export class Shard {
     if (phase.type !== "loading") return undefined;
     if (phase.inherited !== undefined) return { machine: phase.inherited, origin: "parent", logStart: undefined };
     try {
+      await this.#makeRoomForState();
       const machine = this.#newMachine();
       const onProgress = (entries: number): void => {
         phase.entriesLoaded = entries;
@@ -477,6 +480,29 @@ export class Shard {
     if (this.#options.gate?.isOut === true) throw new QuipuError("DISK_FULL", "this node has dropped out");
   }
 
+  /** Frees the keys of a replica that was removed. Handlers of its link and its log still refer to it. */
+  async discardKeys(): Promise<void> {
+    invariant(this.#phase.type === "stopped", `a shard discards its keys while it is "${this.#phase.type}"`);
+    if (this.machine.memoryBytes >= discardedBytesMin) await this.#discardKeys();
+  }
+
+  /** The last machine is never served again. If the next one does not fit beside it, it gives up its keys. */
+  async #makeRoomForState(): Promise<void> {
+    if (this.#machine !== undefined && this.#isTight) await this.#discardKeys();
+    this.#throwIfStopped();
+  }
+
+  /** The node counts the memory of a stopped replica as free, and the next state may be larger. */
+  get #isTight(): boolean {
+    return 3 * this.machine.memoryBytes > (this.#options.gate?.memory?.copyBytesMax ?? Infinity);
+  }
+
+  async #discardKeys(): Promise<void> {
+    const [{ gate, clock }, isTight] = [this.#options, this.#isTight];
+    for (const _ of this.machine.discardKeys()) await new Promise<void>((resolve) => clock.endOfTurn(resolve));
+    if (isTight) gate?.collectGarbage?.();
+  }
+
   #newMachine(): CounterMachine {
     return new CounterMachine({ seed: this.#options.random.uint32(), ...this.#options.machine });
   }
@@ -494,6 +520,7 @@ export class Shard {
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
       trimLimit: () => this.#trimLimit,
+      recordBytes: () => this.#recordBytesApplied,
       onDamage: () => this.#screenAndReportDamage(),
       fetchPatch: this.#fetchPatch,
       onUnrepaired: (attempts) => void this.#giveUpIfDisposable(attempts).catch((error: unknown) => this.#fail(error)),
@@ -727,6 +754,7 @@ export class Shard {
     const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = { store, shard, member: link.member, replication, checkStopped: () => this.#requireRoom() };
+    await this.#makeRoomForState();
     const machine = this.#newMachine();
     await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
     this.#counts.snapshotsInstalled += 1;

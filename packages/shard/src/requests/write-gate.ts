@@ -14,6 +14,18 @@ export interface Admitted {
   owesSince(ms: number): boolean;
 }
 
+/** What the memory of a node takes, in the estimates of {@link CounterMachine.memoryBytes}. */
+export interface MemoryBudget {
+  /** The size that its shards may have together. */
+  readonly shardBytesMax: number;
+  /** The size of a second copy that it can hold for a while, even if it is full. */
+  readonly copyBytesMax: number;
+  /** True while a split holds a large copy, or has not freed the original yet. */
+  readonly isFreeing: boolean;
+}
+
+export type MachineSizes = Pick<CounterMachine, "memoryBytes" | "filterBytes" | "copyBytes" | "unfreedBytes">;
+
 export class WriteGate {
   /** The parts of the node that have unanswered requests. Each part adds and removes itself. */
   readonly admitted: Set<Admitted> = new Set();
@@ -23,9 +35,12 @@ export class WriteGate {
   stepsMax: number | undefined;
   /** The bytes that the disk takes before it is short. Infinity if unknown. */
   diskRoomBytes: number = Infinity;
+  /** Undefined if unknown. */
+  memory: MemoryBudget | undefined;
+  /** Lets new entries use the memory of dropped ones at once. It pauses the process. */
+  collectGarbage: (() => void) | undefined;
   /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */
-  readonly replicas: Set<{ moveTime(): void; readonly machine: Pick<CounterMachine, "memoryBytes" | "filterBytes"> }> =
-    new Set();
+  readonly replicas: Set<{ moveTime(): void; readonly machine: MachineSizes }> = new Set();
   /** The error for clients after a standby has been promoted in place of this cluster. */
   replaced: QuipuError | undefined;
   /**

@@ -81,6 +81,8 @@ export class WholeNode implements NodeUnderTest {
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
     });
+    // Shards then split in pieces, and a replica frees its keys before it loads a snapshot.
+    if (swarm.plansShards) this.#gate.memory = { shardBytesMax: 2 ** 30, copyBytesMax: 1_024, isFreeing: false };
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
       clock.monotonicMs() < this.#shortUntilMs[resource]
@@ -114,7 +116,8 @@ export class WholeNode implements NodeUnderTest {
     const member = await this.#enter();
     entered(member, control.startMode.name);
     const gate = this.#gate;
-    const gated = swarm.isFollowed || swarm.shortages > 0 || swarm.sickness !== "none" ? { gate } : {};
+    const isGated = swarm.isFollowed || swarm.shortages > 0 || swarm.sickness !== "none" || swarm.plansShards;
+    const gated = isGated ? { gate } : {};
     this.#node = new ClusterNode({
       ...gated,
       ...member,

@@ -71,14 +71,21 @@ export class FrozenSet implements FrozenChanges {
   readonly #released: (isWritten: boolean) => void;
   #exhausted = false;
   #isReleased = false;
-  #hasDeleted = false;
+  readonly #freeing: Iterator<void>;
 
-  constructor(state: State, position: Lsn, isWhole: boolean, released: (isWritten: boolean) => void) {
+  constructor(
+    state: State,
+    position: Lsn,
+    isWhole: boolean,
+    released: (isWritten: boolean) => void,
+    freed: () => void,
+  ) {
     this.isWhole = isWhole;
     this.memtables = state.retained.freeze();
     this.position = position;
     this.#released = released;
     this.#trackers = trackersOf(state);
+    this.#freeing = freeDeleted(state, freed);
     this.#meta = metaEntry(state, position);
     this.total = this.#trackers.reduce((total, tracker) => total + tracker.freeze(), 1);
   }
@@ -104,17 +111,19 @@ export class FrozenSet implements FrozenChanges {
     this.#isReleased = true;
     for (const tracker of this.#trackers) tracker.release(written && this.#exhausted);
     this.#released(written && this.#exhausted);
-    this.#hasDeleted = true;
     this.freeDeleted();
   }
 
   freeDeleted(): boolean {
-    if (!this.#hasDeleted) return false;
-    let left = freedPerSlice;
-    for (const tracker of this.#trackers) left = tracker.buryDeleted(left);
-    this.#hasDeleted = left === 0;
-    return this.#hasDeleted;
+    return this.#isReleased && this.#freeing.next().done !== true;
   }
+}
+
+function* freeDeleted(state: State, freed: () => void): Generator<void> {
+  const bury = (left: number, tracker: ChangeTracker): number => tracker.buryDeleted(left);
+  while (trackersOf(state).reduce(bury, freedPerSlice) === 0) yield;
+  for (const table of state.tables) yield* table.shrink?.() ?? [];
+  freed();
 }
 
 /** All entries that are in memory, in the order of their keys. */

@@ -11,6 +11,7 @@ import type { CommandId } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
+import { sampleSlots } from "@quipu/tables/counters/slot-sample";
 import type { HoldState } from "@quipu/tables/holds/hold";
 import { Lookups } from "@quipu/tables/retained/lookups";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
@@ -136,6 +137,11 @@ export abstract class MachineView {
     return (
       ofCounters + 20 * counters.expiry.size + 48 * counters.grants.expiry.size + 200 * counters.objectCount + ofOthers
     );
+  }
+
+  /** Returns `count` slots in ascending order, each of which stands for an equal share of the memory of the keys. */
+  sampleSlots(count: number): readonly number[] {
+    return sampleSlots(this.state.counters, count);
   }
 
   /** Estimates the memory for the retained entries that are on disk. */

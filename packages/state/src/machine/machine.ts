@@ -149,6 +149,8 @@ export class CounterMachine extends MachineView {
   #step: TransactionStep | undefined;
   #preparation: SplitPreparation<CounterMachine> | undefined;
   #stateSplit: StateSplit<CounterMachine> | undefined;
+  /** The size of the state at the last split, until a checkpoint has freed what has left. */
+  #beforeSplit: { readonly bytes: number } | undefined;
   readonly #scriptRunner: StateScriptRunner;
   /** Undefined while no key is watched. */
   #watch: KeyWatch | undefined;
@@ -586,6 +588,32 @@ export class CounterMachine extends MachineView {
     return this.#preparationOf(leaving).next(count);
   }
 
+  /** Estimates the memory of the copy for a split, until the new shard takes it over. */
+  get copyBytes(): number {
+    return (this.isSplitting ? this.#stateSplit : this.#preparation)?.child.memoryBytes ?? 0;
+  }
+
+  /** Estimates the memory of the entries that have left in a split, until the next checkpoint frees it. */
+  get unfreedBytes(): number {
+    return this.#beforeSplit === undefined ? 0 : Math.max(1, this.#beforeSplit.bytes - this.memoryBytes);
+  }
+
+  /**
+   * Frees the keys of clients, to make room for the state that replaces this one. It yields every few milliseconds. The
+   * position and the system database stay readable, but the machine applies and stores nothing any more.
+   */
+  *discardKeys(): Generator<void> {
+    this.abandonSplit();
+    this.#stateSplit = undefined;
+    this.#inRecord = true;
+    try {
+      yield* this.state.counters.discard();
+    } catch (error) {
+      // A half-changed state may break invariants.
+      if (this.#failure === undefined) throw error;
+    }
+  }
+
   /** Drops the copy of {@link prepareSplit}, because that split will not happen. */
   abandonSplit(): void {
     this.#preparation?.close();
@@ -609,6 +637,7 @@ export class CounterMachine extends MachineView {
     if (this.#stateSplit?.split !== split) this.#stateSplit = undefined;
     if (split !== undefined && !this.#inRecord && this.#stateSplit === undefined) {
       try {
+        this.#beforeSplit = { bytes: this.memoryBytes + this.unfreedBytes };
         const onDivided = (): void => this.check.afterRecord(this.#appliedLsn, this.#header);
         this.#stateSplit = new StateSplit(this.state, split, this.#preparationOf(split.leaving), onDivided);
         const { check } = this;
@@ -784,9 +813,13 @@ export class CounterMachine extends MachineView {
   freezeChanges(): FrozenChanges {
     invariant(!this.#inRecord && this.state.split === undefined, "H3: frozen inside a record, or after a failure");
     invariant(this.#frozen === undefined, "frozen twice");
-    this.#frozen = new FrozenSet(this.state, this.#appliedLsn, !this.#isStored, (isWritten) => {
+    const split = this.#beforeSplit;
+    const released = (isWritten: boolean): void => {
       this.#isStored ||= isWritten;
       this.#frozen = undefined;
+    };
+    this.#frozen = new FrozenSet(this.state, this.#appliedLsn, !this.#isStored, released, () => {
+      if (this.#beforeSplit === split) this.#beforeSplit = undefined;
     });
     return this.#frozen;
   }

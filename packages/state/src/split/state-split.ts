@@ -9,7 +9,6 @@
 import { invariant } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
-import type { EntryCursor } from "@quipu/tables/common/store-entry";
 import { metaEntry } from "@quipu/tables/meta-entry";
 import type { State } from "@quipu/tables/state";
 import { checkCost } from "@quipu/tables/storage/early-copy";
@@ -19,7 +18,6 @@ import { type SplitChild, staysInParent, type TableSplit } from "@quipu/tables/s
 /** The methods by which a machine loads the state of the new shard. */
 interface NewShard {
   loadEntry(key: Uint8Array, value: Uint8Array): void;
-  load(entry: EntryCursor): void;
   finishLoad(from: "snapshot"): void;
 }
 
@@ -39,7 +37,6 @@ export class SplitPreparation<Child extends NewShard> {
     const into: SplitChild = {
       slots: leaving,
       put: (key, value) => child.loadEntry(key, value),
-      load: (entry) => child.load(entry),
     };
     this.tables = state.tables.map((table, at) => {
       const isForgotten = state.failpoint === "split-forgets-scripts" && table === state.scripts;

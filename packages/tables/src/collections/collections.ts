@@ -53,6 +53,10 @@ export class Collections {
     this.#last = collection;
   }
 
+  shrink(idLimit: number): Generator<void> {
+    return this.#packed.shrink(idLimit);
+  }
+
   hash(id: number, hash: ContentHash): void {
     if (this.bytesOf(id) > 0) this.#packed.hash(id, hash);
   }

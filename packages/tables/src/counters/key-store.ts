@@ -8,7 +8,7 @@
 import { KeyRules } from "../rules/key-rules.ts";
 import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { isDatabase } from "../common/codec-fields.ts";
+import { databaseCount, isDatabase, systemDatabase } from "../common/codec-fields.ts";
 import {
   type BoundEnd,
   type Collection,
@@ -86,6 +86,8 @@ const prefix = 0x63; // c
 
 /** The most loaded keys that are added to their slot at once: about a millisecond. */
 const runMax = 16_384;
+/** The keys that are discarded in a few milliseconds. */
+const discardedPerSlice = 2_000;
 
 /** A live entry as the undo journal saves it. */
 export interface CounterImage {
@@ -155,9 +157,10 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   get storedBytes(): number {
     return this.#storedBytes - sizeOf(this.departed, "allBytes");
   }
-  /** The number of values that are objects: strings, and integers beyond 2^53. */
+  /** Estimates the objects of the live keys: one for a string or an integer beyond 2^53, and two for a long key. */
   get objectCount(): number {
-    return this.#texts.size + this.#bigs.size;
+    const all = this.#texts.size + this.#bigs.size + 2 * this.#table.longKeyCount;
+    return (all * this.size) / Math.max(1, this.#table.size);
   }
   databaseBytes(database: number): number {
     return (this.#databaseBytes[database] as number) - sizeOf(this.departed, "bytes", database);
@@ -241,8 +244,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
    * Makes the key live with value 0 and no version. `found` is the result of the lookup just before: -1 or a tombstone.
    */
   create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number {
-    const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end);
-    this.#makeLive(id, database, keySlot(bytes, start, end), end - start);
+    const slot = keySlot(bytes, start, end);
+    const id = found >= 0 ? found : this.#table.insert(database, bytes, start, end, slot);
+    this.#makeLive(id, database, slot, end - start);
     if (!isListedBySlot(database)) this.fields.join(id);
     return id;
   }
@@ -530,7 +534,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** Adds (`sign` 1) or removes (-1) a reservation of `delta` for the key, whether it is live or not. */
   reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void {
     const found = this.lookup(database, key, 0, key.length);
-    const id = found >= 0 ? found : this.#table.insert(database, key, 0, key.length);
+    const id = found >= 0 ? found : this.#table.insert(database, key, 0, key.length, keySlot(key, 0, key.length));
     this.#changeReserved(id, delta, sign);
     if (!this.#reserved.has(id) && !this.isPresent(id)) this.tracker.afterRemoval(id);
   }
@@ -659,6 +663,23 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     return mergeCounters(this);
   }
 
+  *shrink(): Generator<void> {
+    yield* this.#table.shrink();
+    yield* this.collections.shrink(this.idLimit);
+  }
+
+  /** Frees all keys of clients, in slices, when the state is given up. Nothing may be applied or stored afterwards. */
+  *discard(): Generator<void> {
+    this.tracker.record(undefined);
+    for (let database = 0; database < databaseCount; database++) if (database !== systemDatabase) this.flush(database);
+    while (this.departed?.sweep(discardedPerSlice) === 0) yield;
+    for (let id = 0; id < this.idLimit; id++) {
+      if (this.tracker.isStored(id) && !this.hasContent(id)) this.forget(id);
+      if (id % discardedPerSlice === 0) yield;
+    }
+    yield* this.shrink();
+  }
+
   /** Prepares an empty table for a load of about `count` entries. */
   expect(count: number): void {
     this.#table.reserve(count);
@@ -680,18 +701,13 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /**
    * Like {@link KeyStore.load}, but several times as fast, for an entry of a file and the rest of its run. It leaves
    * two checks to the state hash: that a key is new, and that it has this slot. No lookup finds the keys before
-   * `linkLoaded`.
+   * `finishLoad`.
    */
   loadNext(entry: EntryCursor, reader: ByteReader): void {
     const { bytes, view, slot } = entry;
     const database = bytes[entry.keyStart + 3] as number;
     const run = this.#run;
     const table = this.#table;
-    // A split removes each key that changes from its child, and loads it again.
-    if (table.hasFreeIds) {
-      reader.reset(bytes, entry.valueStart, entry.end);
-      return this.load(slot, entry.key, reader);
-    }
     if (slot !== run.slot || database !== run.database || table.idLimit !== run.to || run.to - run.from >= runMax) {
       checkStoredKey(database, slot, 0);
       this.#endRun();
@@ -703,7 +719,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
       const start = entry.keyStart + storeKeyHeadBytes;
       const { keyEnd } = entry;
       if (keyEnd - start > tableKeyBytesMax || entry.end - keyEnd < 3) throw new DecodeError("a malformed counter");
-      const id = table.append(database, bytes, view, start, keyEnd);
+      const id = table.append(database, bytes, view, start, keyEnd, slot);
       run.keyBytes += keyEnd - start;
       if (loadPlain(this.#words, id, slot, view, entry.valueStart, entry.end)) continue;
       reader.reset(bytes, entry.valueStart, entry.end);
@@ -748,14 +764,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.setGrants(id, content.grants);
   }
 
-  /** Lets lookups find the keys that {@link KeyStore.loadNext} has added. */
-  linkLoaded(): void {
+  finishLoad(): void {
     this.#endRun();
     this.#table.linkAppended();
-  }
-
-  finishLoad(): void {
-    this.linkLoaded();
     this.fields.finishLoad();
   }
 

@@ -41,7 +41,6 @@ interface Counters extends Pick<StateTable, "entries">, LargeTable {
   create(database: number, bytes: Uint8Array, start: number, end: number, found: number): number;
   restore(id: number, image: { readonly content: CounterContent; readonly link: null }): void;
   dropAlone(id: number): void;
-  linkLoaded(): void;
 }
 
 /** The counters that one record discards: a few milliseconds. */
@@ -63,7 +62,7 @@ export function splitCounters(counters: Counters, child: SplitChild, twin: Count
       buffer.truncate(0);
       counters.writeEntry(id, buffer);
       entry.moveTo(buffer.buffer, 0, buffer.length);
-      child.load(entry);
+      child.put(entry.key, entry.value);
       return buffer.length;
     },
     takeBack: (key) => twin.drop(findStored(twin, key)),
@@ -71,10 +70,8 @@ export function splitCounters(counters: Counters, child: SplitChild, twin: Count
   return {
     prepare(count) {
       // First sweep the departed entries of an earlier split or a flush, because a table has only one set of them.
-      let left = counters.departed?.sweep(count) ?? count;
-      if (left > 0) left = copy.next(left);
-      twin.linkLoaded();
-      return left;
+      const left = counters.departed?.sweep(count) ?? count;
+      return left > 0 ? copy.next(left) : left;
     },
     close: () => copy.close(),
     finish() {

@@ -637,6 +637,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     }
   }
 
+  *shrink(): Generator<void> {
+    yield* this.#table.shrink();
+    yield* this.#contents.shrink(this.idLimit);
+  }
+
   forget(id: number): void {
     this.#table.remove(id);
   }

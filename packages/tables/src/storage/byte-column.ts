@@ -57,6 +57,15 @@ export class ByteColumn {
     else this.#arena.release(this.#references.get(id), wordsOf(length));
   }
 
+  /** Frees the memory that deleted strings have left: see {@link KeyArena.compact}. */
+  shrink(idLimit: number): Generator<void> {
+    return this.#arena.compact(idLimit, (id) => {
+      const length = this.lengthOf(id);
+      if (length < 0 || length > shortKeyBytesMax) return;
+      this.#references.set(id, this.#arena.moveDown(this.#references.get(id), wordsOf(length)));
+    });
+  }
+
   /** Adds the byte string to `hash`, with the same result as {@link ContentHash.constant}. */
   hash(id: number, hash: ContentHash): void {
     const length = this.lengthOf(id);

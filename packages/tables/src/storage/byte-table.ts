@@ -9,27 +9,32 @@
 import { type ByteWriter, invariant } from "@quipu/core";
 import { computeDigest, ContentHash, type Digest, KeyHasher, shortKeyBytesMax } from "../common/hash.ts";
 import { compareBytes } from "../common/store-key.ts";
-import { IdMap, Int32Column } from "./columns.ts";
+import { chunkBits as columnChunkBits, IdMap, Int32Column } from "./columns.ts";
 import type { KeyOrder } from "./expiry-heap.ts";
+import { IdPool } from "./id-pool.ts";
 import { KeyArena } from "./key-arena.ts";
 
-/** 4,096 entries a chunk: small enough that an empty machine stays small, large enough that chunks are few. */
-const chunkBits = 12;
+// A constant of this module, which V8 folds into the code of each lookup.
+const chunkBits = columnChunkBits;
 const chunkEntries = 1 << chunkBits;
 const chunkMask = chunkEntries - 1;
 /** 256 MiB of counters. */
 const chunksAtOnceMax = 1024;
+/** A load allocates its memory in at least so many pieces, because a piece is freed only as a whole. */
+const piecesMin = 32;
 
 /**
  * The entries of a table: `words` 32-bit words each, side by side, in chunks.
  *
  * All the data that an operation needs of an entry is stored together, because on random keys a cache miss costs more
- * than all the arithmetic. Pairs of words can be read as doubles. Chunks are only added, so growth copies nothing.
+ * than all the arithmetic. Pairs of words can be read as doubles. Growth adds chunks, and copies nothing.
  */
 export class EntryChunks {
   readonly #words: Int32Array[] = [];
   readonly #doubles: Float64Array[] = [];
   readonly #stride: number;
+  /** Stands in for the chunks that were released. It is never written. */
+  #zeros: Int32Array | undefined;
   /**
    * The number of entries that a load is about to bring. Their memory is allocated in large pieces, which cost nothing
    * until they are used. Small pieces are cleared twice, and V8 collects the whole heap after each 64 MiB of them.
@@ -42,16 +47,26 @@ export class EntryChunks {
     this.#stride = words;
   }
 
-  /** Allocates entry `id`, which must be the next one. New entries are zero. */
+  /** Allocates the chunk of `id`, which must be the next one or a released one. New entries are zero. */
   ensure(id: number): void {
-    if (id >>> chunkBits < this.#words.length) return;
+    const number = id >>> chunkBits;
+    const isNext = number === this.#words.length;
+    if (!isNext && this.#words[number] !== this.#zeros) return;
     const words = chunkEntries * this.#stride;
-    const count = Math.max(1, Math.min(chunksAtOnceMax, (this.expected >>> chunkBits) - this.#words.length));
+    const expected = isNext ? this.expected >>> chunkBits : 0;
+    const count = Math.max(1, Math.min(chunksAtOnceMax, Math.ceil(expected / piecesMin), expected - number));
     const buffer = new ArrayBuffer(count * words * 4);
-    for (let at = 0; at < buffer.byteLength; at += words * 4) {
-      this.#words.push(new Int32Array(buffer, at, words));
-      this.#doubles.push(new Float64Array(buffer, at, words / 2));
-    }
+    for (let at = 0; at < count; at++) this.#put(number + at, new Int32Array(buffer, at * words * 4, words));
+  }
+
+  /** Frees the chunk of `id`. */
+  release(id: number): void {
+    this.#put(id >>> chunkBits, (this.#zeros ??= new Int32Array(chunkEntries * this.#stride)));
+  }
+
+  #put(number: number, words: Int32Array): void {
+    this.#words[number] = words;
+    this.#doubles[number] = new Float64Array(words.buffer, words.byteOffset, words.length / 2);
   }
 
   /** The words of the chunk that holds `id`; the entry begins at {@link EntryChunks.offset}. */
@@ -140,13 +155,11 @@ export class ByteTable implements KeyOrder {
   /** Largest power of two <= #bucketCount. */
   #bucketBase = firstBuckets;
   #size = 0;
-  #idLimit = 0;
-  /** First free id plus one; 0 if none. */
-  #free = 0;
+  readonly #ids: IdPool;
   // The last key that find has looked for, whose words are still in the hasher.
   #soughtHash = 0;
   #soughtShape = 0;
-  /** The number of entries before `#idLimit` that are not linked yet. */
+  /** The number of entries below the limit of the ids that are not linked yet. */
   #appended = 0;
   /** Links of the chains that touch has read. */
   readonly #touchedLinks = new Int32Array(touchedMax);
@@ -168,6 +181,7 @@ export class ByteTable implements KeyOrder {
     this.#inlineWords = inlineWords;
     this.#lastField = this.inlineField + Math.max(inlineWords, outlyingWords) - 1;
     this.entries = new EntryChunks(this.#lastField + 1);
+    this.#ids = new IdPool(this.entries);
   }
 
   /** Gives an empty table the buckets for `count` entries, so that a load does not split any. */
@@ -184,14 +198,14 @@ export class ByteTable implements KeyOrder {
     return this.#size;
   }
 
-  /** True if an insertion would use the id of a removed entry. {@link ByteTable.append} never does. */
-  get hasFreeIds(): boolean {
-    return this.#free !== 0;
+  /** The number of keys that are objects of their own. */
+  get longKeyCount(): number {
+    return this.#longKeys.size;
   }
 
   /** One past the highest id that was ever used. */
   get idLimit(): number {
-    return this.#idLimit;
+    return this.#ids.limit;
   }
 
   /** Returns the id of `bytes[start, end)` in name space `space` (15 bits), or -1. `known` is its hash, if known. */
@@ -258,14 +272,19 @@ export class ByteTable implements KeyOrder {
     return seen;
   }
 
-  /** Adds the key that {@link ByteTable.find} has just not found, with no other find in between. Returns its id. */
-  insert(space: number, bytes: Uint8Array, start: number, end: number): number {
+  /**
+   * Adds the key that {@link ByteTable.find} has just not found, with no other find in between. Returns its id. Keys of
+   * neighbouring slots share their memory.
+   */
+  insert(space: number, bytes: Uint8Array, start: number, end: number, slot: number = 0): number {
     const length = end - start;
     invariant(length <= tableKeyBytesMax, `key of ${length} bytes, limit ${tableKeyBytesMax}`);
     invariant(space >= 0 && space <= spaceMax, `name space ${space}`);
     invariant(this.#soughtShape === ((length << spaceBits) | space), "inserted a key that was not sought just before");
     const hash = this.#soughtHash;
-    const id = this.#takeId();
+    if (this.#appended > 0) this.linkAppended();
+    if (this.#size === 0) this.#buckets.ensure(0);
+    const id = this.#ids.take(slot);
     this.entries.setWord(id, this.inlineField, hash);
     this.entries.setWord(id, shapeField, (length << spaceBits) | space);
     this.#storeKey(id, bytes, start, end);
@@ -279,10 +298,10 @@ export class ByteTable implements KeyOrder {
    * For loads: adds a key that is certainly new, and returns its id. No lookup finds it before
    * {@link ByteTable.linkAppended}. The key is `view[start, end)`, and at least three more bytes follow it.
    */
-  append(space: number, bytes: Uint8Array, view: DataView, start: number, end: number): number {
+  append(space: number, bytes: Uint8Array, view: DataView, start: number, end: number, slot: number): number {
     const length = end - start;
-    if (this.#appended === 0 || this.#idLimit % appendedMax === 0) this.#beginAppending();
-    const id = this.#idLimit++;
+    if (this.#appended === 0 || this.#ids.limit % appendedMax === 0) this.#beginAppending();
+    const id = this.#ids.takeNext(slot);
     this.#appended++;
     const chunk = this.entries.chunk(id);
     const offset = this.entries.offset(id);
@@ -302,14 +321,13 @@ export class ByteTable implements KeyOrder {
   #beginAppending(): void {
     this.linkAppended();
     this.#buckets.ensure(0);
-    this.entries.ensure(this.#idLimit);
   }
 
   /** Puts the appended keys into their buckets. */
   linkAppended(): void {
     const count = this.#appended;
     if (count === 0) return;
-    const from = this.#idLimit - count;
+    const from = this.#ids.limit - count;
     const chunk = this.entries.chunk(from);
     const first = this.entries.offset(from);
     const stride = this.#lastField + 1;
@@ -337,9 +355,34 @@ export class ByteTable implements KeyOrder {
       this.#longKeys.delete(id);
       this.#longDigests.delete(id);
     } else if (words > this.#inlineWords) this.#arena.release(entries.word(id, this.inlineField + 1), words);
-    entries.setWord(id, fieldNext, this.#free);
-    this.#free = id + 1;
+    this.#ids.giveBack(id);
     this.#size--;
+  }
+
+  /**
+   * Frees the memory that removed entries have left, and yields about every millisecond. The table may be used meanwhile.
+   */
+  *shrink(): Generator<void> {
+    const { entries } = this;
+    this.#ids.releaseEmpty();
+    yield* this.#arena.compact(this.idLimit, (id) => {
+      const words = keyWordsOf(entries.word(id, shapeField));
+      if (words <= this.#inlineWords || words > longestArenaWords || !this.#isLinked(id)) return;
+      entries.setWord(id, this.inlineField + 1, this.#arena.moveDown(entries.word(id, this.inlineField + 1), words));
+    });
+    if (this.#bucketCount <= chunkEntries + 4 * this.#size) return;
+    while (this.#bucketCount > chunkEntries + this.#size) {
+      this.#joinLastBucket();
+      if (this.#bucketCount % chunkEntries === 0) yield;
+    }
+    this.#buckets.truncate(this.#bucketCount);
+  }
+
+  /** False for a free id, whose entry still has the words of its last key. */
+  #isLinked(id: number): boolean {
+    let link = this.#buckets.get(this.#bucketOf(this.#hashOfEntry(id)));
+    while (link !== 0 && link !== id + 1) link = this.entries.word(link - 1, fieldNext);
+    return link !== 0;
   }
 
   space(id: number): number {
@@ -449,19 +492,6 @@ export class ByteTable implements KeyOrder {
     return this.#hasher.hashWords(shape & spaceMax, shape >>> spaceBits, chunk, first);
   }
 
-  #takeId(): number {
-    if (this.#appended > 0) this.linkAppended();
-    if (this.#free !== 0) {
-      const id = this.#free - 1;
-      this.#free = this.entries.word(id, fieldNext);
-      return id;
-    }
-    const id = this.#idLimit++;
-    if (id === 0) this.#buckets.ensure(0);
-    this.entries.ensure(id);
-    return id;
-  }
-
   /** Buckets before the split point use one more bit of the hash than the others. */
   #bucketOf(hash: number): number {
     const bucket = hash & (this.#bucketBase * 2 - 1);
@@ -494,6 +524,16 @@ export class ByteTable implements KeyOrder {
     this.#buckets.ensure(this.#bucketCount);
     this.#bucketCount++;
     if (this.#bucketCount === this.#bucketBase * 2) this.#bucketBase *= 2;
+    this.#linkAgain(from);
+  }
+
+  #joinLastBucket(): void {
+    if (this.#bucketCount === this.#bucketBase) this.#bucketBase /= 2;
+    this.#linkAgain(--this.#bucketCount);
+  }
+
+  /** Puts the entries of a bucket where they belong, after the number of buckets has changed. */
+  #linkAgain(from: number): void {
     let link = this.#buckets.get(from);
     this.#buckets.set(from, 0);
     while (link !== 0) {

@@ -8,8 +8,8 @@
  */
 
 /** 4,096 entries a chunk: small enough that an empty machine stays small, large enough that chunks are few. */
-const chunkBits = 12;
-const chunkEntries = 1 << chunkBits;
+export const chunkBits = 12;
+export const chunkEntries: number = 1 << chunkBits;
 const chunkMask = chunkEntries - 1;
 
 /** `stride` doubles per entry. */
@@ -53,6 +53,16 @@ export class Int32Column {
     this.#reserved = new Int32Array(chunks * chunkEntries);
     for (let at = 0; at < chunks; at++)
       this.#chunks[at] = this.#reserved.subarray(at * chunkEntries, (at + 1) * chunkEntries);
+  }
+
+  /** Frees the memory of the ids from `count` on, which must be 0. */
+  truncate(count: number): void {
+    const chunks = Math.ceil(count / chunkEntries);
+    if (chunks >= this.#chunks.length) return;
+    this.#chunks.length = chunks;
+    if (this.#reserved.length <= chunks * chunkEntries) return;
+    this.#reserved = noWords;
+    for (const [at, chunk] of this.#chunks.entries()) this.#chunks[at] = chunk?.slice();
   }
 
   /**

@@ -1,8 +1,8 @@
 /**
  * The storage of short keys: slabs of fixed-size items, one class per size, as 32-bit words.
  *
- * Freed items are chained through their first word and reused, so constant creating and deleting causes no
- * fragmentation. A key costs its bytes rounded up to words (above 128 bytes: to one of a few sizes).
+ * The freed items of a slab are chained through their first word and reused. After many deletions, a compaction moves the
+ * other keys to the lowest slabs, and frees the rest. A key costs its bytes rounded up to words (above 128 bytes: to one of a few sizes).
  */
 import { invariant } from "@quipu/core";
 import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
@@ -10,15 +10,29 @@ import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
 const wordsMax = shortKeyBytesMax / 4;
 /** Item sizes in words: every size up to 32, then steps that waste at most a fifth. */
 const coarseSizes: readonly number[] = [40, 48, 56, 64, 80, 96, 112, 128];
+/** A class is compacted if that frees this share of its slabs. */
+const spareShareMin = 1 / 8;
+/** The ids that a compaction visits in about a millisecond. */
+const idsPerSlice = 4_096;
+
+interface Slab {
+  readonly number: number;
+  /** The number of items in use. */
+  live: number;
+  /** First freed item plus one. If it is 0, the items in use are the first ones. */
+  free: number;
+}
 
 class SlabClass {
   readonly #itemWords: number;
   /** Items per slab, a power of two, so that a reference splits by shift and mask. */
   readonly #slabBits: number;
-  readonly #slabs: Int32Array[] = [];
-  #used = 0;
-  /** First freed item plus one; 0 if none. */
-  #free = 0;
+  readonly #words: Int32Array[] = [];
+  readonly #slabs: Slab[] = [];
+  /** The slabs below `#keptSlabs` that have room. The last one is filled first. */
+  #withRoom: Slab[] = [];
+  /** During a compaction, the number of slabs that stay. */
+  #keptSlabs = Infinity;
   /** The number of items in use. */
   #live = 0;
 
@@ -29,7 +43,7 @@ class SlabClass {
 
   /** The slab that holds `reference`; the item starts at {@link SlabClass.offset}. */
   slab(reference: number): Int32Array {
-    return this.#slabs[reference >>> this.#slabBits] as Int32Array;
+    return this.#words[reference >>> this.#slabBits] as Int32Array;
   }
 
   offset(reference: number): number {
@@ -37,33 +51,62 @@ class SlabClass {
   }
 
   allocate(): number {
+    if (this.#withRoom.length === 0) this.#makeRoom();
+    const slab = this.#withRoom[this.#withRoom.length - 1] as Slab;
+    const reference = slab.free === 0 ? (slab.number << this.#slabBits) + slab.live : slab.free - 1;
+    if (slab.free !== 0) slab.free = this.slab(reference)[this.offset(reference)] as number;
+    if (++slab.live === 1 << this.#slabBits) this.#withRoom.pop();
     this.#live++;
-    if (this.#free !== 0) {
-      const reference = this.#free - 1;
-      this.#free = this.slab(reference)[this.offset(reference)] as number;
-      return reference;
-    }
-    const reference = this.#used++;
-    if (reference >>> this.#slabBits === this.#slabs.length) {
-      this.#slabs.push(new Int32Array(this.#itemWords << this.#slabBits));
-    }
     return reference;
   }
 
-  release(reference: number): void {
-    if (--this.#live === 0) return this.#beginAnew();
-    this.slab(reference)[this.offset(reference)] = this.#free;
-    this.#free = reference + 1;
+  #makeRoom(): void {
+    // New keys have taken the room that a compaction was going to use.
+    if (this.#keptSlabs !== Infinity) this.#keep(Infinity);
+    if (this.#withRoom.length > 0) return;
+    const slab = { number: this.#slabs.length, live: 0, free: 0 };
+    this.#slabs.push(slab);
+    this.#withRoom.push(slab);
+    this.#words.push(new Int32Array(this.#itemWords << this.#slabBits));
   }
 
-  /**
-   * Frees all slabs but one when the class is empty. Otherwise each size would keep its peak memory forever, although
-   * later keys may have other sizes.
-   */
-  #beginAnew(): void {
-    this.#slabs.length = 1;
-    this.#used = 0;
-    this.#free = 0;
+  release(reference: number): void {
+    const slab = this.#slabs[reference >>> this.#slabBits] as Slab;
+    if (slab.live-- === 1 << this.#slabBits && slab.number < this.#keptSlabs) this.#withRoom.push(slab);
+    this.slab(reference)[this.offset(reference)] = slab.free;
+    slab.free = slab.live === 0 ? 0 : reference + 1;
+    // Later keys may have other sizes.
+    if (--this.#live === 0 && this.#slabs.length > 1) this.endCompaction();
+  }
+
+  /** Returns false if a compaction would free too little. */
+  beginCompaction(): boolean {
+    // One slab more, for the keys that come meanwhile.
+    const needed = (this.#live >>> this.#slabBits) + 2;
+    if (needed > (1 - spareShareMin) * this.#slabs.length) return false;
+    this.#keep(needed);
+    return true;
+  }
+
+  /** Moves an item out of a slab that does not stay. Returns its new reference. */
+  moveDown(reference: number): number {
+    if (reference >>> this.#slabBits < this.#keptSlabs || this.#withRoom.length === 0) return reference;
+    const [moved, from] = [this.allocate(), this.offset(reference)];
+    this.slab(moved).set(this.slab(reference).subarray(from, from + this.#itemWords), this.offset(moved));
+    this.release(reference);
+    return moved;
+  }
+
+  /** Frees the empty slabs at the end, except the first. */
+  endCompaction(): void {
+    while (this.#slabs.length > 1 && this.#slabs.at(-1)?.live === 0) this.#slabs.pop();
+    this.#words.length = this.#slabs.length;
+    this.#keep(Infinity);
+  }
+
+  #keep(slabs: number): void {
+    this.#keptSlabs = slabs;
+    this.#withRoom = this.#slabs.filter(({ number, live }) => number < slabs && live < 1 << this.#slabBits).reverse();
   }
 }
 
@@ -95,6 +138,24 @@ export class KeyArena {
 
   release(reference: number, count: number): void {
     (this.#classes[count] as SlabClass).release(reference);
+  }
+
+  /**
+   * Frees the slabs that deletions have made superfluous, and yields between slices. `visit` must pass the reference
+   * that an id has, if any, through {@link KeyArena.moveDown}. The arena may be used meanwhile.
+   */
+  *compact(idLimit: number, visit: (id: number) => void): Generator<void> {
+    const sparse = [...new Set(this.#classes)].filter((slabClass) => slabClass?.beginCompaction());
+    for (let id = 0; id < idLimit && sparse.length > 0; id++) {
+      visit(id);
+      if ((id + 1) % idsPerSlice === 0) yield;
+    }
+    for (const slabClass of sparse) slabClass?.endCompaction();
+  }
+
+  /** Returns the reference that replaces this one. */
+  moveDown(reference: number, count: number): number {
+    return (this.#classes[count] as SlabClass).moveDown(reference);
   }
 
   firstWord(reference: number, count: number): number {

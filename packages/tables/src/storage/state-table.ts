@@ -29,6 +29,8 @@ export interface StateTable {
   split(child: SplitChild, twin: this): TableSplit;
   /** Says how the entries get to the target when the shard is merged. */
   merge(): TableMerge;
+  /** Frees the memory that removed entries have left, after a checkpoint. It yields about every millisecond. */
+  shrink?(): Generator<void>;
 }
 
 /** The part of the state that a table can access when one of its entries ends. */

@@ -1,14 +1,11 @@
 /** How a table divides its entries between the two halves of a shard (docs/design/sharding.md#splits). */
 import type { SlotSet } from "@quipu/routing";
-import type { EntryCursor } from "../common/store-entry.ts";
 import type { TrackedEntries } from "./change-tracker.ts";
 
 /** The new shard of a split, while it loads its state. */
 export interface SplitChild {
   readonly slots: SlotSet;
   readonly put: (key: Uint8Array, value: Uint8Array) => void;
-  /** Like `put`, but faster for counters. */
-  readonly load: (entry: EntryCursor) => void;
 }
 
 /** A table's steps in one split, in their order. Each step is taken for all tables before the next one begins. */

@@ -1,0 +1,88 @@
+/**
+ * What fits into the memory of a node (docs/design/sharding.md#memory). Each replica of a shard copies the keys that a split
+ * takes, and cannot refuse to. So on a full node, a shard is split in pieces, each after the last one is freed.
+ */
+import { type Draft, type DraftNode, type DraftShard, isServing, sum } from "./draft.ts";
+import type { SlotSpan } from "./planner-input.ts";
+
+/** A smaller piece of a shard is not worth a split. A full node has room for more, unless one slot has much of its data. */
+const pieceShareMin = 1 / 64;
+/** A piece is small below this share of a node's memory for shards. */
+const smallPieceShare = 1 / 10;
+
+/** Returns the share of its memory for shards that the node will use, with `moreBytes` besides. */
+export function fullnessOf({ bytes, bytesMax = Infinity }: DraftNode, moreBytes: number = 0): number {
+  return (bytes + moreBytes) / Math.max(1, bytesMax);
+}
+
+/** True if the node should give shards away. */
+export function isNearlyFull(draft: Draft, number: number): boolean {
+  const node = draft.find(number);
+  return node !== undefined && fullnessOf(node) > draft.settings.memoryShareMax;
+}
+
+/** Estimates the memory that these slots of a shard take. */
+export function bytesIn(shard: DraftShard, slots: readonly SlotSpan[]): number {
+  const { bytes, sampledSlots = [] } = shard;
+  if (sampledSlots.length === 0) return (bytes * slotsIn(slots)) / Math.max(1, slotsIn(shard.slots));
+  const inside = sampledSlots.filter((slot) => slots.some(({ first, last }) => first <= slot && slot <= last));
+  return (bytes * inside.length) / sampledSlots.length;
+}
+
+/** Returns as many of the highest of `slots` as take at most `bytesMax`. */
+export function upperBytes(shard: DraftShard, slots: readonly SlotSpan[], bytesMax: number): readonly SlotSpan[] {
+  let [low, high] = [0, (slots.at(-1)?.last ?? 0) + 1];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if (bytesIn(shard, slotsFrom(slots, middle)) <= bytesMax) high = middle;
+    else low = middle + 1;
+  }
+  return slotsFrom(slots, low);
+}
+
+export function slotsFrom(slots: readonly SlotSpan[], from: number): readonly SlotSpan[] {
+  return slots.flatMap(({ first, last }) => (last < from ? [] : [{ first: Math.max(first, from), last }]));
+}
+
+export function slotsIn(slots: readonly SlotSpan[]): number {
+  return sum(slots, ({ first, last }) => last - first + 1);
+}
+
+function isArriving(shard: DraftShard, { node }: DraftNode): boolean {
+  return shard.nodes.includes(node) && !isServing(shard, node);
+}
+
+/** The slots that a split can take now: all that were wanted, a piece of them, or none. */
+export interface Piece {
+  readonly slots: readonly SlotSpan[];
+  /** Names the node that has no room for more, unless waiting may help. */
+  readonly lack?: string;
+}
+
+/** Returns the part of `wanted` that all nodes of the shard have the memory to copy. */
+export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly SlotSpan[]): Piece {
+  const nodes = shard.nodes.flatMap((number) => draft.find(number) ?? []);
+  const othersOn = ({ node }: DraftNode): readonly DraftShard[] =>
+    draft.shards.filter(
+      (other) => other !== shard && (other.nodes.includes(node) || other.replicas.some((each) => each.node === node)),
+    );
+  // A replica that is on its way takes more memory, and so may a busy shard, for a split or a merge.
+  const rooms = nodes.map((node) => {
+    const growing = othersOn(node).filter((other) => other.isBusy || isArriving(other, node));
+    return (node.splitBytesMax ?? Infinity) - sum(growing, ({ bytes }) => bytes);
+  });
+  const room = Math.min(...rooms);
+  if (nodes.some(({ isFreeing }) => isFreeing)) return { slots: [] };
+  if (bytesIn(shard, wanted) <= room) return { slots: wanted };
+  // Rather than take a small piece, wait for the room that a move makes.
+  const isSmall = nodes.every(({ bytesMax = Infinity }) => room < smallPieceShare * bytesMax);
+  const isChanging = (node: DraftNode): boolean =>
+    othersOn(node).some(
+      (other) => other.hasStepOrIsBusy || isArriving(other, node) || !other.nodes.includes(node.node),
+    );
+  if (isSmall && nodes.some(isChanging)) return { slots: [] };
+  const slots = upperBytes(shard, wanted, room);
+  const why = `${nodes[rooms.indexOf(room)]?.name} has no memory for a copy of the keys that would leave it`;
+  const lack = `shard ${shard.shard} is not split, because ${why}`;
+  return { slots: bytesIn(shard, slots) >= pieceShareMin * shard.bytes ? slots : [], lack };
+}

@@ -1,0 +1,78 @@
+/** Splits and repairs fit into the memory of full nodes, and a full cluster that gets more nodes takes more keys. */
+import { WriteGate } from "@quipu/shard";
+import { DatastoreCluster, OperatedCluster, TestCluster } from "@quipu/simulator/testing";
+import { CounterMachine } from "@quipu/state";
+import { expect, onTestFinished, test, vi } from "vitest";
+
+const mebibyte = 1024 ** 2;
+const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
+
+test.each(["an own log", "a datastore"])("three full nodes with %s become six, and take more keys", async (kind) => {
+  // Each key takes 4 MiB of a node's 1,024.
+  const spy = vi.spyOn(Object.getPrototypeOf(CounterMachine.prototype) as CounterMachine, "memoryBytes", "get");
+  spy.mockImplementation(function (this: CounterMachine) {
+    return 4 * mebibyte * this.databases.reduce((sum, { keys }) => sum + keys, 0);
+  });
+  onTestFinished(() => spy.mockRestore());
+  const cluster = kind === "a datastore" ? new DatastoreCluster(6) : new OperatedCluster(6, { shards: 1, settings }, 3);
+  let percentMax = 0;
+  const useOf = (host: number): { readonly memory: number } => {
+    const machines =
+      cluster
+        .host(host)
+        .node?.openShards?.all()
+        .map(({ machine }) => machine) ?? [];
+    const bytes = machines.reduce((sum, each) => sum + each.memoryBytes + each.copyBytes + each.unfreedBytes, 0);
+    const memory = (100 * (230 * mebibyte + bytes)) / 2 ** 30;
+    percentMax = Math.max(percentMax, memory);
+    return { memory };
+  };
+  Object.assign(cluster, { hasGates: true, plans: true, useOf });
+  if (cluster instanceof DatastoreCluster) await cluster.startEach(1, 2, 3);
+  else await cluster.startAll();
+  let keys = 0;
+  /** Creates keys until one has been refused for `patienceMs`, or until there are `enough`. */
+  const fill = async (patienceMs: number, enough: number): Promise<void> => {
+    for (let refusedMs = 0; refusedMs < patienceMs && keys < enough;) {
+      const isTaken = /^1:\d+$/.test(await cluster.count(1 + ((refusedMs / 1_000) % 3), `key ${keys}`));
+      [keys, refusedMs] = isTaken ? [keys + 1, 0] : [keys, refusedMs + 1_000];
+      await cluster.run(isTaken ? 150 : 1_000);
+    }
+  };
+  await fill(6_000, 1_000);
+  const ofThree = keys;
+  expect(ofThree).toBeGreaterThan(150);
+  for (const host of [4, 5, 6]) void cluster.start(host);
+  await fill(60_000, 1.7 * ofThree);
+  expect(keys).toBeGreaterThanOrEqual(1.7 * ofThree);
+  expect(percentMax).toBeLessThan(95);
+  cluster.allFine();
+});
+
+test.each([
+  [0, 0],
+  [mebibyte, 1],
+])(
+  "with %i bytes of room, a replica that installs a snapshot has %i old keys beside it",
+  async (copyBytesMax, kept) => {
+    const gate = Object.assign(new WriteGate(), {
+      memory: { shardBytesMax: mebibyte, copyBytesMax, isFreeing: false },
+    });
+    const cluster = new TestCluster(3, {
+      gate,
+      settings: { raft: { followerPinBytesMax: 0 }, checkpoints: { intervalMs: 500 } },
+    });
+    await cluster.startAll();
+    await cluster.add(3, "a");
+    await cluster.run(2_000);
+    const { machine } = cluster.host(3).up;
+    cluster.host(3).isCut = true;
+    await cluster.run(5_000);
+    await cluster.add(1, "b");
+    await cluster.run(5_000);
+    cluster.host(3).isCut = false;
+    await cluster.until(() => cluster.host(3).up.machine !== machine && cluster.host(3).up.isServing);
+    expect(machine.databases[0]?.keys ?? 0).toBe(kept);
+    expect(new Set(await cluster.hashes()).size).toBe(1);
+  },
+);

@@ -1,0 +1,140 @@
+/**
+ * Groups `full-cluster` and `full-datastore`: three nodes of 512 MiB are filled until they refuse keys, and then get three
+ * more nodes, twice, with no command. At the end, a node is killed and loads its shards again.
+ */
+import { setTimeout as pause } from "node:timers/promises";
+import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { TemporaryDirectory } from "@quipu/processes";
+import { RawConnection } from "@quipu/testkit/raw-connection";
+import { startPostgresWithReplica } from "../peers/services.ts";
+import { highestMegabytes } from "../process-usage.ts";
+import { type BenchOptions, print } from "../report.ts";
+
+const memoryMebibytes = 512;
+/** Long keys fill the memory sooner. `--scale` divides their length, and so multiplies their number. */
+const keyBytes = 400;
+/** The keys of one MSET have one hash tag. */
+const keysPerBatch = 100;
+/** A round of batches reaches every shard. */
+const batchesPerRound = 24;
+const batchesAtOnce = 4;
+/** A cluster is full when it has refused a round for this long. The planner needs some seconds for each step. */
+const fullAfterMs = 20_000;
+const firstRoundMsMax = 120_000;
+
+export function benchmarkFullCluster(options: BenchOptions): Promise<void> {
+  return measure("an own log", options);
+}
+
+export async function benchmarkFullDatastore(options: BenchOptions): Promise<void> {
+  const postgres = await startPostgresWithReplica();
+  try {
+    await measure("PostgreSQL", options, `postgres://postgres@127.0.0.1:${postgres.ports[0]}/postgres`);
+  } finally {
+    await postgres.stop();
+  }
+}
+
+async function measure(log: string, { scale }: BenchOptions, datastore?: string): Promise<void> {
+  const directory = new TemporaryDirectory("bench");
+  const cluster = await LocalCluster.start({
+    ...{ directory: directory.path, nodes: 3, startTimeoutMs: firstRoundMsMax, ...(datastore && { datastore }) },
+    extraArguments: ["--memory-mebibytes", String(memoryMebibytes)],
+  });
+  try {
+    const filler = new Filler(cluster, Math.round(keyBytes / scale));
+    print(`\n### Full nodes of ${memoryMebibytes} MiB get more nodes, with ${log}\n`);
+    print("| nodes | keys | beside three | new keys after, s | highest RSS, MiB |\n|---|--:|--:|--:|--:|");
+    await filler.fill();
+    const ofThree = filler.keys;
+    print(`| 3 | ${ofThree} | | | ${await peakOf(cluster.nodes)} |`);
+    for (const target of [1.7, 2.5]) {
+      const joiners = [await cluster.prepareJoiner(), await cluster.prepareJoiner(), await cluster.prepareJoiner()];
+      const [seconds] = await Promise.all([filler.fill(), ...joiners.map(({ server }) => server.restart())]);
+      const ratio = filler.keys / ofThree;
+      const figures = [judged(ratio, 2, "≥", target), judged(seconds, 0, "≤", 60), await peakOf(cluster.nodes)];
+      print(`| ${cluster.nodes.length} | ${filler.keys} | ${figures.join(" | ")} |`);
+    }
+    const [restarted] = cluster.nodes as readonly [LocalNode];
+    await restarted.server.stop("SIGKILL");
+    await restarted.server.restart();
+    await pause(fullAfterMs);
+    const found = await RawConnection.askOnce(restarted.server.respPort, "DBSIZE");
+    if (found !== filler.keys)
+      throw new Error(`${filler.keys} keys were written, and DBSIZE is ${JSON.stringify(found)}`);
+    print(`| after a restart of one | ${found} | | | ${await peakOf(cluster.nodes)} |`);
+  } finally {
+    await cluster.stop("SIGKILL");
+    directory.remove();
+  }
+}
+
+function judged(figure: number, digits: number, relation: "≤" | "≥", target: number): string {
+  const isMet = relation === "≤" ? figure <= target : figure >= target;
+  return `${figure.toFixed(digits)} (${relation} ${target}${isMet ? "" : ": **missed**"})`;
+}
+
+async function peakOf(nodes: readonly LocalNode[]): Promise<string> {
+  const megabytes = await Promise.all(nodes.map(({ server }) => highestMegabytes(server.pid ?? 0)));
+  return judged((Math.max(...megabytes) * 1e6) / 1024 ** 2, 0, "≤", memoryMebibytes);
+}
+
+/** Writes new keys through all nodes. It repeats each batch until it is taken, so that no shard gets ahead of a full one. */
+class Filler {
+  keys = 0;
+  readonly #cluster: LocalCluster;
+  readonly #keyBytes: number;
+  readonly #connections = new Map<LocalNode, RawConnection>();
+  #batches = 0;
+  #open: readonly number[] = [];
+
+  constructor(cluster: LocalCluster, bytes: number) {
+    this.#cluster = cluster;
+    this.#keyBytes = bytes;
+  }
+
+  /** Resolves when the cluster is full, to the seconds until it took its first whole round of new keys. */
+  async fill(): Promise<number> {
+    const startMs = performance.now();
+    const before = this.#batches;
+    let [firstMs, untilMs] = [Infinity, startMs + firstRoundMsMax];
+    while (performance.now() < untilMs) {
+      if (this.#open.length === 0) this.#open = Array.from({ length: batchesPerRound }, () => this.#batches++);
+      await this.#sendOpen();
+      if (this.#open.length > 0) await pause(500);
+      else if (this.#batches > before) {
+        firstMs = Math.min(firstMs, performance.now());
+        untilMs = performance.now() + fullAfterMs;
+      }
+    }
+    for (const connection of this.#connections.values()) connection.close();
+    this.#connections.clear();
+    return (firstMs - startMs) / 1000;
+  }
+
+  async #sendOpen(): Promise<void> {
+    const refused: number[] = [];
+    for (let at = 0; at < this.#open.length; at += batchesAtOnce) {
+      const batches = this.#open.slice(at, at + batchesAtOnce);
+      const taken = await Promise.all(batches.map((batch) => this.#send(batch).catch(() => false)));
+      refused.push(...batches.filter((_, index) => taken[index] !== true));
+    }
+    this.keys += keysPerBatch * (this.#open.length - refused.length);
+    this.#open = refused;
+  }
+
+  async #send(batch: number): Promise<boolean> {
+    const { nodes } = this.#cluster;
+    const node = nodes[Math.floor(Math.random() * nodes.length)] as LocalNode;
+    if (this.#connections.get(node)?.isLost !== false) {
+      const opened = await RawConnection.open(node.server.respPort);
+      if (this.#connections.get(node)?.isLost === false) opened.close();
+      else this.#connections.set(node, opened);
+    }
+    const pairs = Array.from({ length: keysPerBatch }, (_, at) => [
+      `{${batch}}${at}:`.padEnd(this.#keyBytes, "k"),
+      "1",
+    ]);
+    return (await this.#connections.get(node)?.ask("MSET", ...pairs.flat())) === "OK";
+  }
+}
