@@ -58,6 +58,7 @@ interface Away {
   readonly type: "leaving" | "out" | "returning";
   readonly resource: Resource;
   readonly sinceMs: number;
+  readonly isCollected?: true;
 }
 
 export class DropOut {
@@ -172,10 +173,17 @@ export class DropOut {
     const [resource, missingMebibytes] = lacking ? [lacking.resource, missingOf(lacking)] : [state.resource, 0];
     this.shortage = { resource, effect: "droppedOut", missingMebibytes };
     this.#handOver(node);
-    if (state.type === "out") return;
+    if (state.type === "out") return this.#collectOnce(state);
     const leads = node.leadsCluster || shardsOf(node).some((shard) => node.leads(shard));
     const hasAnswered = this.#options.gate?.hasAnsweredUntil(state.sinceMs) !== false;
     if ((!leads && hasAnswered) || awayMs >= leavingMsMax) this.#enter({ ...state, type: "out" });
+  }
+
+  /** The garbage of its clients, or of a load that was given up, would count as used for as long as the node is idle. */
+  #collectOnce(state: Away): void {
+    if (state.resource !== "memory" || state.isCollected || this.#nowMs - state.sinceMs < absenceMsMin / 2) return;
+    this.#state = { ...state, isCollected: true };
+    this.#options.gate?.collectGarbage?.();
   }
 
   /** The node still votes on the metadata, so it may be elected there at any time. */
