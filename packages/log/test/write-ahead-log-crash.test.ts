@@ -315,7 +315,7 @@ describe("errors", () => {
 
 test("a crash at any I/O, any sectors and names lost, again and again: acknowledged records are there, in order", async () => {
   let tears = 0;
-  for (let seed = 1; seed <= effort(100); seed++) {
+  for (let seed = 1; seed <= (tears === 0 ? 100 : effort(100)); seed++) {
     const random = new SeededRandom(seed);
     let disk = makeDisk(seed);
     let acknowledged = 0;
