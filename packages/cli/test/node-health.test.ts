@@ -127,6 +127,18 @@ function ofFive(down: number, leader: string | null, change: Partial<ClusterShar
 const lost = statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", away), node("n3", away)]) });
 
 test.each<[string, NodeStatus, boolean, RegExp]>([
+  ...[true, false].map((ready): [string, NodeStatus, boolean, RegExp] => [
+    `one replica has dropped out, and another is down (ready: ${ready})`,
+    statusOf({
+      ready,
+      cluster: clusterOf(
+        [node("n1"), node("n2", away), node("n3", out)],
+        [shard(0, { leader: null, replicas: ["n1", "n2", "n3"] })],
+      ),
+    }),
+    false,
+    /shard 0 has no majority\. Start n2, or repair the network\. Make room on n3\./,
+  ]),
   ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
   [
     "a shard in a datastore has lost its second replica",

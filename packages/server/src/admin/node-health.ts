@@ -100,6 +100,9 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const stopped = stoppedHealth(status);
   if (stopped !== undefined) return ready ? stopped : refusing("REPLICA_STOPPED", stopped.sentence);
   if (!ready) {
+    // A node that has dropped out still votes on the metadata, so only the shards lack a majority.
+    const lacking = cluster?.nodes.some(isOut) === true ? shardLost(cluster, isKeptByNodes(status)) : undefined;
+    if (lacking !== undefined) return refusing("NOQUORUM", lacking);
     const what = waitingForOf(status);
     return refusing("NOT_READY", what === null ? "The server is starting." : `The server is waiting for ${what}.`);
   }
@@ -259,7 +262,7 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
   const lost = cluster.shards.flatMap((each) => {
     if (each.isMajorityLost === true) return [{ shard: each.shard, away: [] }];
     const replicas = replicasOf(cluster, each);
-    const away = replicas.filter(({ isReachable }) => !isReachable);
+    const away = replicas.filter((node) => !node.isReachable || isOut(node));
     const hasMajority = replicas.length - away.length >= majorityOf(replicas.length);
     return each.leader !== null || away.length === 0 || hasMajority ? [] : [{ shard: each.shard, away }];
   });
@@ -268,11 +271,20 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
   const which = `${shardNames(lost.map(({ shard }) => shard))} ${have(lost)}`;
   const first = lost[0]?.shard;
   const command = first === 0 ? "quipu cluster recover" : `quipu shards recover ${first}`;
+  const [out, down] = [away.filter(isOut), away.filter((node) => !isOut(node))];
+  const cures = [
+    ...(down.length === 0 ? [] : [`Start ${names(down)}, or repair the network.`]),
+    ...(out.length === 0 ? [] : [`Make room on ${names(out)}.`]),
+  ];
   const todo =
     away.length === 0
       ? "Too many nodes have returned without their data. Go on with what is left"
-      : `Start ${names(away)}, or repair the network. If the data is lost for good`;
+      : `${cures.join(" ")} If the data is lost for good`;
   return `Some changes are refused, because ${which} no majority. ${todo}: ${command}`;
+}
+
+function isOut({ shortage }: ClusterPeerStatus): boolean {
+  return shortage?.effect === "droppedOut";
 }
 
 function recoveringText({ nodes }: ClusterStatus, { shard, recoversFrom }: ClusterShardStatus): string {
