@@ -1,6 +1,6 @@
 /** A node whose disk hangs or is slow costs no more than a dead one, and nobody steps aside for a fault that all share. */
 import { OperatedCluster } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 
 async function started(hosts: number, engine: "raft" | "multi-paxos" = "raft"): Promise<OperatedCluster> {
   const cluster = new OperatedCluster(hosts, { initialEngine: engine });
@@ -141,4 +141,14 @@ test("a node whose disk hangs does not count as running, so the cluster keeps th
   await countFor(cluster, 1, cluster.keyOf(1), 4_000);
   expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("the cluster needs n2");
   await countFor(cluster, 2, cluster.keyOf(1), 500);
+});
+
+test("a leader whose reads hang steps aside, although its syncs are fast", async () => {
+  const cluster = await started(3);
+  const [key, sick] = [cluster.keyOf(1), leaderOf(cluster, 1)];
+  const { machine } = cluster.host(sick).up.openShards?.of(1) ?? expect.fail();
+  vi.spyOn(machine, "readAhead").mockReturnValue(new Promise(() => undefined));
+  await countFor(cluster, 1 + (sick % 3), key, 2_500);
+  expect(cluster.control(sick).sickness?.text).toMatch(/^has not finished a read/);
+  expect(leaderOf(cluster, 1)).not.toBe(sick);
 });

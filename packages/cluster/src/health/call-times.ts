@@ -1,9 +1,7 @@
 /** Times the calls to a disk or a datastore, including those that have not ended yet. */
 import type { Clock } from "@quipu/core";
-import { patienceMs, type Reading, slowMs } from "./gauge.ts";
+import { laggingMs, patienceMs, type Reading, slowMs } from "./gauge.ts";
 
-/** A call in progress lags after this time. It is twice the interval of reports. */
-const laggingMs = 1_000;
 /** The time for which a finished call says something about the next one. */
 const recentMs = 2_000;
 

@@ -13,3 +13,5 @@ export interface Reading {
 export const slowMs = 50;
 /** A part lags if it has been slow for this long, and hangs if a single call takes this long. */
 export const patienceMs = 3_000;
+/** A call in progress lags after this time. It is twice the interval of reports. */
+export const laggingMs = 1_000;

@@ -13,7 +13,7 @@ import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { CallTimes } from "./call-times.ts";
-import type { Reading } from "./gauge.ts";
+import { laggingMs, type Reading } from "./gauge.ts";
 import { LinkDelays } from "./link-delays.ts";
 import { ProcessPauses } from "./process-pauses.ts";
 import { probeDisk } from "./timed-disk.ts";
@@ -131,14 +131,21 @@ export class HealthWatch {
     return this.#options.node()?.topology?.isInDatastore === true;
   }
 
-  #readingOf(part: NodePart): Reading | undefined {
-    if (part === "disk") {
-      const { reading } = this.syncs;
-      // No change waits for the disk of a node in a datastore, so it may be slow.
-      return reading === undefined || reading.isHung === true || !this.#isInDatastore
-        ? reading
-        : { delayMs: reading.delayMs };
+  get #ofDisk(): Reading | undefined {
+    const shards = this.#options.node()?.openShards?.all() ?? [];
+    const delayMs = Math.round(Math.max(0, ...shards.map(({ parts }) => parts.replica?.readingMs ?? 0)));
+    const { reading } = this.syncs;
+    // All replicas make the same reads, so that the others show what is usual.
+    if (delayMs > (reading?.delayMs ?? 0) && reading?.lag === undefined) {
+      const lag = `has not finished a read for ${Math.floor(delayMs / 1000)} s`;
+      return { delayMs, lag: delayMs >= laggingMs ? lag : undefined };
     }
+    // No change waits for a sync of a node in a datastore, so it may be slow.
+    return reading?.isHung === true || !this.#isInDatastore ? reading : reading && { delayMs: reading.delayMs };
+  }
+
+  #readingOf(part: NodePart): Reading | undefined {
+    if (part === "disk") return this.#ofDisk;
     if (part === "process") return this.#pauses?.reading;
     if (part === "network") return this.#links.reading;
     const problem = this.#options.node()?.logProblem;

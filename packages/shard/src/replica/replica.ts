@@ -91,6 +91,7 @@ export class Replica implements ReplicaHandler {
   #isPausing = false;
   /** While the next record waits for the disk: the deliveries that follow, from that record on. */
   #waitingForDisk: LogDelivery[] | undefined;
+  #readingSinceMs = 0;
   #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
   #recordBytesApplied = 0;
@@ -343,6 +344,11 @@ export class Replica implements ReplicaHandler {
     return this.#batcher.proposer.waitingMs;
   }
 
+  /** The time for which the next record has been waiting for blocks from the disk, or 0 if it does not. */
+  get readingMs(): number {
+    return this.#waitingForDisk === undefined ? 0 : this.#clock.monotonicMs() - this.#readingSinceMs;
+  }
+
   /** See {@link Batcher.flush}. */
   flush(): Promise<void> {
     return this.#batcher.flush();
@@ -449,6 +455,7 @@ export class Replica implements ReplicaHandler {
     if (reading === undefined) return false;
     const waiting: LogDelivery[] = [{ type: "records", first: position, records: records.slice(next) }];
     this.#waitingForDisk = waiting;
+    this.#readingSinceMs = this.#clock.monotonicMs();
     void reading.then(() => {
       this.#waitingForDisk = undefined;
       for (const delivery of waiting) this.#take(delivery);
