@@ -33,7 +33,7 @@ export class SearchRound<Search extends LeastLeftSearch | OldestHoldsSearch> {
       this.#left = this.#machines();
     }
     for (let [machine] = this.#left; machine !== undefined; [machine] = this.#left) {
-      if (!machine.search(this.#search)) {
+      if (machine.isDiscarded || !machine.search(this.#search)) {
         this.#left = this.#left.slice(1);
         this.#search.rewind();
       }

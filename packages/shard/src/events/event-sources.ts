@@ -68,7 +68,8 @@ export class EventSources {
   serving(shard: number): ShardEvents | undefined {
     const source = this.#shards.get(shard);
     // A frozen replica lacks no change, even if its log has no leader any more.
-    if (source === undefined || source.machine.isFrozen || this.#options.isServing(shard)) return source;
+    const isComplete = source?.machine.isFrozen === true && !source.machine.isDiscarded;
+    if (source === undefined || isComplete || this.#options.isServing(shard)) return source;
     source.dismiss();
     return undefined;
   }

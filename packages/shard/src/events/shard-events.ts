@@ -265,6 +265,7 @@ export class ShardEvents implements KeyWatcher {
     });
     const step = (): void => {
       this.#cancelSearch = undefined;
+      if (this.machine.isDiscarded) return this.dismiss();
       const hasMore = this.machine.search(search);
       for (const [{ watchers }, changes] of interest.divide(slice.splice(0))) {
         for (const watcher of watchers) note(absent.get(watcher), changes);

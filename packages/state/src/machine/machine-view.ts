@@ -43,6 +43,8 @@ export abstract class MachineView {
   #presentMs: () => number = () => 0;
   #doubtedMs: () => number = () => 0;
   #reads = 0;
+  /** True once the keys of clients are given up. Reads and searches are then refused, except in the system database. */
+  isDiscarded = false;
 
   constructor(state: State) {
     this.state = state;
@@ -291,6 +293,7 @@ export abstract class MachineView {
 
   /** Lets a search check the next slice of counters or holds. Returns false if there are no more. */
   search(search: { scan(state: State): boolean }): boolean {
+    if (this.isDiscarded) throw new QuipuError("OVERLOADED", "the state of this replica is being replaced; retry");
     return search.scan(this.state);
   }
 
@@ -340,6 +343,7 @@ export abstract class MachineView {
    * that may be there, and is not among `lookups` ({@link MachineView.lookUp}), gets OVERLOADED.
    */
   read(operation: ReadOperation, lookups?: Lookups): OutcomeValue {
+    if (this.isDiscarded && operation.database !== systemDatabase) return failure("OVERLOADED");
     const state = this.state;
     const { retained } = state;
     const ofRecords = retained.lookups;

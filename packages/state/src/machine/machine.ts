@@ -572,7 +572,7 @@ export class CounterMachine extends MachineView {
 
   /** Reports changes to `watcher` from the next record on, replacing any earlier watcher. Undefined stops watching. */
   watch(watcher: KeyWatcher | undefined): void {
-    if (this.#failure !== undefined) return;
+    if (this.#failure !== undefined || this.isDiscarded) return;
     invariant(!this.#inRecord, "keys are watched from the middle of a record on");
     this.#watch?.close();
     this.#watch = watcher && new KeyWatch(this.state, this.#scriptRunner, watcher);
@@ -603,6 +603,7 @@ export class CounterMachine extends MachineView {
    * position and the system database stay readable, but the machine applies and stores nothing any more.
    */
   *discardKeys(): Generator<void> {
+    this.isDiscarded = true;
     this.abandonSplit();
     this.#stateSplit = undefined;
     this.#inRecord = true;

@@ -46,7 +46,7 @@ export class Reading {
       return this.#linearizable;
     }
     const { machine } = replica;
-    if (machine === undefined || machine.failure !== undefined) return null;
+    if (machine === undefined || machine.failure !== undefined || machine.isDiscarded) return null;
     const position = this.position();
     return typeof position === "number" && machine.appliedLsn >= position ? machine : null;
   }
