@@ -57,6 +57,8 @@ export interface ApplicationOptions {
   readonly allowedHosts?: () => readonly string[];
   /** True while the node has loaded its state, but does not yet know who may read it. */
   readonly isClosed?: () => boolean;
+  /** Returns the error for clients while the node has dropped out, and so does not learn of revoked tokens. */
+  readonly droppedOut?: () => QuipuError | undefined;
   /** Returns the cluster whose data the node serves, once it knows that. */
   readonly lineage?: () => Lineage | undefined;
   /** If set, clients have to use TLS. */
@@ -141,7 +143,8 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
   });
   // Check again, because a client can delay its body until its user has been removed.
   application.addHook("preHandler", (request, reply, done) => {
-    const refusal = identifyAgain(request, users) ?? refusalOfCluster(request, options);
+    const refusal =
+      refusalWhileClosed(request, options) ?? identifyAgain(request, users) ?? refusalOfCluster(request, options);
     if (refusal === undefined) done();
     else void sendProblem(reply, problemOf(refusal));
   });
@@ -188,12 +191,14 @@ function refusalOfCluster({ headers }: FastifyRequest, options: ApplicationOptio
   return undefined;
 }
 
-function refusalWhileClosed({ url }: FastifyRequest, { isClosed }: ApplicationOptions): QuipuError | undefined {
-  if (isClosed?.() !== true || openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
-  return new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
+function refusalWhileClosed({ url }: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
+  const droppedOut = options.droppedOut?.();
+  if (droppedOut === undefined && options.isClosed?.() !== true) return undefined;
+  if (openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
+  return droppedOut ?? new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
 }
 
-/** The paths that report what a node is waiting for, and so stay open during its start. */
+/** The paths that report what a node is waiting for, and so stay open while it is closed. */
 const statusPaths: ReadonlySet<string> = new Set(["/v1/cluster", "/metrics"]);
 
 function refuseForeignPages(application: HttpApplication, { users, allowedHosts }: ApplicationOptions): void {

@@ -133,17 +133,17 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
-  const [events, { history }] = [eventsOf(runtime, clock), outlets];
+  const [events, { history }, droppedOut] = [eventsOf(runtime, clock), outlets, () => gate.full];
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);
-    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes };
+    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes, droppedOut };
     servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health
   // checks would kill a node that does not answer.
   const resp = await openRespServers({
-    ...{ runtime, configuration, shared, clients, history, events, clock },
+    ...{ runtime, configuration, shared, clients, history, events, clock, droppedOut },
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });

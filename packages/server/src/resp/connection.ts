@@ -130,7 +130,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
    * True if the fast path is allowed: the client is authenticated, the node serves, no MULTI is open, replies are on.
    */
   #isPlain = false;
-  /** True if the fast path is off because every command must be checked for redirection, or timed for SLOWLOG. */
+  /** True if the fast path is off because every command must be redirected, refused, or timed for SLOWLOG. */
   #isWatchful = false;
   /** `silentFlag` while the current command gets no reply, otherwise 0. */
   #silence = 0;
@@ -583,8 +583,9 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#input = "running";
     this.#waits &= ~waitsFor.loading;
     this.#reading.beginTurn();
-    const { cluster, settings } = this.server;
-    this.#isWatchful = (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands;
+    const { cluster, settings, droppedOut } = this.server;
+    this.#isWatchful =
+      (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands || droppedOut !== undefined;
     let isBlocked = false;
     try {
       isBlocked = !this.#work();

@@ -22,7 +22,7 @@ import type { CommandRow } from "./base/statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
-import { unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
+import { failureText, unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
 import { bytesOf, heldBytesOf } from "./base/transaction-state.ts";
 import { commandTable, findCommand } from "./commands/command-table.ts";
 import { refuseTooManyKeys } from "./commands/operation-words.ts";
@@ -147,6 +147,7 @@ function check(
   refuseAmongMessages(connection, entry);
   redirectWhereNotServed(connection, entry, args);
   refuseWhileLoading(connection, entry);
+  refuseWhileOut(connection, entry);
   return entry;
 }
 
@@ -176,6 +177,13 @@ function refuseAmongMessages({ transaction, protocol }: RespConnection, entry: C
 function waitsUntilLoaded({ server }: RespConnection, { name }: CommandEntry, args: CommandArguments): boolean {
   if ((name !== "hello" && name !== "auth") || server.loading === undefined) return false;
   return name === "hello" || (server.users.areRequired && !server.users.isAdminToken(textAt(args, args.length - 1)));
+}
+
+/** A node that has dropped out answers only handshakes, probes, and questions about itself and the other nodes. */
+function refuseWhileOut({ server: { droppedOut } }: RespConnection, entry: CommandEntry): void {
+  if (droppedOut === undefined) return;
+  const isHarmless = hasFlag(entry, "loading") || entry.name === "ping" || entry.name.startsWith("cluster|");
+  if (!isHarmless || hasFlag(entry, "admin") || hasFlag(entry, "pubsub")) throw new Refusal(failureText(droppedOut));
 }
 
 /**

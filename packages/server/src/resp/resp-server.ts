@@ -1,6 +1,6 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
-import { type Clock, type Lineage, type Random, withTimeout } from "@quipu/core";
+import { type Clock, type Lineage, type QuipuError, type Random, withTimeout } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type ClientStream, refuseConnection } from "@quipu/platform/connections/client-stream";
@@ -49,6 +49,8 @@ export interface RespServerOptions {
    * Set if the node does not serve yet; returns what it waits for. Until {@link RespServer.serve}, clients get LOADING.
    */
   readonly loading?: () => string;
+  /** Returns the error for clients while the node has dropped out, and so does not learn of revoked tokens. */
+  readonly droppedOut?: () => QuipuError | undefined;
 }
 
 export interface RespServerSetup {
@@ -184,6 +186,10 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   get loading(): string | undefined {
     return this.#loading?.();
+  }
+
+  get droppedOut(): QuipuError | undefined {
+    return this.#setup.options?.droppedOut?.();
   }
 
   serve(replica: RequestHandler): void {

@@ -1,5 +1,5 @@
 /** The interfaces through which commands see their connection and the server. */
-import type { Clock, Lineage, Lsn, Random } from "@quipu/core";
+import type { Clock, Lineage, Lsn, QuipuError, Random } from "@quipu/core";
 import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
 import type { RareWarning } from "@quipu/platform/process/rare-warning";
@@ -132,6 +132,8 @@ export interface ServerServices {
   readonly replica: RequestHandler;
   /** The reason why the node cannot serve yet. Undefined once it serves. */
   readonly loading: string | undefined;
+  /** The error for clients while the node has dropped out. */
+  readonly droppedOut: QuipuError | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: RespServerLimits;
