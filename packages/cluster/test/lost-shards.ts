@@ -9,12 +9,17 @@ import { expect, onTestFinished } from "vitest";
 export async function fiveNodes(options: Partial<ClusterNodeOptions> = {}): Promise<OperatedCluster> {
   const cluster = new OperatedCluster(6, options, 5);
   onTestFinished(() => cluster.allFine());
+  await placeShard(cluster);
+  return cluster;
+}
+
+/** Starts the nodes, and places shard 1 as {@link fiveNodes} describes. */
+export async function placeShard(cluster: OperatedCluster): Promise<void> {
   await cluster.startAll();
   await cluster.elect("metadata", 1);
   await cluster.place(1, [4, 5, 3]);
   await cluster.untilMoved(1, [3, 4, 5]);
   await cluster.elect(1, 4);
-  return cluster;
 }
 
 /** Switches nodes off, and waits until the others have noticed. */

@@ -1,12 +1,12 @@
 /** A shard without a majority waits while the others serve, until an operator recovers it. */
 import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { DatastoreCluster, type OperatedCluster } from "@quipu/simulator/testing";
+import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import type { Command, OutcomeValue } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { lostShards } from "../src/peers/node-report.ts";
 import { bytesOf } from "./counting.ts";
-import { askToRecover, fiveNodes, lose, recover, write } from "./lost-shards.ts";
+import { askToRecover, fiveNodes, lose, placeShard, recover, write } from "./lost-shards.ts";
 
 /** Counts once on all replicas, and twice more without n3. The old leader then writes a checkpoint. */
 async function countWithoutSurvivor(cluster: OperatedCluster): Promise<string> {
@@ -270,4 +270,48 @@ test("without a copy, or in a datastore, the answer says what to do", async () =
   const inDatastore = new DatastoreCluster(2);
   for (const node of [1, 2]) await inDatastore.result(inDatastore.start(node));
   expect(await askToRecover(inDatastore, 1, true)).toContain("its shards need no majority and no recovery");
+});
+
+describe("a node that has dropped out", () => {
+  /** n5 has a count that n3 lacks, and too little memory to return to the shard. */
+  async function withFullNode(...lost: readonly number[]) {
+    const cluster = new OperatedCluster(5, {}, 5);
+    onTestFinished(() => cluster.allFine());
+    const use = { memory: 10 };
+    Object.assign(cluster, { hasGates: true, useOf: (host: number) => (host === 5 ? use : {}) });
+    await placeShard(cluster);
+    await cluster.run(3_000);
+    const key = cluster.keyOf(1);
+    expect(await cluster.count(1, key)).toBe("1:1");
+    await cluster.run(100);
+    const held = cluster.holdFrames({ log: 1, to: 3 });
+    expect(await cluster.count(4, key)).toBe("1:2");
+    use.memory = 95;
+    await cluster.until(() => cluster.control(5).report?.shortage?.effect === "droppedOut");
+    await lose(cluster, ...lost);
+    held.drop();
+    await cluster.run(5_000);
+    return { cluster, key, use };
+  }
+
+  test.each(["cured", "switched off"])("counts for the majority until it is %s", async (remedy) => {
+    const { cluster, key, use } = await withFullNode(4);
+    expect(await askToRecover(cluster, 1, true)).toMatch(/has a majority only with n5, .*more memory.*switch it off/);
+    if (remedy === "cured") {
+      use.memory = 10;
+      await cluster.run(5_000);
+    } else {
+      await lose(cluster, 5);
+      await recover(cluster);
+    }
+    expect(await cluster.count(3, key)).toBe(remedy === "cured" ? "1:3" : "1:2");
+  });
+
+  test("is the survivor if it has the best copy", async () => {
+    const { cluster, key, use } = await withFullNode(3, 4);
+    expect(await askToRecover(cluster, 1, true)).toContain("has one replica, on n5");
+    use.memory = 10;
+    await cluster.run(5_000);
+    expect(await cluster.count(1, key)).toBe("1:3");
+  });
 });

@@ -2,9 +2,10 @@
  * Implements `quipu shards recover`: finds the best copy of a shard that has lost its majority, says what may be lost, and
  * if the operator accepts that, stores the request and waits for the controllers (docs/design/shard-recovery.md).
  */
-import { type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
+import { runningMembers } from "../controllers/node-controller.ts";
 import { lacksMergeText } from "../controllers/recovered-state.ts";
 import type { ShardCopy } from "../shards/shard-copy.ts";
 import { hasReplicaOn, replicaNodes } from "../topology/placement.ts";
@@ -35,7 +36,7 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
       throw refuse(`the cluster has no shard ${shard}; quipu shards lists them`);
     const { recovery, revision } = topology.placementOf(shard);
     let survivor = recovery?.survivor;
-    if (survivor === undefined || !runningMembers(admin).includes(survivor)) {
+    if (survivor === undefined || !reachableMembers(admin).includes(survivor)) {
       const best = await chooseCopy(admin, map, shard);
       const shards = await withChildren(admin, map, shard, best.member);
       if (!acceptLoss) throw refuse(lossText(admin, request, shards, best));
@@ -78,8 +79,9 @@ interface MemberCopy extends ShardCopy {
   readonly member: MemberId;
 }
 
-function runningMembers({ topology, nodes: { running } }: AdminContext): readonly MemberId[] {
-  return membersOf(topology.members).filter((member) => running.includes(nodeOf(member)));
+/** Includes the members that are sick or have dropped out, because they still have their copies. */
+function reachableMembers(admin: AdminContext): readonly MemberId[] {
+  return runningMembers(admin.requireLeader().view, { isSick: () => false }).toSorted((left, right) => left - right);
 }
 
 /** Asks the running nodes with a replica. Rejects with OVERLOADED unless all of them answer. */
@@ -94,7 +96,7 @@ function copiesOf(admin: AdminContext, shard: number): Promise<readonly MemberCo
   };
   const placement = topology.placementOf(shard);
   return Promise.all(
-    runningMembers(admin)
+    reachableMembers(admin)
       .filter((member) => hasReplicaOn(placement, nodeOf(member)))
       .map(ask),
   );
@@ -119,7 +121,7 @@ function latestFirst(left: ShardCopy, right: ShardCopy): number {
 async function chooseCopy(admin: AdminContext, map: ShardMap, shard: number): Promise<MemberCopy> {
   const copies = admin.kind === "single" ? undefined : await copiesOf(admin, shard);
   if (copies === undefined || (admin.topology.placementOf(shard).recovery === undefined && hasMajority(copies)))
-    throw refuse(`shard ${shard} has a majority, so it needs no recovery. If it does not serve, quipu status says why`);
+    throw refuse(majorityText(admin, shard, copies ?? []));
   const start = `Start ${absentNames(admin, shard)} if any of them still has its data`;
   if (shard === 0)
     throw refuse(
@@ -155,7 +157,21 @@ async function withChildren(admin: AdminContext, map: ShardMap, shard: number, s
   return shards;
 }
 
-function absentNames({ topology, nodes: { running }, nameOf }: AdminContext, shard: number): string {
+/** Tells the operator why a shard with a majority is not recovered. */
+function majorityText({ node, nameOf }: AdminContext, shard: number, copies: readonly MemberCopy[]): string {
+  const sick = copies.filter(({ member }) => node.isSick(member));
+  if (sick.length === 0 || hasMajority(copies.filter((copy) => !sick.includes(copy))))
+    return `shard ${shard} has a majority, so it needs no recovery. If it does not serve, quipu status says why`;
+  const names = sick.map(({ member }) => nameOf(nodeOf(member))).join(", ");
+  return (
+    `shard ${shard} has a majority only with ${names}, which quipu status shows as full or sick. ` +
+    "Give such a node more memory or disk space, or fix its fault: nothing is lost then. " +
+    "To go on without its copy, switch it off, and repeat this command"
+  );
+}
+
+function absentNames(admin: AdminContext, shard: number): string {
+  const [{ topology, nameOf }, running] = [admin, reachableMembers(admin).map(nodeOf)];
   const absent = replicaNodes(topology.placementOf(shard)).filter((node) => !running.includes(node));
   return absent.length === 0 ? "its old machines" : absent.map(nameOf).join(", ");
 }
