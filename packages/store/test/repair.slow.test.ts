@@ -2,7 +2,7 @@
 import { SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
-import { type Command, CounterMachine } from "@quipu/state";
+import { type Command, CounterMachine, RestoreWriter } from "@quipu/state";
 import { expect, test } from "vitest";
 import { pathOf } from "../src/format/state-file.ts";
 import { filesOf, type Manifest, readPatch, type StateFile, StateStore, StoreRepair } from "../src/mod.ts";
@@ -26,10 +26,14 @@ async function manifestOn(disk: SimulatedDisk): Promise<Manifest> {
 }
 
 /** Resolves to the repaired machine, or to undefined. */
-async function repair(disk: SimulatedDisk, donor: SimulatedDisk): Promise<CounterMachine | undefined> {
+async function repair(disk: SimulatedDisk, donor: SimulatedDisk, positionMin = 0): Promise<CounterMachine | undefined> {
   const [store, other] = [new StateStore(disk, { settings: smallFiles }), new StateStore(donor)];
   const [machine, { signal }] = [new CounterMachine(), new AbortController()];
-  const manifest = await new StoreRepair(store, 0).attempt(machine, (request) => readPatch(other, 0, request), signal);
+  const manifest = await new StoreRepair(store, 0).attempt(
+    machine,
+    (request) => readPatch(other, 0, { ...request, positionMin }),
+    signal,
+  );
   for (const file of manifest === undefined ? [] : filesOf(manifest)) await store.verify(file);
   return manifest && machine;
 }
@@ -96,4 +100,20 @@ test.each(["files", "retained"] as const)("large %s are repaired around a sector
   // Only what is near the sector is needed.
   donor.flipBit(pathOf((await manifestOn(donor))[kind][0] as StateFile), 8 * 5_000);
   expect((await repair(damaged, donor))?.stateHash()).toBe(stateHash);
+});
+
+test("a replica from before a recovery gives no retained entries, even if it has as many", async () => {
+  const [disk, fenced] = [newDisk(), newDisk()];
+  const [survivor, other] = [await StoredShard.load(disk), await StoredShard.load(fenced)];
+  for (const each of [survivor, other]) await each.write(requests("common", 6));
+  await other.write(requests("lost", 10));
+  new RestoreWriter(survivor.machine, 0, survivor.machine.logTimeMs).jumpTo(2 ** 36 + 100);
+  await survivor.checkpoint();
+  const recoveredAt = survivor.machine.appliedLsn;
+  await survivor.write(requests("new", 6));
+  const [damaged, sound] = [disk.clone(), disk.clone()];
+  damaged.flipBit(pathOf((await manifestOn(sound)).retained.at(-1) as StateFile), 8 * 20);
+  expect((await repair(damaged, fenced.clone(), recoveredAt)) !== undefined).toBe(false);
+  const machine = (await repair(damaged, sound, recoveredAt)) as CounterMachine;
+  expect(apply(machine, requests("new", 6))).toEqual(apply(survivor.machine, requests("new", 6)));
 });

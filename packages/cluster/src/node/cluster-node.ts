@@ -231,13 +231,14 @@ export class ClusterNode {
     const chainOf = (shard: number) => opening.chainOf(shard);
     this.#controllers.push(new ChainController({ ...this.#context, chainOf }));
     const votersClocks = this.#exchangeClocks(backend);
+    const recoveredAt = (shard: number): number | undefined => topology.placementOf(shard).recoveredAt;
     const remoteShards = new RemoteShards({
       backend,
       node: this.#options,
       limits: shardExtras(this.#options).replica,
       shards: () => this.#shards,
       isDrained: (shard, member) => topology.placementOf(shard).drained.includes(nodeOf(member)),
-      recoveredAt: (shard) => topology.placementOf(shard).recoveredAt,
+      recoveredAt,
     });
     this.#remoteShards = remoteShards;
     const isRecovering = (shard: number): boolean => topology.placementOf(shard).recovery !== undefined;
@@ -265,6 +266,7 @@ export class ClusterNode {
         nextIdentity: (above) => backend.nextIdentity(above),
         onFatal,
         isAlone: backend.isAlone,
+        recoveredAt,
         voided: new VoidedCommands(opening.metadata),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
         ...shardExtras(this.#options),

@@ -21,6 +21,8 @@ export interface PatchLinkOptions {
   readonly clock: Pick<Clock, "setTimer">;
   readonly random: Random;
   readonly settings: Pick<SnapshotSettings, "chunkTimeoutMs" | "peerTimeoutMs">;
+  /** Returns the position from which the shard went on after its last recovery; 0 if it had none. */
+  readonly recoveredAt: () => number;
   /** Reads a patch for another replica. */
   readonly read: (request: PatchRequest) => Promise<Patch | undefined>;
   readonly onFatal: (error: unknown) => void;
@@ -41,7 +43,7 @@ const latin1: Codec<string> = {
 
 const requestCodec = struct<PatchRequest>({
   ...{ name: latin1, isRetained: flag, interval: struct({ after: varint, upTo: varint }) },
-  ...{ start: varint, end: varint, from: latin1, to: latin1, positionMax: varint },
+  ...{ start: varint, end: varint, from: latin1, to: latin1, positionMin: varint, positionMax: varint },
 });
 
 const messageCodec = codec.union<Message>("type", {
@@ -66,8 +68,9 @@ export class PatchLink {
   }
 
   /** Asks the other replicas in turn. Resolves to undefined if none has a patch. */
-  async fetch(request: PatchRequest, signal: AbortSignal): Promise<Patch | undefined> {
-    const { link } = this.#options;
+  async fetch(wanted: Omit<PatchRequest, "positionMin">, signal: AbortSignal): Promise<Patch | undefined> {
+    const { link, recoveredAt } = this.#options;
+    const request = { ...wanted, positionMin: recoveredAt() };
     const peers = link.peers().filter((peer) => peer !== link.member);
     for (const peer of peers.toSorted((left, right) => Number(right === this.#first) - Number(left === this.#first))) {
       signal.throwIfAborted();

@@ -86,6 +86,8 @@ export interface ShardOptions {
   readonly snapshots?: Partial<SnapshotSettings> | undefined;
   /** Returns the leader of a shard's log, as far as this node knows. */
   readonly leaderOf?: (shard: number) => MemberId | undefined;
+  /** Returns the position from which a shard went on after its last recovery, if it had one. */
+  readonly recoveredAt?: (shard: number) => number | undefined;
   /** The limits of the forwarding service, which serves nodes without a replica of the shard. */
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
   /** Called in each incarnation when the state is loaded and the log replayed, before any client is served. */

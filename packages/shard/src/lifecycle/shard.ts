@@ -133,7 +133,7 @@ export class Shard {
       },
     });
     this.#patches = new PatchLink({
-      ...{ ...common, random },
+      ...{ ...common, random, recoveredAt: () => options.recoveredAt?.(shard) ?? 0 },
       read: async (request) => (this.#isTrusted ? await readPatch(options.store, shard, request) : undefined),
       onFatal: (error) => this.#isStopped || this.#fail(error),
     });

@@ -20,7 +20,10 @@ import { allKeys, BlockFile, type Hole, indexOf, type KeyRange } from "../repair
 import { type Patch, type PatchRequest, readNewestIn } from "../repair/patches.ts";
 
 /** Asks the other replicas. Resolves to undefined if none of them has the beginning of the hole. */
-export type FetchPatch = (request: PatchRequest, signal: AbortSignal) => Promise<Patch | undefined>;
+export type FetchPatch = (
+  request: Omit<PatchRequest, "positionMin">,
+  signal: AbortSignal,
+) => Promise<Patch | undefined>;
 
 interface RepairOptions {
   readonly store: StateStore;

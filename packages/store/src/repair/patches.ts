@@ -16,6 +16,8 @@ export interface PatchRequest extends Hole {
   readonly interval: Interval;
   /** Retained entries from a later checkpoint are of no use. */
   readonly positionMax: number;
+  /** Nor are those from before the shard's last recovery, which has given their numbers to other entries. */
+  readonly positionMin: number;
 }
 
 /** The entries for the beginning of a hole, or for all of it. */
@@ -78,9 +80,10 @@ async function fromOtherFiles(
   request: PatchRequest,
 ): Promise<Patch | undefined> {
   const { position, retained, dropped } = manifest;
-  const { isRetained, interval, positionMax } = request;
+  const { isRetained, interval, positionMin, positionMax } = request;
+  const isInRange = position >= positionMin && position <= positionMax;
   // A repair of counters needs no such rule, because the state hash checks it.
-  if (isRetained && (position > positionMax || dropped + entriesIn(retained) < interval.upTo)) return undefined;
+  if (isRetained && (!isInRange || dropped + entriesIn(retained) < interval.upTo)) return undefined;
   const files = (isRetained ? retained : manifest.files).filter((file) => {
     const { after, upTo } = intervalOf([file]);
     return after < interval.upTo && upTo > interval.after;
