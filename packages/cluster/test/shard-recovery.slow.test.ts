@@ -315,3 +315,34 @@ describe("a node that has dropped out", () => {
     expect(await cluster.count(1, key)).toBe("1:3");
   });
 });
+
+/** Adds 1 to a counter of shard 1, under an idempotency key. */
+function addOnce(cluster: OperatedCluster, through: number, id: string): Promise<OutcomeValue | undefined> {
+  const command = { type: "add", database: 0, key: bytesOf(cluster.keyOf(1)), delta: 1 } as const;
+  return write(cluster, through, 1, { type: "once", id: bytesOf(id), retentionMs: 3_600_000, bornAtMs: null, command });
+}
+
+test("the survivor replays retries without blocking on its disk", async () => {
+  const cluster = await fiveNodes();
+  await addOnce(cluster, 3, "first");
+  await cluster.result(cluster.host(3).up.checkpoint());
+  for (const id of ["first", "second"]) await addOnce(cluster, 3, id);
+  await lose(cluster, 3, 4, 5);
+  const { disk } = cluster.host(3);
+  const open = disk.open.bind(disk);
+  let blockingReads = 0;
+  disk.open = async (...parameters) => {
+    const file = await open(...parameters);
+    const readNow = file.readNow.bind(file);
+    file.readNow = (into, position) => {
+      blockingReads += 1;
+      return readNow(into, position);
+    };
+    return file;
+  };
+  await cluster.result(cluster.start(3));
+  await cluster.run(1_000);
+  await recover(cluster);
+  expect(blockingReads).toBe(0);
+  expect(await cluster.count(3, cluster.keyOf(1))).toBe("1:3");
+});

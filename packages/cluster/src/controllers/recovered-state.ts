@@ -34,6 +34,8 @@ const writerNode = 0;
 const pace = { sliceMs: 2, pauseMs: 0 };
 /** The number of entries hashed between two looks at the clock. */
 const entriesPerStep = 1_000;
+/** The number of records whose blocks are read together, so that applying them does not block on the disk. */
+const recordsPerBatch = 16;
 
 /**
  * Stores the new state of a shard, and of its children among the shards `own`. Rejects with a QuipuError if the copy
@@ -124,8 +126,11 @@ class RecoveredState {
     const [shard, { groups, topology, shards }] = [this.#shard, this.#options];
     const segments = topology.state.chainOf(shard)?.segments ?? [];
     const { records, gap } = await readOpenChain(groups, segments, machine.appliedLsn);
-    for (const [position, record] of gap === undefined ? records : []) {
+    if (gap !== undefined) return;
+    for (const [at, [position, record]] of records.entries()) {
       await this.#workOffBacklog(machine);
+      if (at % recordsPerBatch === 0)
+        await machine.readAheadAll(records.slice(at, at + recordsPerBatch).map(([, each]) => each));
       machine.apply(position, shards.markVoided(shard, position, record));
       await this.#divide(machine, true);
       await this.#pause();
