@@ -346,3 +346,15 @@ test("the survivor replays retries without blocking on its disk", async () => {
   expect(blockingReads).toBe(0);
   expect(await cluster.count(3, cluster.keyOf(1))).toBe("1:3");
 });
+
+test("a survivor with unnoticed damage in a file of counters is recovered from its memory", async () => {
+  const cluster = await fiveNodes();
+  const [key, host] = [cluster.keyOf(1), cluster.host(3)];
+  expect(await cluster.count(3, key)).toBe("1:1");
+  await cluster.result(host.up.checkpoint());
+  await lose(cluster, 4, 5);
+  const [file] = (await host.store.manifest(1))?.files ?? [];
+  host.disk.flipBit(`store/${file?.name}`, 8 * 20);
+  await recover(cluster);
+  expect(await cluster.count(3, key)).toBe("1:2");
+});

@@ -84,6 +84,8 @@ export class RecoveryController {
     const { shards, chainOf, topology } = this.#options;
     const replica = shards.find(shard);
     if (replica === undefined || this.#loop.isClosed || topology.placementOf(shard).recovery === undefined) return;
+    // The new state is made from the files, and only a running replica can write them again.
+    if (isSurvivor) await replica.parts.checkpointer?.verifyCounters().catch(() => undefined);
     // The replica may have applied segments that the others have dropped since. If this fails, the log has the rest.
     if (isSurvivor) await replica.parts.checkpointer?.lastCheckpoint().catch(() => undefined);
     chainOf(shard).follow(undefined);

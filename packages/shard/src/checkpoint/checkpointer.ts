@@ -228,6 +228,23 @@ export class Checkpointer {
     if (!this.#isHeld()) await this.checkpoint();
   }
 
+  /** Reads the stored counters. If they are damaged, the next checkpoint writes them again from memory. */
+  async verifyCounters(): Promise<void> {
+    const { store, shard } = this.#options;
+    if (!(await store.has(shard))) return;
+    const pins = store.pin();
+    try {
+      for (const file of (await store.pinManifest(shard, pins)).files) {
+        await store.verify(file, this.#abandoned.signal).catch((error: unknown) => {
+          if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
+          this.#damaged(file, error);
+        });
+      }
+    } finally {
+      pins.release();
+    }
+  }
+
   /** Writes a checkpoint of the present state, and pins its files. Snapshots and backups begin this way. */
   async pinState(): Promise<PinnedState> {
     const { store, shard, onFatal } = this.#options;
