@@ -7,7 +7,12 @@ import { expect, onTestFinished, test, vi } from "vitest";
 const mebibyte = 1024 ** 2;
 const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
 
-test.each(["an own log", "a datastore"])("three full nodes with %s become six, and take more keys", async (kind) => {
+test.each([
+  ["an own log", 0],
+  ["a datastore", 0],
+  ["an own log", 1],
+  ["a datastore", 1],
+])("three full nodes with %s, of which %i dropped out, become six, and take more keys", async (kind, out) => {
   // Each key takes 4 MiB of a node's 1,024.
   const spy = vi.spyOn(Object.getPrototypeOf(CounterMachine.prototype) as CounterMachine, "memoryBytes", "get");
   spy.mockImplementation(function (this: CounterMachine) {
@@ -15,7 +20,7 @@ test.each(["an own log", "a datastore"])("three full nodes with %s become six, a
   });
   onTestFinished(() => spy.mockRestore());
   const cluster = kind === "a datastore" ? new DatastoreCluster(6) : new OperatedCluster(6, { shards: 1, settings }, 3);
-  let percentMax = 0;
+  let [percentMax, keys] = [0, 0];
   const useOf = (host: number): { readonly memory: number } => {
     const machines =
       cluster
@@ -25,16 +30,16 @@ test.each(["an own log", "a datastore"])("three full nodes with %s become six, a
     const bytes = machines.reduce((sum, each) => sum + each.memoryBytes + each.copyBytes + each.unfreedBytes, 0);
     const memory = (100 * (230 * mebibyte + bytes)) / 2 ** 30;
     percentMax = Math.max(percentMax, memory);
-    return { memory };
+    // With so little memory left, a node does not return.
+    return { memory: out === 1 && host === 3 && keys > 20 ? 99 : memory };
   };
   Object.assign(cluster, { hasGates: true, plans: true, useOf });
   if (cluster instanceof DatastoreCluster) await cluster.startEach(1, 2, 3);
   else await cluster.startAll();
-  let keys = 0;
   /** Creates keys until one has been refused for `patienceMs`, or until there are `enough`. */
   const fill = async (patienceMs: number, enough: number): Promise<void> => {
     for (let refusedMs = 0; refusedMs < patienceMs && keys < enough;) {
-      const isTaken = /^1:\d+$/.test(await cluster.count(1 + ((refusedMs / 1_000) % 3), `key ${keys}`));
+      const isTaken = /^1:\d+$/.test(await cluster.count(1 + ((refusedMs / 1_000) % (3 - out)), `key ${keys}`));
       [keys, refusedMs] = isTaken ? [keys + 1, 0] : [keys, refusedMs + 1_000];
       await cluster.run(isTaken ? 150 : 1_000);
     }
@@ -43,8 +48,10 @@ test.each(["an own log", "a datastore"])("three full nodes with %s become six, a
   const ofThree = keys;
   expect(ofThree).toBeGreaterThan(150);
   for (const host of [4, 5, 6]) void cluster.start(host);
-  await fill(60_000, 1.7 * ofThree);
-  expect(keys).toBeGreaterThanOrEqual(1.7 * ofThree);
+  const enough = (1.7 - 0.3 * out) * ofThree;
+  await fill(60_000, enough);
+  expect(keys).toBeGreaterThanOrEqual(enough);
+  expect(cluster.host(3).up.isFull).toBe(out === 1);
   expect(percentMax).toBeLessThan(95);
   cluster.allFine();
 });

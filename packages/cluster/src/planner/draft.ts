@@ -198,9 +198,15 @@ export function isServing({ replicas }: PlannedShard, node: number): boolean {
   return replicas.some((replica) => replica.node === node && replica.isServing);
 }
 
-/** True if all wanted replicas of the shard are serving, and no live node has another one. */
+/** Returns the nodes that a step has to wait for. A shard on all nodes cannot replace a lost one, and so goes on without it. */
+export function awaitedNodes(draft: Draft, { shard, placement, nodes }: DraftShard): readonly number[] {
+  if (placement !== undefined && shard !== systemShard) return nodes;
+  return nodes.filter((node) => draft.availabilityOf(node) !== "lost");
+}
+
+/** True if all awaited replicas of the shard are serving, and no live node has another one. */
 export function isSettled(draft: Draft, shard: DraftShard): boolean {
-  const isThere = shard.nodes.every((node) => isServing(shard, node));
+  const isThere = awaitedNodes(draft, shard).every((node) => isServing(shard, node));
   return isThere && shard.replicas.every(({ node }) => shard.nodes.includes(node) || !draft.find(node)?.isAlive);
 }
 

@@ -2,7 +2,7 @@
  * What fits into the memory of a node (docs/design/sharding.md#memory). Each replica of a shard copies the keys that a split
  * takes, and cannot refuse to. So on a full node, a shard is split in pieces, each after the last one is freed.
  */
-import { type Draft, type DraftNode, type DraftShard, isServing, sum } from "./draft.ts";
+import { awaitedNodes, type Draft, type DraftNode, type DraftShard, isServing, sum } from "./draft.ts";
 import type { SlotSpan } from "./planner-input.ts";
 
 /** A smaller piece of a shard is not worth a split. A full node has room for more, unless one slot has much of its data. */
@@ -59,9 +59,9 @@ export interface Piece {
   readonly lack?: string;
 }
 
-/** Returns the part of `wanted` that all nodes of the shard have the memory to copy. */
+/** Returns the part of `wanted` that all awaited nodes of the shard have the memory to copy. */
 export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly SlotSpan[]): Piece {
-  const nodes = shard.nodes.flatMap((number) => draft.find(number) ?? []);
+  const nodes = awaitedNodes(draft, shard).flatMap((number) => draft.find(number) ?? []);
   const othersOn = ({ node }: DraftNode): readonly DraftShard[] =>
     draft.shards.filter(
       (other) => other !== shard && (other.nodes.includes(node) || other.replicas.some((each) => each.node === node)),

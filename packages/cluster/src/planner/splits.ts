@@ -87,8 +87,7 @@ function overloadedShards(draft: Draft): readonly DraftShard[] {
 /** True while the first shard leaves full nodes in pieces. Other moves and splits would take the memory that these need. */
 export function isFirstShardLeaving(draft: Draft): boolean {
   const isTight = draft.nodes.some(({ node }) => isNearlyFull(draft, node));
-  const mayBeSplit = draft.nodes.every(({ availability }) => availability !== "lost");
-  return isTight && mayBeSplit && shardsToSplit(draft).some(({ shard }) => shard === systemShard);
+  return isTight && shardsToSplit(draft).some(({ shard }) => shard === systemShard);
 }
 
 export function isFree(draft: Draft, shard: DraftShard): boolean {

@@ -377,6 +377,21 @@ describe("full nodes", () => {
     expect(cluster.advance(1e9).steps).toEqual([]);
   });
 
+  test("a lost node does not keep the first shard from being split, whatever it last reported", () => {
+    const cluster = new ToyCluster(3, 1);
+    cluster.fill(160 * mebibyte, 0);
+    cluster.lose(3, 100 * minuteMs);
+    while (cluster.nodes.length < 6) cluster.join();
+    limit(cluster);
+    Object.assign(cluster.node(3), { splitBytesMax: 0, isFreeing: true });
+    // The new nodes get the first shard.
+    cluster.advance(1_000);
+    expect(cluster.advance(1_000).steps).toMatchObject([{ type: "split", shard: 0 }]);
+    plan(cluster);
+    expect(cluster.picture.shards[0]?.slots).toEqual([]);
+    expect(Math.max(bytesOn(cluster, 1), bytesOn(cluster, 2))).toBeLessThan(130 * mebibyte);
+  });
+
   test("pieces follow the keys, if few slots have them all", () => {
     const cluster = new ToyCluster(6, 1);
     cluster.bytes.fill(mebibyte, 16_000, 16_160);
