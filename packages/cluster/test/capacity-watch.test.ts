@@ -85,6 +85,14 @@ test("an idle node keeps room for the memory that load would take", async () => 
   expect(await watched().shortagesAt({ residentBytes: 730 }, 630)).toBe(shortageBits.memory);
 });
 
+test("the room of an idle node is what its state may still grow by", async () => {
+  const { watch, shortagesAt } = watched();
+  for (const state of [0, 100, 159, 160]) {
+    await shortagesAt({ memoryBytes: 512, residentBytes: 110 + state }, state);
+    expect(watch.roomOf("memory") / mebibyte).toBe(160 - state);
+  }
+});
+
 test("the copy of a split refuses no keys, is collected when the original is freed, and then counts as free", async () => {
   const { gate, replica, shortagesAt, collectGarbage } = watched();
   await shortagesAt({ residentBytes: 840 }, 500);

@@ -164,6 +164,16 @@ test("a starting node drops out before it loads a state that has outgrown its me
   expect([effectOn(3), cluster.host(3).up.openShards?.find(1)?.status.snapshotsInstalled]).toEqual(["droppedOut", 0]);
 });
 
+test("a small node reports room until two thirds of the memory for its state are taken", async () => {
+  const { dropOut } = (await started(3)).cluster.control(3);
+  const effects = [100, 110].map((state) => {
+    const [usedBytes, limitBytes] = [(224 + state) * 2 ** 20, 384 * 2 ** 20];
+    dropOut.check([{ resource: "memory", usedBytes, limitBytes, fullInSeconds: null }], { memory: 5e8, disk: 1e9 });
+    return dropOut.shortage?.effect;
+  });
+  expect(effects).toEqual([undefined, "none"]);
+});
+
 test("a node that is soon full again stays out for longer", async () => {
   const { cluster, use, effectOn } = await started(3);
   const absences = [];

@@ -41,6 +41,11 @@ const noticeableShare = 0.02;
 /** The time after which nothing refers to a dropped replica any more. */
 const droppedMs = 500;
 
+/** Returns the part of a node's memory limit that its state may take. */
+export function stateBytesMaxOf(limitBytes: number): number {
+  return limitBytes - Math.min(loadedProcessBytes, loadedProcessShareMax * limitBytes);
+}
+
 interface Marks {
   readonly limitBytes: number;
   /** Splits and their garbage may leave the process at this size. Beyond it, freed memory has not been reused. */
@@ -74,10 +79,10 @@ export class MemoryAccount {
       highBytes: limitBytes + highShare * headroomBytes,
       noticeableBytes: noticeableShare * memoryBytes,
     };
-    // An idle node must not take so much that load would end it.
-    const stateBytesMax = limitBytes - Math.min(loadedProcessBytes, loadedProcessShareMax * limitBytes);
-    const usedBytes = Math.max(this.#usedBytes(readings, sizes, marks), stateBytes >= stateBytesMax ? limitBytes : 0);
-    const roomBytes = Math.min(limitBytes - usedBytes, stateBytesMax - stateBytes);
+    // An idle node must not take so much that load would end it, so it counts as large as it would be under load.
+    const stateBytesMax = stateBytesMaxOf(limitBytes);
+    const usedBytes = Math.max(this.#usedBytes(readings, sizes, marks), limitBytes - (stateBytesMax - stateBytes));
+    const roomBytes = limitBytes - usedBytes;
     // Garbage comes and goes, and must not make the planner move shards.
     const heldBytesMax = Math.max(this.#peak.stateBytes, stateBytes + roomBytes);
     const splitBytes = copyBytes + unfreedBytes;

@@ -13,6 +13,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import type { WriteGate } from "@quipu/shard";
 import type { Capacity, Ceilings } from "../controllers/capacity-watch.ts";
+import { stateBytesMaxOf } from "../controllers/memory-account.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ClusterOptions, NodeContext } from "../peers/node-context.ts";
 import type { NodeReport, Shortage } from "../peers/node-report.ts";
@@ -251,10 +252,11 @@ export class DropOut {
 
 /**
  * The room below its limit that a node needs to stand in for a full one. Equal nodes with equal states differ by their
- * garbage and their clients, and none of them should drop out for that.
+ * garbage and their clients, and none of them should drop out for that. On a small node, the process itself takes most of the limit.
  */
 function marginOf({ resource, limitBytes }: Use): number {
-  return resource === "memory" ? limitBytes / 4 : Math.min(limitBytes / 10, 2048 * mebibyte);
+  if (resource === "memory") return Math.min(limitBytes / 4, stateBytesMaxOf(limitBytes) / 3);
+  return Math.min(limitBytes / 10, 2048 * mebibyte);
 }
 
 /** Returns the mebibytes that are missing for `moreBytes`, and for this share of the margin. */
