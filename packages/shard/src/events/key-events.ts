@@ -70,6 +70,8 @@ export class KeyEvents implements ReaderHost {
   #cancelCheck: (() => void) | undefined;
   /** The time since which a leg has been over for its replica or for this node's map, but not for both. */
   readonly #endingSinceMs = new WeakMap<Leg, number>();
+  /** The time since which a replica that has arrived here has been ahead of a leg that another node feeds. */
+  readonly #aheadSinceMs = new WeakMap<Leg, number>();
   #isCheckDue = false;
   #supply: Supply | undefined;
 
@@ -225,11 +227,12 @@ export class KeyEvents implements ReaderHost {
     for (const leg of reader.legs) {
       const { shard, epoch, end, isLive } = leg;
       if (wanted.get(shard)?.epoch === epoch) {
-        if (end !== undefined && this.#endingMs(leg) >= unservedMsMax)
+        if (end !== undefined && this.#waitedMs(this.#endingSinceMs, leg) >= unservedMsMax)
           reader.end(
             new QuipuError("NOT_READY", `shard ${shard} is being split or merged; retry, or ask another node`),
           );
-      } else if (end === undefined && isLive && this.#endingMs(leg) < lastEventsMsMax) outdated.push(leg);
+      } else if (end === undefined && isLive && this.#waitedMs(this.#endingSinceMs, leg) < lastEventsMsMax)
+        outdated.push(leg);
       else {
         sources.serving(shard)?.leave(reader);
         feeds.leave(reader, shard);
@@ -243,6 +246,10 @@ export class KeyEvents implements ReaderHost {
     for (const leg of reader.legs) {
       if (leg.end !== undefined) continue;
       const source = sources.serving(leg.shard);
+      const isFed = leg.isLive && feeds.has(reader, leg.shard);
+      // The other node still has the events that are missing here.
+      if (isFed && source?.isAheadOf(reader, leg) === true && this.#waitedMs(this.#aheadSinceMs, leg) < lastEventsMsMax)
+        continue;
       // A replica that has just arrived here may be behind the read of `catchUp`.
       const atLeast = leg.isLive || !isOnChannels(reader.query) ? 0 : (events?.peers.seenOf(leg.shard) ?? 0);
       if (source !== undefined && source.machine.appliedLsn >= atLeast && source.join(reader))
@@ -251,10 +258,11 @@ export class KeyEvents implements ReaderHost {
     }
   }
 
-  #endingMs(leg: Readonly<Followed>): number {
+  /** Returns the time since the first call for this leg. */
+  #waitedMs(sinceMs: WeakMap<Leg, number>, leg: Readonly<Followed>): number {
     const nowMs = this.#options.clock.monotonicMs();
-    if (!this.#endingSinceMs.has(leg)) this.#endingSinceMs.set(leg, nowMs);
-    return nowMs - (this.#endingSinceMs.get(leg) as number);
+    if (!sinceMs.has(leg)) sinceMs.set(leg, nowMs);
+    return nowMs - (sinceMs.get(leg) as number);
   }
 
   /**

@@ -72,7 +72,7 @@ export class RemoteFeeds {
   /** Fetches the leg's events for the reader, unless that is done already. */
   join(reader: EventReader, leg: Readonly<Followed>): void {
     const { shard, epoch, slots, isLive } = leg;
-    if (this.#ofReaders.get(reader)?.has(shard) === true) return;
+    if (this.has(reader, shard)) return;
     const { query } = reader;
     const name = `${shard} ${epoch} ${queryName(query)}`;
     const after = reader.seenIn(leg);
@@ -103,6 +103,10 @@ export class RemoteFeeds {
   #add(reader: EventReader, feed: Feed): void {
     feed.readers.add(reader);
     this.#ofReaders.set(reader, (this.#ofReaders.get(reader) ?? new Map<number, Feed>()).set(feed.shard, feed));
+  }
+
+  has(reader: EventReader, shard: number): boolean {
+    return this.#ofReaders.get(reader)?.has(shard) === true;
   }
 
   leave(reader: EventReader, shard: number): void {

@@ -128,6 +128,12 @@ export class ShardEvents implements KeyWatcher {
     return true;
   }
 
+  /** True if a reader of this leg would miss single events here, because the replica's state came from a later snapshot. */
+  isAheadOf(reader: EventReader, leg: Leg): boolean {
+    const after = this.#positionsOf(reader, leg).lowest();
+    return after < this.machine.appliedLsn && this.#recentFor(reader, leg, after) === undefined;
+  }
+
   /** Returns the positions after which the reader needs events. The slots of a frozen source rest until the takeover. */
   #positionsOf(reader: EventReader, leg: Leg): SlotPositions {
     const seen = reader.seenIn(leg);
