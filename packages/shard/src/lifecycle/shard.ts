@@ -45,6 +45,7 @@ import { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } fro
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
 import { damageText, mayGiveUp, refusalOfDamaged, unusable } from "./damage.ts";
+import { discardKeys, isTight } from "./discard-keys.ts";
 import { PatchLink } from "./patch-link.ts";
 import type { ReplicaEvent, ShardOptions } from "./shard-options.ts";
 import {
@@ -483,24 +484,14 @@ export class Shard {
   /** Frees the keys of a replica that was removed. Handlers of its link and its log still refer to it. */
   async discardKeys(): Promise<void> {
     invariant(this.#phase.type === "stopped", `a shard discards its keys while it is "${this.#phase.type}"`);
-    if (this.machine.memoryBytes >= discardedBytesMin) await this.#discardKeys();
+    if (this.machine.memoryBytes >= discardedBytesMin) await discardKeys(this.machine, this.#options);
   }
 
   /** The last machine is never served again. If the next one does not fit beside it, it gives up its keys. */
   async #makeRoomForState(): Promise<void> {
-    if (this.#machine !== undefined && this.#isTight) await this.#discardKeys();
+    if (this.#machine !== undefined && isTight(this.machine, this.#options))
+      await discardKeys(this.machine, this.#options);
     this.#throwIfStopped();
-  }
-
-  /** The node counts the memory of a stopped replica as free, and the next state may be larger. */
-  get #isTight(): boolean {
-    return 3 * this.machine.memoryBytes > (this.#options.gate?.memory?.copyBytesMax ?? Infinity);
-  }
-
-  async #discardKeys(): Promise<void> {
-    const [{ gate, clock }, isTight] = [this.#options, this.#isTight];
-    for (const _ of this.machine.discardKeys()) await new Promise<void>((resolve) => clock.endOfTurn(resolve));
-    if (isTight) gate?.collectGarbage?.();
   }
 
   #newMachine(): CounterMachine {
