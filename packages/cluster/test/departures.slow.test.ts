@@ -120,7 +120,9 @@ describe("a node that leaves", () => {
     await cluster.until(() => cluster.leader !== 0);
     await register(cluster);
     void cluster.start(4, true);
-    await cluster.until(() => cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1);
+    await cluster.until(
+      () => cluster.leader !== 0 && cluster.host(cluster.leader).up.metadataGroup?.configuration.learners.length === 1,
+    );
     const leaving = cluster.memberNodes.find((number) => number !== cluster.leader) as number;
     expect(await cluster.ask("drain", leaving)).toBe("true");
     const staying = [1, 2, 3, 4].filter((number) => number !== leaving);

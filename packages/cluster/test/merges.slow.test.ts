@@ -349,7 +349,8 @@ test("a merge or a split by hand is refused if a node has no room for the copy",
   const node = { node: 1, name: "n1", labels: {}, isAlive: true, sinceMs: 0, isDraining: false, cpuShare: 0 };
   const shards = [0, 1].map((shard) => ({
     ...{ shard, slots: cluster.host(1).up.shards.map.rangesOf(shard), bytes: 350, diskBytes: 0, commandsPerSecond: 0 },
-    ...{ placement: undefined, replicas: [], leader: 1, busiestSlots: [], isBusy: false, movedAgoMs: 0, ledAgoMs: 0 },
+    ...{ placement: undefined, replicas: [{ node: 1, isServing: true }], leader: 1, busiestSlots: [], isBusy: false },
+    ...{ movedAgoMs: 0, ledAgoMs: 0 },
   }));
   const nodes = [{ ...node, bytesMax: 1_000, splitBytesMax: 100, diskRoomBytes: Infinity }];
   const admin = leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));

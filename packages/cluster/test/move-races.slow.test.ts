@@ -75,7 +75,7 @@ test("a segment that the only replica no longer needs is kept if the shard gets 
   expect(segmentsAt(leader)[0]?.parameters).toEqual(first?.parameters);
   for (const held of checkpoints) held.release();
   await cluster.untilMoved(1, [1, 2, 3]);
-  await cluster.until(() => segmentsAt(leader).length === 1);
+  await cluster.until(() => cluster.placement(1, 3).phase === "placed" && segmentsAt(leader).length === 1);
   expect(await cluster.count(3, cluster.keyOf(1))).toBe("1:2");
 });
 

@@ -2,7 +2,7 @@
 import { submit } from "@quipu/shard";
 import { OperatedCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { count, isMember, move, remove, restart, stallLog, started } from "./operators.ts";
 
 const stateOf = (cluster: OperatedCluster, node: number, number = 1): string | undefined =>
@@ -113,6 +113,10 @@ describe.each(["raft", "multi-paxos"])(
       const isReleased = (): boolean => [0, 1].every((shard) => cluster.placement(shard).leaving.length === 0);
       await cluster.until(() => stateOf(cluster, 2) === "decommissioning" && isReleased());
       cluster.holdFrames({ to: 2, log: "metadata" });
+      // It knows that it is being drained, and would hand over at its next check.
+      vi.spyOn(cluster.host(2).up.logOf(1).group ?? expect.fail(), "transferLeadership").mockImplementation(
+        () => undefined,
+      );
       await cluster.elect(1, 2);
       await cluster.until(() => stateOf(cluster, 2) === "leaving");
       expect([cluster.leads(1, 2), stateOf(cluster, 2, 2)]).toEqual([true, "decommissioning"]);

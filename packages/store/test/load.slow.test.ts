@@ -54,7 +54,7 @@ test.each([300, 1_100, 9_000])("a slot with %i keys comes back from files that i
 });
 
 test("the child of a split reuses the entries of keys that it gets again and again", () => {
-  const [machine, loads] = [new CounterMachine(), vi.spyOn(CounterMachine.prototype, "load")];
+  const [machine, loads] = [new CounterMachine(), vi.spyOn(CounterMachine.prototype, "loadEntry")];
   for (let round = 0; round < 20; round++) {
     apply(
       machine,
