@@ -18,3 +18,12 @@ test.each([
   clock.advance(4_000);
   expect(times.reading?.delayMs).toBe(delayMs);
 });
+
+test("one slow call is no series, because the whole process may have been frozen", async () => {
+  const clock = new ManualClock();
+  const times = new CallTimes(clock, "a sync");
+  const call = times.time(Promise.resolve());
+  clock.advance(4_000);
+  await call;
+  expect(times.reading).toEqual({ delayMs: 4_000, lag: undefined });
+});

@@ -35,6 +35,12 @@ describe("a process", () => {
       0,
       false,
     ],
+    [
+      "that is frozen once, and is slow for a second afterwards",
+      (dueMs: number) => (dueMs < 1_000 || dueMs > 5_000 ? dueMs : Math.max(4_000, dueMs + 90)),
+      0.05,
+      false,
+    ],
   ])("%s", (_, resumesAt, cpuShare, expected) => expect(isStarved(resumesAt, cpuShare)).toBe(expected));
 });
 

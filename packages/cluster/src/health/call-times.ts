@@ -41,7 +41,9 @@ export class CallTimes {
       const lag = `has not finished ${this.#call} for ${Math.floor(runningMs / 1000)} s`;
       return { delayMs, lag, isHung: runningMs >= patienceMs };
     }
-    const isSlow = isRecent && this.#endedMs - (this.#slowSinceMs ?? this.#endedMs) >= patienceMs;
+    const slowForMs = this.#endedMs - (this.#slowSinceMs ?? this.#endedMs);
+    // A single call may have waited for a frozen process.
+    const isSlow = isRecent && slowForMs >= patienceMs && slowForMs > this.#lastMs;
     return { delayMs, lag: isSlow ? `takes ${delayMs} ms for ${this.#call}` : undefined };
   }
 

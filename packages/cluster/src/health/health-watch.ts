@@ -64,6 +64,7 @@ export class HealthWatch {
   #returnedMs = -Infinity;
   /** The reports of the previous check. A node whose event loop is blocked sends no new one. */
   #earlier: readonly NodeReport[] = [];
+  #checkedMs = -Infinity;
   #probedUpTo = 0;
 
   constructor(options: HealthWatchOptions) {
@@ -101,7 +102,10 @@ export class HealthWatch {
     if (reports.length > 0) this.#pauses ??= new ProcessPauses(clock, () => machine.cpuMs());
     this.#links.sample(nowMs, peers, this.#pauses?.longestMs ?? 0);
     this.#earlier = reports;
-    const present = this.#worstLag();
+    const found = this.#worstLag();
+    // After a freeze of the process, calls seem to hang whose results are waiting for it.
+    const present = found?.part === "process" || nowMs - this.#checkedMs < laggingMs || before ? found : undefined;
+    this.#checkedMs = nowMs;
     const lag = present ?? (before && nowMs - before.seenMs < this.#calmMs ? before : undefined);
     if (lag === undefined || node?.isServing !== true) {
       this.#cutOff = undefined;

@@ -21,6 +21,8 @@ const alertMs = 1_000;
 const pauseMsMin = 15;
 /** Fewer pauses are no pattern, however long they are. */
 const pausesMin = 3;
+/** The time for which the pauses must have gone on, without the longest. */
+const windowMsMin = 2_000;
 /** A starved process is paused for at least this share of the time. */
 const pausedShareMin = 0.5;
 /** A process that gets this share of a core during its pauses is busy. Its clients would make any other node just as busy. */
@@ -53,15 +55,15 @@ export class ProcessPauses {
 
   /** Its delay is the part of each second for which the process is kept from running. */
   get reading(): Reading {
-    const [nowMs, pauses] = [this.#clock.monotonicMs(), this.#pauses];
-    const windowMs = nowMs - (pauses[0]?.sinceMs ?? nowMs);
+    const nowMs = this.#clock.monotonicMs();
+    // A single freeze, such as the migration of a virtual machine, says nothing about the next seconds.
+    const [longest, ...pauses] = this.#pauses.toSorted((left, right) => right.lateMs - left.lateMs);
+    const windowMs = nowMs - (this.#pauses[0]?.sinceMs ?? nowMs) - (longest?.lateMs ?? 0);
     const pausedMs = pauses.reduce((sum, { lateMs }) => sum + lateMs, 0);
     const cpuMs = pauses.reduce((sum, each) => sum + each.cpuMs, 0);
     if (cpuMs >= busyShareMin * pausedMs) return { delayMs: 0 };
-    // A single freeze, such as the migration of a virtual machine, says nothing about the next seconds.
-    const longestMs = Math.max(...pauses.map(({ lateMs }) => lateMs));
-    const share = (pausedMs - longestMs) / Math.max(windowMs - longestMs, alertMs);
-    const isStarved = share >= pausedShareMin && windowMs >= patienceMs && pauses.length >= pausesMin;
+    const share = pausedMs / Math.max(windowMs, windowMsMin);
+    const isStarved = share >= pausedShareMin && windowMs >= windowMsMin && this.#pauses.length >= pausesMin;
     const lag = isStarved ? `is kept from running for ${Math.round(100 * share)} % of the time` : undefined;
     return { delayMs: Math.round(1_000 * share), lag };
   }
