@@ -1,4 +1,5 @@
 /** A node whose disk hangs or is slow costs no more than a dead one, and nobody steps aside for a fault that all share. */
+import { RecordingCaller } from "@quipu/shard/testing";
 import { OperatedCluster } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 
@@ -150,5 +151,28 @@ test("a leader whose reads hang steps aside, although its syncs are fast", async
   vi.spyOn(machine, "readAhead").mockReturnValue(new Promise(() => undefined));
   await countFor(cluster, 1 + (sick % 3), key, 2_500);
   expect(cluster.control(sick).sickness?.text).toMatch(/^has not finished a read/);
+  expect(leaderOf(cluster, 1)).not.toBe(sick);
+});
+
+test("a node that stands aside refuses a client at once, even if the request of another one is stuck", async () => {
+  const cluster = await started(3);
+  const [key, sick] = [cluster.keyOf(1), leaderOf(cluster, 1)];
+  const { up } = cluster.host(sick);
+  vi.spyOn(up.openShards?.of(1).machine ?? expect.fail(), "readAhead").mockReturnValue(new Promise(() => undefined));
+  const command = { type: "add", database: 0, key: new TextEncoder().encode(key), delta: 1 } as const;
+  const stuck = new RecordingCaller();
+  up.shards.handler(1).submit(stuck, 1, { type: "write", command });
+  await countFor(cluster, 1 + (sick % 3), key, 2_500);
+  up.shards.handler(1).submit(stuck, 2, { type: "write", command });
+  expect(await cluster.count(sick, key)).toContain("NOT_READY");
+  expect(stuck.replies).toEqual([]);
+});
+
+test("a node steps aside even if one of its replicas is catching up", async () => {
+  const cluster = await started(3);
+  const [key, sick] = [cluster.keyOf(1), leaderOf(cluster, 1)];
+  vi.spyOn(cluster.host(sick).up, "isServing", "get").mockReturnValue(false);
+  slowDown(cluster, sick, 75);
+  await countFor(cluster, 1 + (sick % 3), key, 6_000);
   expect(leaderOf(cluster, 1)).not.toBe(sick);
 });

@@ -107,7 +107,7 @@ export class HealthWatch {
     const present = found?.part === "process" || nowMs - this.#checkedMs < laggingMs || before ? found : undefined;
     this.#checkedMs = nowMs;
     const lag = present ?? (before && nowMs - before.seenMs < this.#calmMs ? before : undefined);
-    if (lag === undefined || node?.isServing !== true) {
+    if (lag === undefined || node?.openShards === undefined) {
       this.#cutOff = undefined;
       return this.#change(before && lag, nowMs);
     }

@@ -54,6 +54,11 @@ export class BatchQueue {
     return this.#open;
   }
 
+  /** The batches that wait, oldest first. */
+  get all(): readonly Batch[] {
+    return [...this.#full, this.#open];
+  }
+
   /** True if no batch waits here. Batches that were taken may still be in flight. */
   get isEmpty(): boolean {
     return this.#open.isEmpty && this.#full.length === 0;

@@ -100,6 +100,10 @@ export class Batch {
     return this.#callers[item] as Caller;
   }
 
+  has(caller: Caller): boolean {
+    return this.#itemCount > 0 && this.#callers.lastIndexOf(caller, this.#itemCount - 1) >= 0;
+  }
+
   /** Returns the tag that the caller gave the item, a 32-bit integer. */
   tag(item: number): number {
     return this.#tags[item] as number;

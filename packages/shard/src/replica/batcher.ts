@@ -74,6 +74,8 @@ export class Batcher implements Admitted {
   /** The number of active holds. No records are written while there are any. */
   #holds = 0;
   #stoppedBecause: QuipuError | undefined;
+  /** True while the items of a batch are answered that is in no queue any more. */
+  #isAnswering = false;
 
   constructor(options: BatcherOptions) {
     this.#options = options;
@@ -114,9 +116,19 @@ export class Batcher implements Admitted {
   #isOutside(caller: Caller, tag: number, request: OrderedRequest): boolean {
     const refusal = this.#gate?.refusalOf(request);
     if (refusal === undefined) return false;
-    this.#batches.open.pushFailure(caller, tag, refusal);
-    this.#submitted();
+    if (refusal === this.#gate?.aside && !this.#mayHaveItemOf(caller)) {
+      // The record in flight may never be applied here, and must not hold up the other callers.
+      this.#applier.fail(caller, tag, refusal);
+      caller.flush();
+    } else {
+      this.#batches.open.pushFailure(caller, tag, refusal);
+      this.#submitted();
+    }
     return true;
+  }
+
+  #mayHaveItemOf(caller: Caller): boolean {
+    return this.#isAnswering || [...this.proposer.unresolved, ...this.#batches.all].some((batch) => batch.has(caller));
   }
 
   /** Adds a request to the open batch. A request that cannot be encoded fails alone. */
@@ -244,7 +256,10 @@ export class Batcher implements Admitted {
   finish(batch: Batch, answer: () => void): void {
     this.#batches.finished(batch);
     this.#checkLimits();
+    const wasAnswering = this.#isAnswering;
+    this.#isAnswering = true;
     answer();
+    this.#isAnswering = wasAnswering;
     this.#batches.recycle(batch);
     this.checkDrained();
   }
