@@ -198,7 +198,11 @@ export class Healing {
         // Only nodes that an operator removed are added again; the others must come back by themselves.
         if (swarm.memberChanges > 0) chaos.letIn(living);
         if (chains.goesOnAlone && swarm.nodes > 1) chaos.shareLogs(living);
-        if (!this.#options.fullNode.advance()) return;
+        if (!this.#options.fullNode.advance()) {
+          // The full node waits for all clients, and a standby for a merge.
+          if (swarm.isFollowed && swarm.minorityStaysFull) this.#mergeOnce();
+          return;
+        }
         if (!this.#evictOnce() || !this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
         this.#damageOnce();
         load.finish?.();
