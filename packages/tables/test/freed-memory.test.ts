@@ -55,7 +55,7 @@ test("a compaction moves the remaining keys of an arena together, while others c
   const visit = (id: number): unknown =>
     references.has(id) && references.set(id, arena.moveDown(references.get(id) as number, 40));
   let next = 20_000;
-  for (const _ of arena.compact(20_000, visit)) {
+  for (const steps = arena.compact(20_000, visit); steps.next().done !== true;) {
     remove(10 * (21_000 - next));
     references.set(next, arena.store(wordsOf(next++), 40));
   }
@@ -69,7 +69,7 @@ test("a table that has shrunk finds exactly its remaining keys, and grows again"
   const stays = (key: Uint8Array): boolean => keySlot(key, 0, key.length) < 2_000;
   for (const key of keys) counters.ensure(0, key);
   for (const key of keys) if (!stays(key)) counters.drop(counters.find(0, key));
-  for (const _ of counters.shrink());
+  Array.from(counters.shrink());
   expect(keys.filter((key) => counters.find(0, key) >= 0 !== stays(key))).toEqual([]);
   for (const key of keys) counters.ensure(0, key);
   expect(new Set(keys.map((key) => counters.find(0, key))).size).toBe(counters.size);

@@ -27,15 +27,16 @@ import { waitingBefore } from "../transactions/needs.ts";
 import { hasPreparedChange, type TransactionInProgress, transactionsInProgress } from "../transactions/view.ts";
 import type { FoundChange } from "../watch/change-search.ts";
 import { watchedValue } from "../watch/key-watch.ts";
-import { hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
+import { dirtyCountOf, hashChanges, hashPendingCountOf, stateHashOf } from "./checkpoint.ts";
 import { nextTickMs } from "./end-due.ts";
-import { lookUpFor } from "./read-ahead.ts";
+import { lookUpFor, ReadAhead } from "./read-ahead.ts";
 
 /** The reads that need the current time. Log time would not do, because it stops while no record is written. */
 const readsTime: ReadonlySet<ReadOperation["type"]> = new Set(["timeToLive", "readScript", "info", "holdsList"]);
 
 export abstract class MachineView {
   protected readonly state: State;
+  readonly #readAhead: ReadAhead;
   /** Counts the lookups of {@link MachineView.read} and {@link MachineView.find}. */
   readonly lookups: KeyLookups = new KeyLookups();
   /** Returns the steps of a read outside the log. A replica sets it to its node's setting. */
@@ -48,6 +49,31 @@ export abstract class MachineView {
 
   constructor(state: State) {
     this.state = state;
+    this.#readAhead = new ReadAhead(state);
+  }
+
+  /**
+   * Reads the blocks that `records[next]` needs, and after a miss those of the later records too. Returns undefined if
+   * the record can be applied now without waiting for the disk. Otherwise call it again when the promise has resolved,
+   * because the files may have changed. It never rejects: a damaged block fails the command that needs it.
+   */
+  readAhead(records: readonly Uint8Array[], next: number): Promise<unknown> | undefined {
+    return this.#readAhead.before(records, next);
+  }
+
+  /** Resolves when all the records can be applied, in that turn of the event loop, without waiting for the disk. */
+  readAheadAll(records: readonly Uint8Array[]): Promise<void> {
+    return this.#readAhead.all(records);
+  }
+
+  /** The highest fencing token of any lock, or 0 if none was issued. */
+  get highestToken(): number {
+    return this.state.fencingTokens.highestOfAll;
+  }
+
+  /** Entries changed since the last freeze; an upper bound. */
+  get dirtyCount(): number {
+    return dirtyCountOf(this.state);
   }
 
   /** The log time until which new keys are refused, because a replica has reported a shortage. */

@@ -60,7 +60,6 @@ import { CrossingWatch } from "../watch/crossing-watch.ts";
 import { KeyWatch, type KeyWatcher } from "../watch/key-watch.ts";
 import {
   beginLoad,
-  dirtyCountOf,
   finishLoad,
   type FrozenChanges,
   FrozenSet,
@@ -74,7 +73,6 @@ import {
 import { timeBroughtBy } from "./cut.ts";
 import { endDue, endFreedGrants, endLeftovers, keepUp } from "./end-due.ts";
 import { MachineView } from "./machine-view.ts";
-import { ReadAhead } from "./read-ahead.ts";
 import { HashMismatch, ReplayCheck } from "./replay-check.ts";
 
 /** Results of applyNext, which say where the outcome is. */
@@ -128,7 +126,6 @@ export class CounterMachine extends MachineView {
   readonly #header = new RecordHeader();
   #remaining = 0;
   #inRecord = false;
-  readonly #readAhead: ReadAhead;
   readonly #lookahead = new Lookahead();
   /** The number of upcoming commands that the lookahead has seen. Infinity if lookahead is off. */
   #prefetched = 0;
@@ -172,7 +169,6 @@ export class CounterMachine extends MachineView {
     this.#options = options;
     this.#beforeApply = beforeApply;
     this.state.checker = checker?.(this.state);
-    this.#readAhead = new ReadAhead(this.state);
     this.#crossings = new CrossingWatch(this.state);
     this.#scriptRunner = new StateScriptRunner(this.state);
     this.state.scripts.runner = this.#scriptRunner;
@@ -248,20 +244,6 @@ export class CounterMachine extends MachineView {
   /** The last record seen, whether it was applied, a duplicate or void. */
   get appliedLsn(): Lsn {
     return this.#appliedLsn;
-  }
-
-  /**
-   * Reads the blocks that `records[next]` needs, and after a miss those of the later records too. Returns undefined if
-   * the record can be applied now without waiting for the disk. Otherwise call it again when the promise has resolved,
-   * because the files may have changed. It never rejects: a damaged block fails the command that needs it.
-   */
-  readAhead(records: readonly Uint8Array[], next: number): Promise<unknown> | undefined {
-    return this.#readAhead.before(records, next);
-  }
-
-  /** Resolves when all the records can be applied, in that turn of the event loop, without waiting for the disk. */
-  readAheadAll(records: readonly Uint8Array[]): Promise<void> {
-    return this.#readAhead.all(records);
   }
 
   /**
@@ -716,11 +698,6 @@ export class CounterMachine extends MachineView {
     fencingTokens.skip(highestToken, skipped);
   }
 
-  /** The highest fencing token of any lock, or 0 if none was issued. */
-  get highestToken(): number {
-    return this.state.fencingTokens.highestOfAll;
-  }
-
   /** All entries in key order, except the retained ones that are in files. */
   snapshot(): readonly StoreEntry[] {
     invariant(!this.#inRecord && this.state.split === undefined, "snapshot inside a record");
@@ -791,11 +768,6 @@ export class CounterMachine extends MachineView {
    */
   workOffBacklog(count: number): void {
     workOffBacklog(this.state, count);
-  }
-
-  /** Entries changed since the last freeze; an upper bound. */
-  get dirtyCount(): number {
-    return dirtyCountOf(this.state);
   }
 
   /** The retained entries, for the store that has their files. */

@@ -8,7 +8,7 @@
 import { KeyRules } from "../rules/key-rules.ts";
 import { type ByteReader, type ByteWriter, DecodeError, type Int64, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { databaseCount, isDatabase, systemDatabase } from "../common/codec-fields.ts";
+import { databaseCount, systemDatabase } from "../common/codec-fields.ts";
 import {
   type BoundEnd,
   type Collection,
@@ -80,6 +80,7 @@ import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counte
 import type { Lookahead } from "./lookahead.ts";
 import { mergeCounters, splitCounters } from "./moved-counters.ts";
 import { Removals } from "./removals.ts";
+import { checkStoredKey } from "./stored-key.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x63; // c
@@ -794,9 +795,4 @@ function endCounter(counters: KeyStore, id: number, context: EndContext): void {
   if (!hasEnded(now, id)) return enterWindow(now, id);
   counters.remove(id, context.lsn, context.index);
   context.expiredKeys++;
-}
-
-function checkStoredKey(database: number, slot: number, length: number): void {
-  if (!isDatabase(database) && !isLeftoverDatabase(database)) throw new DecodeError(`no database ${database}`);
-  if (slot > slotMask || length > tableKeyBytesMax) throw new DecodeError(`key of ${length} bytes in slot ${slot}`);
 }
