@@ -107,6 +107,7 @@ export class Chaos {
   #sharedAtUs = 0;
   #shortages = 0;
   #hasStrayed = false;
+  #hasReplaced = false;
   /** The earliest time of the next request to switch. They get rarer, since each writes a record every 2 ms. */
   #nextSwitchRequestUs = 0;
   /** The time until which bad moments cause no faults. */
@@ -168,7 +169,9 @@ export class Chaos {
     if (happens(swarm.lateEchoes)) this.#lateEchoes();
     if (happens(swarm.pauses)) this.#do("pause", this.#target());
     if (happens(swarm.kills)) this.#do("kill", this.#target());
-    if (happens(swarm.wipes)) this.#do("wipe", this.#target());
+    // A disk can be lost only at some moments, so a calm run keeps trying until it has replaced a machine.
+    const awaitsWipe = !this.#hasReplaced && isPossible["machine replaced"](swarm) && this.#options.progress() > 0.1;
+    if (happens(swarm.wipes) || awaitsWipe) this.#do("wipe", this.#target());
     if (happens(swarm.wallJumps)) this.#do("wallJump", this.#anyHost());
     if (!this.#hasStrayed && isPossible["refused for a time in doubt"](swarm)) this.#strayEarly();
     if (happens(swarm.transfers)) this.#do("transfer", this.#target());
@@ -236,6 +239,7 @@ export class Chaos {
     host.awaitsReplacement = isMember && !swarm.isInDatastore && random.chance(2, 3);
     host.met("disk lost");
     host.wipe();
+    this.#hasReplaced ||= host.awaitsReplacement;
     if (host.awaitsReplacement) this.#replace(host);
   }
 
@@ -525,7 +529,7 @@ export class Chaos {
   /** Sometimes cancels the work that was just requested for a shard, before or after its point of no return. */
   #mayCancel(shard: number): void {
     const { random, scheduler, isOn } = this.#options;
-    if (!random.chance(1, 5)) return;
+    if (!random.chance(2, 5)) return;
     scheduler.schedule(random.below(cancelUsMax), undefined, () => {
       if (isOn()) this.#anyHost().operate("cancel", { type: "cancelShardWork", shard }, "work on a shard cancelled");
     });

@@ -129,7 +129,7 @@ export class Growth {
     };
     leaving.isLeaving = true;
     // Another operator disagrees, in whichever phase. The request then fails, and is made again.
-    if (random.chance(1, 8)) {
+    if (random.chance(1, 4)) {
       const cancel = { type: "drain", name: nameOf(leaving.node), isCancelled: true } as const;
       scheduler.schedule(random.below(cancelUsMax), undefined, () => host.operate("cancel", cancel, "drain cancelled"));
     }
