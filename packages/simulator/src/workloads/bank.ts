@@ -79,13 +79,26 @@ export class BankWorkload implements MixedWorkload {
     else await this.#transfer();
   }
 
+  /** Runs a last script over shards. Beside many other workloads, the bank gets too few turns for one. */
+  async finish(): Promise<void> {
+    if (!this.#usesScripts || this.#effects.get("script run over shards") > 0) return;
+    const shards = this.#accounts.map((key) => this.#asker.shardOf(key));
+    const from = this.#ledger.findIndex((balance) => balance > 0);
+    const to = shards.findIndex((shard) => shard !== shards[from]);
+    if (from >= 0 && to >= 0 && (await this.#moveByScript(from, to, 1))) this.#book(from, to, 1);
+  }
+
   async #transfer(): Promise<void> {
     const count = this.#accounts.length;
     const from = this.#random.below(count);
     const to = (from + 1 + this.#random.below(count - 1)) % count;
     const amount = 1 + this.#random.below(openingBalance);
     const isScripted = this.#usesScripts && amount % 3 === 0;
-    if (!(await (isScripted ? this.#moveByScript(from, to, amount) : this.#moveByAdds(from, to, amount)))) return;
+    if (await (isScripted ? this.#moveByScript(from, to, amount) : this.#moveByAdds(from, to, amount)))
+      this.#book(from, to, amount);
+  }
+
+  #book(from: number, to: number, amount: number): void {
     this.#ledger[from] = (this.#ledger[from] as number) - amount;
     this.#ledger[to] = (this.#ledger[to] as number) + amount;
     this.#effects.count("transfer made");
