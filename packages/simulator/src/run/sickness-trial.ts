@@ -53,6 +53,8 @@ export class SicknessTrial {
   #sinceMs: number;
   #usualMs = 0;
   #isSpare = false;
+  /** True if the last look found an alarm. */
+  #hasAlarm = false;
 
   constructor(options: SicknessTrialOptions) {
     this.#options = options;
@@ -77,7 +79,7 @@ export class SicknessTrial {
     if (this.#part === "starting" || this.#part === "healthy") {
       const alarm = this.#alarm();
       const mayStart = this.#part === "starting" && passedMs < startMsMax;
-      check(alarm === undefined || mayStart, "false-status", () => `an alarm in a healthy cluster: ${alarm}`);
+      check(!this.#lasts(alarm) || mayStart, "false-status", () => `an alarm in a healthy cluster: ${alarm}`);
       if (this.#part === "starting" && alarm === undefined) this.#beginWrites();
       else if (this.#part === "healthy" && passedMs >= healthyMs) this.#fallSick();
       return;
@@ -101,6 +103,13 @@ export class SicknessTrial {
       if (!acceptsChanges || this.#well.some(({ name }) => !ready.includes(name))) return `${host.name}: ${sentence}`;
     }
     return undefined;
+  }
+
+  /** A leadership that moves to its preferred node leaves the shard without a leader for some milliseconds. */
+  #lasts(alarm: string | undefined): boolean {
+    const hadAlarm = this.#hasAlarm;
+    this.#hasAlarm = alarm !== undefined;
+    return hadAlarm && this.#hasAlarm;
   }
 
   #beginWrites(): void {
@@ -187,7 +196,7 @@ export class SicknessTrial {
     );
     if (this.#part !== "sick") return;
     const alarm = this.#alarm();
-    check(alarm === undefined, "false-status", () => `${what}: ${alarm}`);
+    check(!this.#lasts(alarm), "false-status", () => `${what}: ${alarm}`);
     for (const host of this.#well) {
       const { nodes = [], shards = [] } = host.process?.status?.cluster ?? {};
       const isCounted = nodes.some(({ name, isReady }) => name === this.#sickNames && isReady);
