@@ -1,4 +1,4 @@
-/** What the gauges of a node's health have in common. */
+/** Defines the reading of a health gauge, and the times after which a part of a node counts as slow or hung. */
 
 export interface Reading {
   /** The delay that the part currently causes. Only figures of the same part are comparable. */

@@ -1,5 +1,6 @@
 /**
- * What fits into the memory of a node (docs/design/sharding.md#memory). Each replica of a shard copies the keys that a split
+ * Estimates the memory of nodes and slots, and sizes splits to fit (docs/design/sharding.md#memory).
+ * Each replica of a shard copies the keys that a split
  * takes, and cannot refuse to. So on a full node, a shard is split in pieces, each after the last one is freed.
  */
 import { awaitedNodes, type Draft, type DraftNode, type DraftShard, isServing, sum } from "./draft.ts";

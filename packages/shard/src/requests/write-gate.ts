@@ -48,7 +48,7 @@ export class WriteGate {
    * INDOUBT.
    */
   removed: QuipuError | undefined;
-  /** The error for clients while this node stands aside because of its disk. It applies to linearizable reads too. */
+  /** The error for clients while this node stands aside because it is sick. It applies to linearizable reads too. */
   sick: QuipuError | undefined;
   /** The same from the moment when this node drops out because it is full, until it has caught up again. */
   full: QuipuError | undefined;
