@@ -114,7 +114,7 @@ export async function writeCheckpoint(
 
 /** The usual size of a counter in a file. */
 const entryBytes = 48;
-/** The buffers of a large checkpoint that are filled or written at a time. With one, busy clients outrun it. */
+/** Large checkpoints fill another buffer while fewer are being written. With only one, busy clients outrun them. */
 const runsAtOnce = 3;
 
 async function writeChanges(
@@ -139,9 +139,12 @@ async function writeChanges(
       }
       const run = store.write({ from: out.bytes(), dropsDeletions: frozen.isWhole }, pins);
       // A failure is thrown when the run is awaited.
-      run.catch(() => undefined);
+      const settled: Promise<unknown> = run.catch(() => undefined).then(() => store.runs.delete(settled));
       runs.push(run);
+      if (!hasMore) break;
+      store.runs.add(settled);
       await runs.at(-runsAtOnce);
+      while (store.runs.size >= runsAtOnce) await Promise.race(store.runs);
     }
     return (await Promise.all(runs)).flat();
   } finally {

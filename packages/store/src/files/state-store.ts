@@ -99,6 +99,8 @@ export class StateStore {
   readonly failpoint: StoreFailpoint | undefined;
   /** The number of compactions in progress, of all shards. */
   compactions = 0;
+  /** The writes of large checkpoints that are in progress, of all shards. Each has a buffer of `runBytes`. */
+  readonly runs: Set<Promise<unknown>> = new Set();
   readonly room: CompactionRoom | undefined;
   readonly scrubber: Scrubber;
   readonly #runJob: JobRunner;
