@@ -96,17 +96,27 @@ test("the room of an idle node is what its state may still grow by", async () =>
 test("the copy of a split refuses no keys, is collected when the original is freed, and then counts as free", async () => {
   const { gate, replica, shortagesAt, collectGarbage } = watched();
   await shortagesAt({ residentBytes: 840 }, 500);
-  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(55 * mebibyte), isFreeing: false });
+  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(55 * mebibyte), unfreedBytes: 0 });
   replica.machine.copyBytes = 50 * mebibyte;
   expect(await shortagesAt({ residentBytes: 890 })).toBe(0);
   Object.assign(replica.machine, { copyBytes: 0, unfreedBytes: 50 * mebibyte });
   expect(await shortagesAt({})).toBe(0);
   replica.machine.unfreedBytes = 0;
   await shortagesAt({});
-  expect([gate.memory?.isFreeing, collectGarbage.mock.calls.length]).toEqual([true, 0]);
+  expect([gate.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([50 * mebibyte, 0]);
   await shortagesAt({});
-  expect([gate.memory?.isFreeing, collectGarbage.mock.calls.length]).toEqual([false, 1]);
+  expect([gate.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([0, 1]);
   expect(gate.memory?.shardBytesMax).toBeCloseTo(510 * mebibyte);
+});
+
+test("garbage is collected near the end of the memory, and again only if the process has grown since", async () => {
+  const { shortagesAt, collectGarbage } = watched();
+  const collections: number[] = [];
+  for (const residentBytes of [900, 960, 965, 930, 940, 960]) {
+    await shortagesAt({ residentBytes }, 500);
+    collections.push(collectGarbage.mock.calls.length);
+  }
+  expect(collections).toEqual([0, 1, 1, 1, 1, 2]);
 });
 
 test("growth beside the state counts after a deletion too, and filters cannot take the last memory", async () => {

@@ -63,7 +63,7 @@ test.each([
   "with %i bytes of room, a replica that installs a snapshot has %i old keys beside it",
   async (copyBytesMax, kept) => {
     const gate = Object.assign(new WriteGate(), {
-      memory: { shardBytesMax: mebibyte, copyBytesMax, isFreeing: false },
+      memory: { shardBytesMax: mebibyte, copyBytesMax, unfreedBytes: 0 },
     });
     const cluster = new TestCluster(3, {
       gate,

@@ -63,6 +63,8 @@ export class MemoryAccount {
   #withCopiesBytes = 0;
   /** The most that the machines have held since the last garbage collection, and the time since which they hold much less. */
   #held: { readonly bytes: number; readonly lessSinceMs?: number } = { bytes: 0 };
+  /** The lowest resident size since the last garbage collection above the high-water mark. */
+  #lowestBytes = 0;
 
   constructor(collectGarbage: (() => void) | undefined) {
     this.#collectGarbage = collectGarbage;
@@ -86,7 +88,7 @@ export class MemoryAccount {
     // Garbage comes and goes, and must not make the planner move shards.
     const heldBytesMax = Math.max(this.#peak.stateBytes, stateBytes + roomBytes);
     const splitBytes = copyBytes + unfreedBytes;
-    const isCollecting = this.#collect(nowMs, stateBytes + splitBytes, residentBytes > memoryBytes / 2, marks);
+    const garbageBytes = this.#collect(nowMs, stateBytes + splitBytes, readings, marks);
     // A copy reuses what earlier ones have freed. Of new memory above the limit, it leaves half to its checkpoint.
     const belowHighBytes = limitBytes + 2 * spareBytes - Math.max(residentBytes, limitBytes);
     const newBytes = Math.max(0, limitBytes - residentBytes) + Math.min(belowHighBytes / 2, belowHighBytes);
@@ -98,7 +100,7 @@ export class MemoryAccount {
       budget: {
         shardBytesMax: Math.max(stateBytesMin, filterBytes + Math.min(stateBytesMax, heldBytesMax)),
         copyBytesMax: Math.max(0, Math.min(reusedBytes + newBytes, Math.max(0, roomBytes) + spareBytes)),
-        isFreeing: isCollecting || splitBytes > marks.noticeableBytes / 2,
+        unfreedBytes: splitBytes + garbageBytes,
       },
     };
   }
@@ -132,19 +134,17 @@ export class MemoryAccount {
   }
 
   /**
-   * V8 does not know when a shard has left, and would let the process grow before it looks for garbage. Returns true
-   * while a collection is due.
+   * V8 knows neither when a shard has left nor how near the limit is, and would let the process grow before it looks for
+   * garbage. Returns the bytes for which a collection is due.
    */
-  #collect(nowMs: number, bytes: number, isWorthIt: boolean, { noticeableBytes }: Marks): boolean {
+  #collect(nowMs: number, bytes: number, { residentBytes, memoryBytes }: MemoryReadings, marks: Marks): number {
     const { bytes: most, lessSinceMs = nowMs } = this.#held;
-    if (bytes > most - noticeableBytes || !isWorthIt) {
-      this.#held = { bytes: Math.max(most, bytes) };
-    } else if (nowMs - lessSinceMs < droppedMs) {
-      this.#held = { bytes: most, lessSinceMs };
-    } else {
-      this.#held = { bytes };
-      this.#collectGarbage?.();
-    }
-    return this.#held.lessSinceMs !== undefined;
+    const hasShrunk = bytes <= most - marks.noticeableBytes && residentBytes > memoryBytes / 2;
+    const isDropped = hasShrunk && nowMs - lessSinceMs >= droppedMs;
+    this.#held = isDropped ? { bytes } : { bytes: Math.max(most, bytes), ...(hasShrunk && { lessSinceMs }) };
+    const isRising = residentBytes > Math.max(marks.highBytes, this.#lowestBytes + marks.noticeableBytes);
+    this.#lowestBytes = isRising ? residentBytes : Math.min(this.#lowestBytes, residentBytes);
+    if (isDropped || isRising) this.#collectGarbage?.();
+    return hasShrunk ? this.#held.bytes - bytes : 0;
   }
 }

@@ -51,8 +51,8 @@ const workReportSchema = z.object({
   memoryMebibytes: amount,
   /** The memory limit of the node's process. */
   memoryMebibytesMax: amount,
-  /** What the memory takes: the shards together, and the copy of a split. Undefined if unknown. */
-  budget: z.object({ shardKibibytes: amount, copyKibibytes: amount, isFreeing: z.boolean() }).optional(),
+  /** What the memory takes: the shards together, the copies of splits, and the part of these that is taken. Undefined if unknown. */
+  budget: z.object({ shardKibibytes: amount, copyKibibytes: amount, unfreedKibibytes: amount }).optional(),
   /** For each large shard that the node leads: slots that stand for equal shares of its memory. */
   sampled: z
     .array(z.tuple([amount, z.array(amount).max(sampledSlotCount)]))

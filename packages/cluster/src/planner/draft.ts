@@ -51,6 +51,8 @@ export interface DraftNode extends PlannedNode {
   /** The total load of the shards that the node will lead: see {@link leaderWork}. */
   leaderLoad: number;
   bytes: number;
+  /** The size of the replicas that it has to give up. They take memory until their moves are complete. */
+  leavingBytes: number;
   /** The number of replicas that are being copied to the node. */
   copies: number;
   /** The size of their files. A replica that leaves is not subtracted, because it keeps its files for a while. */
@@ -122,7 +124,9 @@ export class Draft {
     const work = replicaWork(shard);
     for (const number of shard.nodes) this.#addLoad(number, -work, -shard.bytes);
     for (const number of nodes) this.#addLoad(number, work, shard.bytes);
+    this.#addLeaving(shard, -1);
     shard.nodes = nodes;
+    this.#addLeaving(shard, 1);
     const [first] = nodes;
     if (first !== undefined && shard.leader !== undefined && !nodes.includes(shard.leader)) this.lead(shard, first);
   }
@@ -163,6 +167,13 @@ export class Draft {
     node.bytes += bytes;
   }
 
+  #addLeaving({ replicas, nodes, bytes }: DraftShard, sign: 1 | -1): void {
+    for (const replica of replicas) {
+      const node = nodes.includes(replica.node) ? undefined : this.find(replica.node);
+      if (node !== undefined) node.leavingBytes += sign * bytes;
+    }
+  }
+
   #placementOf({ shard, placement, leader }: PlannedShard): readonly number[] {
     if (placement !== undefined && shard !== systemShard) return placement;
     // Put the current leader first, so that it need not change.
@@ -172,6 +183,7 @@ export class Draft {
 
   #count(shard: DraftShard): void {
     for (const number of shard.nodes) this.#addLoad(number, replicaWork(shard), shard.bytes);
+    this.#addLeaving(shard, 1);
     const leader = shard.leader === undefined ? undefined : this.find(shard.leader);
     if (leader !== undefined) leader.leaderLoad += leaderWork(shard);
     if (shard.placement === undefined) return;
@@ -218,7 +230,7 @@ export function relativeLoad({ work, size }: DraftNode): number {
 function draftNode(node: PlannedNode, zones: ReadonlyMap<number, string>, settings: PlannerSettings): DraftNode {
   const availability = availabilityOf(node, settings);
   const own = { availability, size: sizeLabel(node) ?? 1, zone: zones.get(node.node) };
-  return { ...node, ...own, work: 0, leaderLoad: 0, bytes: 0, copies: 0, copiedBytes: 0 };
+  return { ...node, ...own, work: 0, leaderLoad: 0, bytes: 0, leavingBytes: 0, copies: 0, copiedBytes: 0 };
 }
 
 function availabilityOf(

@@ -1,8 +1,9 @@
 /**
- * Estimates the memory of nodes and slots, and sizes splits to fit (docs/design/sharding.md#memory).
- * Each replica of a shard copies the keys that a split
- * takes, and cannot refuse to. So on a full node, a shard is split in pieces, each after the last one is freed.
+ * Estimates the memory of nodes and slots, and sizes splits to fit (docs/design/sharding.md#memory). Each replica of a
+ * shard copies the keys that a split takes, and cannot refuse to. So on a full node, a shard is split in pieces, each
+ * when earlier ones have freed the room for it.
  */
+import { SlotSet } from "@quipu/routing";
 import { awaitedNodes, type Draft, type DraftNode, type DraftShard, isServing, sum } from "./draft.ts";
 import type { SlotSpan } from "./planner-input.ts";
 
@@ -10,6 +11,8 @@ import type { SlotSpan } from "./planner-input.ts";
 const pieceShareMin = 1 / 64;
 /** A piece is small below this share of a node's memory for shards. */
 const smallPieceShare = 1 / 10;
+/** A piece waits until this share of the room for it is freed. */
+const worthwhileShare = 3 / 4;
 
 /** Returns the share of its memory for shards that the node will use, with `moreBytes` besides. */
 export function fullnessOf({ bytes, bytesMax = Infinity }: DraftNode, moreBytes: number = 0): number {
@@ -20,6 +23,20 @@ export function fullnessOf({ bytes, bytesMax = Infinity }: DraftNode, moreBytes:
 export function isNearlyFull(draft: Draft, number: number): boolean {
   const node = draft.find(number);
   return node !== undefined && fullnessOf(node) > draft.settings.memoryShareMax;
+}
+
+/**
+ * True while a node is nearly full, and a move or a new node is about to change that. Work that only balances the load
+ * would delay that.
+ */
+export function awaitsRelief({ nodes, settings }: Draft): boolean {
+  const hasNew = nodes.some(({ availability }) => availability === "new");
+  return nodes.some(
+    (node) =>
+      node.isAlive &&
+      (hasNew || node.leavingBytes > 0) &&
+      fullnessOf(node, node.leavingBytes) > settings.memoryShareMax,
+  );
 }
 
 /** Estimates the memory that these slots of a shard take. */
@@ -39,6 +56,16 @@ export function upperBytes(shard: DraftShard, slots: readonly SlotSpan[], bytesM
     else low = middle + 1;
   }
   return slotsFrom(slots, low);
+}
+
+/** Leaves out the slots that take more than `bytesMax` each, so that they do not hold back the others. */
+function withoutLargeSlots(shard: DraftShard, slots: readonly SlotSpan[], bytesMax: number): readonly SlotSpan[] {
+  const large = [...new Set(shard.sampledSlots)].filter(
+    (slot) => bytesIn(shard, [{ first: slot, last: slot }]) > bytesMax,
+  );
+  return SlotSet.of(slots.map(({ first, last }) => [first, last]))
+    .without(SlotSet.of(large.map((slot) => [slot, slot])))
+    .ranges.map(([first, last]) => ({ first, last }));
 }
 
 export function slotsFrom(slots: readonly SlotSpan[], from: number): readonly SlotSpan[] {
@@ -73,8 +100,15 @@ export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly 
     return (node.splitBytesMax ?? Infinity) - sum(growing, ({ bytes }) => bytes);
   });
   const room = Math.min(...rooms);
-  if (nodes.some(({ isFreeing }) => isFreeing)) return { slots: [] };
-  if (bytesIn(shard, wanted) <= room) return { slots: wanted };
+  const free = Math.min(...nodes.map(({ unfreedBytes = 0 }, at) => (rooms[at] as number) - unfreedBytes));
+  if (bytesIn(shard, wanted) <= free) return { slots: wanted };
+  // A piece leaves only some of the nodes. A second one at the same time makes room on the others.
+  const fitting = (bytesMax: number): readonly SlotSpan[] => {
+    const slots = upperBytes(shard, withoutLargeSlots(shard, wanted, bytesMax), bytesMax);
+    return bytesIn(shard, slots) >= pieceShareMin * shard.bytes ? slots : [];
+  };
+  const pieceBytes = nodes.length > draft.replicas && fitting(room / 2).length > 0 ? room / 2 : room;
+  if (free < Math.min(room, worthwhileShare * pieceBytes)) return { slots: [] };
   // Rather than take a small piece, wait for the room that a move makes.
   const isSmall = nodes.every(({ bytesMax = Infinity }) => room < smallPieceShare * bytesMax);
   const isChanging = (node: DraftNode): boolean =>
@@ -82,8 +116,9 @@ export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly 
       (other) => other.hasStepOrIsBusy || isArriving(other, node) || !other.nodes.includes(node.node),
     );
   if (isSmall && nodes.some(isChanging)) return { slots: [] };
-  const slots = upperBytes(shard, wanted, room);
+  const slots = fitting(Math.min(free, pieceBytes));
+  if (slots.length === 0 && free < room) return { slots };
   const why = `${nodes[rooms.indexOf(room)]?.name} has no memory for a copy of the keys that would leave it`;
   const lack = `shard ${shard.shard} is not split, because ${why}`;
-  return { slots: bytesIn(shard, slots) >= pieceShareMin * shard.bytes ? slots : [], lack };
+  return { slots, lack };
 }

@@ -28,10 +28,10 @@ export interface PlannedNode {
   readonly cpuShare: number;
   /** The size of its shards at which the node refuses new keys. Undefined if unknown. */
   readonly bytesMax: number | undefined;
-  /** The most that a split may copy on it at present. Default: Infinity. */
+  /** The most that splits may copy on it. Default: Infinity. */
   readonly splitBytesMax?: number;
-  /** True while it has not freed the memory of an earlier split or move. */
-  readonly isFreeing?: boolean;
+  /** The part of that which earlier splits and moves have not freed yet. Default: 0. */
+  readonly unfreedBytes?: number;
   /** What its disk takes before new entries are refused. Infinity if unknown. */
   readonly diskRoomBytes: number;
 }

@@ -16,7 +16,7 @@ import {
   smallest,
   sum,
 } from "./draft.ts";
-import { bytesIn, fullnessOf, isNearlyFull, upperBytes } from "./memory.ts";
+import { awaitsRelief, bytesIn, fullnessOf, isNearlyFull, upperBytes } from "./memory.ts";
 import { systemShard } from "./planner-input.ts";
 import { isFirstShardLeaving, isFree, maySplit, shardsToSplit, splitOff } from "./splits.ts";
 
@@ -68,7 +68,7 @@ export function spreadReplicas(draft: Draft): void {
   }
   for (const shard of placed(draft))
     if (shard.placement !== undefined && isSettled(draft, shard)) spreadOverZones(draft, shard);
-  if (isFirstShardLeaving(draft)) return;
+  if (isFirstShardLeaving(draft) || awaitsRelief(draft)) return;
   while (evenOut(draft)) {
     // This terminates: each move uses up a shard, which gets no second step.
   }
@@ -245,7 +245,8 @@ function canTake(draft: Draft, node: DraftNode, size: Size, fullnessMax: number 
 
 /** True if the node has memory and disk for one more copy of a shard. */
 export function hasRoomFor(node: DraftNode, { bytes, diskBytes }: Size, fullnessMax: number): boolean {
-  return diskFactor * (node.copiedBytes + diskBytes) < node.diskRoomBytes && fullnessOf(node, bytes) <= fullnessMax;
+  const hasMemory = fullnessOf(node, bytes) <= fullnessMax && fullnessOf(node, node.leavingBytes + bytes) <= 1;
+  return hasMemory && diskFactor * (node.copiedBytes + diskBytes) < node.diskRoomBytes;
 }
 
 /**

@@ -19,7 +19,7 @@ import {
   smallest,
   sum,
 } from "./draft.ts";
-import { isNearlyFull, pieceThatFits, slotsFrom, slotsIn } from "./memory.ts";
+import { awaitsRelief, isNearlyFull, pieceThatFits, slotsFrom, slotsIn } from "./memory.ts";
 import { type SlotSpan, systemShard } from "./planner-input.ts";
 
 /** A shard with a larger share is split: see {@link sharesOf}. */
@@ -98,7 +98,7 @@ export function isFree(draft: Draft, shard: DraftShard): boolean {
 
 /** Plans at most one split, because the resulting load is known only afterwards. */
 export function planSplit(draft: Draft): void {
-  const isUrgent = isFirstShardLeaving(draft);
+  const isUrgent = isFirstShardLeaving(draft) || awaitsRelief(draft);
   const free = overloadedShards(draft).filter(
     (each) => isFree(draft, each) && (!isUrgent || each.shard === systemShard),
   );

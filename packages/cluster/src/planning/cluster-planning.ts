@@ -117,7 +117,7 @@ export class ClusterPlanning {
       budget: memory && {
         shardKibibytes: Math.floor(memory.shardBytesMax / kibibyte),
         copyKibibytes: Math.floor(memory.copyBytesMax / kibibyte),
-        isFreeing: memory.isFreeing,
+        unfreedKibibytes: Math.ceil(memory.unfreedBytes / kibibyte),
       },
       led,
       sampled: own

@@ -26,6 +26,8 @@ const halfLifeMs = 20_000;
  * seconds.
  */
 const settlingMs = 10_000;
+/** The planner waits this long for a node that is starting. One that is stuck must not hold up the repairs of all shards. */
+const startingMsMax = 60_000;
 const mebibyte = 1024 * 1024;
 
 interface Watched {
@@ -64,8 +66,7 @@ export class ClusterWatch {
   sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterObservation): void {
     for (const { name } of nodeRegistry) {
       const report = reports.get(name);
-      // A sick or full node gets nothing new, and is replaced as a dead one is.
-      const isAlive = report !== undefined && report.sickness === undefined && !hasDroppedOut(report);
+      const isAlive = report !== undefined && isWell(report);
       const watched = this.#nodes.get(name);
       // Nothing is known from before the first pass, so a node that is down counts as down from now on.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
@@ -92,28 +93,33 @@ export class ClusterWatch {
   }
 
   /**
-   * Returns the planner's view. Undefined if the node registry is unknown, or if a reachable node has not reported its
-   * load yet.
+   * Returns the planner's view. Undefined if the node registry is unknown, or if a node has just started and has not
+   * reported its load yet.
    */
   observe(nowMs: number, observation: ClusterObservation): ObservedCluster | undefined {
     const { nodeRegistry, reports, draining } = observation;
     if (nodeRegistry.length === 0) return undefined;
-    if ([...reports.values()].some((report) => report.work === undefined && !hasDroppedOut(report))) return undefined;
+    const watchedOf = (name: string): Watched => this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
+    const starting = [...reports].flatMap(([name, report]) =>
+      report.work === undefined && isWell(report) ? name : [],
+    );
+    if (starting.some((name) => this.#nodes.has(name) && nowMs - watchedOf(name).sinceMs < startingMsMax))
+      return undefined;
     const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
-      const { isAlive, sinceMs } = this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
+      const { isAlive, sinceMs } = watchedOf(name);
       const { work, shortage } = reports.get(name) ?? {};
       return {
         node,
         name,
         labels: Object.fromEntries(labels.map((label) => label.split("=", 2) as [string, string])),
         isAlive,
-        sinceMs: nowMs - sinceMs,
+        sinceMs: starting.includes(name) ? 0 : nowMs - sinceMs,
         isDraining: draining.includes(node),
         isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,
         bytesMax: work?.budget && work.budget.shardKibibytes * 1024,
         splitBytesMax: (work?.budget?.copyKibibytes ?? Infinity) * 1024,
-        isFreeing: work?.budget?.isFreeing === true,
+        unfreedBytes: (work?.budget?.unfreedKibibytes ?? 0) * 1024,
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
       };
     });
@@ -160,6 +166,11 @@ export class ClusterWatch {
     }
     return new Map([...found].map(([shard, each]) => [shard, { ...each, busiestSlots: slotsOf(each) }]));
   }
+}
+
+/** A sick or full node gets nothing new, and is replaced as a dead one is. */
+function isWell(report: NodeReport): boolean {
+  return report.sickness === undefined && !hasDroppedOut(report);
 }
 
 function slotsOf({ busiestSlots }: FoundShard): ObservedShard["busiestSlots"] {

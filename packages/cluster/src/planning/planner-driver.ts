@@ -116,8 +116,7 @@ export class PlannerDriver {
     this.#inChargeSinceMs ??= clock.monotonicMs();
     if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
     const input = this.#input();
-    if (input === undefined) return;
-    const { steps, remarks } = planCluster(input, settings);
+    const { steps, remarks } = input === undefined ? { steps: [], remarks: [] } : planCluster(input, settings);
     this.#remarks = remarks;
     for (const step of steps) {
       if (this.#loop.isClosed || !isInCharge()) return;

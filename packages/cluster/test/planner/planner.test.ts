@@ -383,7 +383,7 @@ describe("full nodes", () => {
     cluster.lose(3, 100 * minuteMs);
     while (cluster.nodes.length < 6) cluster.join();
     limit(cluster);
-    Object.assign(cluster.node(3), { splitBytesMax: 0, isFreeing: true });
+    Object.assign(cluster.node(3), { splitBytesMax: 0, unfreedBytes: 40 * mebibyte });
     // The new nodes get the first shard.
     cluster.advance(1_000);
     expect(cluster.advance(1_000).steps).toMatchObject([{ type: "split", shard: 0 }]);
@@ -395,6 +395,54 @@ describe("full nodes", () => {
   test("pieces follow the keys, if few slots have them all", () => {
     const cluster = new ToyCluster(6, 1);
     cluster.bytes.fill(mebibyte, 16_000, 16_160);
+    cluster.isSampled = true;
+    plan(cluster);
+    expect(Math.max(...cluster.nodes.map(({ node }) => bytesOn(cluster, node)))).toBeLessThan(130 * mebibyte);
+  });
+
+  test("the first two pieces fit at the same time, and make room on all six nodes", () => {
+    const cluster = new ToyCluster(6, 1);
+    cluster.fill(160 * mebibyte, 0);
+    for (let unfreedBytes = 0, second = 0; second < 10; second++) {
+      limit(cluster);
+      // Nothing is ever freed here, not even on the nodes that a piece has left.
+      for (const node of cluster.nodes) Object.assign(node, { splitBytesMax: 40 * mebibyte, unfreedBytes });
+      if (cluster.advance(1_000).steps.some(({ type }) => type === "split")) unfreedBytes += 20 * mebibyte;
+    }
+    expect(cluster.shards).toHaveLength(3);
+    for (const { node } of cluster.nodes) expect(bytesOn(cluster, node)).toBeCloseTo(140 * mebibyte, -6);
+  });
+
+  /** Six full nodes, whose shards are all placed. */
+  function sixFullNodes(): ToyCluster {
+    const cluster = new ToyCluster(6, 1);
+    for (const mebibytes of [160, 200, 240, 280, 300]) {
+      cluster.fill(mebibytes * mebibyte, 0);
+      plan(cluster);
+    }
+    return cluster;
+  }
+
+  test("full nodes get room before any load is balanced, and no replica before the old ones have left", () => {
+    const cluster = sixFullNodes();
+    const joiners = [cluster.join(), cluster.join(), cluster.join()];
+    // One shard now has enough commands to be split, and its nodes enough to give others away.
+    cluster.commands.fill(10, 0, 1_000);
+    const reasons: string[] = [];
+    for (let second = 0; cluster.nodes.some(({ node }) => bytesOn(cluster, node) > 0.8 * 160 * mebibyte); second++) {
+      expect(second).toBeLessThan(15);
+      for (const node of joiners) node.sinceMs = second * 1_000;
+      limit(cluster);
+      reasons.push(...cluster.advance(1_000).steps.flatMap(({ type, reason }) => (type === "lead" ? [] : reason)));
+      for (const { node } of cluster.nodes) expect(bytesOn(cluster, node)).toBeLessThanOrEqual(160 * mebibyte);
+    }
+    expect(reasons.filter((reason) => !reason.includes("is nearly full"))).toEqual([]);
+  });
+
+  test("a slot that no node can copy does not hold back the others", () => {
+    const cluster = new ToyCluster(6, 1);
+    cluster.fill(100 * mebibyte, 0);
+    cluster.bytes[16_383] = 60 * mebibyte;
     cluster.isSampled = true;
     plan(cluster);
     expect(Math.max(...cluster.nodes.map(({ node }) => bytesOn(cluster, node)))).toBeLessThan(130 * mebibyte);

@@ -20,8 +20,8 @@ export interface MemoryBudget {
   readonly shardBytesMax: number;
   /** The size of a second copy that it can hold for a while, even if it is full. */
   readonly copyBytesMax: number;
-  /** True while a split holds a large copy, or has not freed the original yet. */
-  readonly isFreeing: boolean;
+  /** The part of that which is taken: by the copies of splits, and by keys that have left but are not freed yet. */
+  readonly unfreedBytes: number;
 }
 
 export type MachineSizes = Pick<CounterMachine, "memoryBytes" | "filterBytes" | "copyBytes" | "unfreedBytes">;

@@ -82,7 +82,7 @@ export class WholeNode implements NodeUnderTest {
       clock: options.clock,
     });
     // Shards then split in pieces, and a replica frees its keys before it loads a snapshot.
-    if (swarm.plansShards) this.#gate.memory = { shardBytesMax: 2 ** 30, copyBytesMax: 1_024, isFreeing: false };
+    if (swarm.plansShards) this.#gate.memory = { shardBytesMax: 2 ** 30, copyBytesMax: 1_024, unfreedBytes: 0 };
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
       clock.monotonicMs() < this.#shortUntilMs[resource]
