@@ -6,6 +6,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
 import { RawConnection } from "@quipu/testkit/raw-connection";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { startPostgresWithReplica } from "../peers/services.ts";
 import { highestMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print } from "../report.ts";
@@ -18,9 +19,11 @@ const keysPerBatch = 100;
 /** A round of batches reaches every shard. */
 const batchesPerRound = 24;
 const batchesAtOnce = 4;
-/** A cluster is full when it has refused a round for this long. The planner needs some seconds for each step. */
-const fullAfterMs = 20_000;
-const firstRoundMsMax = 120_000;
+/** A cluster is full when it has taken no round and moved no shard for this long. */
+const fullAfterMs = 15_000;
+/** Garbage lets a full node take a few keys now and then. It takes keys again once it has accepted this share more. */
+const moreShare = 0.1;
+const patienceMs = 180_000;
 
 export function benchmarkFullCluster(options: BenchOptions): Promise<void> {
   return measure("an own log", options);
@@ -38,13 +41,13 @@ export async function benchmarkFullDatastore(options: BenchOptions): Promise<voi
 async function measure(log: string, { scale }: BenchOptions, datastore?: string): Promise<void> {
   const directory = new TemporaryDirectory("bench");
   const cluster = await LocalCluster.start({
-    ...{ directory: directory.path, nodes: 3, startTimeoutMs: firstRoundMsMax, ...(datastore && { datastore }) },
+    ...{ directory: directory.path, nodes: 3, startTimeoutMs: patienceMs, ...(datastore && { datastore }) },
     extraArguments: ["--memory-mebibytes", String(memoryMebibytes)],
   });
   try {
     const filler = new Filler(cluster, Math.round(keyBytes / scale));
     print(`\n### Full nodes of ${memoryMebibytes} MiB get more nodes, with ${log}\n`);
-    print("| nodes | keys | beside three | new keys after, s | highest RSS, MiB |\n|---|--:|--:|--:|--:|");
+    print("| nodes | keys | beside three | last refusal, s | highest RSS, MiB |\n|---|--:|--:|--:|--:|");
     await filler.fill();
     const ofThree = filler.keys;
     print(`| 3 | ${ofThree} | | | ${await peakOf(cluster.nodes)} |`);
@@ -84,7 +87,6 @@ class Filler {
   keys = 0;
   readonly #cluster: LocalCluster;
   readonly #keyBytes: number;
-  readonly #connections = new Map<LocalNode, RawConnection>();
   #batches = 0;
   #open: readonly number[] = [];
 
@@ -93,23 +95,26 @@ class Filler {
     this.#keyBytes = bytes;
   }
 
-  /** Resolves when the cluster is full, to the seconds until it took its first whole round of new keys. */
+  /** Resolves when the cluster is full, to the seconds until its last refusal before it took a tenth more keys. */
   async fill(): Promise<number> {
     const startMs = performance.now();
-    const before = this.#batches;
-    let [firstMs, untilMs] = [Infinity, startMs + firstRoundMsMax];
+    const enoughKeys = (1 + moreShare) * this.keys;
+    let [refusedMs, untilMs] = [startMs, startMs + patienceMs];
     while (performance.now() < untilMs) {
       if (this.#open.length === 0) this.#open = Array.from({ length: batchesPerRound }, () => this.#batches++);
       await this.#sendOpen();
-      if (this.#open.length > 0) await pause(500);
-      else if (this.#batches > before) {
-        firstMs = Math.min(firstMs, performance.now());
+      const isRefused = this.#open.length > 0;
+      if (isRefused && this.keys < enoughKeys) refusedMs = performance.now();
+      if (isRefused) await pause(500);
+      if (this.keys >= enoughKeys && (!isRefused || (await this.#isMoving())))
         untilMs = performance.now() + fullAfterMs;
-      }
     }
-    for (const connection of this.#connections.values()) connection.close();
-    this.#connections.clear();
-    return (firstMs - startMs) / 1000;
+    return this.keys < enoughKeys ? Infinity : (refusedMs - startMs) / 1000;
+  }
+
+  async #isMoving(): Promise<boolean> {
+    const { cluster } = await fetchStatus((this.#cluster.nodes[0] as LocalNode).server.httpUrl, {});
+    return cluster?.shards?.some(({ move, split }) => move !== null || split !== null) === true;
   }
 
   async #sendOpen(): Promise<void> {
@@ -126,15 +131,10 @@ class Filler {
   async #send(batch: number): Promise<boolean> {
     const { nodes } = this.#cluster;
     const node = nodes[Math.floor(Math.random() * nodes.length)] as LocalNode;
-    if (this.#connections.get(node)?.isLost !== false) {
-      const opened = await RawConnection.open(node.server.respPort);
-      if (this.#connections.get(node)?.isLost === false) opened.close();
-      else this.#connections.set(node, opened);
-    }
     const pairs = Array.from({ length: keysPerBatch }, (_, at) => [
       `{${batch}}${at}:`.padEnd(this.#keyBytes, "k"),
       "1",
     ]);
-    return (await this.#connections.get(node)?.ask("MSET", ...pairs.flat())) === "OK";
+    return (await RawConnection.askOnce(node.server.respPort, "MSET", ...pairs.flat())) === "OK";
   }
 }
