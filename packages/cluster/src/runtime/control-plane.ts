@@ -141,12 +141,15 @@ export class ControlPlane {
     return { ...own, network: this.peers.network, isSick: this.#isSick, hasDroppedOut: this.#hasDroppedOut };
   }
 
-  readonly #hasDroppedOut = (member: number): boolean =>
-    [...(this.peers?.reports.values() ?? [])].some((report) => report.member === member && hasDroppedOut(report));
+  /** The last report counts even while its node cannot be reached, which happens to a sick one now and then. */
+  #reportOf(member: number): NodeReport | undefined {
+    return [...(this.peers?.reports.values() ?? [])].find((report) => report.member === member);
+  }
+
+  readonly #hasDroppedOut = (member: number): boolean => hasDroppedOut(this.#reportOf(member) ?? {});
 
   readonly #isSick = (member: number): boolean =>
-    this.#hasDroppedOut(member) ||
-    this.peers?.othersNow.some((report) => report.member === member && report.sickness !== undefined) === true;
+    this.#hasDroppedOut(member) || this.#reportOf(member)?.sickness !== undefined;
 
   /**
    * Enters the cluster in a datastore as a new node, and creates it if the datastore is empty. It waits as long as the
