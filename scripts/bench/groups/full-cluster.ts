@@ -18,7 +18,7 @@ const keyBytes = 400;
 const keysPerBatch = 100;
 /** A round of batches reaches every shard. */
 const batchesPerRound = 24;
-const batchesAtOnce = 4;
+const batchesAtOnce = 12;
 /** A cluster is full when it has taken no round and moved no shard for this long. */
 const fullAfterMs = 15_000;
 /** Garbage lets a full node take a few keys now and then. It takes keys again once it has accepted this share more. */

@@ -5,6 +5,7 @@
  * The planner ends only shards that it has made. Those of `--shards` and `quipu shards split` are the operator's choice.
  */
 import { type Draft, type DraftShard, isSettled, smallest } from "./draft.ts";
+import { isNearlyFull } from "./memory.ts";
 import { systemShard } from "./planner-input.ts";
 import { hasRoomFor } from "./replicas.ts";
 import { enoughShards, sharesOf } from "./splits.ts";
@@ -20,6 +21,8 @@ export function planMerge(draft: Draft, calmMs: number): void {
   if (shards.some((shard) => shard.hasStepOrIsBusy || !isSettled(draft, shard))) return;
   if (!isSmall && (shards.length <= enoughShards(draft) || shards.some(({ isJustSplit }) => isJustSplit === true)))
     return;
+  // Nodes that are nearly full need their small shards to even out the memory.
+  if (!isSmall && nodes.some(({ node }) => isNearlyFull(draft, node))) return;
   const shareOf = sharesOf(draft);
   const source = smallest(
     shards.filter(({ origin }) => origin === "planner"),

@@ -439,6 +439,16 @@ describe("full nodes", () => {
     expect(reasons.filter((reason) => !reason.includes("is nearly full"))).toEqual([]);
   });
 
+  test("the small shards of nearly full nodes are not merged, and nobody is told to make room for that", () => {
+    const cluster = new ToyCluster(6, 1);
+    for (let first = 0; first < 16_384; first += 1_024)
+      cluster.take({ type: "split", shard: 0, slots: [{ first, last: first + 1_023 }], reason: "" });
+    cluster.fill(300 * mebibyte, 0);
+    plan(cluster);
+    cluster.settle(30);
+    expect([cluster.shards.length, cluster.advance(1e9).remarks]).toEqual([17, []]);
+  });
+
   test("a slot that no node can copy does not hold back the others", () => {
     const cluster = new ToyCluster(6, 1);
     cluster.fill(100 * mebibyte, 0);
