@@ -1,6 +1,8 @@
 /** A full minority drops out and stops nobody. If all nodes are nearly full, new keys are refused and every copy stays. */
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { CounterMachine } from "@quipu/state";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { write } from "./lost-shards.ts";
 
 type Use = { memory?: number; disk?: number };
 type Kind = "raft" | "multi-paxos" | "datastore";
@@ -123,6 +125,35 @@ test("a node does not return if that would exceed its memory, even if the others
   expect(effectOn(3)).toBe("droppedOut");
   use[3] = { memory: 87 };
   await cluster.until(() => cluster.control(3).isServing && cluster.control(1).isServing, 5_000);
+});
+
+test.each([
+  ["raft", "it gets the memory that it asks for"],
+  ["raft", "keys are deleted"],
+  ["datastore", "keys are deleted"],
+] as const)("%s: a node that its shards have outgrown returns when %s", async (kind, remedy) => {
+  // Each key takes 16 MiB.
+  const spy = vi.spyOn(Object.getPrototypeOf(CounterMachine.prototype) as CounterMachine, "memoryBytes", "get");
+  spy.mockImplementation(function (this: CounterMachine) {
+    return 2 ** 24 * this.databases.reduce((sum, { keys }) => sum + keys, 0);
+  });
+  onTestFinished(() => spy.mockRestore());
+  const { cluster, newKey, effectOn } = await started(3, kind);
+  cluster.mebibytesByHost.set(3, 512);
+  const keys = Array.from({ length: 20 }, (_, at) => cluster.keyOf(1, `large ${at}`));
+  for (const key of keys) {
+    expect(await cluster.count(1, key)).toBe("1:1");
+    await cluster.run(200);
+  }
+  await cluster.run(5_000);
+  const { effect, missingMebibytes = 0 } = cluster.control(3).report?.shortage ?? {};
+  expect(effect).toBe("droppedOut");
+  if (remedy !== "keys are deleted") cluster.mebibytesByHost.set(3, 512 + missingMebibytes);
+  else await write(cluster, 1, 1, { type: "delete", database: 0, keys: keys.slice(4).map((key) => Buffer.from(key)) });
+  await cluster.until(() => cluster.control(3).isServing, 5_000);
+  await cluster.run(2_000);
+  expect([effectOn(3) === "droppedOut", await newKey(3)]).toEqual([false, "1:1"]);
+  cluster.allFine();
 });
 
 test("operators cannot remove a well node that is needed, but can remove the full one", async () => {

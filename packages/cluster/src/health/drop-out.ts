@@ -134,8 +134,7 @@ export class DropOut {
     this.#absenceMs = isRelapse ? Math.min(2 * this.#absenceMs, absenceMsMax) : absenceMsMin;
     this.#returnedMs = -Infinity;
     this.#enter({ type: "leaving", resource, sinceMs: nowMs });
-    const missingMebibytes = missing(full, Math.max(0, this.#needs(node)[resource]), 1 / 2);
-    this.shortage = { resource, effect: "droppedOut", missingMebibytes };
+    this.shortage = droppedOut(resource, missing(full, Math.max(0, this.#needs(node)[resource]), 1 / 2));
     const text = `the ${resource} is full: this node drops out, and the others go on without it`;
     this.#options.log.warn({ usedBytes, limitBytes }, text);
     this.#options.onAside?.();
@@ -171,8 +170,7 @@ export class DropOut {
       return this.#return(node, state, "the others need it");
     if (exceeded.length === 0 && !isMinority && refuseAnyway(node, others))
       return this.#return(node, state, "the others are full too");
-    const [resource, missingMebibytes] = lacking ? [lacking.resource, missingOf(lacking)] : [state.resource, 0];
-    this.shortage = { resource, effect: "droppedOut", missingMebibytes };
+    this.shortage = lacking ? droppedOut(lacking.resource, missingOf(lacking)) : droppedOut(state.resource, 0);
     this.#handOver(node);
     if (state.type === "out") return this.#collectOnce(state);
     const leads = node.leadsCluster || shardsOf(node).some((shard) => node.leads(shard));
@@ -198,7 +196,7 @@ export class DropOut {
     this.#sizes.clear();
     this.#hasCheckedStart = true;
     this.#enter({ type: "returning", resource, sinceMs: this.#nowMs });
-    this.shortage = { resource, effect: "droppedOut", missingMebibytes: 0 };
+    this.shortage = droppedOut(resource, 0);
     this.#options.log.info({}, `this node returns to its shards: ${why}`);
     const tails = new Map(shardsOf(node).map((shard) => [shard, Infinity]));
     this.#tails = tails;
@@ -262,6 +260,12 @@ function marginOf({ resource, limitBytes }: Use): number {
 /** Returns the mebibytes that are missing for `moreBytes`, and for this share of the margin. */
 function missing(use: Use, moreBytes: number, share: number): number {
   return Math.max(0, Math.ceil((use.usedBytes + moreBytes + share * marginOf(use) - use.limitBytes) / mebibyte));
+}
+
+/** Of added memory, up to a third goes to the reserve and the margin, which grow with it. So the node asks for more. */
+function droppedOut(resource: Resource, roomMebibytes: number): Shortage {
+  const missingMebibytes = resource === "memory" ? Math.ceil(1.5 * roomMebibytes) : roomMebibytes;
+  return { resource, effect: "droppedOut", missingMebibytes };
 }
 
 function shortageOf(capacities: readonly Capacity[], isSpared: boolean): Shortage | undefined {

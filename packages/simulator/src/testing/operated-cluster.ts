@@ -33,6 +33,8 @@ export class OperatedCluster extends PlacedCluster {
   hasGates = false;
   /** Returns the use of a host's memory and disk, in percent of 1 GiB. If it is set, nodes with gates watch them. */
   useOf: ((host: number) => { readonly memory?: number; readonly disk?: number }) | undefined;
+  /** The memory of the hosts that have more or less than 1 GiB. */
+  readonly mebibytesByHost: Map<number, number> = new Map();
   /** The monitor of the control planes that start from now on. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
@@ -153,7 +155,8 @@ export class OperatedCluster extends PlacedCluster {
     const [bytes, nothing] = [2 ** 30, (): void => undefined];
     const read = async () => {
       const { memory = 10, disk = 10 } = this.useOf?.(number) ?? {};
-      const ofMemory = { memoryBytes: bytes, residentBytes: 0, heapBytes: memory, heapBytesMax: 100 };
+      const memoryBytes = (this.mebibytesByHost.get(number) ?? 1_024) * 2 ** 20;
+      const ofMemory = { memoryBytes, residentBytes: 0, heapBytes: memory, heapBytesMax: (100 * memoryBytes) / bytes };
       return { ...ofMemory, diskBytes: bytes, freeDiskBytes: (bytes * (100 - disk)) / 100 };
     };
     const log = { info: nothing, warn: nothing, error: nothing };
