@@ -13,7 +13,16 @@ import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
 import { during } from "./memory-backup.ts";
-import { emptyDisk, type Left, planOf, recover, type Recovered, watchBytes, writeTo } from "./recovering.ts";
+import {
+  emptyDisk,
+  type Left,
+  planOf,
+  recover,
+  type Recovered,
+  startRecovered,
+  watchBytes,
+  writeTo,
+} from "./recovering.ts";
 
 const wal = { segmentBytes: 256 * 1024, frameBytesMax: 64 * 1024, groupsMax: 8 };
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
@@ -212,6 +221,17 @@ describe("recovery", () => {
     await expect(planOf(world, cluster.host(2))).rejects.toMatchObject({
       message: expect.stringContaining("holds no record") as unknown,
     });
+  });
+
+  test("a node without a vote can be recovered if the only voter has lost data", async () => {
+    const cluster = new TestCluster(2, { settings: { raft: { promoteLearners: false } } }, 1);
+    for (const number of [1, 2]) await cluster.result(cluster.start(number, number === 2));
+    for (let i = 0; i < 5; i++) await cluster.add(2, "a");
+    await cluster.run(100);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    const world = new TestCluster(2);
+    await startRecovered(world, await recover(world, cluster.host(2)));
+    expect(await world.add(2, "a")).toBe("1:6");
   });
 
   test("refuses directories that belong to no cluster, have not lost their majority, or are damaged", async () => {

@@ -128,6 +128,15 @@ test("growth beside the state counts after a deletion too, and filters cannot ta
   expect(await shortagesAt({ residentBytes: 900 })).toBe(shortageBits.memory);
 });
 
+test("more memory ends the refusals without a restart, also those of idempotency keys", async () => {
+  const { replica, shortagesAt } = watched();
+  expect(await shortagesAt({ residentBytes: 860 }, 620)).toBe(shortageBits.memory);
+  expect(await shortagesAt({ memoryBytes: 1_100 })).toBe(0);
+  replica.machine.filterBytes = 200 * mebibyte;
+  expect(await shortagesAt({ residentBytes: 1_060 })).toBe(shortageBits.memory | shortageBits.disk);
+  expect(await shortagesAt({ memoryBytes: 1_300 })).toBe(0);
+});
+
 test("full memory needs attention at once, on a standby too", async () => {
   const { gate, monitor, shortagesAt } = watched();
   gate.replicas.clear();
@@ -146,7 +155,10 @@ test("a small machine keeps more than 15 % free, and a tiny one is not full with
 test("a full heap counts as full memory, and the disk keeps a reserve", async () => {
   expect(await watched().shortagesAt({ heapBytes: 90 })).toBe(shortageBits.memory);
   expect(await watched().shortagesAt({ freeDiskBytes: 5_001 })).toBe(0);
-  expect(await watched().shortagesAt({ freeDiskBytes: 5_000 })).toBe(shortageBits.disk);
+  const { shortagesAt } = watched();
+  expect(await shortagesAt({ freeDiskBytes: 5_000 })).toBe(shortageBits.disk);
+  // The volume is enlarged.
+  expect(await shortagesAt({ diskBytes: 110_000, freeDiskBytes: 15_000 })).toBe(0);
 });
 
 test("steady growth gives a forecast, and one step does not", async () => {

@@ -236,6 +236,25 @@ test("nodes ride out an outage of two minutes, and every count is exact afterwar
   cluster.allFine();
 });
 
+test("a node that alone has lost the datastore says so, and serves again when its network is repaired", async () => {
+  const cluster = new DatastoreCluster(3);
+  await cluster.startEach(1, 2);
+  let isCutOff = false;
+  const connect = cluster.datastore.connect.bind(cluster.datastore);
+  cluster.datastore.connect = () => connect(undefined, { clock: cluster.clock, isCutOff: () => isCutOff });
+  await cluster.startEach(3);
+  await cluster.run(2_000);
+  isCutOff = true;
+  await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.sickness?.part === "datastore", 5_000);
+  await cluster.until(() => !cluster.registered(1).includes("n3"));
+  isCutOff = false;
+  // A server does this by itself.
+  await cluster.until(() => cluster.host(3).fatal[0] instanceof MustRejoin);
+  cluster.crash(3);
+  await cluster.startEach(3);
+  expect(await cluster.count(3, "k")).toBe("1:1");
+});
+
 describe("a log that is missing", () => {
   test("is damage if its shard needs it", async () => {
     const cluster = new DatastoreCluster(1);

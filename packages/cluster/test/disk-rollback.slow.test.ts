@@ -151,7 +151,7 @@ describe("a disk that was set back", () => {
     allFine(cluster);
   });
 
-  test("of the only voter is refused, because no other node has the lost data", async () => {
+  test("of the only voter is refused, because no other node has the lost data, until the newer disk is back", async () => {
     const raft = { promoteLearners: false };
     const cluster = new TestCluster(2, { settings: { raft } }, 1);
     await serves(cluster, 1);
@@ -160,12 +160,16 @@ describe("a disk that was set back", () => {
     await cluster.until(() => cluster.host(2).node?.isServing === true);
     await count(cluster, 1, 10);
     await cluster.run(2_000);
+    const newer = imageOf(cluster, 1);
     rollback(cluster, 1, image);
     let failure: unknown;
     cluster.start(1).catch((error: unknown) => (failure = error));
     await cluster.until(() => failure !== undefined);
     const message = expect.stringMatching(/rolled back to an earlier state.*quipu cluster recover/u) as unknown;
     expect(failure).toMatchObject({ code: "LOG_CORRUPT", message });
+    rollback(cluster, 1, newer);
+    await serves(cluster, 1);
+    expect(await cluster.add(2, "a")).toBe("1:11");
   });
 
   test("is accepted as a restore if all nodes were set back: the cluster continues from there", async () => {

@@ -344,7 +344,7 @@ test("an operator who repeats the request waits for the same merge, and is told 
   await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
 });
 
-test("a merge or a split by hand is refused if a node has no room for the copy", async () => {
+test("a merge or a split by hand is refused if a node has no room for the copy, and the advice helps", async () => {
   const cluster = await started(1, 2, "local");
   const node = { node: 1, name: "n1", labels: {}, isAlive: true, sinceMs: 0, isDraining: false, cpuShare: 0 };
   const shards = [0, 1].map((shard) => ({
@@ -352,17 +352,23 @@ test("a merge or a split by hand is refused if a node has no room for the copy",
     ...{ placement: undefined, replicas: [{ node: 1, isServing: true }], leader: 1, busiestSlots: [], isBusy: false },
     ...{ movedAgoMs: 0, ledAgoMs: 0 },
   }));
-  const nodes = [{ ...node, bytesMax: 1_000, splitBytesMax: 100, diskRoomBytes: Infinity }];
-  const admin = leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));
-  const split = (last: number): Promise<unknown> =>
+  const adminWith = (bytesMax: number) => {
+    const nodes = [{ ...node, bytesMax, splitBytesMax: 100, diskRoomBytes: Infinity }];
+    return leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));
+  };
+  const split = (first: number, last: number): Promise<unknown> =>
     cluster.result(
-      Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: [{ first: 0, last }] }, admin)),
+      Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: [{ first, last }] }, adminWith(1_000))),
     );
-  const merged = Promise.resolve(mergeShards.run({ type: "mergeShards", shard: 1, into: 0 }, admin));
-  await expect.soft(cluster.result(merged)).rejects.toThrow("n1 has no room for a copy");
-  await expect(split(4_000)).rejects.toThrow("n1 has no memory for a copy");
-  await split(1_000);
-  expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1, 2]);
+  const merge = (bytesMax: number): Promise<unknown> =>
+    cluster.result(Promise.resolve(mergeShards.run({ type: "mergeShards", shard: 1, into: 0 }, adminWith(bytesMax))));
+  await expect(merge(1_000)).rejects.toThrow("n1 has no room for a copy: give that node more memory");
+  const refusal = await split(0, 4_000).catch(String);
+  const [, first, last] =
+    /n1 has no memory for a copy.*split off the slots (\d+)-(\d+) first/.exec(String(refusal)) ?? [];
+  await split(Number(first), Number(last));
+  await merge(2_000);
+  await cluster.until(() => cluster.host(1).up.shards.map.shards.join() === "0,2");
 });
 
 test("the operator is told why a merge was cancelled", async () => {

@@ -39,14 +39,18 @@ async function changeVoters(cluster: TestCluster, number: number, voters: readon
 }
 
 describe("a damaged log", () => {
-  test("of the only voter stays in place at every start, because no other node has its state", async () => {
+  test("of the only voter stays in place at every start, until a copy of the directory is restored", async () => {
     const cluster = new TestCluster(1);
     await cluster.startAll();
     for (let i = 0; i < 5; i++) await cluster.add(1, "a");
     cluster.crash(1);
+    const copy = cluster.host(1).disk.clone();
     damageLog(cluster, 1);
     await refusedToStart(cluster, 1);
     await refusedToStart(cluster, 1);
+    cluster.host(1).disk = copy;
+    await cluster.startAll();
+    expect(await cluster.add(1, "a")).toBe("1:6");
   });
 
   test("of an initial member is moved aside after others have joined, and reported before there is a quorum", async () => {

@@ -39,6 +39,17 @@ test.each([
   }
 });
 
+test("an operator who accepts the loss deletes the end record, and gets the frames before", async () => {
+  const disk = makeDisk();
+  const { wal } = await openLog(disk);
+  for (let i = 1; i <= 3; i++) await append(wal, 1, [record(i, 3000)]);
+  await wal.close();
+  zeroLast(disk, 512);
+  await expect(openLog(disk)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+  await disk.remove("wal/wal-synced");
+  expect(await readAll((await openLog(disk)).wal, 1)).toHaveLength(2);
+});
+
 test("all segments are gone, or the last one and the one prepared behind it", async () => {
   const disk = makeDisk();
   const { wal } = await openLog(disk);

@@ -198,6 +198,9 @@ describe("a node that is away", () => {
     expect(remarks).toEqual([
       "shard 1: n4 is lost, but no node can take another replica: all that run have one; add a node",
     ]);
+    cluster.join();
+    cluster.settle(10);
+    expect(placementOf(cluster, 1)?.toSorted((left, right) => left - right)).toEqual([1, 2, 3, 5]);
   });
 
   test("is not chosen for a shard that every node had, though it said a moment ago that it serves", () => {
@@ -265,6 +268,20 @@ describe("a node that is drained", () => {
     expect(remarks).toEqual([
       "shard 1: n2 is drained, but no node can take another replica: all that run have one; add a node",
     ]);
+    cluster.join();
+    cluster.settle(10);
+    expect(placementOf(cluster, 1)?.toSorted((left, right) => left - right)).toEqual([1, 3, 4]);
+  });
+
+  test("can take the place of a lost one when its drain is cancelled, as the plan says", () => {
+    const cluster = new ToyCluster(4, 2);
+    pin(cluster, 1, 2, 3);
+    cluster.node(4).isDraining = true;
+    cluster.lose(3, 20 * minuteMs);
+    expect(planCluster(cluster.picture).remarks).toEqual([expect.stringMatching(/quipu cluster drain n4 --cancel$/)]);
+    cluster.node(4).isDraining = false;
+    cluster.settle(10);
+    expect(placementOf(cluster, 1)).toEqual([1, 2, 4]);
   });
 });
 
@@ -484,6 +501,18 @@ test.each([
   cluster.nodes[2] = { ...cluster.node(3), isDraining: true };
   cluster.nodes[3] = { ...cluster.node(4), diskRoomBytes: room * mebibyte };
   expect(cluster.advance(0).steps.filter(({ type }) => type === "place")).toHaveLength(count);
+});
+
+test("a lost replica for which no disk has room is replaced when a node is added, as the plan says", () => {
+  const cluster = new ToyCluster(4, 2);
+  cluster.fill(100 * mebibyte, 0);
+  pin(cluster, 1, 2, 3);
+  Object.assign(cluster.node(4), { diskRoomBytes: 0 });
+  cluster.lose(3, 20 * minuteMs);
+  expect(planCluster(cluster.picture).remarks).toEqual([expect.stringMatching(/the others are full; add a node$/)]);
+  cluster.join();
+  cluster.advance(1_000);
+  expect(placementOf(cluster, 1)).toEqual([1, 2, 5]);
 });
 
 test("the only slot of a shard is not divided", () => {
