@@ -5,7 +5,8 @@ import { CounterMachine } from "@quipu/state";
 import { expect, onTestFinished, test, vi } from "vitest";
 
 const mebibyte = 1024 ** 2;
-const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 24 } };
+/** Shard 0 leaves full nodes in some dozen pieces, and each needs a group in the log. */
+const settings = { wal: { segmentBytes: 512 * 1024, frameBytesMax: 64 * 1024, groupsMax: 58 } };
 
 test.each([
   ["an own log", 0],
