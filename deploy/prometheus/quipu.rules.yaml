@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "The {{ $labels.resource }} of {{ $labels.instance }} is full, or will be soon"
           meaning: When it is full, the node drops out if the others have room. Otherwise its shards refuse new keys and holds; with a full disk or no memory at all, new idempotency keys too. Existing counters go on counting.
-          action: quipu status says when it will be full. Delete keys or let them expire, shorten the retention of idempotency keys, use a larger machine, or add nodes.
+          action: quipu status says when it will be full. Delete keys or let them expire. A shorter retention of idempotency keys slows the growth. For memory and disk, you can also use a larger machine, or add nodes.
 
       - alert: QuipuWritesSlow
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(quipu_write_stage_duration_seconds_bucket{stage="commit"}[5m]))) > 0.25

@@ -30,6 +30,7 @@ test("a shard without a majority waits while the others serve, and is recovered"
   onTestFinished(() => client.close().catch(() => undefined));
   await client.setRule("invoice:", { onlyUp: true });
   for (const key of [stock, invoice, other]) await client.counter(key).add(5n);
+  await succeeds(`quipu backup create --to ${path.join(root, "earlier")}`);
   const extraArguments = [one, three].flatMap(({ httpUrl }) => ["--standby-of", httpUrl]);
   const standby = await ChildServer.start({
     dataDirectory: path.join(root, "standby"),
@@ -46,6 +47,15 @@ test("a shard without a majority waits while the others serve, and is recovered"
   expect(await RawConnection.askOnce(three.respPort, "INCR", other)).toBe(7);
   await expect.poll(() => run("quipu status"), patiently).toContain("shard 1 has no majority. Start n4, n5");
   expect(await run(`quipu backup create --to ${path.join(root, "backups")}`)).toMatch(/^[1-9]\d*: .*shard 1/s);
+  // If no copy were left, only the backup would help.
+  const dataDirectory = path.join(root, "restored");
+  expect(await runCli(["restore", "--from", path.join(root, "earlier"), "--data", dataDirectory])).toMatchObject({
+    code: 0,
+  });
+  const restored = await ChildServer.start({ dataDirectory, startTimeoutMs });
+  onTestFinished(() => restored.killNow());
+  expect(await RawConnection.askOnce(restored.respPort, "INCR", stock)).toBe(6);
+  await restored.stop("SIGKILL");
   const [advice = ""] = /quipu shards recover \d+/.exec(await run("quipu status")) ?? [];
   await expect
     .poll(() => run(advice), patiently)

@@ -104,6 +104,36 @@ async function startServer(...extraArguments: readonly string[]): Promise<ChildS
   return server;
 }
 
+test.skipIf(etcdMissing() !== undefined)(
+  "a higher quota of etcd ends the refusals",
+  { timeout: 5 * timeoutMs },
+  async () => {
+    // The quota of etcd itself is high enough already.
+    const [port] = (await untilTestEnds(startEtcd())).ports;
+    const startWith = async (mebibytes: number): Promise<ChildServer> => {
+      const change = ["--etcd-quota-mebibytes", String(mebibytes), "--change-settings", "etcd-quota-mebibytes"];
+      return await startServer(...(await datastoreFlags(`etcd://127.0.0.1:${port}/shop`)), ...change);
+    };
+    const first = await startWith(16);
+    const status = async (): Promise<string> => (await runCli(["status", "--endpoint", first.httpUrl])).stdout;
+    await fill(await connectionTo(first), 16);
+    await expect.poll(status, patiently).toContain("--etcd-quota-mebibytes N --change-settings etcd-quota-mebibytes");
+    const second = await startWith(48);
+    await expect.poll(() => ask(first, "INCR", "new"), patiently).toBe(1);
+    await second.stop("SIGTERM");
+
+    // Another user of etcd takes the rest, so that not even a setting can be written at the old quota.
+    for (let at = 0; at < 48; at++) {
+      const body = JSON.stringify({ key: btoa(`other/${at}`), value: randomBytes(2 ** 20).toString("base64") });
+      await fetch(`http://127.0.0.1:${port}/v3/kv/put`, { method: "POST", body });
+    }
+    const count = async (): Promise<string> => JSON.stringify(await ask(first, "INCR", "new"));
+    await expect.poll(count, patiently).toContain("raise its quota and the setting etcd-quota-mebibytes");
+    await startWith(512);
+    await expect.poll(() => ask(first, "INCR", "newer"), patiently).toBe(1);
+  },
+);
+
 for (const { scheme, missing, start, roomMebibytes } of smallServices) {
   describe.skipIf(missing !== undefined)(scheme, { timeout: 5 * timeoutMs }, () => {
     const startService = async (): Promise<string> =>

@@ -4,6 +4,7 @@ import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import pg from "pg";
@@ -150,6 +151,20 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       await sql(`DELETE FROM rows.${table} WHERE ${where}; INSERT INTO rows.${table} TABLE saved; DROP TABLE saved`);
     }
     expect(await count(start(inSchema("rows")))).toBe(2);
+  });
+
+  test("goes on from a backup if its cluster was deleted", async () => {
+    const [backups, cached] = [path.join(root, "backups"), [...inSchema("deleted"), "--data", path.join(root, "old")]];
+    const server = start(cached);
+    await untilSaid(server, /is ready/);
+    expect(await RawConnection.askOnce(ports[0] as number, "INCR", "visits")).toBe(1);
+    await runCli(["backup", "create", "--to", backups, "--endpoint", `http://127.0.0.1:${ports[1]}`]);
+    await server.stop("SIGTERM");
+    await sql("DROP SCHEMA deleted CASCADE");
+    await expectRefusal(start(cached), /its data is gone: restore a backup/);
+    expect(await runCli(["restore", "--from", backups, ...inSchema("deleted")])).toMatchObject({ code: 0 });
+    await expectRefusal(start(cached), /start the node with an empty data directory, or without --data/);
+    expect(await count(start(inSchema("deleted")))).toBe(2);
   });
 
   test("does not stay up without serving if rows are deleted while it runs", async () => {

@@ -141,7 +141,7 @@ test.skipIf(!canMount)(
 );
 
 test(
-  "full memory refuses new keys in time, counting goes on, and deletions make room",
+  "full memory refuses new keys in time, counting goes on, and deletions or more memory make room",
   { timeout: 120_000 },
   async () => {
     const { server, ask } = await start(path.join(root, "memory"), "--memory-mebibytes", "512");
@@ -154,5 +154,8 @@ test(
     expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED the memory/);
     const peakKibibytes = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, "utf8"))?.[1];
     expect(Number(peakKibibytes) / 1024).toBeLessThan(512);
+    await server.stop("SIGTERM");
+    const larger = await start(path.join(root, "memory"), "--memory-mebibytes", "768");
+    await expect.poll(() => larger.ask("INCR", "newer"), patiently).toBe(1);
   },
 );

@@ -1,10 +1,12 @@
 /** The runbook "A command stops a shard" of docs/operate/operations.md, with real processes. */
+import { readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import type { Manifest } from "@quipu/store";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 
 const root = temporaryDirectory();
 const withBug = {
@@ -50,6 +52,28 @@ test("a single server starts although its only shard stops in the replay, and go
   await expect.poll(() => ask(server, "MGET", "b", "{b}other"), patience).toBe('["5",null]');
   expect(await ask(server, "DBSIZE")).toBe("1");
   expect(await quipu(server, "status")).toMatchObject({ code: 0 });
+});
+
+test("a retry that finds a damaged file before the scrub does is voided, and does not count twice", async () => {
+  const dataDirectory = path.join(root, "damaged");
+  const server = await ChildServer.start({ dataDirectory, extraArguments: ["--checkpoint-seconds", "1"] });
+  onTestFinished(() => server.killNow());
+  const request = ["Q.ONCE", "order".repeat(40), "INCR", "orders"];
+  expect(await ask(server, ...request)).toBe("1");
+  const file = await vi.waitFor(() => {
+    const [manifest = ""] = readFileSync(path.join(dataDirectory, "store/shard-0"), "utf8").split("\n");
+    return path.join(dataDirectory, "store", (JSON.parse(manifest) as Manifest).retained[0]?.name ?? expect.fail());
+  }, patience);
+  const bytes = readFileSync(file);
+  writeFileSync(file, bytes.with(30, (bytes[30] as number) ^ 1), { flag: "r+" });
+  await expect.poll(() => ask(server, ...request), patience).not.toBe("1");
+  const { stdout } = await quipu(server, "status");
+  expect(stdout).toMatch(/^A damaged file has stopped shard 0/);
+  const words = /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
+  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  await expect.poll(() => ask(server, "GET", "orders"), patience).toBe('"1"');
+  expect(await ask(server, ...request)).toContain("OVERLOADED");
+  expect(await ask(server, "INCR", "orders")).toBe("2");
 });
 
 test("a step of a transaction over shards is voided, and the other shard gives its keys back", async () => {

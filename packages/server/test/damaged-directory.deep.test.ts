@@ -6,6 +6,7 @@ import path from "node:path";
 import { readdirSync, rmSync, statSync, truncateSync } from "node:fs";
 import { QuipuError } from "@quipu/core";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
+import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { beforeAll, expect, test } from "vitest";
@@ -46,10 +47,10 @@ const files = (): readonly string[] =>
   readdirSync(whole, { recursive: true, encoding: "utf8" }).filter((name) => statSync(path.join(whole, name)).isFile());
 
 /** Returns "whole" or the error code; any other error fails the test. */
-async function start(): Promise<string> {
+async function start(directory = damaged): Promise<string> {
   let node: QuipuServer;
   try {
-    node = await openNodeIn(damaged);
+    node = await openNodeIn(directory);
   } catch (error) {
     expect(error).toBeInstanceOf(QuipuError);
     const { code, message } = error as QuipuError;
@@ -99,4 +100,17 @@ test("the same holds for each removed directory", { timeout: 120_000 }, async ()
     if (name === "guard") expect(outcome).toBe("whole");
     else expect(outcome).toMatch(/removed|lacks|gone|missing|corrupt/iu);
   }
+});
+
+test("a backup that is restored into a new directory helps, as the refusal says", async () => {
+  const [backups, restored] = [path.join(root, "backups"), path.join(root, "restored")];
+  const node = await openNodeIn(whole);
+  await runCli(["backup", "create", "--to", backups, "--endpoint", `http://127.0.0.1:${node.endpoints.http.port}`]);
+  await node.close();
+  rmSync(damaged, { recursive: true, force: true });
+  copyDirectory(whole, damaged);
+  flipBit(path.join(damaged, "store/shard-0"));
+  expect(await start()).toContain("Restore a backup into a new data directory (quipu restore)");
+  expect(await runCli(["restore", "--from", backups, "--data", restored])).toMatchObject({ code: 0 });
+  expect(await start(restored)).toBe("whole");
 });

@@ -8,7 +8,7 @@ import type { NodePorts } from "@quipu/platform/ports/node-ports";
 /**
  * The state of a node's disk. `full`: every operation that needs new space fails with ENOSPC; writes within existing
  * files succeed. `failing`: the next sync fails with EIO, which must end the process. The next process has a good disk.
- * `hung`: commits wait until the disk is in another state.
+ * `hung`: syncs wait until the disk is in another state.
  */
 export type DiskState = "good" | "full" | "failing" | "hung";
 
@@ -130,6 +130,7 @@ class FaultFile implements DiskFile {
   }
 
   async sync(): Promise<void> {
+    while (this.#ports.disk === "hung") await pause(10);
     this.#requireHealth();
     return this.#inner.sync();
   }

@@ -54,9 +54,9 @@ const advice = {
     "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
   disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
   datastore:
-    "the datastore is nearly full, so new keys, holds and idempotency keys are refused: delete keys, or raise its limit",
+    "the datastore is nearly full, so new keys, holds and idempotency keys are refused: delete keys, or with etcd raise its quota and the setting etcd-quota-mebibytes",
   filters:
-    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or keep them for a shorter time, or delete keys and restart it",
+    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or delete keys and restart it",
 } as const;
 
 export class CapacityWatch {

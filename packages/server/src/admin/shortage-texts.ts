@@ -4,7 +4,8 @@ import type { ClusterPeerStatus, ClusterStatus } from "@quipu/cluster";
 const adviceByResource = {
   memory: "Delete keys, give nodes more memory, or add nodes.",
   disk: "Free some space, or enlarge the volume.",
-  datastore: "Delete keys, or raise the limit of the datastore.",
+  datastore:
+    "Delete keys. With etcd, you can also raise its quota, and then restart a node with --etcd-quota-mebibytes N --change-settings etcd-quota-mebibytes.",
 } as const;
 
 /** Describes why shards refuse new keys. Returns undefined if none does. */
@@ -33,6 +34,6 @@ export function droppedOutText({ shortage }: ClusterPeerStatus, who: string): st
   const advice =
     resource === "disk"
       ? `Free ${missingMebibytes} MiB there, or enlarge the volume`
-      : `It lacks ${missingMebibytes} MiB: give it more memory, or delete keys`;
+      : `Give it ${missingMebibytes} MiB more, or delete keys`;
   return `${who} has dropped out because its ${resource} is full. ${advice}; it then returns by itself.`;
 }

@@ -19,7 +19,7 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
     isOnlyCopy
       ? "This is the only copy: if you have a copy of the data directory with that file, stop the server and put the file back"
       : "It is repaired as soon as a replica that has the lost entries answers: start the nodes that are down",
-    "If you cannot wait, restore a backup into a new data directory (quipu restore)",
+    "If you cannot wait, restore a backup (quipu restore)",
   ].join(". ");
 }
 
