@@ -172,7 +172,11 @@ test(
     const logs = path.join(root, "third", "standby", "log");
     const pieces = (await readdir(logs, { recursive: true })).filter((name) => /shard-\d+\/\d+-\d+$/.test(name));
     await writeFile(path.join(logs, pieces.toSorted().at(-1) ?? ""), "damaged");
-    expect((await runCli(promoteThird)).stderr).toContain("quipu restore --from");
+    const [, from = ""] = /quipu restore --from (\S+) --data/.exec((await runCli(promoteThird)).stderr) ?? [];
+    const restore = ["restore", "--from", from, "--data", path.join(root, "rescued")];
+    const { stderr } = await runCli(restore);
+    const [, ...moment] = /to go back to it, add (--\w+) (\S+)/.exec(stderr) ?? expect.fail(stderr);
+    expect(await runCli([...restore, ...moment])).toMatchObject({ code: 0 });
     expect((await runCli(["status", "--endpoint", third.httpUrl])).stdout).toContain("This cluster cannot follow");
     const after = await clientOf(second.url);
     const values = await Promise.all(counted.map((_, key) => after.counter(`key:${key}`).get()));
