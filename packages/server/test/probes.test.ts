@@ -10,6 +10,18 @@ test.each<[string, readonly number[], number, number]>([
   ["one that has stopped probing", [0, 1_000, 2_000], 60_000, 0],
 ])("%s", (_name, timesMs, nowMs, noticeMs) => {
   const probes = new Probes();
-  for (const timeMs of timesMs) probes.passed(timeMs);
+  for (const timeMs of timesMs) probes.passed(timeMs, "");
   expect(probes.noticeMs(nowMs)).toBe(noticeMs);
+});
+
+test("balancers that probe in turn each get three of their own intervals", () => {
+  const probes = new Probes();
+  for (let turn = 0; turn < 20; turn++) probes.passed(500 * turn, `10.0.0.${turn % 4}`);
+  expect(probes.noticeMs(10_000)).toBe(6_300);
+});
+
+test("a balancer whose address keeps changing counts too", () => {
+  const probes = new Probes();
+  for (let turn = 0; turn < 100; turn++) probes.passed(1_000 * turn, `10.0.0.${turn}`);
+  expect(probes.noticeMs(100_000)).toBe(3_300);
 });

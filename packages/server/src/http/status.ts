@@ -41,12 +41,12 @@ export function registerStatus(
         response: { 200: okSchema, 503: problemReply },
       },
     },
-    (_request, reply) => {
+    ({ ip, headers }, reply) => {
       const current = status();
       const { code, sentence } = healthOf(current);
       void reply.header(lineageHeader, formatLineage(current.lineage));
       if (code !== undefined) throw new QuipuError(code, sentence);
-      probes?.passed(performance.now());
+      probes?.passed(performance.now(), `${ip} ${headers["user-agent"] ?? ""}`);
       return { status: "ok" as const };
     },
   );
