@@ -1,7 +1,10 @@
 /** A node whose disk hangs or is slow costs no more than a dead one, and nobody steps aside for a fault that all share. */
+import { KeyEvents } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
-import { OperatedCluster } from "@quipu/simulator/testing";
+import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
+import { watchedShards } from "../src/mod.ts";
+import { publishedOf } from "../src/topology/publishing.ts";
 
 async function started(hosts: number, engine: "raft" | "multi-paxos" = "raft"): Promise<OperatedCluster> {
   const cluster = new OperatedCluster(hosts, { initialEngine: engine });
@@ -175,4 +178,35 @@ test("a node steps aside even if one of its replicas is catching up", async () =
   slowDown(cluster, sick, 75);
   await countFor(cluster, 1 + (sick % 3), key, 6_000);
   expect(leaderOf(cluster, 1)).not.toBe(sick);
+});
+
+test.each([1, 2, 3])("a node without a replica gets its events although the disk of n%i hangs", async (sick) => {
+  const cluster = await started(4);
+  await cluster.place(1, [2, 1, 3]);
+  await cluster.untilMoved(1, [2, 1, 3]);
+  const [key, { up }] = [cluster.keyOf(1), cluster.host(4)];
+  const events = new KeyEvents({ shards: () => up.openShards && watchedShards(up.openShards), clock: cluster.clock });
+  const reader = events.open({ database: 0, key: new TextEncoder().encode(key), isPrefix: false });
+  await countFor(cluster, 4, key, 500);
+  slowDown(cluster, sick, Infinity);
+  await countFor(cluster, 4, key, 3_000);
+  const reply = await cluster.count(4, key);
+  await cluster.run(100);
+  expect(reader.take(100).at(-1)?.event).toMatchObject({ value: Number(reply.slice("1:".length)) });
+});
+
+test("in a datastore, another node publishes checkpoints if the disk of the uploader hangs", async () => {
+  const cluster = new DatastoreCluster(2);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2);
+  const published = () => publishedOf((cluster.host(2).up.topology ?? expect.fail()).state, 0);
+  const { topology = expect.fail() } = cluster.host(1).up;
+  const change = topology.change.bind(topology);
+  vi.spyOn(topology, "change").mockImplementation((each) => {
+    if (each.type === "beginUpload") slowDown(cluster, 1, Infinity);
+    return change(each);
+  });
+  await countFor(cluster, 2, "k", 10_000);
+  expect(cluster.control(1).sickness?.part).toBe("disk");
+  expect(published().checkpoints.at(-1)?.position).toBeGreaterThan(cluster.host(2).up.machine.appliedLsn - 20);
 });

@@ -1,6 +1,6 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, lsn, type Lsn, QuipuError, waitUntil } from "@quipu/core";
+import { type Clock, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { notYet, type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
@@ -11,6 +11,8 @@ import { withSubject } from "../replay/replay.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
+/** The same while the end of its log is being asked for. */
+const tailCheckMs = 250;
 /** The timeout for a log that makes no progress. It is longer than an election. */
 const timeoutMs = 10_000;
 /** The interval of the ticks in a shard whose time is far behind. They only ask the other nodes for their time. */
@@ -45,7 +47,8 @@ export class NodeBackupSource implements FollowedCluster {
 
   /** Starts an archiver, which runs until it is closed. */
   archive(options: Omit<LogArchiverOptions, keyof NodeBackupOptions | "catchUp">): LogArchiver {
-    return new LogArchiver({ ...this.#options, ...options, catchUp: (shard) => this.#appliedTail(shard) });
+    const catchUp = (shard: number): Promise<void> => this.#appliedTail(shard, () => this.#anyReplica(shard));
+    return new LogArchiver({ ...this.#options, ...options, catchUp });
   }
 
   /** Has no effect while the shard has no replica here. */
@@ -60,11 +63,13 @@ export class NodeBackupSource implements FollowedCluster {
 
   cluster(): ReturnType<FollowedCluster["cluster"]> {
     const { cluster, shards } = this.#options;
+    if (shards.aside !== undefined) return Promise.reject(shards.aside);
     return Promise.resolve({ cluster, ancestors: ancestorsOf(shards.of(0).machine), map: toStoredMap(shards.map) });
   }
 
   async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
     const { shards } = this.#options;
+    this.#requireWell();
     await this.#appliedTail(shard);
     const replica = this.#replica(shard);
     const { checkpointer } = shards.of(shard).parts;
@@ -139,7 +144,18 @@ export class NodeBackupSource implements FollowedCluster {
     if (this.#options.shards.map.hasEnded(shard)) throw mergedAway(shard);
   }
 
+  /** The replica of a node that stands aside may be stuck, so its readers have to turn to another one. */
+  #requireWell(): void {
+    const { aside } = this.#options.shards;
+    if (aside !== undefined) throw aside;
+  }
+
   #replica(shard: number): Replica {
+    this.#requireWell();
+    return this.#anyReplica(shard);
+  }
+
+  #anyReplica(shard: number): Replica {
     this.#requirePresent(shard);
     const { shards } = this.#options;
     const found = shards.hasReplica(shard) ? shards.find(shard) : undefined;
@@ -150,14 +166,17 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   /** Waits until this node has applied everything that was acknowledged before the call. */
-  async #appliedTail(shard: number): Promise<void> {
+  async #appliedTail(shard: number, replica = (): Replica => this.#replica(shard)): Promise<void> {
     this.#requirePresent(shard);
-    const log = this.#options.logOf(shard);
-    const { tail } = await log
+    const { logOf, clock } = this.#options;
+    const asked = logOf(shard)
       .tail()
       .catch((error: unknown) => Promise.reject(withSubject(`shard ${shard}`, error) as Error));
-    const hasAll = (): boolean => this.#replica(shard).nextPosition >= tail;
-    if (!(await waitUntil(this.#options.clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);
+    // A hung disk can hold up the answer too.
+    while ((await withTimeout(clock, tailCheckMs, asked)) === undefined) replica();
+    const { tail } = await asked;
+    const hasAll = (): boolean => replica().nextPosition >= tail;
+    if (!(await waitUntil(clock, { timeoutMs, pollMs: checkIntervalMs }, hasAll))) throw stalled(shard);
   }
 
   /** Writes ticks until the shard's log time is after `pastMs`. Rejects with OVERLOADED if that takes too long. */

@@ -8,6 +8,7 @@ import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
 import type { Scrubber } from "@quipu/store";
 import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
+import { nodeNumbered } from "../topology/node-registry.ts";
 import type { Published } from "../topology/published.ts";
 import { mayPublish, publishedOf, uploadsInUse } from "../topology/publishing.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -125,7 +126,9 @@ export class CheckpointPublisher {
       tracked.collected = published;
     }
     this.#scrubIfDue(shard, published, tracked);
-    const isTaken = uploader !== undefined && clock.monotonicMs() - tracked.seenMs < uploadMsMax;
+    // The disk of a node that stands aside may hang.
+    const isGoingOn = uploader !== undefined && nodeNumbered(topology.registry, uploader)?.process?.isAside !== true;
+    const isTaken = isGoingOn && clock.monotonicMs() - tracked.seenMs < uploadMsMax;
     if (!isTaken && this.#isDue(replica, published, tracked)) await this.#publish(shard, replica, upload + 1, tracked);
   }
 

@@ -419,6 +419,11 @@ export class NodeShards implements ShardSet {
     return this.hasReplica(shard) && this.#shards.get(shard)?.isLeaderless === true;
   }
 
+  /** The error for clients while the node is sick or full. */
+  get aside(): QuipuError | undefined {
+    return this.#options.common.gate?.aside;
+  }
+
   /**
    * True if the node can serve. Replicas that are still copying their state are ignored, since other nodes serve for
    * them. So are replicas that failed on a record, unless all shards did: such a failure may last, and may happen on
@@ -524,8 +529,9 @@ export class NodeShards implements ShardSet {
             parts.replica === undefined ? [] : [[shard, parts.replica.machine]],
           ),
         ),
-      // A replica without a leader may be cut off, and its readers would never know.
-      isServing: (shard) => this.hasReplica(shard) && this.of(shard).isServing && !this.isLeaderless(shard),
+      // A replica without a leader may be cut off, and that of a sick node may be stuck. Its readers would never know.
+      isServing: (shard) =>
+        this.hasReplica(shard) && this.of(shard).isServing && !this.isLeaderless(shard) && this.aside === undefined,
       failpoint: common.failpoint,
     });
     const peers = {

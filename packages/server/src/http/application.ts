@@ -57,8 +57,8 @@ export interface ApplicationOptions {
   readonly allowedHosts?: () => readonly string[];
   /** True while the node has loaded its state, but does not yet know who may read it. */
   readonly isClosed?: () => boolean;
-  /** Returns the error for clients while the node has dropped out, and so does not learn of revoked tokens. */
-  readonly droppedOut?: () => QuipuError | undefined;
+  /** Returns the error for clients while the node is sick or full, and so may not learn of revoked tokens. */
+  readonly aside?: () => QuipuError | undefined;
   /** Returns the cluster whose data the node serves, once it knows that. */
   readonly lineage?: () => Lineage | undefined;
   /** If set, clients have to use TLS. */
@@ -192,10 +192,10 @@ function refusalOfCluster({ headers }: FastifyRequest, options: ApplicationOptio
 }
 
 function refusalWhileClosed({ url }: FastifyRequest, options: ApplicationOptions): QuipuError | undefined {
-  const droppedOut = options.droppedOut?.();
-  if (droppedOut === undefined && options.isClosed?.() !== true) return undefined;
+  const aside = options.aside?.();
+  if (aside === undefined && options.isClosed?.() !== true) return undefined;
   if (openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
-  return droppedOut ?? new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
+  return aside ?? new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
 }
 
 /** The paths that report what a node is waiting for, and so stay open while it is closed. */

@@ -109,6 +109,7 @@ export const lockRoutes: readonly Route[] = [
         handler,
         clock,
         onLeave: (left: () => void) => onLeave(reply.raw, left),
+        aside: () => node.aside?.(),
         mayLock: (name: Uint8Array) => node.users.renewed(userOf(request))?.mayWrite(name) === true,
       };
       const once = header === undefined ? undefined : onceOf(parseIdempotencyKey(header));

@@ -6,7 +6,7 @@
  * also answers the waiter, so nobody polls. If a node or a shard fails meanwhile, the wait is resumed with the same
  * place in the queue.
  */
-import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { defaultLimits, type OnceCommand, type Operation, type OutcomeValue } from "@quipu/state";
 import { errorOf } from "../common/outcome-values.ts";
@@ -20,6 +20,8 @@ export interface LockClient {
   readonly onLeave: (left: () => void) => () => void;
   /** False if the user was removed during the wait, or has lost the right to this lock. */
   readonly mayLock: (name: Uint8Array) => boolean;
+  /** Returns the error for clients while the node is sick or full. */
+  readonly aside: () => QuipuError | undefined;
 }
 
 /** True if the command may have to wait for the lock. */
@@ -29,6 +31,8 @@ export function isWaitingLock(operation: Operation): operation is TakeLock {
 
 /** The pause between two attempts while the log accepts no commands. */
 const outagePauseMs = 100;
+/** The interval at which a waiter checks that its node has not stepped aside. */
+const asideCheckMs = 500;
 
 /**
  * Resolves to the fencing token, or to undefined if the wait timed out. A client that disconnects leaves the wait
@@ -100,7 +104,7 @@ async function untilHeld(client: LockClient, contender: LockContender, hasLeft: 
   let answeredMs = clock.monotonicMs();
   while (!hasLeft()) {
     try {
-      const { outcome } = await submit(handler, { type: "awaitLock", ...contender });
+      const { outcome } = await unlessAside(client, submit(handler, { type: "awaitLock", ...contender }));
       answeredMs = clock.monotonicMs();
       if (!client.mayLock(contender.key)) {
         // The handler still has the user's old rights, so it can unlock. If that fails, the place in the queue or the
@@ -116,11 +120,25 @@ async function untilHeld(client: LockClient, contender: LockContender, hasLeft: 
       if (error.code === "NOT_PERMITTED") throw error;
       // After this time, the place in the queue has expired.
       const isLate = clock.monotonicMs() > answeredMs + defaultLimits.lockAbsenceMs;
-      if (isLate || error.code === "SHUTTING_DOWN") throw doubtful(contender.token, error);
+      const isOver = isLate || error.code === "SHUTTING_DOWN" || client.aside() !== undefined;
+      if (isOver) throw doubtful(contender.token, error);
       await sleep(clock, outagePauseMs);
     }
   }
   return false;
+}
+
+/** A sick node may never answer, and the client has only seconds to claim its place at another one. */
+async function unlessAside<Answer extends object>(
+  { clock, aside }: LockClient,
+  answer: Promise<Answer>,
+): Promise<Answer> {
+  for (;;) {
+    const answered = await withTimeout(clock, asideCheckMs, answer);
+    if (answered !== undefined) return answered;
+    const refusal = aside();
+    if (refusal !== undefined) throw refusal;
+  }
 }
 
 function doubtful(token: number, cause: QuipuError): QuipuError {

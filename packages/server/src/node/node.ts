@@ -133,21 +133,21 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const servers: { close(): Promise<void> }[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
-  const [events, { history }, droppedOut] = [eventsOf(runtime, clock), outlets, () => gate.full];
+  const [events, { history }, aside] = [eventsOf(runtime, clock), outlets, () => gate.aside];
   const openHttp = async (): Promise<void> => {
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);
-    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes, droppedOut };
+    const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes, aside };
     servers.push(await startHttpServer({ ...options, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health
   // checks would kill a node that does not answer.
   const resp = await openRespServers({
-    ...{ runtime, configuration, shared, clients, history, events, clock, droppedOut },
+    ...{ runtime, configuration, shared, clients, history, events, clock, aside },
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });
-  [endPinned, onAside] = [resp.endPinned, resp.endConnections];
+  [endPinned, onAside] = [resp.endPinned, () => endClients(resp, events, gate)];
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   runtime.announce(endpoints, false);
@@ -201,6 +201,12 @@ function stopOf(
       log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
     },
   };
+}
+
+/** Sends the clients of a node that has stepped aside to the others. */
+function endClients(resp: RespServers, events: KeyEvents, { aside }: WriteGate): void {
+  resp.endConnections();
+  if (aside !== undefined) events.close(aside);
 }
 
 function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {

@@ -22,7 +22,7 @@ export interface RespServersSetup {
   /** Undefined if the node has no archive. */
   readonly history: HistoryReader | undefined;
   readonly events: KeyEvents;
-  readonly droppedOut: NonNullable<RespServerOptions["droppedOut"]>;
+  readonly aside: NonNullable<RespServerOptions["aside"]>;
   /** Called for each port as soon as it is open, so that it is closed even if the other one fails. */
   readonly onOpen: (server: RespServer) => void;
 }
@@ -40,13 +40,13 @@ export interface RespServers {
 
 /** Opens both RESP ports. Clients are told to wait until {@link RespServers.serve} is called. */
 export async function openRespServers(setup: RespServersSetup): Promise<RespServers> {
-  const { runtime, configuration, history, events, droppedOut } = setup;
+  const { runtime, configuration, history, events, aside } = setup;
   const { respPort, clusterPort, tls } = configuration;
   const options: RespServerOptions = {
     tls,
     version,
     loading: () => waitingForOf(runtime.status()) ?? "its state",
-    droppedOut,
+    aside,
     clients: setup.clients,
     lineage: () => runtime.lineage,
     history,

@@ -583,9 +583,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#input = "running";
     this.#waits &= ~waitsFor.loading;
     this.#reading.beginTurn();
-    const { cluster, settings, droppedOut } = this.server;
-    this.#isWatchful =
-      (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands || droppedOut !== undefined;
+    const { cluster, settings, aside } = this.server;
+    this.#isWatchful = (cluster !== undefined && !cluster.isWhole) || settings.notesFastCommands || aside !== undefined;
     let isBlocked = false;
     try {
       isBlocked = !this.#work();

@@ -147,7 +147,7 @@ function check(
   refuseAmongMessages(connection, entry);
   redirectWhereNotServed(connection, entry, args);
   refuseWhileLoading(connection, entry);
-  refuseWhileOut(connection, entry);
+  refuseWhileAside(connection, entry);
   return entry;
 }
 
@@ -179,11 +179,11 @@ function waitsUntilLoaded({ server }: RespConnection, { name }: CommandEntry, ar
   return name === "hello" || (server.users.areRequired && !server.users.isAdminToken(textAt(args, args.length - 1)));
 }
 
-/** A node that has dropped out answers only handshakes, probes, and questions about itself and the other nodes. */
-function refuseWhileOut({ server: { droppedOut } }: RespConnection, entry: CommandEntry): void {
-  if (droppedOut === undefined) return;
+/** A sick or full node answers only handshakes, probes, and questions about itself and the other nodes. */
+function refuseWhileAside({ server: { aside } }: RespConnection, entry: CommandEntry): void {
+  if (aside === undefined) return;
   const isHarmless = hasFlag(entry, "loading") || entry.name === "ping" || entry.name.startsWith("cluster|");
-  if (!isHarmless || hasFlag(entry, "admin") || hasFlag(entry, "pubsub")) throw new Refusal(failureText(droppedOut));
+  if (!isHarmless || hasFlag(entry, "admin") || hasFlag(entry, "pubsub")) throw new Refusal(failureText(aside));
 }
 
 /**

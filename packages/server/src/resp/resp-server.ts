@@ -49,8 +49,8 @@ export interface RespServerOptions {
    * Set if the node does not serve yet; returns what it waits for. Until {@link RespServer.serve}, clients get LOADING.
    */
   readonly loading?: () => string;
-  /** Returns the error for clients while the node has dropped out, and so does not learn of revoked tokens. */
-  readonly droppedOut?: () => QuipuError | undefined;
+  /** Returns the error for clients while the node is sick or full, and so may not learn of revoked tokens. */
+  readonly aside?: () => QuipuError | undefined;
 }
 
 export interface RespServerSetup {
@@ -188,8 +188,8 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     return this.#loading?.();
   }
 
-  get droppedOut(): QuipuError | undefined {
-    return this.#setup.options?.droppedOut?.();
+  get aside(): QuipuError | undefined {
+    return this.#setup.options?.aside?.();
   }
 
   serve(replica: RequestHandler): void {

@@ -11,8 +11,6 @@ type PrimaryLink = NoticeOptions["link"];
 interface LinkedNode {
   readonly backup: FollowedCluster | undefined;
   readonly promotion: PromotionWatch | undefined;
-  /** True if a server would refuse the request, because its node has dropped out. */
-  readonly hasDroppedOut?: boolean;
   serves(shard: number): boolean;
   hasMerged(shard: number): boolean;
 }
@@ -96,9 +94,7 @@ export class ClusterLink implements PrimaryLink {
     const host = this.#chosen.get(shard) ?? serving[random.below(Math.max(1, serving.length))];
     if (host !== undefined) this.#chosen.set(shard, host);
     try {
-      return await this.#ask(host, ({ backup, hasDroppedOut }) =>
-        backup && hasDroppedOut !== true ? read(backup) : undefined,
-      );
+      return await this.#ask(host, ({ backup }) => backup && read(backup));
     } catch (error) {
       this.#chosen.delete(shard);
       throw error;

@@ -252,10 +252,6 @@ export class WholeNode implements NodeUnderTest {
     return { ready, engine, overloaded, cluster, shards } as Partial<Record<keyof NodeStatus, unknown>> as NodeStatus;
   }
 
-  get hasDroppedOut(): boolean {
-    return this.#gate.full !== undefined;
-  }
-
   get hasInstalledSnapshot(): boolean {
     return (this.#node?.openShard?.status.snapshotsInstalled ?? 0) > 0;
   }

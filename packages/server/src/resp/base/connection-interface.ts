@@ -132,8 +132,8 @@ export interface ServerServices {
   readonly replica: RequestHandler;
   /** The reason why the node cannot serve yet. Undefined once it serves. */
   readonly loading: string | undefined;
-  /** The error for clients while the node has dropped out. */
-  readonly droppedOut: QuipuError | undefined;
+  /** The error for clients while the node is sick or full. */
+  readonly aside: QuipuError | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: RespServerLimits;

@@ -31,6 +31,7 @@ export function replyWithLock(
   const lockClient = {
     handler: user === undefined ? server.replica : namingHandler(authorizingHandler(server.replica, user), user),
     mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
+    aside: () => server.aside,
     clock: server.clock,
     onLeave: (left: () => void) => connection.onLeave(left),
   };

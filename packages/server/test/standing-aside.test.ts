@@ -1,7 +1,8 @@
-/** A node that has dropped out does not learn of revoked tokens, so it answers only what monitoring needs. */
+/** A sick or full node may not learn of revoked tokens, so it answers only what monitoring needs. */
 import { QuipuError } from "@quipu/core";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
+import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test, vi } from "vitest";
 
 const full = new QuipuError("NOT_READY", "the disk of this node is full; use another node");
@@ -10,7 +11,7 @@ test("over HTTP, it refuses operators until it is back", async () => {
   let refusal: QuipuError | undefined = full;
   const operate = vi.fn<() => Promise<{ text: string }>>(() => Promise.resolve({ text: "done" }));
   const { replica } = await openTestServer();
-  const http = await testApplication(replica, undefined, undefined, { operate, droppedOut: () => refusal });
+  const http = await testApplication(replica, undefined, undefined, { operate, aside: () => refusal });
   afterTest(() => http.application.close());
   const remove = () => http.send("POST", "/v1/cluster/requests", { type: "remove", name: "n2" });
   for (const reply of [await remove(), await http.send("GET", "/v1/users")])
@@ -24,7 +25,7 @@ test("over HTTP, it refuses operators until it is back", async () => {
 
 test("over RESP, it refuses stale reads and the commands of admins until it is back", async () => {
   let refusal: QuipuError | undefined;
-  const { client } = await openTestServer({ droppedOut: () => refusal });
+  const { client } = await openTestServer({ aside: () => refusal });
   const raw = await client();
   await raw.ask("INCRBY a 7");
   expect(await raw.ask("Q.READMODE stale")).toContain("OK");
@@ -35,4 +36,17 @@ test("over RESP, it refuses stale reads and the commands of admins until it is b
   expect(await raw.ask("INFO server")).toContain("# Server");
   refusal = undefined;
   expect(await raw.ask("GET a")).toContain("7");
+});
+
+test("a client that waits for a lock is sent away in time to keep its place", async () => {
+  let refusal: QuipuError | undefined;
+  const { client } = await openTestServer({ aside: () => refusal });
+  const [holder, waiter] = [await client(), await client()];
+  await holder.ask("Q.LOCK job 30000");
+  const waited = waiter.ask("Q.LOCK job 30000 WAIT 3000");
+  await until(async () => (await holder.ask("Q.LOCKS")).includes("waiting"));
+  refusal = full;
+  expect(await waited).toMatch(/^-INDOUBT .* token 2 .*use another node/);
+  refusal = undefined;
+  expect(await holder.ask("Q.LOCKS")).toContain("waiting");
 });

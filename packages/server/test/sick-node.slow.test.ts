@@ -1,0 +1,67 @@
+/** A complete node whose disk hangs keeps no client. */
+import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { NodeDisk } from "@quipu/platform/ports/node-disk";
+import { silentLog } from "@quipu/platform/process/log";
+import { freePorts } from "@quipu/processes";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { expect, onTestFinished, test } from "vitest";
+import { loadConfiguration } from "../src/config/load.ts";
+import { openNode, type QuipuServer } from "../src/node/node.ts";
+
+/** Opens a node of a cluster whose commits wait for `hang`. */
+function open(
+  index: number,
+  peerPorts: readonly number[],
+  hang: () => Promise<void> | undefined,
+): Promise<QuipuServer> {
+  const flags = {
+    ...{ data: temporaryDirectory(), name: `n${index + 1}`, "resp-port": 0, "peer-port": peerPorts[index] },
+    "cluster-secret": "a secret of more than sixteen bytes",
+    "cluster-peers": peerPorts.map((port, at) => `n${at + 1}=127.0.0.1:${port}`).join(),
+  };
+  const openDisk = (directory: string): NodeDisk => {
+    const disk = new NodeDisk(directory);
+    const openFile = disk.open.bind(disk);
+    disk.open = async (...parameters) => {
+      const file = await openFile(...parameters);
+      const writeAndSync = file.writeAndSync.bind(file);
+      file.writeAndSync = (bytes, position) => Promise.resolve(hang()).then(() => writeAndSync(bytes, position));
+      return file;
+    };
+    return disk;
+  };
+  return openNode({
+    ...{ configuration: loadConfiguration({ flags, environment: {} }), log: silentLog },
+    ports: { clock: new NodeClock(), openDisk },
+    onFatal: (error) => expect.unreachable(String(error)),
+  });
+}
+
+function ask({ endpoints }: QuipuServer, target: string): Promise<Response> {
+  return fetch(`http://127.0.0.1:${endpoints.http.port}${target}`);
+}
+
+test("it ends its event streams and refuses operators, because it would not learn of revoked tokens", async () => {
+  const peerPorts = await freePorts(3);
+  let hung: Promise<void> | undefined;
+  let cure = (): void => undefined;
+  const nodes = await Promise.all([
+    open(0, peerPorts, () => hung),
+    open(1, peerPorts, () => undefined),
+    open(2, peerPorts, () => undefined),
+  ]);
+  onTestFinished(async () => {
+    cure();
+    await Promise.all(nodes.map((node) => node.close()));
+  });
+  const [sick, well] = nodes;
+  const events = (await ask(sick, "/v1/events?key=a")).text();
+  hung = new Promise((resolve) => (cure = resolve));
+  const countAndAsk = async (): Promise<string> => {
+    await ask(well, "/incr/a").then((reply) => reply.text());
+    return await (await ask(sick, "/v1/users")).text();
+  };
+  await expect.poll(countAndAsk, { timeout: 30_000, interval: 100 }).toContain("use another node");
+  expect(await events).toMatch(/event: end\n.*the disk of this node has not finished a sync/);
+  expect((await ask(sick, "/v1/cluster")).status).toBe(200);
+}, 60_000);
