@@ -3,7 +3,7 @@ import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import type { Command, OutcomeValue } from "@quipu/state";
-import { describe, expect, onTestFinished, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { lostShards } from "../src/peers/node-report.ts";
 import { bytesOf } from "./counting.ts";
 import { askToRecover, fiveNodes, lose, placeShard, recover, write } from "./lost-shards.ts";
@@ -357,4 +357,24 @@ test("a survivor with unnoticed damage in a file of counters is recovered from i
   host.disk.flipBit(`store/${file?.name}`, 8 * 20);
   await recover(cluster);
   expect(await cluster.count(3, key)).toBe("1:2");
+});
+
+test("if the survivor cannot load its files, the operator is told how to use another copy", async () => {
+  const cluster = await fiveNodes();
+  const [key, host] = [cluster.keyOf(1), cluster.host(3)];
+  expect(await cluster.count(3, key)).toBe("1:1");
+  await cluster.result(host.up.checkpoint());
+  await lose(cluster, 4, 5);
+  const [file] = (await host.store.manifest(1))?.files ?? [];
+  // The damage arises after the replica has checked its files for the last time.
+  const { checkpointer = expect.fail() } = host.up.openShards?.of(1).parts ?? {};
+  vi.spyOn(checkpointer, "verifyCounters").mockResolvedValue(undefined);
+  host.disk.flipBit(`store/${file?.name}`, 8 * 20);
+  expect(await askToRecover(cluster, 1, true)).toContain("To use another copy, stop n3 and repeat this command");
+  void cluster.start(4);
+  await cluster.run(3_000);
+  await lose(cluster, 3);
+  expect(await askToRecover(cluster, 1, true)).toContain("has one replica, on n4");
+  await cluster.until(() => cluster.serving(1).includes(4));
+  expect(await cluster.count(1, key)).toBe("1:2");
 });

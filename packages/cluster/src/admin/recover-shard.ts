@@ -47,7 +47,7 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
     await admin.waitFor(untilMs, `shard ${shard} is being recovered`, () =>
       topology.placementOf(shard).recovery === undefined || topology.map?.hasEnded(shard) === true
         ? undefined
-        : `${name} is storing its state; if that fails, quipu status says why`,
+        : `${name} is storing its state; if that fails, quipu status says why. To use another copy, stop ${name} and repeat this command`,
     );
     const next = topology.planning.isPaused
       ? `The planner is off, so add the other replicas yourself: quipu shards move ${shard} --to ${name},…`
