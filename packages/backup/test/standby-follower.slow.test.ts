@@ -2,7 +2,7 @@
 import { ClusterHandler } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
-import type { RequestHandler } from "@quipu/shard";
+import { ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { locationOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
@@ -151,11 +151,12 @@ class Replica {
     return await Replica.on(new Stored(await backUp(cluster, 2)), cluster);
   }
 
-  static async on(stored: Stored, cluster: PlacedCluster): Promise<Replica> {
+  static async on(stored: Stored, cluster: PlacedCluster, monitor?: ControllerMonitor): Promise<Replica> {
     const link = new Link(cluster);
     const follower: StandbyFollower = await during(
       cluster,
       StandbyFollower.load(stored, {
+        monitor,
         source: link,
         sink: stored,
         store: storeOn(new SimulatedDisk({ random: new SeededRandom(6), complete: queueMicrotask })),
@@ -563,6 +564,22 @@ describe("what a standby cluster has stored", () => {
     // The earlier write does not bring back its older moment.
     await cluster.run(2_000);
     await expectAll(replica);
+  });
+
+  test("is reported while the disk hangs", async () => {
+    const cluster = await clusterOf(1);
+    const monitor = new ControllerMonitor(cluster.clock, () => undefined);
+    const replica = await Replica.on(new Stored(await backUp(cluster, 2)), cluster, monitor);
+    let cure = (): void => undefined;
+    const hung = new Promise<void>((resolve) => (cure = resolve));
+    replica.stored.disk = () => hung;
+    await addToAll(cluster);
+    await cluster.run(6_000);
+    const lastError = expect.stringContaining("check that disk") as unknown;
+    expect(monitor.status).toMatchObject([{ needsAttention: true, lastError }]);
+    cure();
+    await cluster.run(20_000);
+    expect(monitor.status).toMatchObject([{ needsAttention: false }]);
   });
 
   test("has no gap after a write has failed", async () => {

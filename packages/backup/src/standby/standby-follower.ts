@@ -47,6 +47,8 @@ const confirmMs = 400;
 const awayPauseMs = 1_000;
 /** The interval at which fetched records are stored. */
 const storeMs = 1_000;
+/** The disk counts as hung if storing them takes this long. */
+const hungMs = 4_000;
 /** Fetched records beyond this size are stored immediately. This happens when the standby is far behind. */
 const fetchedBytesMax = 8 * 1024 * 1024;
 
@@ -470,7 +472,14 @@ export class StandbyFollower implements ShardSet {
   }
 
   #store(): Promise<void> {
-    return this.#fetched.store(() => (this.#hasFailedInChunk ? undefined : this.#reaches()));
+    const { clock } = this.#options;
+    const text = "the disk does not finish storing the changes, and a promotion needs them: check that disk";
+    const alarm = (): void => {
+      this.#storing?.alarm(text);
+      cancel = clock.setTimer(storeMs, alarm);
+    };
+    let cancel = clock.setTimer(hungMs, alarm);
+    return this.#fetched.store(() => (this.#hasFailedInChunk ? undefined : this.#reaches())).finally(() => cancel());
   }
 
   #reaches(): readonly ArchiveReach[] {
