@@ -3,7 +3,16 @@
  * cluster.
  */
 import { createHash } from "node:crypto";
-import { existsSync, readdirSync, readFileSync, renameSync, rmSync, statSync, symlinkSync } from "node:fs";
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import path from "node:path";
 import { isWhole, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
@@ -126,3 +135,29 @@ test("a directory without a cluster is refused with a reason, and no directory i
   expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("is no data directory") as unknown });
   expect([missing, `${missing}.new`].filter(existsSync)).toEqual([]);
 });
+
+test(
+  "two of three logs are damaged: the nodes say how to go on, and nothing is lost",
+  { timeout: 120_000 },
+  async () => {
+    const cluster = await LocalCluster.start({ directory: path.join(root, "damaged"), nodes: 3 });
+    clusters.push(cluster);
+    const [n1, n2, n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
+    for (let count = 1; count <= 20; count++) await answers(n3, "INCR orders", `:${count}\r\n`);
+    await cluster.stop("SIGTERM");
+    for (const { dataDirectory } of [n1, n2]) {
+      const file = path.join(dataDirectory, "wal", "wal-000000000001");
+      writeFileSync(file, readFileSync(file).fill(0xff, 2_048, 3_072));
+    }
+    for (const { server } of cluster.nodes) server.restart().catch(() => undefined);
+    const reply = (): Promise<unknown> => RawConnection.askOnce(n1.server.respPort, "GET", "orders").catch(String);
+    const advice = { text: expect.stringContaining("use quipu cluster recover on another one") as unknown };
+    await expect.poll(reply, { timeout: wholeMsMax }).toMatchObject(advice);
+    await cluster.stop("SIGTERM");
+    const old = `${n3.dataDirectory}.old`;
+    renameSync(n3.dataDirectory, old);
+    expect((await runCli(["cluster", "recover", "--from", old, "--data", n3.dataDirectory])).code).toBe(0);
+    await n3.server.restart();
+    await answers(n3, "INCR orders", ":21\r\n");
+  },
+);
