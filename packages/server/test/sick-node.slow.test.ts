@@ -43,10 +43,10 @@ function ask({ endpoints }: QuipuServer, target: string): Promise<Response> {
 
 test("it ends its event streams and refuses operators, because it would not learn of revoked tokens", async () => {
   const peerPorts = await freePorts(3);
-  let hung: Promise<void> | undefined;
+  const disk: { hung?: Promise<void> } = {};
   let cure = (): void => undefined;
   const nodes = await Promise.all([
-    open(0, peerPorts, () => hung),
+    open(0, peerPorts, () => disk.hung),
     open(1, peerPorts, () => undefined),
     open(2, peerPorts, () => undefined),
   ]);
@@ -56,7 +56,7 @@ test("it ends its event streams and refuses operators, because it would not lear
   });
   const [sick, well] = nodes;
   const events = (await ask(sick, "/v1/events?key=a")).text();
-  hung = new Promise((resolve) => (cure = resolve));
+  disk.hung = new Promise((resolve) => (cure = resolve));
   const countAndAsk = async (): Promise<string> => {
     await ask(well, "/incr/a").then((reply) => reply.text());
     return await (await ask(sick, "/v1/users")).text();
