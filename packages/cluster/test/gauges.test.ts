@@ -1,8 +1,10 @@
 /** The gauges of a node's health tell a sickness from distance, load and single accidents. */
 import type { PeerStatus } from "@quipu/core";
 import { describe, expect, test } from "vitest";
+import { HealthWatch, type HealthWatchOptions } from "../src/health/health-watch.ts";
 import { LinkDelays } from "../src/health/link-delays.ts";
 import { ProcessPauses } from "../src/health/process-pauses.ts";
+import type { NodeReport } from "../src/peers/node-report.ts";
 
 describe("a process", () => {
   /** Returns true if it ever lags. `resumesAt` gives the time at which a timer that is due really fires. */
@@ -65,4 +67,32 @@ describe("a network", () => {
     ["that stalls once", (nowMs: number) => both(nowMs >= 5_000 && nowMs < 7_000 ? nowMs - 4_500 : 1), 0, false],
     ["of a busy process", (nowMs: number) => both(nowMs < 5_000 ? 1 : 200), 100, false],
   ])("%s", (_, roundTripsMs, pauseMs, expected) => expect(isBad(roundTripsMs, pauseMs)).toBe(expected));
+});
+
+describe("a connection to the datastore", () => {
+  /** Returns true if it ever lags. The process is busy for each whole turn of its event loop. */
+  async function isSlow(readMs: number, turnMs: number): Promise<boolean> {
+    let [nowMs, timer] = [0, { dueMs: Infinity, callback: (): void => undefined }];
+    const setTimer = (delayMs: number, callback: () => void): void =>
+      void (timer = { dueMs: nowMs + delayMs, callback });
+    const options = { clock: { monotonicMs: () => nowMs, setTimer }, machine: { cpuMs: () => nowMs } };
+    const watch = new HealthWatch({ ...options, node: () => undefined } as unknown as HealthWatchOptions);
+    watch.check({ peers: [], othersNow: [{} as NodeReport] });
+    for (let end = (): void => undefined; nowMs < 8_000; nowMs += turnMs) {
+      if (timer.dueMs <= nowMs) timer.callback();
+      if (watch.report.lagMs !== undefined) return true;
+      if (nowMs % readMs !== 0) continue;
+      end();
+      await Promise.resolve();
+      void watch.datastoreReads.time(new Promise<void>((resolve) => (end = resolve)));
+    }
+    return false;
+  }
+
+  test.each([
+    ["that is slow", 600, 10, true],
+    ["of a busy process", 600, 200, false],
+    ["of a very busy process", 1_200, 400, false],
+    ["that hangs in a very busy process", 8_000, 1_000, true],
+  ])("%s", async (_, readMs, turnMs, expected) => expect(await isSlow(readMs, turnMs)).toBe(expected));
 });

@@ -13,7 +13,7 @@ import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeContext } from "../peers/node-context.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import { CallTimes } from "./call-times.ts";
-import { laggingMs, type Reading } from "./gauge.ts";
+import { laggingMs, type Reading, slowMs } from "./gauge.ts";
 import { LinkDelays } from "./link-delays.ts";
 import { ProcessPauses } from "./process-pauses.ts";
 import { probeDisk } from "./timed-disk.ts";
@@ -42,6 +42,8 @@ const calmMsMax = 300_000;
 const backoffResetMs = 300_000;
 /** The delay of a datastore that refuses the node's connections. */
 const unreachableMs = 1_000_000;
+/** A read of the datastore takes up to so many turns of the event loop, which are long in a busy process. */
+const turnsPerRead = 4;
 
 interface Lag extends Sickness {
   readonly delayMs: number;
@@ -153,8 +155,12 @@ export class HealthWatch {
     if (part === "process") return this.#pauses?.reading;
     if (part === "network") return this.#links.reading;
     const problem = this.#options.node()?.logProblem;
-    if (problem === undefined) return this.datastoreReads.reading;
-    return { delayMs: unreachableMs, lag: `has failed: ${problem.slice(0, 200)}`, isHung: true };
+    if (problem !== undefined)
+      return { delayMs: unreachableMs, lag: `has failed: ${problem.slice(0, 200)}`, isHung: true };
+    const { reading } = this.datastoreReads;
+    if (reading === undefined || reading.isHung === true) return reading;
+    const { delayMs } = reading;
+    return delayMs - turnsPerRead * (this.#pauses?.longestMs ?? 0) >= slowMs ? reading : { delayMs };
   }
 
   /** A starved process makes all other parts seem slow, so it comes first. */
