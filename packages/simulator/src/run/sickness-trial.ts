@@ -48,6 +48,7 @@ export class SicknessTrial {
   readonly #options: SicknessTrialOptions;
   #well: readonly ClusterHost[];
   #sick: readonly ClusterHost[] = [];
+  #sickIncarnation: ClusterHost["incarnation"] | undefined;
   #writers: readonly Writer[] = [];
   #part: "starting" | "healthy" | "falling sick" | "sick" = "starting";
   #sinceMs: number;
@@ -152,6 +153,7 @@ export class SicknessTrial {
     const hosts = shuffled(this.#well, random);
     const count = sickness === "hung disk" && random.chance(1, 2) ? hosts.length - 1 : 1;
     [this.#sick, this.#well] = [hosts.slice(0, count), hosts.slice(count)];
+    this.#sickIncarnation = this.#sick[0]?.incarnation;
     const status = this.#well[0]?.process?.status;
     const isCopied = status?.shards.every(({ chain }) => chain.at(-1)?.engine !== "local") === true;
     this.#isSpare =
@@ -197,6 +199,8 @@ export class SicknessTrial {
     if (this.#part !== "sick") return;
     const alarm = this.#alarm();
     check(!this.#lasts(alarm), "false-status", () => `${what}: ${alarm}`);
+    // In a datastore, a starved node may be evicted. A new node then begins on its host, and needs its own seconds.
+    if (this.#sick[0]?.incarnation !== this.#sickIncarnation) return;
     for (const host of this.#well) {
       const { nodes = [], shards = [] } = host.process?.status?.cluster ?? {};
       const isCounted = nodes.some(({ name, isReady }) => name === this.#sickNames && isReady);
