@@ -17,7 +17,10 @@ export interface PlannedNode {
    * size 1.
    */
   readonly labels: Readonly<Record<string, string>>;
+  /** False if it is down, sick or full, or has not begun to serve. */
   readonly isAlive: boolean;
+  /** True if it sends reports. Default: `isAlive`. */
+  readonly isReachable?: boolean;
   /** The time since `isAlive` last changed. */
   readonly sinceMs: number;
   /** True if the node is being drained, so that it can be shut down. */

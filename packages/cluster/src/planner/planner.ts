@@ -22,9 +22,9 @@ import { planSplit, planSplitForBalance } from "./splits.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
 export function planCluster(input: PlannerInput, settings: PlannerSettings = defaultPlannerSettings): Plan {
-  const alive = input.nodes.filter(({ isAlive }) => isAlive).length;
-  if (alive * 2 <= input.nodes.length) {
-    const text = `only ${alive} of ${input.nodes.length} nodes can be reached`;
+  const reachable = input.nodes.filter(({ isAlive, isReachable = isAlive }) => isReachable).length;
+  if (reachable * 2 <= input.nodes.length) {
+    const text = `only ${reachable} of ${input.nodes.length} nodes can be reached`;
     return { steps: [], remarks: [`nothing is moved, because ${text}: the others may have lost their network only`] };
   }
   const draft = new Draft(input, settings);

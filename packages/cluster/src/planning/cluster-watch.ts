@@ -26,7 +26,7 @@ const halfLifeMs = 20_000;
  * seconds.
  */
 const settlingMs = 10_000;
-/** The planner waits this long for a node that is starting. One that is stuck must not hold up the repairs of all shards. */
+/** The planner waits this long for a node that is starting. Then it plans as if the node were down. */
 const startingMsMax = 60_000;
 const mebibyte = 1024 * 1024;
 
@@ -66,7 +66,8 @@ export class ClusterWatch {
   sample(nowMs: number, { nodeRegistry, reports, shards, epochOf }: ClusterObservation): void {
     for (const { name } of nodeRegistry) {
       const report = reports.get(name);
-      const isAlive = report !== undefined && isWell(report);
+      // A node reports its work once it serves. So one that never gets that far is replaced too.
+      const isAlive = report?.work !== undefined && isWell(report);
       const watched = this.#nodes.get(name);
       // Nothing is known from before the first pass, so a node that is down counts as down from now on.
       if (watched?.isAlive !== isAlive) this.#nodes.set(name, { isAlive, sinceMs: nowMs });
@@ -99,21 +100,21 @@ export class ClusterWatch {
   observe(nowMs: number, observation: ClusterObservation): ObservedCluster | undefined {
     const { nodeRegistry, reports, draining } = observation;
     if (nodeRegistry.length === 0) return undefined;
-    const watchedOf = (name: string): Watched => this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
-    const starting = [...reports].flatMap(([name, report]) =>
-      report.work === undefined && isWell(report) ? name : [],
-    );
-    if (starting.some((name) => this.#nodes.has(name) && nowMs - watchedOf(name).sinceMs < startingMsMax))
-      return undefined;
+    const isAwaited = ([name, report]: readonly [string, NodeReport]): boolean => {
+      const watched = this.#nodes.get(name);
+      return isWell(report) && watched?.isAlive === false && nowMs - watched.sinceMs < startingMsMax;
+    };
+    if ([...reports].some(isAwaited)) return undefined;
     const nodes = nodeRegistry.map(({ name, node, labels = [] }) => {
-      const { isAlive, sinceMs } = watchedOf(name);
+      const { isAlive, sinceMs } = this.#nodes.get(name) ?? { isAlive: false, sinceMs: nowMs };
       const { work, shortage } = reports.get(name) ?? {};
       return {
         node,
         name,
         labels: Object.fromEntries(labels.map((label) => label.split("=", 2) as [string, string])),
         isAlive,
-        sinceMs: starting.includes(name) ? 0 : nowMs - sinceMs,
+        sinceMs: nowMs - sinceMs,
+        isReachable: reports.has(name),
         isDraining: draining.includes(node),
         isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,

@@ -130,7 +130,9 @@ export class PlannerDriver {
     if (seen === undefined) return undefined;
     // A removed node may keep running for a while.
     const members = membersOf(topology.members).map(nodeOf);
-    const nodes = seen.nodes.map((each) => (members.includes(each.node) ? each : { ...each, isAlive: false }));
+    const nodes = seen.nodes.map((each) =>
+      members.includes(each.node) ? each : { ...each, isAlive: false, isReachable: false },
+    );
     const map = presentMap();
     const nowMs = clock.monotonicMs();
     if (nodes.length !== this.#nodes.count) this.#nodes = { count: nodes.length, sinceMs: nowMs };

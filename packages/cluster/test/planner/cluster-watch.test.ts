@@ -14,11 +14,15 @@ function withStartingNode(report: Partial<NodeReport> = {}): ClusterObservation 
   };
 }
 
-test("the planner waits a minute for a node that starts, and then goes on and gives it nothing", () => {
+test("the planner waits a minute for a node that starts, and then plans as if it were down", () => {
   const [watch, observation] = [new ClusterWatch(), withStartingNode()];
   watch.sample(0, observation);
   expect(watch.observe(59_000, observation)).toBeUndefined();
-  expect(watch.observe(60_000, observation)?.nodes.map(({ sinceMs }) => sinceMs)).toEqual([60_000, 60_000, 0]);
+  expect(watch.observe(60_000, observation)?.nodes[2]).toMatchObject({
+    isAlive: false,
+    isReachable: true,
+    sinceMs: 60_000,
+  });
 });
 
 test("it does not wait for a node whose disk hangs at the start", () => {

@@ -466,6 +466,22 @@ describe("full nodes", () => {
     expect([cluster.shards.length, cluster.advance(1e9).remarks]).toEqual([17, []]);
   });
 
+  test("are replaced even if half of all nodes have dropped out", () => {
+    const cluster = new ToyCluster(6, 2);
+    cluster.take({
+      type: "place",
+      shard: 1,
+      nodes: [1, 2, 4],
+      expectedNodes: undefined,
+      isForBalance: false,
+      reason: "",
+    });
+    cluster.advance(1_000);
+    for (const node of [4, 5, 6]) cluster.lose(node, minuteMs);
+    for (const node of cluster.nodes.slice(3)) Object.assign(node, { isFull: true, isReachable: true });
+    expect(planCluster(cluster.picture).steps).toContainEqual(expect.objectContaining({ shard: 1, type: "place" }));
+  });
+
   test("a slot that no node can copy does not hold back the others", () => {
     const cluster = new ToyCluster(6, 1);
     cluster.fill(100 * mebibyte, 0);
