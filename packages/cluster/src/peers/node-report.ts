@@ -106,10 +106,13 @@ export const nodeReportSchema = z.object({
   /** The node's replicas that have stopped at a record. */
   stopped: z.array(stoppedReplicaSchema).max(shardsMax).optional(),
   /**
-   * The shards that this node leads and that have replicas on only some nodes, so that the other nodes cannot know the
-   * leader. Absent if there are none.
+   * The shard, the term and the leader for each of its groups that is on only some nodes. The other nodes cannot know
+   * these leaders.
    */
-  leads: pairs.optional(), // [shard, term]
+  leaders: z
+    .array(z.tuple([count, count, count]))
+    .max(shardsMax)
+    .optional(),
   /** The names of the nodes to which this node has a direct link. */
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */

@@ -253,9 +253,10 @@ export class ControlPlane {
       loads: this.#loads.perSecond,
       unserved: shards.map.shards.filter((each) => !isReady || shards.find(each)?.isServing !== true),
       stopped: stoppedReplicas(node),
-      leads: shards.map.shards.flatMap((each) => {
-        const { role, term } = node.leadershipOf(each);
-        return role === "leader" && node.placementOf(each).phase !== "everywhere" ? [[each, term] as const] : [];
+      leaders: shards.map.shards.flatMap((each) => {
+        const { leader, term } = node.leadershipOf(each);
+        const isPlaced = node.placementOf(each).phase !== "everywhere" && node.topology?.isInDatastore !== true;
+        return leader !== undefined && isPlaced ? [[each, term, leader] as const] : [];
       }),
       links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,

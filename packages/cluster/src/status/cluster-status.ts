@@ -260,10 +260,12 @@ export function leadershipOf(
   const known = node.leadershipOf(shard);
   if (known.leader !== undefined || node.placementOf(shard).phase === "everywhere") return known;
   let newest = known as Pick<typeof known, "leader" | "term">;
-  for (const { member, leads = [] } of reports) {
-    const led = leads.find(([number]) => number === shard);
-    if (led !== undefined && led[1] > newest.term)
-      newest = { leader: member as MemberId, term: led[1] as typeof known.term };
+  const all = [...reports];
+  // After a hand-over, the report of the old leader may come long before that of the new one.
+  for (const { leaders = [] } of all) {
+    const [, term = 0, leader] = leaders.find(([number]) => number === shard) ?? [];
+    if (term > newest.term && all.some(({ member, lost }) => member === leader && lost?.includes(shard) !== true))
+      newest = { leader: leader as MemberId, term: term as typeof known.term };
   }
   return newest;
 }
