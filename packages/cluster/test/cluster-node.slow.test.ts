@@ -317,7 +317,8 @@ describe("a disk that is lost or damaged", () => {
     await addMany(cluster, 1, 10);
     await trimAll(cluster, [1, 2, 3]);
     cluster.crash(2);
-    cluster.host(2).disk.overwrite("store/shard-0", 0, new TextEncoder().encode("what is this"));
+    for (const copy of [0, 4096])
+      cluster.host(2).disk.overwrite("store/shard-0", copy, new TextEncoder().encode("what is this"));
     void cluster.start(2);
     await cluster.until(() => cluster.host(2).up.isServing);
     expect(cluster.host(2).up.status).toMatchObject({ damage: undefined, identity: { generation: 0 } });

@@ -109,7 +109,7 @@ test("a backup that is restored into a new directory helps, as the refusal says"
   await node.close();
   rmSync(damaged, { recursive: true, force: true });
   copyDirectory(whole, damaged);
-  flipBit(path.join(damaged, "store/shard-0"));
+  truncateSync(path.join(damaged, "store/shard-0"), 20);
   expect(await start()).toContain("Restore a backup into a new data directory (quipu restore)");
   expect(await runCli(["restore", "--from", backups, "--data", restored])).toMatchObject({ code: 0 });
   expect(await start(restored)).toBe("whole");

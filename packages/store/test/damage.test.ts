@@ -4,6 +4,7 @@ import { QuipuError } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { assert, describe, expect, test } from "vitest";
+import { encodeManifestFile } from "../src/format/manifest.ts";
 import { blockHeadBytes, pathOf, u32At } from "../src/format/state-file.ts";
 import {
   decodeManifest,
@@ -83,7 +84,7 @@ describe.each([
 
   test("that the manifest has lost stops the start", async () => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifest({ ...manifest, [kind]: [], shard: 0 }));
+    await replace(disk, manifestPath, encodeManifestFile({ ...manifest, [kind]: [], shard: 0 }));
     expect(await corruptionOf(StoredShard.load(disk))).toContain("do not hold what was written");
   });
 
@@ -171,7 +172,7 @@ describe("a block of retained entries", () => {
 
 describe("a manifest", () => {
   test("with any flipped bit, or shortened anywhere, is refused", () => {
-    const bytes = sound.bytes(manifestPath);
+    const bytes = encodeManifest(manifest);
     for (let bit = 0; bit < 8 * bytes.length; bit += stride()) {
       const flipped = bytes.with(bit >>> 3, (bytes[bit >>> 3] as number) ^ (1 << (bit & 7)));
       expect(() => decodeManifest(flipped, "it")).toThrow("it is damaged");
@@ -180,6 +181,22 @@ describe("a manifest", () => {
     for (let size = 0; size < bytes.length - 1; size++) {
       expect(() => decodeManifest(bytes.subarray(0, size), "it")).toThrow("it is damaged");
     }
+  });
+
+  test.each([0, 4096])("is read although its block at %i is lost, and is written again", async (start) => {
+    const disk = sound.clone();
+    disk.overwrite(manifestPath, start, new Uint8Array(4096));
+    const shard = await StoredShard.load(disk);
+    expect(shard.machine.stateHash()).toBe(manifest.stateHash);
+    expect(await shard.store.checkManifest(0)).toMatchObject({ code: "STORE_CORRUPT" });
+    await shard.compact();
+    expect(await shard.store.checkManifest(0)).toBeUndefined();
+  });
+
+  test("with a bad bit in both copies stops the start", async () => {
+    const disk = sound.clone();
+    for (const start of [0, 4096]) disk.flipBit(manifestPath, 8 * start + 100);
+    expect(await corruptionOf(StoredShard.load(disk))).toContain(`${manifestPath} is damaged`);
   });
 
   test("of a later version is not taken for damage, which a cluster would replace", () => {
@@ -196,7 +213,11 @@ describe("a manifest", () => {
     async (name) => {
       for (const kind of ["files", "retained"] as const) {
         const [disk, touched] = [sound.clone(), new Set<string>()];
-        await replace(disk, manifestPath, encodeManifest({ ...manifest, [kind]: [{ ...manifest[kind][0], name }] }));
+        await replace(
+          disk,
+          manifestPath,
+          encodeManifestFile({ ...manifest, [kind]: [{ ...manifest[kind][0], name }] }),
+        );
         disk.fault = ({ path }) => void touched.add(path);
         const message = `${manifestPath} is damaged: ${kind}.0.name: not the name of a state file`;
         expect(await corruptionOf(StoredShard.load(disk))).toBe(message);
@@ -217,7 +238,7 @@ describe("a manifest", () => {
     ["that was rejected", { isRejected: true }],
   ])("%s stops the start, which deletes nothing", async (_, change) => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifest({ ...manifest, shard: 0, ...change }));
+    await replace(disk, manifestPath, encodeManifestFile({ ...manifest, shard: 0, ...change }));
     await corruptionOf(StoredShard.load(disk));
     await disksIdle();
     expect(disk.paths()).toEqual(sound.paths());

@@ -5,8 +5,18 @@ import { check } from "../failure.ts";
 
 /** Returns the position of the shard's durable state, or 0 if there is none. */
 export function durablePosition(disk: SimulatedDisk, shard: number): number {
-  const start = disk.durable(`store/shard-${shard}`)?.subarray(0, 64);
-  return Number(/"position":(\d+)/.exec(new TextDecoder().decode(start))?.[1] ?? 0);
+  return Number(/"position":(\d+)/.exec(manifestText(disk.durable(`store/shard-${shard}`)))?.[1] ?? 0);
+}
+
+/** Returns the JSON of the first intact copy in a manifest's file. It is empty if there is none, or if this is another file. */
+export function manifestText(bytes: Uint8Array = new Uint8Array()): string {
+  for (const start of [0, bytes.length >> 1]) {
+    if (bytes[start] !== "{".charCodeAt(0)) continue;
+    const end = bytes.indexOf("\n".charCodeAt(0), start);
+    const [text = "", checksum] = new TextDecoder().decode(bytes.subarray(start, end + 12)).split("\n");
+    if (checksum === String(crc32(text))) return text;
+  }
+  return "";
 }
 
 /**
@@ -35,9 +45,6 @@ export function durableFiles(disk: SimulatedDisk, areRetained: boolean, exceptSh
 
 /** Returns the paths of the files in a manifest, after the text `from`. There are none if it is damaged, or is no manifest. */
 function filesNamedBy(bytes: Uint8Array | undefined, from: string = ""): readonly string[] {
-  if (bytes?.[0] !== "{".charCodeAt(0)) return [];
-  const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
-  return checksum === String(crc32(text))
-    ? [...text.slice(text.indexOf(from)).matchAll(/"name":"(\w+)"/g)].map(([, name]) => `store/${name}`)
-    : [];
+  const text = manifestText(bytes);
+  return [...text.slice(text.indexOf(from)).matchAll(/"name":"(\w+)"/g)].map(([, name]) => `store/${name}`);
 }

@@ -5,6 +5,7 @@
 import { ByteReader, type Random } from "@quipu/core";
 import type { Manifest, StateFile } from "@quipu/store";
 import type { SimulatedDisk } from "../disk.ts";
+import { manifestText } from "./durable-store.ts";
 
 export interface Place {
   readonly path: string;
@@ -50,7 +51,7 @@ function areApart(one: Block, other: Block): boolean {
 }
 
 function manifestOn(disk: SimulatedDisk, shard: number): Pick<Manifest, "retained" | "dropped"> {
-  const [text] = new TextDecoder().decode(disk.durable(`store/shard-${shard}`)).split("\n");
+  const text = manifestText(disk.durable(`store/shard-${shard}`));
   return text ? (JSON.parse(text) as Manifest) : { retained: [], dropped: 0 };
 }
 

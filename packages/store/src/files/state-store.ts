@@ -1,19 +1,19 @@
 /**
  * The state store of a node: one directory with the files of all shards, and a manifest for each.
  *
- *     store/shard-3        the manifest of shard 3
+ *     store/shard-3        the manifest of shard 3, twice
  *     store/9f86d0…        a state file; the halves of a split may share it
  *     store/unfinished-7   a file or manifest that is being written
  *
  * A file is deleted as soon as no manifest names it and nobody has pinned it. What a crash has left is deleted before
  * the first write, so a store that is only read stays as it is.
  */
-import { type Disk, DiskError, invariant, QuipuError } from "@quipu/core";
+import { type Disk, DiskError, type DiskFile, invariant, QuipuError } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import {
   bytesOf,
   decodeManifest,
-  encodeManifest,
+  encodeManifestFile,
   fileNamePattern,
   filesOf,
   type Manifest,
@@ -215,7 +215,7 @@ export class StateStore {
       await this.#withUnfinished(async (path) => {
         const file = await NewFile.create(this.disk, path);
         try {
-          await file.append(encodeManifest({ ...manifest, shard }));
+          await file.append(encodeManifestFile({ ...manifest, shard }));
           if (this.failpoint !== "manifest-not-synced") await file.sync();
         } finally {
           await file.close();
@@ -302,28 +302,23 @@ export class StateStore {
   }
 
   async #readManifest(shard: number): Promise<void> {
-    const manifest = await this.#storedManifest(shard);
+    const [first, second] = await this.#storedCopies(shard);
+    const manifest = first instanceof QuipuError && !(second instanceof QuipuError) ? second : first;
     if (manifest instanceof QuipuError) this.#entryOf(shard).manifest = manifest;
     else this.#set(this.#entryOf(shard), manifest);
   }
 
-  /** Resolves to the reason why the shard's manifest cannot be read from the disk any more, if there is one. */
+  /** Resolves to the reason why a copy of the shard's manifest cannot be read from the disk any more, if there is one. */
   async checkManifest(shard: number): Promise<QuipuError | undefined> {
-    const manifest = await this.#entryOf(shard).changes.run(() => this.#storedManifest(shard).catch(translate));
-    return manifest instanceof QuipuError ? manifest : undefined;
+    const copies = await this.#entryOf(shard).changes.run(() => this.#storedCopies(shard).catch(translate));
+    return copies.find((copy) => copy instanceof QuipuError);
   }
 
-  async #storedManifest(shard: number): Promise<Manifest | QuipuError> {
+  async #storedCopies(shard: number): Promise<readonly [Manifest | QuipuError, Manifest | QuipuError]> {
     const file = await this.disk.open(manifestPath(shard), { create: "no" });
     try {
-      const bytes = new Uint8Array(await file.size());
-      await file.read(bytes, 0).catch((error: unknown) => readFailed(error, { name: `shard-${shard}` }, 0));
-      const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
-      if (named === shard) return manifest;
-      return new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
-    } catch (error) {
-      if (error instanceof QuipuError) return error;
-      throw error;
+      const halfBytes = Math.ceil((await file.size()) / 2);
+      return [await readCopy(file, shard, 0, halfBytes), await readCopy(file, shard, halfBytes, halfBytes)];
     } finally {
       await file.close();
     }
@@ -533,6 +528,20 @@ export class StateStore {
 
 function manifestPath(shard: number): string {
   return `${storeDirectory}/shard-${shard}`;
+}
+
+/** Resolves to one copy of a manifest, or to the reason why it cannot be used. */
+async function readCopy(file: DiskFile, shard: number, start: number, length: number): Promise<Manifest | QuipuError> {
+  try {
+    const bytes = new Uint8Array(length);
+    await file.read(bytes, start).catch((error: unknown) => readFailed(error, { name: `shard-${shard}` }, start));
+    const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
+    if (named === shard) return manifest;
+    return new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
+  } catch (error) {
+    if (error instanceof QuipuError) return error;
+    throw error;
+  }
 }
 
 /** Throws the error, as a QuipuError if its cause may pass. */
