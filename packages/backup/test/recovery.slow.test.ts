@@ -12,6 +12,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
+import { planRecovery } from "../src/mod.ts";
 import { during } from "./memory-backup.ts";
 import {
   emptyDisk,
@@ -275,6 +276,45 @@ describe("recovery", () => {
     const expectUnchanged = watchBytes(flipped);
     await expect(recover(empty, flipped)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     expectUnchanged();
+  });
+});
+
+describe("all logs are damaged", () => {
+  test("after a clean stop, the nodes keep their votes and lose nothing", async () => {
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    for (let i = 0; i < 10; i++) await cluster.add(1, "a");
+    for (const { number } of cluster.hosts) await cluster.stop(number);
+    for (const { disk, number } of cluster.hosts) disk.flipBit("wal/wal-000000000001", 8 * (1_024 * number + 64));
+    await cluster.startAll();
+    expect(await cluster.add(2, "a")).toBe("1:11");
+    for (const { up } of cluster.hosts)
+      expect(up.status).toMatchObject({ damage: undefined, identity: { generation: 0 } });
+  });
+
+  test.each([0, 1, 2])("after a crash and %i starts, the newest checkpoint is recovered on request", async (starts) => {
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    for (const { number, up } of cluster.hosts) {
+      for (let i = 0; i < 3; i++) await cluster.add(number, "a");
+      await cluster.result(up.checkpoint());
+    }
+    await cluster.add(1, "a");
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    for (const { disk } of cluster.hosts) flipInLog(disk);
+    for (let start = 0; start < starts; start++) {
+      for (const { number } of cluster.hosts) void cluster.start(number);
+      await cluster.run(1_000);
+      for (const { number } of cluster.hosts) cluster.crash(number);
+    }
+    await expect(recover(cluster, ...cluster.hosts)).rejects.toThrow("add --accept-log-loss");
+    const [sources, warn] = [cluster.hosts.map(({ disk, number }) => ({ name: `n${number}`, disk })), vi.fn()];
+    const plan = await during(cluster, planRecovery(sources, { acceptsLogLoss: true, warn }));
+    expect(warn.mock.calls).toEqual(sources.map(() => [expect.stringContaining("checkpoint are LOST") as unknown]));
+    expect(plan).toMatchObject({ isMajority: false, shards: [{ node: 3, keptRecords: 0 }] });
+    const [disk, world] = [emptyDisk(), new TestCluster(3)];
+    await startRecovered(world, { disk, plan, node: 1, id: await during(cluster, writeTo(disk, plan)) });
+    expect(await world.add(1, "a")).toBe("1:10");
   });
 });
 

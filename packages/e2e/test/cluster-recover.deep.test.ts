@@ -136,28 +136,29 @@ test("a directory without a cluster is refused with a reason, and no directory i
   expect([missing, `${missing}.new`].filter(existsSync)).toEqual([]);
 });
 
-test(
-  "two of three logs are damaged: the nodes say how to go on, and nothing is lost",
-  { timeout: 120_000 },
-  async () => {
-    const cluster = await LocalCluster.start({ directory: path.join(root, "damaged"), nodes: 3 });
-    clusters.push(cluster);
-    const [n1, n2, n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
-    for (let count = 1; count <= 20; count++) await answers(n3, "INCR orders", `:${count}\r\n`);
-    await cluster.stop("SIGTERM");
-    for (const { dataDirectory } of [n1, n2]) {
-      const file = path.join(dataDirectory, "wal", "wal-000000000001");
-      writeFileSync(file, readFileSync(file).fill(0xff, 2_048, 3_072));
-    }
-    for (const { server } of cluster.nodes) server.restart().catch(() => undefined);
-    const reply = (): Promise<unknown> => RawConnection.askOnce(n1.server.respPort, "GET", "orders").catch(String);
-    const advice = { text: expect.stringContaining("use quipu cluster recover on another one") as unknown };
-    await expect.poll(reply, { timeout: wholeMsMax }).toMatchObject(advice);
-    await cluster.stop("SIGTERM");
-    const old = `${n3.dataDirectory}.old`;
-    renameSync(n3.dataDirectory, old);
-    expect((await runCli(["cluster", "recover", "--from", old, "--data", n3.dataDirectory])).code).toBe(0);
-    await n3.server.restart();
-    await answers(n3, "INCR orders", ":21\r\n");
-  },
-);
+test.each([
+  ["two of three logs and their copies", 2],
+  ["all logs and their copies", 3],
+])("%s are damaged: the nodes say how to go on, and nothing is lost", { timeout: 120_000 }, async (_, damaged) => {
+  const cluster = await LocalCluster.start({ directory: path.join(root, `damaged-${damaged}`), nodes: 3 });
+  clusters.push(cluster);
+  const [n1, , n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
+  for (let count = 1; count <= 20; count++) await answers(n3, "INCR orders", `:${count}\r\n`);
+  await cluster.stop("SIGTERM");
+  for (const { dataDirectory } of cluster.nodes.slice(0, damaged)) {
+    const file = path.join(dataDirectory, "wal", "wal-000000000001");
+    writeFileSync(file, readFileSync(file).fill(0xff, 2_048, 3_072));
+    rmSync(path.join(dataDirectory, "wal", "wal-000000000002.copy"));
+  }
+  for (const { server } of cluster.nodes) server.restart().catch(() => undefined);
+  const advice = "use quipu cluster recover on another one, or on all with --accept-log-loss";
+  const reply = (): Promise<unknown> => RawConnection.askOnce(n1.server.respPort, "GET", "orders").catch(String);
+  await expect.poll(reply, { timeout: wholeMsMax }).toMatchObject({ text: expect.stringContaining(advice) as unknown });
+  await cluster.stop("SIGTERM");
+  const old = `${n3.dataDirectory}.old`;
+  renameSync(n3.dataDirectory, old);
+  const more = damaged < 3 ? [] : [...cluster.nodes.slice(0, 2).map((node) => node.dataDirectory), "--accept-log-loss"];
+  expect((await runCli(["cluster", "recover", "--from", old, ...more, "--data", n3.dataDirectory])).code).toBe(0);
+  await n3.server.restart();
+  await answers(n3, "INCR orders", ":21\r\n");
+});

@@ -17,6 +17,11 @@ export interface RecoverySource {
   readonly disk: Disk;
 }
 
+export interface RecoveryOptions extends Pick<ReplayOptions, "acceptsDivergence" | "warn"> {
+  /** True if the stored state of a source is used although its log is lost. */
+  readonly acceptsLogLoss?: boolean | undefined;
+}
+
 /** What a new cluster would have. */
 export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inherited"> {
   /** The node of the first source. The new cluster's only node gets its name and its number. */
@@ -33,7 +38,7 @@ export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inheri
  */
 export async function planRecovery(
   sources: readonly RecoverySource[],
-  { acceptsDivergence, warn }: Pick<ReplayOptions, "acceptsDivergence" | "warn"> = {},
+  { acceptsDivergence, acceptsLogLoss, warn }: RecoveryOptions = {},
 ): Promise<RecoveryPlan> {
   const nodes: StoppedNode[] = [];
   const copies: SurvivingCopies[] = [];
@@ -42,7 +47,8 @@ export async function planRecovery(
   try {
     for (const { name, store } of opened) {
       try {
-        const node = await readStoppedNode(store.disk);
+        const node = await readStoppedNode(store.disk, acceptsLogLoss);
+        if (node.logLoss !== undefined) warn?.(`${name}: ${node.logLoss}. ${lostWithLog}`);
         for (const earlier of nodes) requirePeer(node, earlier);
         nodes.push(node);
         const found = await copiesOn(node, store, { acceptsDivergence, warn: (text) => warn?.(`${name}: ${text}`) });
@@ -55,7 +61,9 @@ export async function planRecovery(
     const [first] = nodes;
     invariant(first !== undefined, "a recovery has no source");
     const [best, { inherited, voters }] = [bestCopies(copies, { acceptsDivergence, warn }), latestOf(first, nodes)];
-    const present = nodes.filter(({ identity }) => voters.includes(memberOf(identity.node, identity.generation)));
+    const present = nodes.filter(
+      ({ identity, logLoss }) => logLoss === undefined && voters.includes(memberOf(identity.node, identity.generation)),
+    );
     const isMajority = 2 * present.length > voters.length && best.shards.every((each) => !each.lacksRest);
     return { ...best, first, inherited, isMajority, close };
   } catch (error) {
@@ -63,6 +71,10 @@ export async function planRecovery(
     throw error;
   }
 }
+
+const lostWithLog =
+  "Only its stored state is used. After a clean stop, that has all that the node had applied. Otherwise the changes since its last " +
+  "checkpoint are LOST, unless another node has them, and their fencing tokens and ONLYUP numbers will be given out again.";
 
 function requirePeer({ identity: { cluster, node } }: StoppedNode, { identity: earlier }: StoppedNode): void {
   if (cluster === earlier.cluster && node !== earlier.node) return;

@@ -114,6 +114,7 @@ function promoteStandbyCommand(): Command {
 
 interface RecoverOptions {
   readonly acceptDivergence?: boolean;
+  readonly acceptLogLoss?: boolean;
   readonly from: readonly string[];
   readonly data?: string;
   readonly output: OutputForm;
@@ -130,11 +131,15 @@ function recoverCommand(): Command {
     )
     .option("--data <DIR>", "new, empty data directory to write; without it, the command only shows what would happen")
     .option("--accept-divergence", "go on if this build computes other numbers than the one that wrote the log")
+    .option(
+      "--accept-log-loss",
+      "use the stored state of a node whose log is damaged; the changes since its last checkpoint are lost",
+    )
     .addOption(outputOption())
-    .action(async ({ from, data, acceptDivergence, output }: RecoverOptions) => {
+    .action(async ({ from, data, acceptDivergence, acceptLogLoss, output }: RecoverOptions) => {
       // Loaded only when needed, as in `quipu start`.
       const { runRecover } = await import("./run-recover.ts");
-      const answer = await runRecover(from, data, acceptDivergence);
+      const answer = await runRecover(from, data, acceptDivergence, acceptLogLoss);
       printResult(output, answer, () => answer.text);
       if (answer.outcome === "would")
         throw new QuipuError("INVALID_CONFIGURATION", "nothing was written; to do it, add --data with a new directory");

@@ -48,6 +48,7 @@ export async function runRecover(
   from: readonly string[],
   data: string | undefined,
   acceptsDivergence: boolean = false,
+  acceptsLogLoss: boolean = false,
 ): Promise<RecoveryAnswer> {
   const sources = [...new Map(from.map((each) => [realPathOf(path.resolve(each)), path.resolve(each)])).values()];
   const target = data === undefined ? undefined : path.resolve(data);
@@ -58,7 +59,7 @@ export async function runRecover(
     for (const source of sources) held.push(await lockDataDirectory(source));
     const warnings: string[] = [];
     const disks = sources.map((name) => ({ name, disk: new NodeDisk(name) }));
-    const plan = await planRecovery(disks, { acceptsDivergence, warn: (text) => warnings.push(text) });
+    const plan = await planRecovery(disks, { acceptsDivergence, acceptsLogLoss, warn: (text) => warnings.push(text) });
     held.push(plan);
     if (plan.isMajority && !acceptsDivergence) warnings.push(startInstead);
     if (target === undefined) return answerOf(plan, warnings, undefined);
@@ -114,7 +115,7 @@ function answerOf(
   };
   const voters = first.voters.map((member) => nameOf(nodeOf(member))).join(", ");
   const lines = [
-    `The data is that of cluster ${facts.fromCluster}, whose voters are ${voters}.`,
+    `The data is that of cluster ${facts.fromCluster}${voters === "" ? "" : `, whose voters are ${voters}`}.`,
     written === undefined
       ? `${nameOf(node)} would become the only voter of a new cluster.`
       : `${written.directory} is now the data directory of ${nameOf(node)}, the only voter of the new cluster ${facts.toCluster}.`,

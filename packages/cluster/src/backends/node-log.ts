@@ -21,6 +21,7 @@ import { hasOnlyCopy, onlyVoterDamage, OnlyVoterRegister, onlyVoterRolledBack } 
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { clusterMetadataDirectory, IdentityRegister, newGeneration } from "../metadata/identity.ts";
 import { KnownClusterRegister } from "../metadata/known-cluster.ts";
+import { newestWithMetadata } from "../metadata/register-names.ts";
 import { type LogBackend, mutedWhileOut } from "./log-backend.ts";
 
 /** The way in which a node without an identity enters a cluster: it bootstraps one (`create`), or joins one. */
@@ -83,7 +84,7 @@ export async function openClusterLog(options: ClusterLogOptions): Promise<Cluste
       await close();
       try {
         if (isOnlyCopy) throw onlyVoterRolledBack(text);
-        await becomeNewMember(options, opened.identity);
+        await becomeNewMember(options, opened.identity, opened.files.metadata);
       } finally {
         await metadata?.();
       }
@@ -124,7 +125,7 @@ async function open(options: ClusterLogOptions, closers: Closers): Promise<OpenF
     const isOnlyCopy = onlyVoter.isOnlyVoter(identity.present) || (await hasOnlyCopy(metadata, identity.present));
     if (isOnlyCopy) throw onlyVoterDamage(member);
     damage = member;
-    await becomeNewMember(options, identity);
+    await becomeNewMember(options, identity, metadata);
     member = await openMember(options, files, closers);
     invariant(typeof member !== "string", "a newly created log is damaged");
   }
@@ -151,7 +152,7 @@ async function openMember(
   const wal = await openWal(options, identity);
   if (typeof wal === "string") return wal;
   const closersBefore = closers.length;
-  closers.push(() => wal.wal.close());
+  closers.push(() => wal.wal.closeWithCopy());
   const { network = noNetwork, cluster, gate } = options;
   const own = openPeerHub({ network, cluster, member: identity.member, mutes: mutedWhileOut(gate) });
   let opening: OpeningChain | undefined;
@@ -261,8 +262,12 @@ async function identify(
  * Gives the node a new member id after it has lost all or part of its log, because the old member no longer knows what
  * it has promised.
  */
-async function becomeNewMember(options: ClusterLogOptions, identity: IdentityRegister): Promise<void> {
-  const { present } = identity;
+async function becomeNewMember(
+  options: ClusterLogOptions,
+  identity: IdentityRegister,
+  file: MetadataStore,
+): Promise<void> {
+  const present = { ...identity.present, formerGeneration: await newestWithMetadata(file, identity.present) };
   const generation = newGeneration(options.random, present.generation);
   await identity.store({ ...present, generation, state: "new", initialMembers: [], startsAfter: 0, shards: undefined });
 }

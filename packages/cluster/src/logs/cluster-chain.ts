@@ -40,7 +40,13 @@ import { type ClusterFailpoint, type ControllerMonitor, isTemporary, ShardLinks,
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { GroupFloors, metadataGroup, shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
-import { chainKey, isOfEarlierMember, metadataKey, registryKey } from "../metadata/register-names.ts";
+import {
+  chainKey,
+  isOfEarlierMember,
+  metadataKey,
+  newestWithMetadata,
+  registryKey,
+} from "../metadata/register-names.ts";
 import { decodeCommand } from "../metadata/registers.ts";
 import { fromStoredMap } from "../metadata/stored-map.ts";
 import { isDeparting } from "../topology/node-registry.ts";
@@ -121,8 +127,9 @@ export async function openClusterChain(
   const renounced = new GroupFloors(file, `group-renounced/${generation}`);
   for (const register of [floors, renounced]) await register.load();
   // Each earlier member has left a whole copy of the metadata. On a full disk, the next start removes it.
+  const kept = metadataKey({ generation: await newestWithMetadata(file, identity.present) });
   await file
-    .remove?.((key) => isOfEarlierMember(key, identity.present))
+    .remove?.((key) => key !== kept && isOfEarlierMember(key, identity.present))
     .catch((error: unknown) => {
       if (!(error instanceof QuipuError && error.code === "DISK_FULL")) throw error;
     });

@@ -20,6 +20,7 @@ export interface WalOptions {
   readonly wal?: Partial<WriteAheadLogLimits> | undefined;
   readonly onFatal: (error: unknown) => void;
   readonly onTornTail?: (torn: TornTail) => void;
+  readonly onLogRestored?: (damage: string) => void;
   /** Tests only. */
   readonly failpoints?: { readonly log?: LogFailpoint };
 }
@@ -49,6 +50,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
     const wal = await WriteAheadLog.open({
       ...clusterWal(options),
       onSegmentBegun: () => holder.onSegmentBegun(),
+      onRestored: options.onLogRestored,
       failpoint: failpoints?.log,
     });
     if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });

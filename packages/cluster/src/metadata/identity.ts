@@ -23,6 +23,8 @@ export interface ClusterIdentity {
   readonly node: number;
   /** Distinguishes the members that this node has been: 0 for an initial member on its first disk, otherwise random. */
   readonly generation: number;
+  /** After a lost log: the last earlier generation that has stored the cluster's metadata. A recovery may need that. */
+  readonly formerGeneration?: number | undefined;
   /** The incarnation of the last replica that was started here. Each is higher than all earlier ones. */
   readonly incarnation: number;
   readonly state: "new" | "member";

@@ -1,10 +1,17 @@
 /** The keys of a cluster's registers, in a node's own metadata file and in the cluster's shared metadata. */
 import { type Chain, decodeChain, type Register } from "@quipu/log";
+import type { MetadataStore } from "@quipu/log";
 import type { ClusterIdentity } from "./identity.ts";
 
 /** Returns the key under which a node's own file holds this member's copy of the cluster's registers. */
-export function metadataKey({ generation }: ClusterIdentity): string {
+export function metadataKey({ generation }: Pick<ClusterIdentity, "generation">): string {
   return `cluster-metadata/${generation}`;
+}
+
+/** Resolves to the generation whose metadata is the node's newest: its own, as soon as that has stored any. */
+export async function newestWithMetadata(file: MetadataStore, identity: ClusterIdentity): Promise<number> {
+  const hasOwn = (await file.get(metadataKey(identity))) !== undefined;
+  return hasOwn ? identity.generation : (identity.formerGeneration ?? identity.generation);
 }
 
 /** True if a key of the node's own file belongs to another member than that of `identity`. */

@@ -142,6 +142,8 @@ export interface NodeOptions {
   readonly onDamage?: (text: string) => void;
   /** For logging: called if the log ended in a frame that was being written when the process or the machine stopped. */
   readonly onTornTail?: (torn: TornTail) => void;
+  /** Called if the write-ahead log was damaged at the start, and the copy from its last stop has replaced it. */
+  readonly onLogRestored?: (damage: string) => void;
   /** For logging and metrics: called when replicas are found to differ. */
   readonly onDivergence?: (report: DivergenceReport) => void;
   /**

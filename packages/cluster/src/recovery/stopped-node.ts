@@ -2,11 +2,12 @@
  * Reads the data directory of a stopped node for a recovery (docs/design/backup.md#recovery): who the node was, what it
  * knew of its cluster, and its part of each shard's log, committed or not.
  */
-import { type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
+import { type Configuration, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Disk, type Lsn, QuipuError } from "@quipu/core";
 import {
   type ChainSegment,
   fileMetadataStore,
+  joiningStart,
   positionInLog,
   readStoredLog,
   type Register,
@@ -27,7 +28,7 @@ import {
 import { groupOf, metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
 import { type KnownCluster, KnownClusterRegister } from "../metadata/known-cluster.ts";
-import { metadataKey } from "../metadata/register-names.ts";
+import { metadataKey, newestWithMetadata } from "../metadata/register-names.ts";
 import { applyCommand, decodeCommand, decodeState, emptyState, type MetadataState } from "../metadata/registers.ts";
 import { hasReplicaOn, replicaNodes, staysOn } from "../topology/placement.ts";
 import { topologyIn } from "../topology/stored-topology.ts";
@@ -40,6 +41,8 @@ export interface StoppedNode {
   /** The cluster's voters according to the last configuration in the log of the metadata group, committed or not. */
   readonly voters: readonly MemberId[];
   readonly isOnlyVoter: boolean;
+  /** Why the node has no log. It then knows no voters, and has only its stored states. */
+  readonly logLoss: string | undefined;
   readonly map: ShardMap;
   /** The topology for a new cluster, as of `lastEntry` in the log of the metadata group. */
   readonly inherited: InitialTopology;
@@ -50,16 +53,21 @@ export interface StoppedNode {
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
 
-/** Rejects with INVALID_CONFIGURATION if the node was no member of a cluster, and with LOG_CORRUPT if its log is damaged. */
-export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
-  const { identity, known, state } = await readMetadata(disk);
-  if (!(await isUsed(disk, clusterWalDirectory))) throw lostData(`${clusterWalDirectory}/ is gone`);
-  const wal = await readStoredLog(disk, clusterWalDirectory);
-  const { start, entries } = await readGroup(wal, metadataGroup);
-  const { configuration } = entries.findLast((entry) => entry.kind === "configuration") ?? start;
-  const { voters, outgoing } = configuration;
+/**
+ * Rejects with INVALID_CONFIGURATION if the node was no member of a cluster, and with LOG_CORRUPT if its log is damaged.
+ * With `acceptsLogLoss`, a node whose log is damaged, gone or moved aside counts as one with an empty log.
+ */
+export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = false): Promise<StoppedNode> {
+  const { identity, known, state, isOwn } = await readMetadata(disk);
   const self = memberOf(identity.node, identity.generation);
-  if (!membersOf(configuration).includes(self)) throw notAMember(voters);
+  const { wal, start, entries, logLoss } = await readLog(disk, identity, isOwn).catch((error: unknown): NodeLog => {
+    if (!(error instanceof QuipuError)) throw error;
+    const logLoss = error.message.replace(/\.$/, "");
+    if (acceptsLogLoss && state !== emptyState) return { start: joiningStart, entries: [], logLoss };
+    const next = state === emptyState ? "" : `. ${withoutLog}`;
+    throw new QuipuError(error.code, `${logLoss}. Recover another node${next}.`, { cause: error });
+  });
+  const { voters, outgoing } = configurationOf({ start, entries });
   // What is inherited includes the end of the log, which may have been acknowledged. The chains and placements must
   // not: the node has not acted on those changes.
   const latest = new Map(state.registers);
@@ -70,7 +78,13 @@ export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
   const read = (key: string): Register | undefined => state.registers.get(key);
   const [topology, voided] = [topologyIn(read, () => voters.map(nodeOf)), new VoidedCommands({ known: read })];
   return {
-    ...{ identity, known, voters, lastEntry: entries.at(-1) ?? start },
+    ...{
+      identity,
+      known,
+      voters,
+      logLoss,
+      lastEntry: entries.at(-1) ?? { ...start, index: wal === undefined ? state.position : start.index },
+    },
     isOnlyVoter: voters.length === 1 && voters[0] === self && outgoing.length === 0,
     map: topology.map ?? ShardMap.even(1),
     inherited: inheritedFrom(latest),
@@ -81,6 +95,7 @@ export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
       return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
     },
     async logOf(shard, after) {
+      if (wal === undefined) return { records: [], leader: { base: 0, term: 0 }, lacksRest: false, gap: undefined };
       const chain = topology.chainOf(shard);
       if (chain === undefined) throw lostData(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
       const log = await readChain(chain.segments, after, (segment) => readSegment(wal, self, segment));
@@ -89,21 +104,52 @@ export async function readStoppedNode(disk: Disk): Promise<StoppedNode> {
   };
 }
 
+const withoutLog =
+  "If none has an intact log, add --accept-log-loss: that keeps the stored state, and loses the changes since its checkpoint";
+
+/** The write-ahead log and the metadata group in it, or the reason why it is lost. */
+interface NodeLog extends Pick<RestoredGroup, "start" | "entries"> {
+  readonly wal?: StoredLog;
+  readonly logLoss?: string;
+}
+
+async function readLog(disk: Disk, identity: ClusterIdentity, hasOwnMetadata: boolean): Promise<NodeLog> {
+  if (identity.state === "new" || !hasOwnMetadata) throw notAMember([]);
+  if (!(await isUsed(disk, clusterWalDirectory)))
+    throw new QuipuError("LOG_CORRUPT", `${clusterWalDirectory}/ is gone`);
+  const wal = await readStoredLog(disk, clusterWalDirectory);
+  if (wal.hardState(metadataGroup) === undefined)
+    throw new QuipuError("LOG_CORRUPT", `${clusterWalDirectory}/ is empty`);
+  const { start, entries } = await restoreGroup(wal, metadataGroup);
+  const configuration = configurationOf({ start, entries });
+  if (membersOf(configuration).includes(memberOf(identity.node, identity.generation))) return { wal, start, entries };
+  throw notAMember(configuration.voters);
+}
+
+function configurationOf({ start, entries }: NodeLog): Configuration {
+  return (entries.findLast((entry) => entry.kind === "configuration") ?? start).configuration;
+}
+
 async function readMetadata(
   disk: Disk,
-): Promise<Pick<StoppedNode, "identity" | "known"> & { readonly state: MetadataState }> {
+): Promise<Pick<StoppedNode, "identity" | "known"> & { readonly state: MetadataState; readonly isOwn: boolean }> {
   if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("is empty, or lacks its metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
   const identity = await new IdentityRegister(metadata).load();
   if (identity === undefined) throw nothingToRecover("belongs to no cluster");
-  if (identity.state === "new") {
+  if (identity.state === "new" && identity.formerGeneration === undefined) {
     const whose = `node ${identity.node} of cluster ${identity.cluster.toString(16)}`;
     throw nothingToRecover(`is that of ${whose}, which it has never been a part of`);
   }
-  const key = metadataKey(identity);
+  const key = metadataKey({ generation: await newestWithMetadata(metadata, identity) });
   const stored = await metadata.get(key);
   const state = stored === undefined ? emptyState : decodeState(`the register ${key}`, stored.value);
-  return { identity, known: await new KnownClusterRegister(metadata).load(), state };
+  return {
+    identity,
+    known: await new KnownClusterRegister(metadata).load(),
+    state,
+    isOwn: key === metadataKey(identity),
+  };
 }
 
 function readSegment(wal: StoredLog, self: MemberId, segment: ChainSegment): Promise<StoredSegment> | undefined {
@@ -137,8 +183,7 @@ export function lostData(what: string): QuipuError {
 function notAMember(voters: readonly MemberId[]): QuipuError {
   const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
   const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
-  const advice = "Recover another node, or restore this data directory as a whole from before the damage";
-  return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since. ${advice}.`);
+  return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since`);
 }
 
 /** `what` completes the sentence "the data directory ...". */

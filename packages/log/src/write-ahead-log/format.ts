@@ -189,6 +189,9 @@ export function segmentName(number: number): string {
   return `wal-${String(number).padStart(12, "0")}`;
 }
 
+/** Follows the name of a segment in that of the copy which a clean stop leaves (stop-copy.ts). */
+export const copySuffix = ".copy";
+
 export function segmentNumber(name: string): number | undefined {
   return /^wal-\d{12}$/.test(name) ? Number(name.slice(4)) : undefined;
 }

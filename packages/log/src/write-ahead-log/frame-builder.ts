@@ -3,6 +3,7 @@ import { crc32 } from "node:zlib";
 import { invariant } from "@quipu/core";
 import {
   entryHeaderBytes,
+  entryKind,
   frameHeaderBytes,
   maskBody,
   paddedBytes,
@@ -10,6 +11,7 @@ import {
   sectorBytes,
   writeFrameHeader,
 } from "./format.ts";
+import type { GroupState } from "./log-tables.ts";
 
 const initialCapacityBytes = 64 * 1024;
 const wordsPerSector = sectorBytes / 4;
@@ -128,4 +130,17 @@ function uniform(words: Int32Array, from: number): boolean {
   const first = words[from];
   for (let i = from + 1; i < from + wordsPerSector; i++) if (words[i] !== first) return false;
   return true;
+}
+
+const noPayload = new Uint8Array(0);
+
+/**
+ * The first frame of a segment: everything that a start must know about the groups once earlier segments are removed.
+ */
+export function addGroups(head: FrameBuilder, groups: ReadonlyMap<number, GroupState>): void {
+  for (const [group, { firstIndex, nextIndex, hardState }] of groups) {
+    head.add(entryKind.firstIndex, group, firstIndex, noPayload);
+    head.add(entryKind.nextIndex, group, nextIndex, noPayload);
+    if (hardState !== undefined) head.add(entryKind.hardState, group, 0, hardState);
+  }
 }

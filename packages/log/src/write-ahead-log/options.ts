@@ -61,6 +61,8 @@ export interface WriteAheadLogOptions {
    * stopped.
    */
   readonly onTornTail?: ((torn: TornTail) => void) | undefined;
+  /** Called at start if the log was damaged, and the copy from its last stop has replaced it. Nothing is lost. */
+  readonly onRestored?: ((damage: string) => void) | undefined;
   /**
    * Called after the first commit in a new segment: the time to check which groups pin the oldest ones
    * (`pinningGroups`, `pinnedBytes`) and to checkpoint, trim or rewrite them.

@@ -9,6 +9,7 @@
  */
 import type { Disk } from "@quipu/core";
 import {
+  copySuffix,
   type Entry,
   entryKind,
   forEachEntry,
@@ -100,6 +101,22 @@ class Recovery {
     }
     this.#checkNothingMissing();
     this.#checkEnd(numbers[0] ?? 1);
+    return this.#result(unused);
+  }
+
+  /** Reads the copy of a clean stop. It must continue the synced end, or it is outdated, and it has no torn tail. */
+  async runOnCopy(number: number): Promise<Recovered> {
+    const path = segmentPath(this.#directory, number) + copySuffix;
+    const [bytes, end] = [await this.#load(path), await readSyncedEnd(this.#disk, this.#directory)];
+    const head = readFrameHeader(bytes, new DataView(bytes.buffer), 0);
+    if (end === undefined || head?.number !== end.frameNumber + 1 || head.previousChecksum !== end.frameChecksum)
+      throw corrupt(path, 0, "the copy does not continue the log");
+    const { endPosition } = this.#scan(number, path, bytes);
+    if (endPosition < bytes.length) throw corrupt(path, endPosition, "the rest of the copy is lost");
+    return this.#result(undefined);
+  }
+
+  #result(unused: UnusedSegment | undefined): Recovered {
     return {
       tables: this.#tables,
       unused,
@@ -409,7 +426,11 @@ function sectorIsZero(words: Int32Array, position: number): boolean {
   return true;
 }
 
-/** Reads the log in `directory`. Rejects with LOG_CORRUPT if its state cannot result from a crash. */
-export function recover(disk: Disk, directory: string, frameBytesMax: number): Promise<Recovered> {
-  return new Recovery(disk, directory, frameBytesMax).run();
+/**
+ * Reads the log in `directory`, or its copy with the number `copy`. Rejects with LOG_CORRUPT if its state cannot result from
+ * a crash.
+ */
+export function recover(disk: Disk, directory: string, frameBytesMax: number, copy?: number): Promise<Recovered> {
+  const recovery = new Recovery(disk, directory, frameBytesMax);
+  return copy === undefined ? recovery.run() : recovery.runOnCopy(copy);
 }

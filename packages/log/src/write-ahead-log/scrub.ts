@@ -1,6 +1,6 @@
 /** Reads the files of an open log again, to find the damage that would make the next start refuse them. */
-import { type Disk, DiskError, type DiskFile, QuipuError } from "@quipu/core";
-import { corrupt, readFully, type Segment, writeAllAndSync } from "./segment.ts";
+import { type Disk, type DiskFile, QuipuError } from "@quipu/core";
+import { corrupt, isUnreadable, readFully, type Segment, writeAllAndSync } from "./segment.ts";
 import { openIfThere, readChunk } from "./segment-reader.ts";
 
 /** Called after each read with its size. The scrub goes on when it resolves. */
@@ -20,10 +20,6 @@ async function withFile<Result>(
   } finally {
     await file?.close();
   }
-}
-
-function isUnreadable(error: unknown): boolean {
-  return error instanceof DiskError && error.code === "EIO";
 }
 
 /** Resolves to a description of the first damaged frame, if there is one. */

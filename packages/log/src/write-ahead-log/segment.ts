@@ -26,6 +26,10 @@ export function isDiskFull(error: unknown): boolean {
   return error instanceof DiskError && (error.code === "ENOSPC" || error.code === "EDQUOT");
 }
 
+export function isUnreadable(error: unknown): boolean {
+  return error instanceof DiskError && error.code === "EIO";
+}
+
 export function diskFull(directory: string): QuipuError {
   return new QuipuError(
     "DISK_FULL",

@@ -6,9 +6,9 @@
  */
 import { type Disk, type DiskFile, invariant, QuipuError, type Random } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
-import { entryKind, frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
-import { FrameBuilder } from "./frame-builder.ts";
-import type { GroupState, LogTables } from "./log-tables.ts";
+import { frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
+import { addGroups, FrameBuilder } from "./frame-builder.ts";
+import type { LogTables } from "./log-tables.ts";
 import {
   checkLimits,
   reserveBytes,
@@ -16,12 +16,13 @@ import {
   writeAheadLogLimits,
   type WriteAheadLogOptions,
 } from "./options.ts";
-import { recover, type Recovered } from "./recovery.ts";
+import type { Recovered } from "./recovery.ts";
 import { findDamagedFrame, findUnclean, type Pace, wipeUnclean } from "./scrub.ts";
 import { diskFull, ensureDirectory, type Segment, segmentPath, writeAllAndSync } from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
 import { makePreparer, type PreparedSegment, type SegmentPreparer } from "./segment-preparer.ts";
 import { readGroups, readRecords } from "./segment-reader.ts";
+import { recoverForWriting, writeCopy } from "./stop-copy.ts";
 import { SyncedEndFile } from "./synced-end.ts";
 import {
   appendOf,
@@ -103,7 +104,7 @@ export class WriteAheadLog {
     checkLimits(limits);
     const { disk, directory } = options;
     await ensureDirectory(disk, directory);
-    const recovered = await recover(disk, directory, limits.frameBytesMax);
+    const recovered = await recoverForWriting(disk, directory, limits.frameBytesMax, options.onRestored);
     const active = recovered.tables.segments.at(-1);
     const preparer = await makePreparer(options, limits, (active?.number ?? 0) + 1, recovered.unused);
     if (active === undefined) {
@@ -404,6 +405,21 @@ export class WriteAheadLog {
     await this.#file.close();
   }
 
+  /** Closes the log, and leaves a copy of what it still needs, in case it is damaged before the next start. */
+  async closeWithCopy(): Promise<void> {
+    const wasOpen = this.#state === "open";
+    await this.close();
+    if (!wasOpen || this.#state === "failed" || this.#suspension !== undefined) return;
+    const end = { frameNumber: this.durableFrames, frameChecksum: this.#frameChecksum };
+    await writeCopy({
+      disk: this.#disk,
+      directory: this.#directory,
+      limits: this.#limits,
+      tables: this.#tables,
+      ...end,
+    });
+  }
+
   #enqueue(write: QueuedWrite): void {
     if (this.#state === "failed") throw new QuipuError("DISK_FAILED", "the log has failed and accepts no more writes");
     if (this.#state !== "open") throw new QuipuError("SHUTTING_DOWN", "the log is closing");
@@ -566,19 +582,6 @@ export class WriteAheadLog {
     } catch (error) {
       this.fail(error);
     }
-  }
-}
-
-const noPayload = new Uint8Array(0);
-
-/**
- * The first frame of a segment: everything that a start must know about the groups once earlier segments are removed.
- */
-function addGroups(head: FrameBuilder, groups: ReadonlyMap<number, GroupState>): void {
-  for (const [group, { firstIndex, nextIndex, hardState }] of groups) {
-    head.add(entryKind.firstIndex, group, firstIndex, noPayload);
-    head.add(entryKind.nextIndex, group, nextIndex, noPayload);
-    if (hardState !== undefined) head.add(entryKind.hardState, group, 0, hardState);
   }
 }
 

@@ -553,7 +553,8 @@ class ClusterRuntime implements NodeRuntime {
   #tellDamage(damage: string): void {
     const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
     this.#options.log.warn({ damage }, text);
-    const next = "If a majority of the voters says so, stop all nodes, and use quipu cluster recover on another one";
+    const next =
+      "If a majority of the voters says so, stop all nodes, and use quipu cluster recover on another one, or on all with --accept-log-loss";
     this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}. ${next}`);
   }
 }

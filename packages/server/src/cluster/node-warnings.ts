@@ -9,7 +9,9 @@ import { ControllerMonitor, type DivergenceReport } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import { type RuntimeOptions, warnOfTornTail } from "../runtime/runtime-start.ts";
 
-type Warnings = Required<Pick<NodeOptions, "onGivenUp" | "onTornTail" | "onDivergence" | "onApplyFailure">>;
+type Warnings = Required<
+  Pick<NodeOptions, "onGivenUp" | "onTornTail" | "onLogRestored" | "onDivergence" | "onApplyFailure">
+>;
 
 export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions, store: NodeOptions["store"]): Warnings {
   const checkpoints = monitor?.healthOf("checkpoints");
@@ -27,6 +29,8 @@ export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions, st
       log.warn({ error: error.message }, "no room for a checkpoint or a compaction; it is tried again");
     },
     onTornTail: (torn) => warnOfTornTail(log, torn),
+    onLogRestored: (damage) =>
+      log.warn({ damage }, "the log was damaged, and the copy from the last stop has replaced it: nothing is lost"),
     onApplyFailure: (shard, { position, what, key, cause, damage }) =>
       log.error(
         { shard, position, what, key: keyTextOf(key), error: cause instanceof Error ? cause.stack : String(cause) },
