@@ -59,7 +59,7 @@ export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
 export type { GroupFailpoint, GroupFailpoints } from "./engines/group/failpoint.ts";
 export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
-export { bootstrapStart, restoreGroup, joiningStart, type RestoredGroup } from "./engines/group/restore.ts";
+export { bootstrapStart, joiningStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
 export { type GroupPlacement, learnersToPromote } from "./engines/group/next-members.ts";
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";
 export type { BlobStore, ExternalLog, ExternalService, LogHead } from "./engines/external/service.ts";
