@@ -4,6 +4,7 @@ import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
@@ -38,10 +39,18 @@ function open(
 }
 
 function ask({ endpoints }: QuipuServer, target: string): Promise<Response> {
-  return fetch(`http://127.0.0.1:${endpoints.http.port}${target}`);
+  return fetch(`http://127.0.0.1:${endpoints.http.port}${target}`, { headers: { authorization: "Bearer any" } });
 }
 
-test("it ends its event streams and refuses operators, because it would not learn of revoked tokens", async () => {
+/** Counts until a reply is no number. Resolves to that reply, or to the text of an error. */
+async function firstFailure(count: () => Promise<unknown>): Promise<unknown> {
+  for (;;) {
+    const reply = await count().catch(String);
+    if (typeof reply !== "number") return reply;
+  }
+}
+
+test("it ends its requests and event streams, and refuses operators, because it would not learn of revoked tokens", async () => {
   const peerPorts = await freePorts(3);
   const disk: { hung?: Promise<void> } = {};
   let cure = (): void => undefined;
@@ -57,11 +66,17 @@ test("it ends its event streams and refuses operators, because it would not lear
   const [sick, well] = nodes;
   const events = (await ask(sick, "/v1/events?key=a")).text();
   disk.hung = new Promise((resolve) => (cure = resolve));
+  const stuck = Promise.all([
+    firstFailure(() => ask(sick, "/incr/b").then<unknown>((reply) => (reply.ok ? 1 : reply.text()))),
+    firstFailure(() => RawConnection.askOnce(sick.endpoints.resp.port, "INCR", "b")),
+  ]);
   const countAndAsk = async (): Promise<string> => {
     await ask(well, "/incr/a").then((reply) => reply.text());
     return await (await ask(sick, "/v1/users")).text();
   };
   await expect.poll(countAndAsk, { timeout: 30_000, interval: 100 }).toContain("use another node");
   expect(await events).toMatch(/event: end\n.*the disk of this node has not finished a sync/);
+  // They end like those of a dead node, and not with INDOUBT at their deadline.
+  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer/);
   expect((await ask(sick, "/v1/cluster")).status).toBe(200);
 }, 60_000);

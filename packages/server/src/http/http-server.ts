@@ -47,6 +47,8 @@ const closeWaitMsDefault = 5_000;
 
 export interface HttpServer {
   readonly port: number;
+  /** Closes all connections at once, as the end of the process would. */
+  dropConnections(): void;
   /** Stops accepting requests, answers those in progress, and then resolves. */
   close(): Promise<void>;
 }
@@ -117,6 +119,7 @@ export async function startHttpServer(options: HttpServerOptions, held: HeldPort
   }
   return {
     port: (application.server.address() as AddressInfo).port,
+    dropConnections: () => application.server.closeAllConnections(),
     close: () => close(application, options.closeWaitMs ?? closeWaitMsDefault),
   };
 }

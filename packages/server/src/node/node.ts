@@ -29,12 +29,14 @@ import { Probes } from "../http/probes.ts";
 import type { ClientFigures } from "../metrics/metric-table.ts";
 import { Metrics } from "../metrics/metrics.ts";
 import { keepRules } from "../rules/keep-rules.ts";
+import type { RespServer } from "../resp/resp-server.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { gatherMsMax, memoryBytesOf, type RuntimeOptions } from "../runtime/runtime-start.ts";
 import { SettingsController } from "../shared-settings/settings-controller.ts";
 import { openStandbyRuntime, requireNoStandby } from "../standby/standby-runtime.ts";
 import { LimitController } from "../users/limit-controller.ts";
 import { Users } from "../users/users.ts";
+import { endClients } from "./end-clients.ts";
 import { Outlets } from "./outlets.ts";
 import { openRespServers, type RespServers } from "./resp-servers.ts";
 
@@ -130,7 +132,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
   const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets), log };
   const probes = new Probes();
-  const servers: { close(): Promise<void> }[] = [];
+  const servers: Pick<RespServer, "close" | "dropConnections">[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
   const [events, { history }, aside] = [eventsOf(runtime, clock), outlets, () => gate.aside];
@@ -147,7 +149,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });
-  [endPinned, onAside] = [resp.endPinned, () => endClients(resp, events, gate)];
+  [endPinned, onAside] = [resp.endPinned, () => endClients({ resp, servers, events, gate, clock })];
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   runtime.announce(endpoints, false);
@@ -201,12 +203,6 @@ function stopOf(
       log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
     },
   };
-}
-
-/** Sends the clients of a node that has stepped aside to the others. */
-function endClients(resp: RespServers, events: KeyEvents, { aside }: WriteGate): void {
-  resp.endConnections();
-  if (aside !== undefined) events.close(aside);
 }
 
 function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {

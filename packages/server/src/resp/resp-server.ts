@@ -79,6 +79,8 @@ export interface RespServer {
   endPinned(): void;
   /** Closes the current connections once they have their replies, so that their clients look for another node. */
   endConnections(): void;
+  /** Closes all connections at once, as the end of the process would. */
+  dropConnections(): void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
 }
@@ -205,6 +207,10 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   endConnections(): void {
     for (const connection of this.#connections.values()) connection.closeWhenAnswered();
+  }
+
+  dropConnections(): void {
+    for (const connection of this.#connections.values()) connection.destroy();
   }
 
   get lineage(): Lineage | undefined {
