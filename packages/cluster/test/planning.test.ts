@@ -103,9 +103,23 @@ describe("what the planner sees", () => {
     expect(watch.observe(33_000, without)?.nodes[1]).toMatchObject({ isAlive: false, sinceMs: 1_000 });
   });
 
-  test("is nothing while a node that can be reached has not told about its work", () => {
+  test("is nothing for a minute while a node starts, and then has that node as if it were down", () => {
     const sight = sightOf(first, report(2, { work: undefined }));
-    expect(new ClusterWatch().observe(0, sight)).toBeUndefined();
+    const watch = new ClusterWatch();
+    watch.sample(0, sight);
+    expect(watch.observe(59_000, sight)).toBeUndefined();
+    expect(watch.observe(60_000, sight)?.nodes[1]).toMatchObject({
+      isAlive: false,
+      isReachable: true,
+      sinceMs: 60_000,
+    });
+  });
+
+  test("does not wait for a node whose disk hangs at its start", () => {
+    const sight = sightOf(first, report(2, { work: undefined, sickness: { part: "disk", text: "hangs" } }));
+    const watch = new ClusterWatch();
+    watch.sample(0, sight);
+    expect(watch.observe(0, sight)?.nodes[1]?.isAlive).toBe(false);
   });
 });
 

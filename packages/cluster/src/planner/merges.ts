@@ -55,7 +55,8 @@ export function planMerge(draft: Draft, calmMs: number): void {
 /** Says which node has no room for a merge, if any. Until the source is deleted, a node with both has its keys twice. */
 export function lackOfRoomToMerge(draft: Draft, source: DraftShard, target: DraftShard): string | undefined {
   const full = draft.nodes.find(
-    (node) => target.nodes.includes(node.node) && !hasRoomFor(node, source, draft.settings.memoryShareMax),
+    (node) =>
+      node.isAlive && target.nodes.includes(node.node) && !hasRoomFor(node, source, draft.settings.memoryShareMax),
   );
   if (full === undefined) return undefined;
   const why = `${full.name} has no room for a copy: give that node more memory or disk`;

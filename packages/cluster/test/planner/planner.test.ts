@@ -1,5 +1,7 @@
 /** The planner's steps and reasons for given clusters. */
 import { describe, expect, test } from "vitest";
+import { Draft, type DraftShard } from "../../src/planner/draft.ts";
+import { lackOfRoomToMerge } from "../../src/planner/merges.ts";
 import { planCluster } from "../../src/planner/planner.ts";
 import { defaultPlannerSettings } from "../../src/planner/planner-settings.ts";
 import { upperPart } from "../../src/planner/splits.ts";
@@ -480,6 +482,18 @@ describe("full nodes", () => {
     for (const node of [4, 5, 6]) cluster.lose(node, minuteMs);
     for (const node of cluster.nodes.slice(3)) Object.assign(node, { isFull: true, isReachable: true });
     expect(planCluster(cluster.picture).steps).toContainEqual(expect.objectContaining({ shard: 1, type: "place" }));
+  });
+
+  test("one that has dropped out prevents a merge no more than a dead one", () => {
+    const cluster = new ToyCluster(3, 2);
+    cluster.fill(mebibyte, 0);
+    const lack = (state: object): string | undefined => {
+      Object.assign(cluster.node(3), { diskRoomBytes: 0, ...state });
+      const draft = new Draft(cluster.picture, defaultPlannerSettings);
+      const [target, source] = draft.shards as [DraftShard, DraftShard];
+      return lackOfRoomToMerge(draft, source, target);
+    };
+    expect([lack({}), lack({ isAlive: false, isFull: true })]).toEqual([expect.stringContaining("n3"), undefined]);
   });
 
   test("a slot that no node can copy does not hold back the others", () => {
