@@ -61,9 +61,10 @@ describe.each(bothEngines)("%s:", (engine) => {
         const cluster = await openAt({ engine, seed, lossPercent: 10, repeatPercent: 20, delayMsMax: 40 });
         const member = cluster.follower();
         const reading = new Reading(cluster.node(member).log);
-        const outcomes = await appendMany(cluster, member, 150, () => cluster.step());
+        // The losses may cause an election, which leaves a whole window of appends in doubt.
+        const outcomes = await appendMany(cluster, member, 300, () => cluster.step());
         check(reading.all, outcomes);
-        expect([...outcomes.values()].filter((end) => end === "ok").length).toBeGreaterThan(100);
+        expect([...outcomes.values()].filter((end) => end === "ok").length).toBeGreaterThan(200);
       },
     );
 
