@@ -50,7 +50,8 @@ async function measure(cluster: QuipuCluster, minutes: number): Promise<string> 
 /** Counts what one node reports until the load ends. */
 async function watch(url: string, loaded: Promise<unknown>): Promise<{ handOvers: number; unready: number }> {
   const ended = loaded.then(() => true);
-  const termOf = ({ cluster }: NodeStatus): number => Number(cluster?.term ?? 0);
+  // In a datastore, the term is the position of the metadata, which grows with every checkpoint.
+  const termOf = ({ cluster }: NodeStatus): number => (cluster?.datastore ? 0 : Number(cluster?.term ?? 0));
   const first = await fetchStatus(url, {});
   let [last, leader, changes, unready] = [first, first.cluster?.leader, 0, 0];
   while (!(await Promise.race([ended, pause(lookPauseMs, false)]))) {
@@ -60,6 +61,6 @@ async function watch(url: string, loaded: Promise<unknown>): Promise<{ handOvers
     if (last.ready && !status.ready) unready += 1;
     [last, leader] = [status, named];
   }
-  // Terms also count a leadership that left and returned between two looks. A datastore has none.
+  // Terms also count a leadership that left and returned between two looks.
   return { handOvers: Math.max(changes, termOf(last) - termOf(first)), unready };
 }
