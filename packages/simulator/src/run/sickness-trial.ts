@@ -200,7 +200,9 @@ export class SicknessTrial {
     const alarm = this.#alarm();
     check(!this.#lasts(alarm), "false-status", () => `${what}: ${alarm}`);
     // In a datastore, a starved node may be evicted. A new node then begins on its host, and needs its own seconds.
-    if (this.#sick[0]?.incarnation !== this.#sickIncarnation) return;
+    const isInDatastore = this.#well[0]?.process?.status?.cluster?.datastore !== undefined;
+    const hasRejoined = this.#sick[0]?.incarnation !== this.#sickIncarnation;
+    if (isInDatastore && sickness === "starved process" && hasRejoined) return;
     for (const host of this.#well) {
       const { nodes = [], shards = [] } = host.process?.status?.cluster ?? {};
       const isCounted = nodes.some(({ name, isReady }) => name === this.#sickNames && isReady);
