@@ -347,25 +347,26 @@ test("the survivor replays retries without blocking on its disk", async () => {
   expect(await cluster.count(3, cluster.keyOf(1))).toBe("1:3");
 });
 
-test("a survivor with unnoticed damage in a file of counters is recovered from its memory", async () => {
+/** Leaves n3 as the only replica of shard 1, with one counter in `file`. */
+async function survivorWithCheckpoint() {
   const cluster = await fiveNodes();
   const [key, host] = [cluster.keyOf(1), cluster.host(3)];
   expect(await cluster.count(3, key)).toBe("1:1");
   await cluster.result(host.up.checkpoint());
   await lose(cluster, 4, 5);
   const [file] = (await host.store.manifest(1))?.files ?? [];
+  return { cluster, key, host, file };
+}
+
+test("a survivor with unnoticed damage in a file of counters is recovered from its memory", async () => {
+  const { cluster, key, host, file } = await survivorWithCheckpoint();
   host.disk.flipBit(`store/${file?.name}`, 8 * 20);
   await recover(cluster);
   expect(await cluster.count(3, key)).toBe("1:2");
 });
 
 test("if the survivor cannot load its files, the operator is told how to use another copy", async () => {
-  const cluster = await fiveNodes();
-  const [key, host] = [cluster.keyOf(1), cluster.host(3)];
-  expect(await cluster.count(3, key)).toBe("1:1");
-  await cluster.result(host.up.checkpoint());
-  await lose(cluster, 4, 5);
-  const [file] = (await host.store.manifest(1))?.files ?? [];
+  const { cluster, key, host, file } = await survivorWithCheckpoint();
   // The damage arises after the replica has checked its files for the last time.
   const { checkpointer = expect.fail() } = host.up.openShards?.of(1).parts ?? {};
   vi.spyOn(checkpointer, "verifyCounters").mockResolvedValue(undefined);

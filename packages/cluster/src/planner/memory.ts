@@ -102,11 +102,11 @@ export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly 
   const room = Math.min(...rooms);
   const free = Math.min(...nodes.map(({ unfreedBytes = 0 }, at) => (rooms[at] as number) - unfreedBytes));
   if (bytesIn(shard, wanted) <= free) return { slots: wanted };
-  // A piece leaves only some of the nodes. A second one at the same time makes room on the others.
   const fitting = (bytesMax: number): readonly SlotSpan[] => {
     const slots = upperBytes(shard, withoutLargeSlots(shard, wanted, bytesMax), bytesMax);
     return bytesIn(shard, slots) >= pieceShareMin * shard.bytes ? slots : [];
   };
+  // A piece leaves only some of the nodes. A second one at the same time makes room on the others.
   const pieceBytes = nodes.length > draft.replicas && fitting(room / 2).length > 0 ? room / 2 : room;
   if (free < Math.min(room, worthwhileShare * pieceBytes)) return { slots: [] };
   // Rather than take a small piece, wait for the room that a move makes.
