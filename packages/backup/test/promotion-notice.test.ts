@@ -1,7 +1,7 @@
 /** A promoted standby keeps telling its old primary cluster, and needs an operator only if that cluster runs and refuses. */
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { ControllerMonitor } from "@quipu/shard";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { type NoticeOptions, notifyReplaced } from "../src/mod.ts";
 
 test.each<[ErrorCode, boolean]>([
@@ -40,4 +40,11 @@ test.each<[ErrorCode, boolean]>([
   isBack = true;
   await pass();
   expect([notices, controller?.isClosed]).toEqual([1, true]);
+});
+
+test("a damaged record of the promotion does not prevent a start", async () => {
+  const [blobs, warn] = [{ get: async () => Buffer.from('{"untold":nulm}') }, vi.fn()];
+  const options = { directory: { blobs, location: { blobs } }, log: { warn } };
+  expect(await notifyReplaced(options as unknown as NoticeOptions)).toBeUndefined();
+  expect(warn).toHaveBeenCalledWith({}, expect.stringContaining("took-over is damaged"));
 });

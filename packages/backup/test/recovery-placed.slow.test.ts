@@ -112,8 +112,9 @@ test("a recovery keeps a change of the topology that the survivor has only in it
   for (const { number } of [leader, survivor]) cluster.crash(number);
   await startRecovered(cluster, await recover(cluster, survivor));
   expect.soft(survivor.up.topology?.replicas).toBe(5);
+  // Once in each copy.
   expect(new TextDecoder().decode(survivor.disk.durable("metadata/metadata")).match(/cluster-metadata/g)).toHaveLength(
-    1,
+    2,
   );
 });
 

@@ -258,12 +258,31 @@ describe("a disk that is lost or damaged", () => {
     expect(disk.paths().some((name) => name.startsWith("wal.damaged-"))).toBe(true);
   });
 
-  test("a flipped bit in the metadata file makes the node lose its identity", async () => {
+  test("a bad bit in each small file of every node, in different places, costs nothing", async () => {
+    const cluster = new TestCluster(3, { settings });
+    await cluster.startAll();
+    await addMany(cluster, 1, 5);
+    for (const { up } of cluster.hosts) await cluster.result(up.checkpoint());
+    await addMany(cluster, 1, 5);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    for (const { disk, number } of cluster.hosts) {
+      // Segments and state files are repaired from other nodes. A new kind of file makes this test fail.
+      const small = disk.paths().filter((path) => !/^(wal\/wal-\d+|store\/[\da-f]+)$/.test(path));
+      expect(small.toSorted()).toEqual(["metadata/metadata", "store/shard-0", "wal/wal-synced"]);
+      for (const path of small) disk.flipBit(path, 8 * 5 * number + (number === 2 ? 4 * disk.bytes(path).length : 0));
+    }
+    await cluster.startAll();
+    expect(await cluster.add(2, "key 0")).toBe("1:3");
+    for (const { up } of cluster.hosts)
+      expect(up.status).toMatchObject({ damage: undefined, identity: { generation: 0 } });
+  });
+
+  test("a flipped bit in both copies of the metadata makes the node lose its identity", async () => {
     const cluster = new TestCluster(3, { settings });
     await cluster.startAll();
     await addMany(cluster, 1, 5);
     cluster.crash(2);
-    cluster.host(2).disk.flipBit("metadata/metadata", 8 * 20);
+    for (const copy of [0, 4096]) cluster.host(2).disk.flipBit("metadata/metadata", 8 * (copy + 20));
     void cluster.start(2);
     await rejoins(cluster, 2);
     expect(cluster.host(2).up.status.damage).toContain("metadata/metadata");

@@ -82,6 +82,7 @@ export {
   type ResultName,
 } from "./results.ts";
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
+export { readTwoCopies, type TwoCopies, twoCopiesOf } from "./two-copies.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";
 export { clusterHeader, ClusterPin, formatLineage, type Lineage, lineageHeader, parseLineage } from "./lineage.ts";
 export { version } from "./version.ts";

@@ -98,14 +98,39 @@ describe("metadata store: file, on a disk that fails", () => {
     expect(await (await fileMetadataStore(disk.crash(), ".")).get("key")).toEqual({ version: 1, value: bytes("old") });
   });
 
-  test("every flipped bit and every cut is noticed", async () => {
+  /** Returns a disk whose file has one register, and the length of a copy. */
+  async function withRegister(): Promise<readonly [ReturnType<typeof makeDisk>, number]> {
     const disk = makeDisk();
-    const store = await fileMetadataStore(disk, ".");
-    await store.compareAndSet("key", 0, bytes("value"));
-    const size = disk.bytes("metadata").length;
+    await (await fileMetadataStore(disk, ".")).compareAndSet("key", 0, bytes("value"));
+    return [disk, Buffer.from(disk.bytes("metadata")).indexOf("value") + "value".length];
+  }
+
+  test.each([0, 4096])("any flipped bit in the copy at %i is survived, and repaired by the scrub", async (start) => {
+    const [disk, size] = await withRegister();
     for (let bit = 0; bit < size * 8; bit++) {
       const damaged = disk.clone();
-      damaged.flipBit("metadata", bit);
+      damaged.flipBit("metadata", 8 * start + bit);
+      const store = await fileMetadataStore(damaged, ".");
+      expect(await store.get("key")).toEqual({ version: 1, value: bytes("value") });
+      expect(await store.scrub?.()).toContain(`metadata at offset ${start}: `);
+      expect(await store.scrub?.()).toBeUndefined();
+    }
+  });
+
+  test("a copy that the disk cannot read is survived, and reported although a change has repaired it", async () => {
+    const [disk] = await withRegister();
+    let reads = 0;
+    disk.fault = ({ type }) => (type === "read" && reads++ === 0 ? { type: "error", code: "EIO" } : undefined);
+    const store = await fileMetadataStore(disk, ".");
+    expect(await store.compareAndSet("key", 1, bytes("next"))).toBe(true);
+    expect(await store.scrub?.()).toContain("EIO");
+  });
+
+  test("every bit that is flipped in both copies, and every cut in the first, is noticed", async () => {
+    const [disk, size] = await withRegister();
+    for (let bit = 0; bit < size * 8; bit++) {
+      const damaged = disk.clone();
+      for (const start of [0, 4096]) damaged.flipBit("metadata", 8 * start + bit);
       await expect(fileMetadataStore(damaged, ".")).rejects.toMatchObject({
         code: "LOG_CORRUPT",
         message: expect.stringMatching(/metadata at offset 0: /),

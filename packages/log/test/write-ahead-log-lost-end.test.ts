@@ -123,3 +123,15 @@ test("a damaged end record is ignored, and the log is complete without it", asyn
   expect(await readAll(opened.wal, 1)).toHaveLength(3);
   await opened.wal.close();
 });
+
+test("so is one that the disk cannot read", async () => {
+  const disk = makeDisk();
+  const { wal } = await openLog(disk);
+  await append(wal, 1, [record(1)]);
+  await wal.close();
+  disk.fault = ({ type, path }) =>
+    type === "read" && path === "wal/wal-synced" ? { type: "error", code: "EIO" } : undefined;
+  const opened = await openLog(disk);
+  expect(await readAll(opened.wal, 1)).toHaveLength(1);
+  await opened.wal.close();
+});

@@ -88,6 +88,9 @@ test(
     // Files that only keep space or contain locations are created again.
     for (const what of ["spare, missing", ...Object.keys(damages).map((kind) => `wal/wal-synced, ${kind}`)])
       expect(outcomes[what], what).toBe("whole");
+    // Only the log and the state files have no second copy.
+    for (const name of files().filter((each) => !/^(wal\/wal-\d+|store\/[\da-f]+)$/u.test(each)))
+      expect(outcomes[`${name}, a flipped bit`] ?? "whole", name).toBe("whole");
   },
 );
 

@@ -1,10 +1,9 @@
 /** Missing, foreign, shortened and changed files and manifests: each is named, and none gives a wrong answer. */
 import { crc32 } from "node:zlib";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, twoCopiesOf } from "@quipu/core";
 import { stride } from "@quipu/processes/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { assert, describe, expect, test } from "vitest";
-import { encodeManifestFile } from "../src/format/manifest.ts";
 import { blockHeadBytes, pathOf, u32At } from "../src/format/state-file.ts";
 import {
   decodeManifest,
@@ -84,7 +83,7 @@ describe.each([
 
   test("that the manifest has lost stops the start", async () => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifestFile({ ...manifest, [kind]: [], shard: 0 }));
+    await replace(disk, manifestPath, twoCopiesOf(encodeManifest({ ...manifest, [kind]: [], shard: 0 })));
     expect(await corruptionOf(StoredShard.load(disk))).toContain("do not hold what was written");
   });
 
@@ -216,7 +215,7 @@ describe("a manifest", () => {
         await replace(
           disk,
           manifestPath,
-          encodeManifestFile({ ...manifest, [kind]: [{ ...manifest[kind][0], name }] }),
+          twoCopiesOf(encodeManifest({ ...manifest, [kind]: [{ ...manifest[kind][0], name }] })),
         );
         disk.fault = ({ path }) => void touched.add(path);
         const message = `${manifestPath} is damaged: ${kind}.0.name: not the name of a state file`;
@@ -238,7 +237,7 @@ describe("a manifest", () => {
     ["that was rejected", { isRejected: true }],
   ])("%s stops the start, which deletes nothing", async (_, change) => {
     const disk = sound.clone();
-    await replace(disk, manifestPath, encodeManifestFile({ ...manifest, shard: 0, ...change }));
+    await replace(disk, manifestPath, twoCopiesOf(encodeManifest({ ...manifest, shard: 0, ...change })));
     await corruptionOf(StoredShard.load(disk));
     await disksIdle();
     expect(disk.paths()).toEqual(sound.paths());

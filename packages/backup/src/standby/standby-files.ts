@@ -58,7 +58,7 @@ export interface StandbyDirectory {
   removeCopy(): Promise<void>;
 }
 
-interface PromotionRecord {
+export interface PromotionRecord {
   /** The id of the former primary cluster, until it has confirmed the notice of the promotion. Then null. */
   readonly untold: string | null;
   /** The id that this cluster had as a standby. */

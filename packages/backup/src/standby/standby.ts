@@ -9,7 +9,7 @@ import { type BackupLog, timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { LogSpool } from "./log-spool.ts";
-import { type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
+import { type PromotionRecord, type StandbyDirectory, StandbyFiles } from "./standby-files.ts";
 import { StandbyFollower, type StandbyFollowerOptions } from "./standby-follower.ts";
 
 /** The delay after a failed attempt to copy the state. */
@@ -75,7 +75,14 @@ export async function notifyReplaced({
   monitor,
 }: NoticeOptions): Promise<Controller | undefined> {
   const [files, { clock }] = [new StandbyFiles(directory), directory.location];
-  const { untold: cluster, id: by } = await files.promotion();
+  const { untold: cluster, id: by } = await files.promotion().catch((error: unknown): PromotionRecord => {
+    if (!(error instanceof SyntaxError)) throw error;
+    log.warn(
+      {},
+      "the file took-over is damaged, so the former primary cluster is not notified: make sure that it is stopped",
+    );
+    return { untold: null };
+  });
   if (cluster === null) return undefined;
   const reconcile = async (): Promise<void> => {
     const isConfirmed = await new PrimaryCluster(link, clock).notify(cluster, by);

@@ -3,31 +3,43 @@
  * temporary name, synced, renamed over the old file, and the directory is synced, so a crash leaves either the old file
  * or the new one. The lock of the data directory keeps other processes from writing.
  *
- * Layout, little-endian: "QMD1", CRC-32 of the rest, then for each register u32 key length, key (UTF-8), f64 version,
- * u32 value length, value.
+ * The file has two copies. Layout of each, little-endian: "QMD2", CRC-32 of the rest, u32 length of the copy, then for each
+ * register u32 key length, key (UTF-8), f64 version, u32 value length, value.
  */
 import { crc32 } from "node:zlib";
-import { type Disk, DiskError, type DiskFile, QuipuError } from "@quipu/core";
+import {
+  type Disk,
+  DiskError,
+  type DiskFile,
+  QuipuError,
+  readTwoCopies,
+  type TwoCopies,
+  twoCopiesOf,
+} from "@quipu/core";
 import type { MetadataStore } from "../loglet.ts";
-import { isDiskFull, readFully, writeAllAndSync } from "../write-ahead-log/segment.ts";
+import { isDiskFull, writeAllAndSync } from "../write-ahead-log/segment.ts";
 
-const magic = 0x31444d51;
-const headerBytes = 8;
+const magic = 0x32444d51;
+const headerBytes = 12;
 
 /** Chains and maps take kilobytes. This is not a database for larger data. */
-const fileBytesMax = 4 * 1024 * 1024;
+const copyBytesMax = 4 * 1024 * 1024;
 
 interface Register {
   readonly version: number;
   readonly value: Uint8Array;
 }
 
+type Registers = ReadonlyMap<string, Register>;
+
 class FileMetadataStore implements MetadataStore {
   readonly #disk: Disk;
   readonly #directory: string;
   readonly #path: string;
   readonly #onFatal: (error: unknown) => void;
-  #registers: ReadonlyMap<string, Register>;
+  #registers: Registers;
+  /** The damage of one copy when the file was opened, until a scrub reports it. Any change repairs it. */
+  #damageAtOpen: QuipuError | undefined;
   /** Changes run one at a time, because each replaces the whole file. */
   #queue: Promise<unknown> = Promise.resolve();
   #failed: QuipuError | undefined;
@@ -37,14 +49,16 @@ class FileMetadataStore implements MetadataStore {
     disk: Disk,
     directory: string,
     path: string,
-    registers: ReadonlyMap<string, Register>,
+    { content, damage }: TwoCopies<Registers>,
     onFatal: (error: unknown) => void,
   ) {
+    if (content instanceof QuipuError) throw content;
     this.#onFatal = onFatal;
     this.#disk = disk;
     this.#directory = directory;
     this.#path = path;
-    this.#registers = registers;
+    this.#registers = content;
+    this.#damageAtOpen = damage;
   }
 
   get(key: string): Promise<Register | undefined> {
@@ -73,14 +87,11 @@ class FileMetadataStore implements MetadataStore {
 
   scrub(): Promise<string | undefined> {
     return this.#change(async () => {
-      try {
-        await load(this.#disk, this.#path);
-        return undefined;
-      } catch (error) {
-        if (!(error instanceof QuipuError) && !(error instanceof DiskError && error.code === "EIO")) throw error;
-        await this.#replace(encode(this.#registers));
-        return error.message;
-      }
+      const { damage } = await load(this.#disk, this.#path);
+      if (damage !== undefined) await this.#replace(encode(this.#registers));
+      const found = damage ?? this.#damageAtOpen;
+      this.#damageAtOpen = undefined;
+      return found?.message;
     });
   }
 
@@ -105,7 +116,7 @@ class FileMetadataStore implements MetadataStore {
   }
 
   async #replace(bytes: Uint8Array): Promise<void> {
-    if (bytes.length > fileBytesMax) {
+    if (bytes.length > copyBytesMax) {
       throw new QuipuError("VALUE_TOO_LARGE", `${this.#path} would have ${bytes.length} bytes`);
     }
     const temporary = `${this.#path}.new`;
@@ -113,7 +124,7 @@ class FileMetadataStore implements MetadataStore {
       if (await this.#disk.exists(temporary)) await this.#disk.remove(temporary);
       const file = await this.#disk.open(temporary, { create: "new" });
       try {
-        await writeAllAndSync(file, temporary, bytes, 0);
+        await writeAllAndSync(file, temporary, twoCopiesOf(bytes), 0);
       } finally {
         await file.close();
       }
@@ -138,7 +149,7 @@ class FileMetadataStore implements MetadataStore {
 const fileName = "metadata";
 
 /**
- * Opens the file in `directory`, which must exist. Rejects with LOG_CORRUPT if its checksum does not match. `onFatal`
+ * Opens the file in `directory`, which must exist. Rejects with LOG_CORRUPT if both copies are damaged. `onFatal`
  * is called when a replacement failed half-way: if the chain cannot change, the log may stay sealed, so production ends
  * the process, and the next start reads what is on disk.
  */
@@ -154,26 +165,29 @@ export async function fileMetadataStore(
   return new FileMetadataStore(disk, directory, path, await load(disk, path), onFatal);
 }
 
-async function load(disk: Disk, path: string): Promise<ReadonlyMap<string, Register>> {
+async function load(disk: Disk, path: string): Promise<TwoCopies<Registers>> {
   let file: DiskFile;
   try {
     file = await disk.open(path, { create: "no" });
   } catch (error) {
-    if (error instanceof DiskError && error.code === "ENOENT") return new Map();
+    if (error instanceof DiskError && error.code === "ENOENT") return { content: new Map(), damage: undefined };
     throw error;
   }
   try {
     const size = await file.size();
-    if (size > fileBytesMax) throw damaged(path, `it has ${size} bytes, more than the maximum`);
-    const bytes = new Uint8Array(size);
-    await readFully(file, bytes, 0);
-    return decode(path, bytes);
+    const damaged = (offset: number, what: string): QuipuError =>
+      new QuipuError("LOG_CORRUPT", `${path} at offset ${offset}: ${what}`);
+    if (size > 2 * copyBytesMax) {
+      const damage = damaged(0, `it has ${size} bytes, more than the maximum`);
+      return { content: damage, damage };
+    }
+    return await readTwoCopies(file, (bytes, offset) => decode(bytes, (what) => damaged(offset, what)), damaged);
   } finally {
     await file.close();
   }
 }
 
-function encode(registers: ReadonlyMap<string, Register>): Uint8Array {
+function encode(registers: Registers): Uint8Array {
   const encoder = new TextEncoder();
   const entries = [...registers].map(([key, register]) => ({ key: encoder.encode(key), ...register }));
   const size = entries.reduce((sum, { key, value }) => sum + 16 + key.length + value.length, headerBytes);
@@ -190,18 +204,19 @@ function encode(registers: ReadonlyMap<string, Register>): Uint8Array {
     at += 12 + value.length;
   }
   view.setUint32(0, magic, true);
-  view.setUint32(4, crc32(bytes.subarray(headerBytes)), true);
+  view.setUint32(8, size, true);
+  view.setUint32(4, crc32(bytes.subarray(8)), true);
   return bytes;
 }
 
-function decode(path: string, bytes: Uint8Array): ReadonlyMap<string, Register> {
-  const view = new DataView(bytes.buffer);
-  if (bytes.length < headerBytes || view.getUint32(0, true) !== magic) throw damaged(path, "not a metadata file");
-  if (view.getUint32(4, true) !== crc32(bytes.subarray(headerBytes)))
-    throw damaged(path, "the checksum does not match");
+function decode(padded: Uint8Array, damaged: (what: string) => QuipuError): Registers {
+  const view = new DataView(padded.buffer);
+  if (padded.length < headerBytes || view.getUint32(0, true) !== magic) throw damaged("not a metadata file");
+  const bytes = padded.subarray(0, Math.max(headerBytes, view.getUint32(8, true)));
+  if (view.getUint32(4, true) !== crc32(bytes.subarray(8))) throw damaged("the checksum does not match");
   const decoder = new TextDecoder();
   const registers = new Map<string, Register>();
-  // The checksum covers the whole file, so the lengths are those that encode() wrote.
+  // The checksum covers the whole copy, so the lengths are those that encode() wrote.
   for (let at = headerBytes; at < bytes.length;) {
     const keyEnd = at + 4 + view.getUint32(at, true);
     const key = decoder.decode(bytes.subarray(at + 4, keyEnd));
@@ -210,8 +225,4 @@ function decode(path: string, bytes: Uint8Array): ReadonlyMap<string, Register> 
     at = valueEnd;
   }
   return registers;
-}
-
-function damaged(path: string, what: string): QuipuError {
-  return new QuipuError("LOG_CORRUPT", `${path} at offset 0: ${what}`);
 }

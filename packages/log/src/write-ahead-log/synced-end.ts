@@ -11,7 +11,7 @@
  */
 import { crc32 } from "node:zlib";
 import { type Clock, type Disk, DiskError, type DiskFile } from "@quipu/core";
-import { isDiskFull, readFully, writeAllAndSync } from "./segment.ts";
+import { isDiskFull, isUnreadable, readFully, writeAllAndSync } from "./segment.ts";
 
 export const syncedEndName = "wal-synced";
 
@@ -177,15 +177,19 @@ export async function readSyncedEnd(disk: Disk, directory: string): Promise<Sync
   }
 }
 
+/** A slot that the disk cannot read counts as damaged. */
 async function readSlots(file: DiskFile): Promise<readonly (SyncedEnd | undefined)[]> {
-  const bytes = new Uint8Array(fileBytes);
-  await readFully(file, bytes, 0);
-  const view = new DataView(bytes.buffer);
-  return slotPositions.map((at) => {
-    const isWhole =
-      view.getUint32(at, true) === magic && crc32(bytes.subarray(at, at + 16)) === view.getUint32(at + 16, true);
-    return isWhole
-      ? { frameNumber: view.getFloat64(at + 4, true), frameChecksum: view.getUint32(at + 12, true) }
-      : undefined;
-  });
+  const slots: (SyncedEnd | undefined)[] = [];
+  for (const position of slotPositions) {
+    const bytes = new Uint8Array(slotBytes);
+    await readFully(file, bytes, position).catch((error: unknown) => {
+      if (!isUnreadable(error)) throw error;
+    });
+    const view = new DataView(bytes.buffer);
+    const isWhole = view.getUint32(0, true) === magic && crc32(bytes.subarray(0, 16)) === view.getUint32(16, true);
+    slots.push(
+      isWhole ? { frameNumber: view.getFloat64(4, true), frameChecksum: view.getUint32(12, true) } : undefined,
+    );
+  }
+  return slots;
 }

@@ -6,6 +6,7 @@ import { type CrashKeeps, SimulatedDisk } from "../disk.ts";
 import { storeOn } from "../state-store.ts";
 import type { DiskImage } from "./disk-past.ts";
 import { durableFiles } from "./durable-store.ts";
+import { intactCopyIn, metadataFile } from "./metadata-checker.ts";
 import type { Place } from "./scattered-damage.ts";
 
 export interface HostDisksOptions {
@@ -57,9 +58,20 @@ export class HostDisks implements DiskImage {
    * was nothing to damage.
    */
   damage(random: Random, isWhole: boolean): Damage | undefined {
+    if (random.chance(1, 8)) return this.damageMetadata(random, [0, 1]);
     const losesEnd = isWhole && random.chance(1, 2);
     const text = losesEnd ? loseEnd(this.disk, random, "wal") : flipSomeBit(this.disk, random, () => true);
     return text === undefined ? undefined : { name: losesEnd ? "lost end of the log" : "bit flip", text };
+  }
+
+  /** Flips a bit in these copies of the metadata file, if there is one. */
+  damageMetadata(random: Random, copies: readonly number[]): Damage | undefined {
+    if (!this.disk.paths().includes(metadataFile)) return undefined;
+    const bytes = this.disk.bytes(metadataFile);
+    const bit = random.below(8 * Math.max(1, intactCopyIn(bytes).length));
+    for (const copy of copies) this.disk.flipBit(metadataFile, copy * 4 * bytes.length + bit);
+    const name = copies.length === 1 ? "bit flip in one copy of the metadata" : "bit flip";
+    return { name, text: `flipped bit ${bit} in copy ${copies.join(" and ")} of ${metadataFile}` };
   }
 
   /** Damages one byte or a range of a state file, mostly of retained entries. Returns a description if there was one. */

@@ -662,7 +662,13 @@ export class ClusterHost {
   #maybeDamage(isWhole: boolean): void {
     const { swarm, faulty, mayDamage, note } = this.#around;
     if (!faulty() || !this.#random.chance(swarm.bitFlipPercent, 100)) return;
-    if (this.#loneDisk === undefined && !mayDamage()) return;
+    if (this.#loneDisk === undefined && !mayDamage()) {
+      // One bad copy costs nothing, so any number of nodes may have one.
+      const harmless = this.disks.damageMetadata(this.#random, [this.node % 2]);
+      if (harmless === undefined) return;
+      this.met(harmless.name);
+      return note(`node ${this.node}: ${harmless.text}`);
+    }
     const damage = (this.#loneDisk ?? this.disks).damage(this.#random, isWhole);
     if (damage === undefined) return;
     if (this.#loneDisk === undefined) this.#damaged();

@@ -2,6 +2,7 @@
  * Reconstructs a cluster's metadata without the code under test: from the committed records of the metadata group, and
  * from a node's metadata file as a crash right now would leave it.
  */
+import { crc32 } from "node:zlib";
 import type { Entry, MemberId } from "@quipu/consensus";
 import { ByteReader, DecodeError } from "@quipu/core";
 import type { Register } from "@quipu/log";
@@ -12,8 +13,8 @@ export const metadataGroup = 1;
 
 /** A member id is `generation * nodesMax + node`. */
 const nodesMax = 1024;
-const metadataFile = "metadata/metadata";
-const fileHeaderBytes = 8;
+export const metadataFile = "metadata/metadata";
+const fileHeaderBytes = 12;
 const statePrefix = "cluster-metadata/";
 
 /** Replays the committed commands of the metadata group, and reports each change of a register. */
@@ -85,20 +86,29 @@ export function durableMetadataPosition(disk: SimulatedDisk, generation: number)
 
 /** Returns a register of the node's file as a crash right now would leave it, or undefined if it is not there. */
 export function storedRegister(disk: SimulatedDisk, key: string): Uint8Array | undefined {
-  for (const [found, value] of registersOf(disk.durable(metadataFile) ?? new Uint8Array(0))) {
+  for (const [found, value] of registersOf(intactCopyIn(disk.durable(metadataFile)))) {
     if (found === key) return value;
   }
   return undefined;
 }
 
-/** Yields the registers of a metadata file, up to the first truncated one. */
+/** Returns the first intact copy in a metadata file, without its padding. It is empty if there is none. */
+export function intactCopyIn(file: Uint8Array = new Uint8Array(0)): Uint8Array {
+  for (const half of [file, file.subarray(file.length >> 1)]) {
+    if (half.length < fileHeaderBytes) continue;
+    const view = new DataView(half.buffer, half.byteOffset);
+    const copy = half.subarray(0, view.getUint32(8, true));
+    if (view.getUint32(4, true) === crc32(copy.subarray(8))) return copy;
+  }
+  return new Uint8Array(0);
+}
+
+/** Yields the registers of one copy. */
 function* registersOf(bytes: Uint8Array): Iterable<readonly [key: string, value: Uint8Array]> {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  for (let at = fileHeaderBytes; at + 4 <= bytes.length;) {
+  for (let at = fileHeaderBytes; at < bytes.length;) {
     const keyEnd = at + 4 + view.getUint32(at, true);
-    if (keyEnd + 12 > bytes.length) return;
     const valueEnd = keyEnd + 12 + view.getUint32(keyEnd + 8, true);
-    if (valueEnd > bytes.length) return;
     yield [new TextDecoder().decode(bytes.subarray(at + 4, keyEnd)), bytes.subarray(keyEnd + 12, valueEnd)];
     at = valueEnd;
   }

@@ -8,17 +8,18 @@
  * A file is deleted as soon as no manifest names it and nobody has pinned it. What a crash has left is deleted before
  * the first write, so a store that is only read stays as it is.
  */
-import { type Disk, DiskError, type DiskFile, invariant, QuipuError } from "@quipu/core";
+import { type Disk, DiskError, invariant, QuipuError, readTwoCopies, type TwoCopies, twoCopiesOf } from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import {
   bytesOf,
   decodeManifest,
-  encodeManifestFile,
+  encodeManifest,
   fileNamePattern,
   filesOf,
   type Manifest,
 } from "../format/manifest.ts";
 import {
+  damagedAt,
   isStoreDamage,
   NewFile,
   newNameHash,
@@ -215,7 +216,7 @@ export class StateStore {
       await this.#withUnfinished(async (path) => {
         const file = await NewFile.create(this.disk, path);
         try {
-          await file.append(encodeManifestFile({ ...manifest, shard }));
+          await file.append(twoCopiesOf(encodeManifest({ ...manifest, shard })));
           if (this.failpoint !== "manifest-not-synced") await file.sync();
         } finally {
           await file.close();
@@ -302,8 +303,7 @@ export class StateStore {
   }
 
   async #readManifest(shard: number): Promise<void> {
-    const [first, second] = await this.#storedCopies(shard);
-    const manifest = first instanceof QuipuError && !(second instanceof QuipuError) ? second : first;
+    const { content: manifest } = await this.#storedCopies(shard);
     if (manifest instanceof QuipuError) this.#entryOf(shard).manifest = manifest;
     else this.#set(this.#entryOf(shard), manifest);
   }
@@ -311,14 +311,17 @@ export class StateStore {
   /** Resolves to the reason why a copy of the shard's manifest cannot be read from the disk any more, if there is one. */
   async checkManifest(shard: number): Promise<QuipuError | undefined> {
     const copies = await this.#entryOf(shard).changes.run(() => this.#storedCopies(shard).catch(translate));
-    return copies.find((copy) => copy instanceof QuipuError);
+    return copies.damage;
   }
 
-  async #storedCopies(shard: number): Promise<readonly [Manifest | QuipuError, Manifest | QuipuError]> {
+  async #storedCopies(shard: number): Promise<TwoCopies<Manifest>> {
     const file = await this.disk.open(manifestPath(shard), { create: "no" });
     try {
-      const halfBytes = Math.ceil((await file.size()) / 2);
-      return [await readCopy(file, shard, 0, halfBytes), await readCopy(file, shard, halfBytes, halfBytes)];
+      return await readTwoCopies(
+        file,
+        (bytes) => manifestOf(shard, bytes),
+        (offset, what) => damagedAt({ name: `shard-${shard}` }, offset, what),
+      );
     } finally {
       await file.close();
     }
@@ -530,18 +533,11 @@ function manifestPath(shard: number): string {
   return `${storeDirectory}/shard-${shard}`;
 }
 
-/** Resolves to one copy of a manifest, or to the reason why it cannot be used. */
-async function readCopy(file: DiskFile, shard: number, start: number, length: number): Promise<Manifest | QuipuError> {
-  try {
-    const bytes = new Uint8Array(length);
-    await file.read(bytes, start).catch((error: unknown) => readFailed(error, { name: `shard-${shard}` }, start));
-    const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
-    if (named === shard) return manifest;
-    return new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
-  } catch (error) {
-    if (error instanceof QuipuError) return error;
-    throw error;
-  }
+/** Throws STORE_CORRUPT, or VERSION_TOO_OLD. */
+function manifestOf(shard: number, bytes: Uint8Array): Manifest {
+  const { shard: named, ...manifest } = decodeManifest(bytes, manifestPath(shard));
+  if (named === shard) return manifest;
+  throw new QuipuError("STORE_CORRUPT", `${manifestPath(shard)} is the manifest of shard ${named}`);
 }
 
 /** Throws the error, as a QuipuError if its cause may pass. */

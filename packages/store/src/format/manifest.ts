@@ -123,15 +123,3 @@ export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
   const [issue] = parsed.error.issues;
   throw damaged(`${issue?.path.join(".")}: ${issue?.message}`);
 }
-
-/** A disk loses whole blocks of this size. */
-const diskBlockBytes = 4096;
-
-/** Returns the content of a manifest's file: each half has a copy, padded so that the two share no block of the disk. */
-export function encodeManifestFile(manifest: Manifest): Uint8Array {
-  const copy = encodeManifest(manifest);
-  const halfBytes = Math.ceil(copy.length / diskBlockBytes) * diskBlockBytes;
-  const bytes = new Uint8Array(2 * halfBytes).fill(" ".charCodeAt(0));
-  for (const start of [0, halfBytes]) bytes.set(copy, start);
-  return bytes;
-}
