@@ -136,3 +136,29 @@ describe.each(["raft", "multi-paxos"])("a cluster of three shrinks to one node (
     expect(await cluster.add(5, "a")).toBe("1:4");
   });
 });
+
+test("a sealed segment is dropped even if most of its members have left, but not while a backup reads it", async () => {
+  const cluster = await foundThree("multi-paxos");
+  const bases = (): readonly number[] =>
+    cluster
+      .host(1)
+      .up.log.chain()
+      .segments.map(({ base }) => base);
+  const first = bases().at(-1);
+  const keep = (number: number): (() => void) | undefined =>
+    cluster.host(number).up.openShards?.keepLog(0, cluster.host(number).up.machine.appliedLsn, "backup");
+  const releases = [1, 2, 3].map(keep);
+  await cluster.add(1, "a");
+  for (const number of [4, 5]) void cluster.start(number, true);
+  await cluster.until(() => votersOf(cluster, 1) === 5);
+  await lead(cluster, 1);
+  for (const number of [2, 3]) {
+    expect(await takeOut(cluster, number)).toBe("done");
+    cluster.crash(number);
+  }
+  await cluster.run(10_000);
+  expect(bases()[0]).toBe(first);
+  for (const release of releases) release?.();
+  await cluster.until(() => bases().length === 1);
+  expect(await cluster.add(4, "a")).toBe("1:3");
+});

@@ -352,7 +352,13 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
     ),
   }),
   fc.record({ type: fc.constant("events"), shard: u32, body: fc.uint8Array({ maxLength: 40 }) }),
-  fc.record({ type: fc.constant("stored"), shard: u32, upTo: fc.maxSafeNat(), isServing: fc.boolean() }),
+  fc.record({
+    type: fc.constant("stored"),
+    shard: u32,
+    upTo: fc.maxSafeNat(),
+    releasedUpTo: fc.maxSafeNat(),
+    isServing: fc.boolean(),
+  }),
   fc.record({
     type: fc.constant("shardRequest"),
     shard: u32,

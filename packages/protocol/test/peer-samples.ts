@@ -375,8 +375,8 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
   ],
   [
     "stored",
-    { type: "stored", shard: 7, upTo: 5, isServing: true },
-    "51504601 eb4da2d4 21000000 ffeeddccbbaa 01000000 03040000 3c 070000000501",
+    { type: "stored", shard: 7, upTo: 5, releasedUpTo: 4, isServing: true },
+    "51504601 1b5f291d 22000000 ffeeddccbbaa 01000000 03040000 3c 07000000050401",
   ],
   [
     "diskWatermark",

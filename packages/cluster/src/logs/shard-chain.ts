@@ -151,11 +151,11 @@ export class ShardChain implements ShardLog, ShardGroups {
     return this.#chain?.segments.at(-1)?.base ?? 1;
   }
 
-  /** True if all nodes on which the shard is placed are serving and have stored the state up to `upTo`. */
+  /** See {@link ChainMembers.haveAll}. */
   #haveAll(upTo: number): boolean {
     const { phase, nodes } = this.#placement;
-    // This node may not know all members yet.
-    if (phase === "everywhere") return false;
+    // A large cluster has no node that hears from all others.
+    if (phase === "everywhere") return this.#stored.agreed() >= upTo;
     const members = membersOf(this.#options.topology.members);
     const hasAll = (node: number): boolean =>
       members.some((member) => nodeOf(member) === node && this.#stored.serves(member, upTo));

@@ -2,14 +2,15 @@
  * Tracks up to which position of the virtual log each replica of a shard has its state durably stored. The replicas
  * report this to each other periodically. It has two uses:
  *
- * - A log without members of its own (etcd, ZooKeeper, `local`) is trimmed up to what a majority and every live replica
- *   have stored.
+ * - The log is dropped up to where a majority and every live replica no longer need it, if it has no members of its own
+ *   (etcd, ZooKeeper, `local`), or is sealed, because its own members may have left since.
  * - A leaving replica is removed once the remaining ones have the data.
  *
  * In a datastore the disks count for nothing. There a replica reports the position above which its node needs the log.
  */
 import { type Configuration, type MemberId, membersMax, membersOf, quorumIndex } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn } from "@quipu/core";
+import type { Stored } from "@quipu/protocol";
 import type { Shard, ShardLink } from "@quipu/shard";
 
 export interface StoredPositionsOptions {
@@ -31,9 +32,7 @@ export function storedUpTo({ parts }: StoredReplica): number {
   return parts.checkpointer?.statistics.checkpointedUpTo ?? 0;
 }
 
-interface Heard {
-  readonly upTo: number;
-  readonly isServing: boolean;
+interface Heard extends Pick<Stored, "upTo" | "releasedUpTo" | "isServing"> {
   readonly heardMs: number;
 }
 
@@ -51,7 +50,7 @@ export class StoredPositions {
 
   constructor(options: StoredPositionsOptions) {
     this.#options = options;
-    options.link.handle("stored", (from, { upTo, isServing }) => this.#heard(from, upTo, isServing));
+    options.link.handle("stored", (from, stored) => this.#heard(from, stored));
     this.#later();
   }
 
@@ -88,10 +87,10 @@ export class StoredPositions {
   }
 
   /**
-   * Notes that this node has durably stored the state up to `upTo`. Returns the position that a majority and all live
-   * replicas have stored.
+   * Notes that this node has durably stored the state up to `upTo`, and that none of its readers needs the log below.
+   * Returns the position that a majority and all live replicas have released in this way.
    */
-  agreed(upTo: Lsn): Lsn {
+  agreed(upTo: Lsn = lsn(0)): Lsn {
     if (upTo > this.#own) {
       this.#own = upTo;
       this.report();
@@ -99,7 +98,7 @@ export class StoredPositions {
     const { link, configuration } = this.#options;
     const members = configuration();
     const reportedBy = (member: MemberId): number =>
-      member === link.member ? this.#own : (this.#others.get(member)?.upTo ?? 0);
+      member === link.member ? this.#own : (this.#others.get(member)?.releasedUpTo ?? 0);
     let agreed = Math.min(this.#own, quorumIndex(members, reportedBy));
     for (const member of membersOf(members)) if (this.isAlive(member)) agreed = Math.min(agreed, reportedBy(member));
     return lsn(agreed);
@@ -115,13 +114,13 @@ export class StoredPositions {
     return [...this.#others].flatMap(([member, { upTo }]) => (this.isAlive(member) ? upTo : []));
   }
 
-  #heard(from: MemberId, upTo: number, isServing: boolean): void {
+  #heard(from: MemberId, { upTo, releasedUpTo, isServing }: Stored): void {
     const known = this.#others.get(from);
     if (known === undefined)
       for (const member of this.#others.keys())
         if (!this.isAlive(member) && this.#others.size >= membersMax) this.#others.delete(member);
     if (known === undefined && this.#others.size >= 2 * membersMax) return;
-    this.#others.set(from, { upTo, isServing, heardMs: this.#options.clock.monotonicMs() });
+    this.#others.set(from, { upTo, releasedUpTo, isServing, heardMs: this.#options.clock.monotonicMs() });
   }
 
   get #isServing(): boolean {
@@ -136,7 +135,8 @@ export class StoredPositions {
   report(): void {
     const { link, shard, reported } = this.#options;
     const upTo = Math.min(reported?.() ?? this.#storedUpTo, Number.MAX_SAFE_INTEGER);
-    for (const peer of link.near()) link.send(peer, { type: "stored", shard, upTo, isServing: this.#isServing });
+    const stored = { type: "stored", shard, upTo, releasedUpTo: this.#own, isServing: this.#isServing } as const;
+    for (const peer of link.near()) link.send(peer, stored);
   }
 
   #later(): void {

@@ -14,8 +14,8 @@ export interface ChainMembers {
   /** Returns the position up to which at least one other live member has the state in a synced store. */
   storedElsewhere(): Lsn;
   /**
-   * True if all members in the log's placement have the state up to `upTo` in a synced store. Then no segment below is
-   * needed, regardless of the state of that segment's own members. Absent if the members never differ between segments.
+   * True if the current members of the log have the state up to `upTo` in a synced store. Then no segment below is
+   * needed, even if its own members have left. Absent if the members never differ between segments.
    */
   haveAll?(upTo: Lsn): boolean;
   /**

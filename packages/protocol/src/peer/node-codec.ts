@@ -187,7 +187,7 @@ export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("typ
   wake: [47, { group: varint }],
   nodeHeartbeat: [48, { incarnation: randomId }],
   links: [49, { hears: members, reaches: members }],
-  stored: [60, { shard: u32, upTo: varint, isServing: flag }],
+  stored: [60, { shard: u32, upTo: varint, releasedUpTo: varint, isServing: flag }],
   serviceAppend: [61, { shard: u32, log: u32, rpc: rpcRequest(records) }],
   serviceAppendReply: [62, { shard: u32, log: u32, rpc: rpcResponse(serviceOutcome) }],
   diskWatermark: [63, { ...diskAge, follows: randomId }],

@@ -269,6 +269,8 @@ export interface Stored {
   readonly type: "stored";
   readonly shard: number;
   readonly upTo: number;
+  /** The sender needs no record up to here. It is below `upTo` while a backup or a standby still reads from it. */
+  readonly releasedUpTo: number;
   /** True if the sender's replica has applied the log and answers clients. */
   readonly isServing: boolean;
 }
