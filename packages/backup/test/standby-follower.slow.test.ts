@@ -340,6 +340,28 @@ describe("a standby cluster", () => {
     await during(cluster, standby.close());
   });
 
+  test("is sick while its disk hangs", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    await cluster.add(1, "a");
+    const [source, ignore] = [sourceOf(cluster, 2), (): void => undefined];
+    const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+    const standby = new Standby({
+      directory: { location, exists: () => false, scratchStore: () => undefined },
+      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+      ...{ log: { info: ignore, warn: ignore }, serve: ignore, onFatal: expect.unreachable },
+    } as unknown as StandbyOptions);
+    standby.open();
+    await cluster.until(() => standby.follower !== undefined);
+    const put = location.blobs.put.bind(location.blobs);
+    location.blobs.put = (...parameters) => sleep(cluster.clock, 8_000).then(() => put(...parameters));
+    await cluster.add(1, "a");
+    await cluster.until(() => standby.sickness?.part === "disk", 5_000);
+    location.blobs.put = put;
+    await cluster.until(() => standby.sickness === undefined, 10_000);
+    await during(cluster, standby.close());
+  });
+
   test("stays up while the log of the primary cluster is damaged", async () => {
     const cluster = new PlacedCluster(3, { shards: 1 });
     await cluster.startAll();

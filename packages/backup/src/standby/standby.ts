@@ -2,9 +2,11 @@
  * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
-import { type ErrorCode, QuipuError, sleep } from "@quipu/core";
+import { CallTimes } from "@quipu/cluster";
+import { type ErrorCode, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { ApplyFailure } from "@quipu/state";
+import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupLog, timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
@@ -105,6 +107,7 @@ export class Standby {
   readonly #options: StandbyOptions;
   readonly #files: StandbyFiles;
   readonly #primary: PrimaryCluster;
+  readonly #writes: CallTimes;
   #follower: StandbyFollower | undefined;
   #spool: LogSpool | undefined;
   #followed: string | undefined;
@@ -126,6 +129,13 @@ export class Standby {
     this.#options = options;
     this.#files = new StandbyFiles(options.directory);
     this.#primary = new PrimaryCluster(options.link, options.directory.location.clock);
+    this.#writes = new CallTimes(options.directory.location.clock, "a write");
+  }
+
+  /** Set while the disk hangs, so that the standby stores nothing and falls behind. */
+  get sickness(): Sickness | undefined {
+    const { isHung, lag: text } = this.#writes.reading ?? {};
+    return isHung === true && text !== undefined ? { part: "disk", text } : undefined;
   }
 
   /** The follower that answers reads. Undefined until the state is loaded, and once the promoted node serves. */
@@ -183,7 +193,7 @@ export class Standby {
     const spool = this.#spool ?? this.#newSpool();
     for (const [shard, position] of ends) spool.collect(cluster, shard, position);
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
-      ...{ source: spool.forFollower(cluster), sink: this.#files.sink(cluster), clock, random },
+      ...{ source: spool.forFollower(cluster), sink: this.#timedSink(cluster), clock, random },
       ...{ monitor, store: directory.scratchStore() },
       readOnly: () => this.readOnly(),
       stepsMax: this.#options.stepsMax,
@@ -210,6 +220,14 @@ export class Standby {
       { name: "standby copy", intervalMs: checkIntervalMs, reconcile: run },
     );
     log.info({ cluster, endpoints: link.endpoints }, "this server follows another cluster");
+  }
+
+  #timedSink(cluster: string): ArchiveSink {
+    const [sink, { time }] = [this.#files.sink(cluster), this.#writes];
+    return {
+      write: (...parameters) => time(sink.write(...parameters)),
+      reaches: (reaches) => time(sink.reaches(reaches)),
+    };
   }
 
   #newSpool(): LogSpool {

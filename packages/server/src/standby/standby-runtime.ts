@@ -190,12 +190,12 @@ class StandbyRuntime implements NodeRuntime {
   }
 
   get isServing(): boolean {
-    return this.#promoted?.isServing ?? this.#start.hasServed;
+    return this.#promoted?.isServing ?? (this.#start.hasServed && this.#standby.sickness === undefined);
   }
 
   status(isHashed: boolean = false): RuntimeStatus {
     if (this.#promoted?.isServing === true) return this.#promoted.status(isHashed);
-    const { follower, problem, isBecomingPrimary } = this.#standby;
+    const { follower, problem, isBecomingPrimary, sickness } = this.#standby;
     const shards = follower?.shards ?? [];
     return {
       node: 1,
@@ -207,7 +207,8 @@ class StandbyRuntime implements NodeRuntime {
         shardStatus({ shard, machine, log: noLog, replica: undefined, checkpointer: undefined }, isHashed),
       ),
       cluster: null,
-      waitingFor: this.#start.hasServed ? null : (this.#start.waitingFor ?? null),
+      waitingFor:
+        (this.#start.hasServed ? sickness && `its disk, which ${sickness.text}` : this.#start.waitingFor) ?? null,
       follows: {
         endpoint: this.#endpoint,
         lagMs: follower === undefined ? null : Math.round(follower.lagMs),
