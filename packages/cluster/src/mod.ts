@@ -29,7 +29,7 @@ export {
   type ShardStates,
 } from "./datastore/import.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";
-export { defaultMembershipSettings, MustRejoin } from "./datastore/membership.ts";
+export { defaultMembershipSettings, Evicted, MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
 export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
 export {
@@ -85,6 +85,7 @@ export { topologyIn } from "./topology/stored-topology.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
 export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
+export { CallTimes } from "./health/call-times.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export type { DatastoreEntry } from "./runtime/datastore-start.ts";

@@ -210,3 +210,17 @@ test("in a datastore, another node publishes checkpoints if the disk of the uplo
   expect(cluster.control(1).sickness?.part).toBe("disk");
   expect(published().checkpoints.at(-1)?.position).toBeGreaterThan(cluster.host(2).up.machine.appliedLsn - 20);
 });
+
+test("the successor of an evicted node stays aside until it can know that its process is well", async () => {
+  const cluster = new DatastoreCluster(2);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2);
+  await cluster.result(cluster.host(1).up.topology?.change({ type: "evictNode", member: cluster.host(2).up.member }));
+  await cluster.until(() => cluster.host(2).fatal.length > 0);
+  await cluster.stop(2);
+  await cluster.startEach(2);
+  const sinceMs = cluster.clock.monotonicMs();
+  await cluster.until(() => cluster.control(2).isServing, 7_000);
+  // A starved process notices that within three seconds.
+  expect(cluster.clock.monotonicMs() - sinceMs).toBeGreaterThan(4_000);
+});

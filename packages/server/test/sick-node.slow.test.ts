@@ -50,7 +50,8 @@ async function firstFailure(count: () => Promise<unknown>): Promise<unknown> {
   }
 }
 
-test("it ends its requests and event streams, and refuses operators, because it would not learn of revoked tokens", async () => {
+const title = "it ends a stuck %s and its event streams, and refuses operators, whose tokens may have been revoked";
+test.each(["incr", "exists"])(title, { timeout: 60_000 }, async (command) => {
   const peerPorts = await freePorts(3);
   const disk: { hung?: Promise<void> } = {};
   let cure = (): void => undefined;
@@ -67,8 +68,8 @@ test("it ends its requests and event streams, and refuses operators, because it 
   const events = (await ask(sick, "/v1/events?key=a")).text();
   disk.hung = new Promise((resolve) => (cure = resolve));
   const stuck = Promise.all([
-    firstFailure(() => ask(sick, "/incr/b").then<unknown>((reply) => (reply.ok ? 1 : reply.text()))),
-    firstFailure(() => RawConnection.askOnce(sick.endpoints.resp.port, "INCR", "b")),
+    firstFailure(() => ask(sick, `/${command}/b`).then<unknown>((reply) => (reply.ok ? 1 : reply.text()))),
+    firstFailure(() => RawConnection.askOnce(sick.endpoints.resp.port, command, "b")),
   ]);
   const countAndAsk = async (): Promise<string> => {
     await ask(well, "/incr/a").then((reply) => reply.text());
@@ -76,7 +77,7 @@ test("it ends its requests and event streams, and refuses operators, because it 
   };
   await expect.poll(countAndAsk, { timeout: 30_000, interval: 100 }).toContain("use another node");
   expect(await events).toMatch(/event: end\n.*the disk of this node has not finished a sync/);
-  // They end like those of a dead node, and not with INDOUBT at their deadline.
-  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer/);
+  // They end like those of a dead node, and not at their deadline.
+  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|in time/);
   expect((await ask(sick, "/v1/cluster")).status).toBe(200);
-}, 60_000);
+});

@@ -53,7 +53,7 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
   readonly isAside: () => boolean;
   /** True if the node had to wait for the datastore while it started. */
   readonly hasWaited: boolean;
-  /** Called when this node finds that it was evicted, just before `onFatal` gets {@link MustRejoin}. */
+  /** Called when this node finds that it was evicted, just before `onFatal` gets {@link Evicted}. */
   readonly onEvicted: () => void;
   readonly onFatal: (error: unknown) => void;
 }
@@ -64,6 +64,9 @@ export class MustRejoin extends QuipuError {
     super("NOT_READY", `${why}; it rejoins its cluster as a new node`, { cause });
   }
 }
+
+/** The other nodes have taken this one for dead. */
+export class Evicted extends MustRejoin {}
 
 /** What a node has seen of another. All times are monotonic. */
 interface Watched {
@@ -169,7 +172,7 @@ export class Membership {
     if (own === undefined) {
       for (const loop of this.#loops) void loop.close();
       onEvicted();
-      return onFatal(new MustRejoin(`${self.name} did not answer for a while, and was evicted`));
+      return onFatal(new Evicted(`${self.name} did not answer for a while, and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
     const isAside = this.#options.isAside();

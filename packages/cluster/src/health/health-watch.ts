@@ -22,6 +22,11 @@ export interface HealthWatchOptions extends Pick<NodeContext, "clock" | "log" | 
   readonly gate?: WriteGate | undefined;
   /** Called when the node has stepped aside. */
   readonly onAside?: (() => void) | undefined;
+  /**
+   * True if this process ran a node before, which its cluster has evicted. The new node begins aside, because it takes
+   * seconds to notice that the process is still starved.
+   */
+  readonly wasEvicted?: boolean | undefined;
 }
 
 /** The other nodes, as this one sees them. */
@@ -51,6 +56,8 @@ interface Lag extends Sickness {
   readonly seenMs: number;
 }
 
+const eviction = { part: "process", text: "was evicted, and has only just rejoined", delayMs: 1_000 } as const;
+
 export class HealthWatch {
   readonly syncs: CallTimes;
   readonly datastoreReads: CallTimes;
@@ -73,6 +80,7 @@ export class HealthWatch {
     this.#options = options;
     this.syncs = new CallTimes(options.clock, "a sync");
     this.datastoreReads = new CallTimes(options.clock, "a read");
+    this.#beginTrial();
   }
 
   close(): void {
@@ -100,8 +108,11 @@ export class HealthWatch {
   /** Call it as often as nodes report. */
   check({ peers, othersNow: reports }: HealthPeers): void {
     const { clock, machine } = this.#options;
+    if (reports.length > 0 && this.#pauses === undefined) {
+      this.#pauses = new ProcessPauses(clock, () => machine.cpuMs());
+      this.#beginTrial();
+    }
     const [nowMs, node, earlier, before] = [clock.monotonicMs(), this.#options.node(), this.#earlier, this.#aside];
-    if (reports.length > 0) this.#pauses ??= new ProcessPauses(clock, () => machine.cpuMs());
     this.#links.sample(nowMs, peers, this.#pauses?.longestMs ?? 0);
     this.#earlier = reports;
     const found = this.#worstLag();
@@ -109,7 +120,7 @@ export class HealthWatch {
     const present = found?.part === "process" || nowMs - this.#checkedMs < laggingMs || before ? found : undefined;
     this.#checkedMs = nowMs;
     const lag = present ?? (before && nowMs - before.seenMs < this.#calmMs ? before : undefined);
-    if (lag === undefined || node?.openShards === undefined) {
+    if (lag === undefined || node?.openShards === undefined || this.#pauses === undefined) {
       this.#cutOff = undefined;
       return this.#change(before && lag, nowMs);
     }
@@ -131,6 +142,12 @@ export class HealthWatch {
     if (upTo === this.#probedUpTo) return;
     this.#probedUpTo = upTo;
     await this.syncs.time(probeDisk(disk));
+  }
+
+  /** Makes the successor of an evicted node stand aside for the next seconds. */
+  #beginTrial(): void {
+    const { wasEvicted, clock } = this.#options;
+    if (wasEvicted === true) this.#change({ ...eviction, seenMs: clock.monotonicMs() }, clock.monotonicMs());
   }
 
   get #isInDatastore(): boolean {

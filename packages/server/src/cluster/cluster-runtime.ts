@@ -111,6 +111,7 @@ class ClusterRuntime implements NodeRuntime {
       hasLostFiles: () => options.watch.lost !== undefined,
       scans: () => this.#scans?.coverage.report,
       onAside: options.onAside,
+      wasEvicted: options.wasEvicted,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
     });

@@ -1,5 +1,6 @@
 /** The HTTP server: counters, status and metrics on one port. */
 import { keyRuleRoutes } from "./key-rules.ts";
+import type { ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
@@ -47,8 +48,8 @@ const closeWaitMsDefault = 5_000;
 
 export interface HttpServer {
   readonly port: number;
-  /** Closes all connections at once, as the end of the process would. */
-  dropConnections(): void;
+  /** Returns a function that drops the current requests that are still unanswered, as the end of the process would. */
+  endClients(): () => void;
   /** Stops accepting requests, answers those in progress, and then resolves. */
   close(): Promise<void>;
 }
@@ -111,6 +112,11 @@ function routeOf(request: FastifyRequest): string {
 export async function startHttpServer(options: HttpServerOptions, held: HeldPort): Promise<HttpServer> {
   const { bind, port } = held;
   const application = await createHttpApplication(options);
+  const unanswered = new Set<ServerResponse>();
+  application.server.on("request", (_request, response: ServerResponse) => {
+    unanswered.add(response);
+    response.on("close", () => unanswered.delete(response));
+  });
   try {
     await held.handOver(application.server, () => application.listen({ host: bind, port }));
   } catch (error) {
@@ -119,7 +125,12 @@ export async function startHttpServer(options: HttpServerOptions, held: HeldPort
   }
   return {
     port: (application.server.address() as AddressInfo).port,
-    dropConnections: () => application.server.closeAllConnections(),
+    endClients() {
+      const responses = [...unanswered];
+      return () => {
+        for (const response of responses) if (unanswered.has(response)) response.destroy();
+      };
+    },
     close: () => close(application, options.closeWaitMs ?? closeWaitMsDefault),
   };
 }

@@ -2,26 +2,21 @@
 import type { Clock } from "@quipu/core";
 import type { KeyEvents, WriteGate } from "@quipu/shard";
 import type { RespServer } from "../resp/resp-server.ts";
-import type { RespServers } from "./resp-servers.ts";
 
 export interface ServedClients {
-  readonly resp: Pick<RespServers, "endConnections">;
-  readonly servers: readonly Pick<RespServer, "dropConnections">[];
+  readonly servers: readonly Pick<RespServer, "endClients">[];
   readonly events: KeyEvents;
   readonly gate: WriteGate;
   readonly clock: Clock;
 }
 
-/** A change that is unanswered after this time waits for a part that hangs. Its client should not wait for the deadline. */
+/** A request that is unanswered after this time waits for a part that hangs. Its client should not wait for the deadline. */
 const answerMsMax = 2_000;
 
-export function endClients({ resp, servers, events, gate, clock }: ServedClients): void {
-  const [{ aside }, sinceMs] = [gate, clock.monotonicMs()];
-  resp.endConnections();
-  if (aside !== undefined) events.close(aside);
-  const dropStuck = (): void => {
-    if (gate.aside === undefined || gate.hasAnsweredUntil(sinceMs)) return;
-    for (const server of servers) server.dropConnections();
-  };
-  clock.setTimer(answerMsMax, dropStuck);
+export function endClients({ servers, events, gate, clock }: ServedClients): void {
+  const drops = servers.map((server) => server.endClients());
+  if (gate.aside !== undefined) events.close(gate.aside);
+  clock.setTimer(answerMsMax, () => {
+    if (gate.aside !== undefined) for (const drop of drops) drop();
+  });
 }

@@ -52,6 +52,8 @@ export interface NodeOptions {
   readonly ports?: NodePorts;
   /** Cancels the startup. In a cluster, the startup may wait for other nodes forever. */
   readonly signal?: AbortSignal;
+  /** True if this process ran a node before, which its cluster has evicted. */
+  readonly wasEvicted?: boolean;
 }
 
 export interface QuipuServer {
@@ -112,7 +114,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
   let [endPinned, onAside] = [(): void => undefined, (): void => undefined];
-  const hooks = { onPromoted: () => endPinned(), onAside: () => onAside() };
+  const hooks = { onPromoted: () => endPinned(), onAside: () => onAside(), wasEvicted: options.wasEvicted };
   const parts = { ...hooks, watch, gate, monitor, settings, writeTimes: metrics.writeTimes };
   const runtime = await openRuntime({ configuration, log, ports, onFatal, closers, ...parts });
   const promotion = new PromotionWatch({ node: runtime, gate, clock, monitor, onReplaced: () => endPinned() });
@@ -132,7 +134,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
   const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets), log };
   const probes = new Probes();
-  const servers: Pick<RespServer, "close" | "dropConnections">[] = [];
+  const servers: Pick<RespServer, "close" | "endClients">[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
   closers.add("the servers", async () => void (await Promise.all(servers.map((server) => server.close()))));
   const [events, { history }, aside] = [eventsOf(runtime, clock), outlets, () => gate.aside];
@@ -149,7 +151,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     random: new CryptoRandom(),
     onOpen: (server) => servers.push(server),
   });
-  [endPinned, onAside] = [resp.endPinned, () => endClients({ resp, servers, events, gate, clock })];
+  [endPinned, onAside] = [resp.endPinned, () => endClients({ servers, events, gate, clock })];
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
   runtime.announce(endpoints, false);

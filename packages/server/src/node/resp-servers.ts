@@ -34,8 +34,6 @@ export interface RespServers {
   serve(): void;
   /** Calls {@link RespServer.endPinned} for both ports. */
   readonly endPinned: () => void;
-  /** Calls {@link RespServer.endConnections} for both ports. */
-  readonly endConnections: () => void;
 }
 
 /** Opens both RESP ports. Clients are told to wait until {@link RespServers.serve} is called. */
@@ -63,9 +61,6 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
     cluster,
     endPinned: () => {
       for (const server of [plain, cluster]) server.endPinned();
-    },
-    endConnections: () => {
-      for (const server of [plain, cluster]) server.endConnections();
     },
     serve: () => {
       plain.serve(runtime.handler);

@@ -1,6 +1,6 @@
 /** Runs `quipu start`: one durable node, until a signal ends it. */
 import { setTimeout } from "node:timers/promises";
-import { MustRejoin } from "@quipu/cluster";
+import { Evicted, MustRejoin } from "@quipu/cluster";
 import { version } from "@quipu/core";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
 import { describeError, exitFailure } from "@quipu/platform/process/exit";
@@ -33,18 +33,18 @@ export async function runNode(flags: Readonly<Record<string, unknown>>, ports?: 
 }
 
 /** Resolves when the node serves, or its start was cancelled. A node in a datastore may be replaced by a new one later. */
-async function serve(options: Pick<NodeOptions, "configuration" | "log" | "ports">): Promise<void> {
+async function serve(options: Pick<NodeOptions, "configuration" | "log" | "ports" | "wasEvicted">): Promise<void> {
   const { log } = options;
   const [abortion, ending] = [new AbortController(), new AbortController()];
   const { signal } = ending;
   abortion.signal.addEventListener("abort", () => ending.abort());
-  const replace = async ({ message }: MustRejoin): Promise<void> => {
+  const replace = async (error: MustRejoin): Promise<void> => {
     if (signal.aborted) return;
     ending.abort();
-    log.warn({}, message);
+    log.warn({}, error.message);
     await opening.then((node) => node.close()).catch(() => undefined);
     await setTimeout(rejoinPauseMs);
-    if (!abortion.signal.aborted) await serve(options);
+    if (!abortion.signal.aborted) await serve({ ...options, wasEvicted: error instanceof Evicted });
   };
   const onFatal = (error: unknown): void => {
     if (error instanceof MustRejoin) replace(error).catch((failure: unknown) => endAtOnce(log, failure));

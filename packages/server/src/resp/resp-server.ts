@@ -77,10 +77,11 @@ export interface RespServer {
   serve(replica: RequestHandler): void;
   /** Ends the connections that rely on a reply to `Q.LINEAGE`. Call it when that reply no longer holds. */
   endPinned(): void;
-  /** Closes the current connections once they have their replies, so that their clients look for another node. */
-  endConnections(): void;
-  /** Closes all connections at once, as the end of the process would. */
-  dropConnections(): void;
+  /**
+   * Closes the current connections once they have their replies, so that their clients look for another node. Returns a
+   * function that drops those that are still waiting, as the end of the process would.
+   */
+  endClients(): () => void;
   /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void>;
 }
@@ -205,12 +206,12 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     for (const connection of this.#connections.values()) if (connection.client.isPinned) connection.closeWhenAnswered();
   }
 
-  endConnections(): void {
-    for (const connection of this.#connections.values()) connection.closeWhenAnswered();
-  }
-
-  dropConnections(): void {
-    for (const connection of this.#connections.values()) connection.destroy();
+  endClients(): () => void {
+    const connections = [...this.#connections.values()];
+    for (const connection of connections) connection.closeWhenAnswered();
+    return () => {
+      for (const connection of connections) connection.destroy();
+    };
   }
 
   get lineage(): Lineage | undefined {
@@ -318,7 +319,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   async #close(): Promise<void> {
     const closed = this.#server.listening ? new Promise((resolve) => this.#server.close(resolve)) : undefined;
-    this.endConnections();
+    this.endClients();
     if (this.#connections.size > 0) {
       await withTimeout(this.clock, this.limits.closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));
     }

@@ -39,8 +39,10 @@ export interface RuntimeOptions {
   readonly watch: DirectoryWatch;
   /** Refuses changes after this cluster's standby was promoted, or this node was removed. */
   readonly gate?: WriteGate;
-  /** Called when the node steps aside because of its disk. */
+  /** Called when the node steps aside, because it is sick or full. */
   readonly onAside?: () => void;
+  /** True if this process ran a node before, which its cluster has evicted. */
+  readonly wasEvicted?: boolean | undefined;
   /** Called when a standby has become a cluster of its own, before it serves a request as that. */
   readonly onPromoted?: () => void;
   /** Absent if the node is embedded in an application. */

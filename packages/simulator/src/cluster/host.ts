@@ -2,7 +2,7 @@
  * One simulated machine of the cluster. Its process starts, and is killed, paused and stopped. Its disk, store and
  * clock survive the process, but the disk may be damaged between two incarnations.
  */
-import { type ClusterMember, type ClusterRequest, type DatastoreMember, MustRejoin } from "@quipu/cluster";
+import { type ClusterMember, type ClusterRequest, type DatastoreMember, Evicted, MustRejoin } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
 import { isDamage } from "@quipu/shard";
@@ -83,7 +83,9 @@ export class ClusterHost {
   /** True if a bit has flipped in the directory of a node in a datastore. It may refuse that until it is deleted. */
   #hasFlippedCache = false;
   /** True while a node in a datastore stops because it cannot go on. */
-  #isRejoining = false;
+  /** Set from the end of a node that must rejoin until the start of the next one. */
+  #rejoining: MustRejoin | undefined;
+  #wasEvicted = false;
   /** True if the host stays off: permanently, or until it joins a growing cluster. */
   isRetired: boolean;
   /** It outlasts a restart. */
@@ -256,7 +258,9 @@ export class ClusterHost {
     this.#stores.begins();
     this.#logs.length = 0;
     this.#crashAfterEvent = false;
-    this.#checkpointing = this.#isRejoining = false;
+    this.#checkpointing = false;
+    this.#wasEvicted = this.#rejoining instanceof Evicted;
+    this.#rejoining = undefined;
     const isWhole = this.#endedInOrder && !this.#faults.failed && !this.#faults.full;
     this.#endedInOrder = false;
     this.#faults.failed = false;
@@ -300,7 +304,7 @@ export class ClusterHost {
       service: this.#service,
       archive: this.#around.archive?.connect(this.node, clock),
       cluster: enrolment.settingsOf(this),
-      ...{ swarm, failpoints },
+      ...{ swarm, failpoints, wasEvicted: this.#wasEvicted },
       note: (text) => note(`node ${this.node}: ${text}`),
       entered: (member, name) => incarnation.alive && guard(() => this.#entered(member, name)),
       onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
@@ -528,7 +532,7 @@ export class ClusterHost {
     const cause = rootOf(error);
     if (cause instanceof SimulationFailure) throw cause;
     if (error instanceof MustRejoin) return this.#rejoin(error);
-    if (this.#isRejoining && when === "start" && error instanceof QuipuError) return;
+    if (this.#rejoining !== undefined && when === "start" && error instanceof QuipuError) return;
     if (when === "start" && cause instanceof QuipuError && ["OVERLOADED", "NOQUORUM"].includes(cause.code)) {
       this.met("started without a quorum");
       this.crash("because there is no quorum");
@@ -560,7 +564,7 @@ export class ClusterHost {
 
   /** Stops a node in a datastore that cannot go on, as a server does. Only an eviction or a damaged disk excuses that. */
   #rejoin(error: MustRejoin): void {
-    if (this.#isRejoining) return;
+    if (this.#rejoining !== undefined) return;
     const { chains, effects } = this.#around;
     // A node may be evicted before it has told its number.
     const isEvicted = !chains.registered.includes(this.number) || this.#phase === "starting";
@@ -568,7 +572,7 @@ export class ClusterHost {
     check(isExpected, "fatal-without-fault", () => `node ${this.node}: ${describe(error)}`);
     if (error.cause === undefined) effects.count("evicted node rejoined");
     this.met("must rejoin");
-    this.#isRejoining = true;
+    this.#rejoining = error;
     this.#stop();
   }
 

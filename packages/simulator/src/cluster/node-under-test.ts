@@ -97,6 +97,8 @@ export interface IncarnationOptions {
   readonly cluster: ClusterOptions | undefined;
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
+  /** True if the cluster has evicted the previous node of this host. */
+  readonly wasEvicted: boolean;
   /** Undefined if the cluster has no archive. */
   readonly archive: ArchiveAccess | undefined;
   /** Undefined if the run has no datastore. */

@@ -64,7 +64,7 @@ export class WholeNode implements NodeUnderTest {
     const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
     const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
     this.#control = new ControlPlane({
-      ...{ cluster, clock, random, failpoints, onFatal },
+      ...{ cluster, clock, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
       // The control plane logs an error only for a bug.
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
       machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },

@@ -48,7 +48,6 @@ export class SicknessTrial {
   readonly #options: SicknessTrialOptions;
   #well: readonly ClusterHost[];
   #sick: readonly ClusterHost[] = [];
-  #sickIncarnation: ClusterHost["incarnation"] | undefined;
   #writers: readonly Writer[] = [];
   #part: "starting" | "healthy" | "falling sick" | "sick" = "starting";
   #sinceMs: number;
@@ -153,7 +152,6 @@ export class SicknessTrial {
     const hosts = shuffled(this.#well, random);
     const count = sickness === "hung disk" && random.chance(1, 2) ? hosts.length - 1 : 1;
     [this.#sick, this.#well] = [hosts.slice(0, count), hosts.slice(count)];
-    this.#sickIncarnation = this.#sick[0]?.incarnation;
     const status = this.#well[0]?.process?.status;
     const isCopied = status?.shards.every(({ chain }) => chain.at(-1)?.engine !== "local") === true;
     this.#isSpare =
@@ -199,10 +197,6 @@ export class SicknessTrial {
     if (this.#part !== "sick") return;
     const alarm = this.#alarm();
     check(!this.#lasts(alarm), "false-status", () => `${what}: ${alarm}`);
-    // In a datastore, a starved node may be evicted. A new node then begins on its host, and needs its own seconds.
-    const isInDatastore = this.#well[0]?.process?.status?.cluster?.datastore !== undefined;
-    const hasRejoined = this.#sick[0]?.incarnation !== this.#sickIncarnation;
-    if (isInDatastore && sickness === "starved process" && hasRejoined) return;
     for (const host of this.#well) {
       const { nodes = [], shards = [] } = host.process?.status?.cluster ?? {};
       const isCounted = nodes.some(({ name, isReady }) => name === this.#sickNames && isReady);

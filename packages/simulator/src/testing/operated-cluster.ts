@@ -8,6 +8,7 @@ import {
   type ClusterNodeOptions,
   type ClusterRequest,
   ControlPlane,
+  Evicted,
   type DatastoreMember,
 } from "@quipu/cluster";
 import { type Clock, type Network, QuipuError, SeededRandom } from "@quipu/core";
@@ -114,6 +115,7 @@ export class OperatedCluster extends PlacedCluster {
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const control = new ControlPlane({
       ...gate,
+      wasEvicted: host.fatal.at(-1) instanceof Evicted,
       cluster: {
         listen: addressOf(number),
         name: this.nameOf(number),
