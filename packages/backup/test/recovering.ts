@@ -26,7 +26,11 @@ export function planOf(cluster: TestCluster, ...sources: readonly Left[]): Promi
 }
 
 export function writeTo(disk: SimulatedDisk, plan: RecoveryPlan): Promise<number> {
-  return recoverInto(plan, { disk, store: storeOn(disk), random: new SeededRandom(77) });
+  return recoverInto(
+    plan,
+    { disk, store: storeOn(disk), random: new SeededRandom(77) },
+    { skip: 1_000, nowMs: 1_700_000_000_000 },
+  );
 }
 
 export interface Recovered extends Left {

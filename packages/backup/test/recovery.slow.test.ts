@@ -11,6 +11,7 @@ import { keySlot } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
+import type { Command, KeyName } from "@quipu/state";
 import { describe, expect, test, vi } from "vitest";
 import { planRecovery } from "../src/mod.ts";
 import { during } from "./memory-backup.ts";
@@ -82,7 +83,8 @@ async function withPowerCuts(left: Left, step: number, check: (recovered: Recove
   const [world, expectUnchanged] = [new TestCluster(3), watchBytes(left)];
   let incomplete = 0;
   for (let survives = 0, isOver = false; !isOver; survives += step) {
-    const [first, plan] = [emptyDisk(), await planOf(world, left)];
+    // The jumps come before the first write of a shard. They would only make each round slow.
+    const [first, plan] = [emptyDisk(), { ...(await planOf(world, left)), isComplete: true }];
     const disk = await during(
       world,
       new Promise<SimulatedDisk>((resolve, reject) => {
@@ -315,6 +317,65 @@ describe("all logs are damaged", () => {
     const [disk, world] = [emptyDisk(), new TestCluster(3)];
     await startRecovered(world, { disk, plan, node: 1, id: await during(cluster, writeTo(disk, plan)) });
     expect(await world.add(1, "a")).toBe("1:10");
+  });
+});
+
+describe("what the old cluster has given out", () => {
+  const [invoice, plain] = ["invoice", "plain"].map((key) => ({ database: 0, key: bytes(key) })) as [KeyName, KeyName];
+  const lock = { type: "lock", ...plain, leaseMs: 600_000, waitMs: 0, permits: 1, delayMs: 0, owner: null } as const;
+
+  async function ask(cluster: TestCluster, command: Command): Promise<string> {
+    const caller = new RecordingCaller();
+    cluster.host(3).up.handler.submit(caller, 1, { type: "write", command });
+    await cluster.until(() => caller.replies.length > 0);
+    return caller.replies.join().slice("1:".length);
+  }
+
+  /** Node 3 stores a session and an ONLYUP counter at 7, and then misses 500 numbers, a lock and a batch of the session. */
+  async function givenOut() {
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    const list = { version: 1, rules: [{ database: 0, prefix: invoice.key, onlyUp: true }] };
+    await ask(cluster, { type: "adoptRules", database: null, list });
+    await ask(cluster, { type: "add", ...invoice, delta: 7 });
+    const [expiresAtMs, operations] = [
+      cluster.clock.wallMs() + 300_000,
+      [{ type: "add", ...plain, delta: 1 }] as const,
+    ];
+    const batch = { type: "session", session: bytes("s"), expiresAtMs, lowestOpen: 1, operations } as const;
+    await ask(cluster, { ...batch, number: 1 });
+    await cluster.run(100);
+    for (const { up } of cluster.hosts) await cluster.result(up.checkpoint());
+    const behind = { disk: cluster.host(3).disk.clone().crash("none") };
+    expect(await ask(cluster, { type: "add", ...invoice, delta: 500 })).toBe("507");
+    const token = Number(/\d+/.exec(await ask(cluster, lock))?.[0]);
+    await ask(cluster, { ...batch, number: 2 });
+    const version = cluster.host(3).up.machine.lastChangeOf(plain).position.lsn;
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    return { cluster, behind, batch, token, version, all: [3, 1, 2].map((number) => cluster.host(number)) };
+  }
+
+  test.each(["all logs", "the majority"])("is not given out again after the loss of %s", async (what) => {
+    const { cluster, behind, batch, token, version, all } = await givenOut();
+    for (const { disk } of all) flipInLog(disk);
+    const sources = (what === "all logs" ? all : [behind]).map(({ disk }) => ({ name: "source", disk }));
+    const [plan, disk] = [await during(cluster, planRecovery(sources, { acceptsLogLoss: true })), emptyDisk()];
+    const world = new TestCluster(3);
+    await startRecovered(world, { disk, plan, node: 3, id: await during(cluster, writeTo(disk, plan)) });
+    const { value, position } = world.host(3).up.machine.lastChangeOf(plain);
+    expect(value).toBe(1);
+    expect.soft(position.lsn).toBeGreaterThan(version);
+    expect.soft(await ask(world, { type: "add", ...invoice, delta: 1 })).toBe("1008");
+    expect.soft(Number(/\d+/.exec(await ask(world, lock))?.[0])).toBeGreaterThan(token + 1_000_000_000_000);
+    expect.soft(await ask(world, { ...batch, number: 2 })).toBe("!SESSION_EXPIRED");
+  });
+
+  test("needs no jump if every replica is there", async () => {
+    const { cluster, batch, all } = await givenOut();
+    const world = new TestCluster(3);
+    await startRecovered(world, await recover(cluster, ...all));
+    expect(await ask(world, { type: "add", ...invoice, delta: 1 })).toBe("508");
+    expect(await ask(world, { ...batch, number: 3 })).toMatch(/\[3\]\]$/);
   });
 });
 

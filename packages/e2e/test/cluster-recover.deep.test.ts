@@ -144,6 +144,8 @@ test.each([
   clusters.push(cluster);
   const [n1, , n3] = cluster.nodes as [LocalNode, LocalNode, LocalNode];
   for (let count = 1; count <= 20; count++) await answers(n3, "INCR orders", `:${count}\r\n`);
+  await answers(n3, "Q.RULE SET invoice ONLYUP", "+OK\r\n");
+  await answers(n3, "INCR invoice", ":1\r\n");
   await cluster.stop("SIGTERM");
   for (const { dataDirectory } of cluster.nodes.slice(0, damaged)) {
     const file = path.join(dataDirectory, "wal", "wal-000000000001");
@@ -158,7 +160,10 @@ test.each([
   const old = `${n3.dataDirectory}.old`;
   renameSync(n3.dataDirectory, old);
   const more = damaged < 3 ? [] : [...cluster.nodes.slice(0, 2).map((node) => node.dataDirectory), "--accept-log-loss"];
-  expect((await runCli(["cluster", "recover", "--from", old, ...more, "--data", n3.dataDirectory])).code).toBe(0);
+  const command = ["cluster", "recover", "--from", old, ...more, "--skip", "50"];
+  expect((await runCli(command)).stdout).toContain("and so do ONLYUP counters, by 50");
+  expect((await runCli([...command, "--data", n3.dataDirectory])).code).toBe(0);
   await n3.server.restart();
   await answers(n3, "INCR orders", ":21\r\n");
+  await answers(n3, "INCR invoice", ":52\r\n");
 });

@@ -104,7 +104,7 @@ export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-sear
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";
 export type { OnlyUpCounter } from "./searches/only-up-search.ts";
-export { Invalidation } from "./restore/invalidation.ts";
+export { jumpOverLostChanges, type Jumps, recoveryWriter } from "./restore/lost-changes.ts";
 export { counterName, type GivenNumbers, onlyUpCounters, skipAhead, type Skipped } from "./restore/only-up.ts";
 export { RestoreWriter } from "./restore/restore-writer.ts";
 export { WindowSearch } from "./searches/window-search.ts";

@@ -2,9 +2,10 @@
  * Recovers from the permanent loss of a quorum: reads the data directories of
  * surviving nodes, and writes that of a new cluster with one node (docs/design/backup.md#recovery).
  */
-import { readStoppedNode, type StoppedNode } from "@quipu/cluster";
+import { firstPositionAbove, readStoppedNode, type StoppedNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Disk, invariant, InvariantViolation, QuipuError } from "@quipu/core";
+import { jumpOverLostChanges, type Jumps } from "@quipu/state";
 import { retainedFilesOf, StateStore, writeCheckpoint } from "@quipu/store";
 import { type ReplayOptions, withSubject } from "../replay/replay.ts";
 import { NewCluster, type NewClusterPorts } from "../restore/new-cluster.ts";
@@ -28,6 +29,8 @@ export interface RecoveryPlan extends SurvivingCopies, Pick<StoppedNode, "inheri
   readonly first: StoppedNode;
   /** True if the sources are a majority of the voters, and have their logs, so the old cluster may still start. */
   readonly isMajority: boolean;
+  /** True if the sources have every replica of every shard, with its log, so that no acknowledged change can be missing. */
+  readonly isComplete: boolean;
   /** Closes the files of the sources. */
   close(): Promise<void>;
 }
@@ -60,12 +63,13 @@ export async function planRecovery(
     }
     const [first] = nodes;
     invariant(first !== undefined, "a recovery has no source");
-    const [best, { inherited, voters }] = [bestCopies(copies, { acceptsDivergence, warn }), latestOf(first, nodes)];
-    const present = nodes.filter(
-      ({ identity, logLoss }) => logLoss === undefined && voters.includes(memberOf(identity.node, identity.generation)),
-    );
-    const isMajority = 2 * present.length > voters.length && best.shards.every((each) => !each.lacksRest);
-    return { ...best, first, inherited, isMajority, close };
+    const [best, latest] = [bestCopies(copies, { acceptsDivergence, warn }), latestOf(first, nodes)];
+    const withLog = nodes.filter(({ logLoss }) => logLoss === undefined).map(({ identity }) => identity);
+    const voting = withLog.filter(({ node, generation }) => latest.voters.includes(memberOf(node, generation)));
+    const isMajority = 2 * voting.length > latest.voters.length && best.shards.every((each) => !each.lacksRest);
+    const replicas = best.map.shards.flatMap((shard) => latest.replicasOf(shard).nodes);
+    const isComplete = isMajority && replicas.every((replica) => withLog.some(({ node }) => node === replica));
+    return { ...best, first, inherited: latest.inherited, isMajority, isComplete, close };
   } catch (error) {
     await close();
     throw error;
@@ -74,7 +78,7 @@ export async function planRecovery(
 
 const lostWithLog =
   "Only its stored state is used. After a clean stop, that has all that the node had applied. Otherwise the changes since its last " +
-  "checkpoint are LOST, unless another node has them, and their fencing tokens and ONLYUP numbers will be given out again.";
+  "checkpoint are LOST, unless another node has them. Set --skip above what an ONLYUP counter can have given out since then.";
 
 function requirePeer({ identity: { cluster, node } }: StoppedNode, { identity: earlier }: StoppedNode): void {
   if (cluster === earlier.cluster && node !== earlier.node) return;
@@ -96,9 +100,14 @@ function latestOf(first: StoppedNode, nodes: readonly StoppedNode[]): StoppedNod
 
 /**
  * Fills an empty data directory, and resolves to the id of its cluster. This uses up the plan. Rejects with
- * INVALID_CONFIGURATION if a shard is missing, or the directory is not empty.
+ * INVALID_CONFIGURATION if a shard is missing, or the directory is not empty. Unless the plan is complete, each shard jumps
+ * over the changes that it may lack.
  */
-export async function recoverInto(plan: RecoveryPlan, ports: NewClusterPorts): Promise<number> {
+export async function recoverInto(
+  plan: RecoveryPlan,
+  ports: NewClusterPorts,
+  jumps: Omit<Jumps, "jumpsTo">,
+): Promise<number> {
   const { map, shards, elsewhere, first, inherited } = plan;
   if (elsewhere.length > 0) {
     const which = elsewhere.map(({ shard, nodes }) => `shard ${shard} (on node ${nodes.join(", node ")})`);
@@ -110,6 +119,9 @@ export async function recoverInto(plan: RecoveryPlan, ports: NewClusterPorts): P
   // A split child has a higher number than its parent, and is stored first.
   for (const { shard, machine, store: source } of shards.toReversed()) {
     machine.abandonMerge();
+    const jumpsTo = firstPositionAbove(machine.appliedLsn);
+    // Nothing else runs in this process, so it needs no pauses.
+    if (!plan.isComplete) Array.from(jumpOverLostChanges(machine, map.slotsOf(shard), { ...jumps, jumpsTo }));
     const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
     await store.import(files, (file) => source.chunksOf(file), pins);
     machine.markUnstored();

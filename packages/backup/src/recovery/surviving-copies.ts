@@ -21,7 +21,7 @@ export interface ShardCopy extends Omit<SurvivingLog, "records" | "gap"> {
   readonly storedPosition: Lsn;
   /** The number of records above it. They are kept, although nobody knows whether a majority had them. */
   readonly keptRecords: number;
-  /** The position of `machine`, above which the new cluster's log continues. */
+  /** The position of the last record. */
   readonly position: Lsn;
   readonly machine: CounterMachine;
   readonly claim: SlotClaim;

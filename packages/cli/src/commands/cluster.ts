@@ -4,6 +4,8 @@ import { Command } from "commander";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
 import { type OutputForm, outputOption, printResult, withRequest } from "./output.ts";
 import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts";
+import { skipOption } from "./restore.ts";
+import type { RecoverOptions } from "./run-recover.ts";
 
 const clusterHelp = `
 Send the request to any running node; only recover works on a stopped node. quipu status shows all nodes.
@@ -112,14 +114,6 @@ function promoteStandbyCommand(): Command {
   );
 }
 
-interface RecoverOptions {
-  readonly acceptDivergence?: boolean;
-  readonly acceptLogLoss?: boolean;
-  readonly from: readonly string[];
-  readonly data?: string;
-  readonly output: OutputForm;
-}
-
 function recoverCommand(): Command {
   return new Command("recover")
     .description(
@@ -135,12 +129,13 @@ function recoverCommand(): Command {
       "--accept-log-loss",
       "use the stored state of a node whose log is damaged; the changes since its last checkpoint are lost",
     )
+    .addOption(skipOption())
     .addOption(outputOption())
-    .action(async ({ from, data, acceptDivergence, acceptLogLoss, output }: RecoverOptions) => {
+    .action(async (options: RecoverOptions & { readonly output: OutputForm }) => {
       // Loaded only when needed, as in `quipu start`.
       const { runRecover } = await import("./run-recover.ts");
-      const answer = await runRecover(from, data, acceptDivergence, acceptLogLoss);
-      printResult(output, answer, () => answer.text);
+      const answer = await runRecover(options);
+      printResult(options.output, answer, () => answer.text);
       if (answer.outcome === "would")
         throw new QuipuError("INVALID_CONFIGURATION", "nothing was written; to do it, add --data with a new directory");
     });

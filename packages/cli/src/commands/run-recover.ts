@@ -10,6 +10,14 @@ import { fillDirectory } from "quipudb/backup/restore-into";
 import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import path from "node:path";
 
+export interface RecoverOptions {
+  readonly from: readonly string[];
+  readonly data?: string;
+  readonly skip: number;
+  readonly acceptDivergence?: boolean;
+  readonly acceptLogLoss?: boolean;
+}
+
 export interface ShardAnswer {
   readonly shard: number;
   readonly storedPosition: number;
@@ -39,17 +47,15 @@ export interface RecoveryAnswer {
   readonly lacking: readonly LackingAnswer[];
   /** The names of the other nodes in the node registry. They have to rejoin with empty data directories. */
   readonly others: readonly string[];
+  /** The amount by which ONLYUP counters jump ahead. Null if no change can be missing, so that nothing jumps. */
+  readonly skip: number | null;
   readonly warnings: readonly string[];
   readonly text: string;
 }
 
 /** Recovers the directories in `from` into `data`. Without `data`, it only reports what would happen. */
-export async function runRecover(
-  from: readonly string[],
-  data: string | undefined,
-  acceptsDivergence: boolean = false,
-  acceptsLogLoss: boolean = false,
-): Promise<RecoveryAnswer> {
+export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswer> {
+  const { from, data, skip, acceptDivergence: acceptsDivergence = false, acceptLogLoss: acceptsLogLoss } = options;
   const sources = [...new Map(from.map((each) => [realPathOf(path.resolve(each)), path.resolve(each)])).values()];
   const target = data === undefined ? undefined : path.resolve(data);
   for (const source of sources) requireSource(source, target);
@@ -62,9 +68,12 @@ export async function runRecover(
     const plan = await planRecovery(disks, { acceptsDivergence, acceptsLogLoss, warn: (text) => warnings.push(text) });
     held.push(plan);
     if (plan.isMajority && !acceptsDivergence) warnings.push(startInstead);
-    if (target === undefined) return answerOf(plan, warnings, undefined);
-    const cluster = await emptiedOnFailure(target, () => fillDirectory(target, (ports) => recoverInto(plan, ports)));
-    return answerOf(plan, warnings, { cluster, directory: target });
+    if (target === undefined) return answerOf(plan, skip, warnings, undefined);
+    const jumps = { skip, nowMs: Date.now() };
+    const cluster = await emptiedOnFailure(target, () =>
+      fillDirectory(target, (ports) => recoverInto(plan, ports, jumps)),
+    );
+    return answerOf(plan, skip, warnings, { cluster, directory: target });
   } finally {
     for (const each of held.toReversed()) await each.close();
   }
@@ -93,7 +102,8 @@ function requireSource(source: string, target: string | undefined): void {
 }
 
 function answerOf(
-  { first, inherited, shards, elsewhere }: RecoveryPlan,
+  { first, inherited, shards, elsewhere, isComplete }: RecoveryPlan,
+  skip: number,
   warnings: readonly string[],
   written: { readonly cluster: number; readonly directory: string } | undefined,
 ): RecoveryAnswer {
@@ -111,6 +121,7 @@ function answerOf(
     }),
     lacking: elsewhere.map(({ shard, nodes }) => ({ shard, on: nodes.map(nameOf) })),
     others: registry.filter((each) => each.node !== node).map(({ name }) => name),
+    skip: isComplete ? null : skip,
     warnings,
   };
   const voters = first.voters.map((member) => nameOf(nodeOf(member))).join(", ");
@@ -130,19 +141,22 @@ function answerOf(
 
 type Facts = Omit<RecoveryAnswer, "text">;
 
-function contents({ shards, lacking }: Facts): readonly string[] {
+function contents({ shards, lacking, skip }: Facts): readonly string[] {
   return [
     ...shards.map(
       ({ shard, storedPosition, keptRecords, position, from }) =>
-        `Shard ${shard} goes on at position ${position}. Kept from ${from}: the state at position ${storedPosition}, and ${keptRecords} records of the log above it.`,
+        `Shard ${shard} has its changes up to position ${position}. Kept from ${from}: the state at position ${storedPosition}, and ${keptRecords} records of the log above it.`,
     ),
     ...lacking.map(({ shard, on }) => `NOT HERE: shard ${shard}. Its replicas are on ${on.join(", ")}.`),
     ...(lacking.length === 0 ? [] : addOthers),
     "Some of those records may never have been acknowledged: whoever sent them was told that the outcome is unknown, and may find it",
     "done.",
-    ...(shards.some(({ lacksRest }) => !lacksRest) ? maybeMissing : []),
-    ...(shards.length + lacking.length > 1 ? halfThere : []),
+    ...(skip !== null && shards.some(({ lacksRest }) => !lacksRest) ? maybeMissing : []),
+    ...(skip !== null && shards.length + lacking.length > 1 ? halfThere : []),
     ...shards.flatMap(missingFrom),
+    skip === null
+      ? "These nodes have every replica, with its log, so sessions and locks stay, and nothing jumps ahead."
+      : `Sessions and locks end. Versions and fencing tokens jump ahead, and so do ONLYUP counters, by ${skip} (--skip).`,
   ];
 }
 

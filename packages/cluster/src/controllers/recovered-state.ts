@@ -5,14 +5,7 @@
 import { invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { splitState } from "@quipu/shard";
-import {
-  ApplyFailure,
-  CounterMachine,
-  Invalidation,
-  type MachineOptions,
-  RestoreWriter,
-  skipAhead,
-} from "@quipu/state";
+import { ApplyFailure, CounterMachine, jumpOverLostChanges, type MachineOptions, recoveryWriter } from "@quipu/state";
 import { loadMachine, pausesOf, type StateStore, writeCheckpoint } from "@quipu/store";
 import { readOpenChain } from "../logs/surviving-log.ts";
 import type { RecoveryRequest } from "../topology/placement.ts";
@@ -28,8 +21,6 @@ export interface RecoveredStateOptions extends ClusterControllerContext {
 
 type States = FinishRecovery["states"];
 
-/** The writer of a recovery's own records. No node has this number. */
-const writerNode = 0;
 /** The other shards of the node get their turn after this much work. */
 const pace = { sliceMs: 2, pauseMs: 0 };
 /** The number of entries hashed between two looks at the clock. */
@@ -149,7 +140,7 @@ class RecoveredState {
       const later = this.#splits.filter((each) => each.epoch > epoch);
       const slots = machine.slots ?? later.reduce((all, each) => all.with(each.leaving), map.slotsOf(shard));
       const [staying, base] = [slots.without(leaving), lsn(machine.appliedLsn + 2)];
-      this.#writerOf(machine).write([{ type: "split", child, epoch, base, leaving, staying }]);
+      recoveryWriter(machine).write([{ type: "split", child, epoch, base, leaving, staying }]);
       if (machine.epoch !== epoch)
         throw new QuipuError("CONFLICT", "its copy ends in a transaction on a hold, and cannot be split");
       await this.#divide(machine, false);
@@ -165,20 +156,10 @@ class RecoveredState {
     if (child !== undefined && this.#own.includes(number)) this.#children.set(number, { machine: child, isLogged });
   }
 
-  /** Moves the state above all that the lost replicas may have given out: positions, versions, tokens and numbers. */
   async #adjust(machine: CounterMachine): Promise<void> {
-    const [{ jumpsTo, skip }, writer] = [this.#request, this.#writerOf(machine)];
-    await this.#workOffBacklog(machine);
-    writer.jumpTo(jumpsTo);
-    // A frozen source lacks no change, and its target may be copying it.
-    if (machine.isFrozen) return;
-    for (const invalidation = new Invalidation(); machine.search(invalidation);) await this.#pause();
-    machine.forgetLocks(0, this.#options.clock.wallMs());
-    if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots: this.#map.slotsOf(this.#shard) });
-  }
-
-  #writerOf(machine: CounterMachine): RestoreWriter {
-    return new RestoreWriter(machine, writerNode, machine.logTimeMs);
+    const jumps = { ...this.#request, nowMs: this.#options.clock.wallMs() };
+    const work = jumpOverLostChanges(machine, this.#map.slotsOf(this.#shard), jumps);
+    while (work.next().done !== true) await this.#pause();
   }
 
   async #workOffBacklog(machine: CounterMachine): Promise<void> {

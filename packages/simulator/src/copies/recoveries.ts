@@ -87,15 +87,29 @@ export class Recoveries {
       return trace.add(text);
     }
     this.#checkKept(name, planned, survivors);
-    for (const shard of planned.shards) shard.machine.abandonMerge();
-    const expected = statesOf(planned.shards);
-    trace.add(`${name}: ${expected}`);
+    const replayed = statesOf(planned.shards);
+    trace.add(`${name}: ${replayed}`);
+    // The jump of the fencing tokens writes an entry for each slot, which is too slow for every recovery.
+    const isComplete = planned.isComplete || !this.#random.chance(1, 8);
+    const planAgain = async (): Promise<RecoveryPlan> => {
+      const again = await planRecovery(sources);
+      check(statesOf(again.shards) === replayed, "recovery", () => `${name} finds other states the second time`);
+      return { ...again, isComplete };
+    };
+    const tokens = planned.shards.map(({ machine }) => machine.highestToken);
     const machine = new SpareMachine(this.#options, this.#random);
     const { disks } = machine;
-    const cluster = await this.#recoverWithPowerCuts(machine, planned, () => planRecovery(sources));
+    const { cluster, plan } = await this.#recoverWithPowerCuts(machine, { ...planned, isComplete }, planAgain);
+    const expected = statesOf(plan.shards);
     const stored = planned.shards.map(({ shard }) => ({ shard, machine: new CounterMachine() }));
     for (const each of stored) await loadMachine(disks.store, each.shard, each.machine);
     check(statesOf(stored) === expected, "recovery", () => `${name} has left ${statesOf(stored)}, not ${expected}`);
+    for (const [at, { shard, position }] of planned.shards.entries()) {
+      const { appliedLsn, highestToken } = (stored[at] as (typeof stored)[number]).machine;
+      const isRight = isComplete ? appliedLsn === position : appliedLsn > position && highestToken > (tokens[at] ?? 0);
+      check(isRight, "recovery", () => `${name} has left shard ${shard} at ${appliedLsn}, token ${highestToken}`);
+    }
+    if (!isComplete) trace.add(`${name} has jumped`);
     const { node } = planned.first.identity;
     const bootstrap = { type: "create", initialMembers: [node] } as const;
     await machine.checkWrite(await machine.startNode({ cluster, node, bootstrap }));
@@ -105,25 +119,25 @@ export class Recoveries {
   }
 
   /**
-   * Resolves to the id of the new cluster. A node would start from a directory that has an identity, so an attempt that
+   * Resolves to the id of the new cluster, and the plan that was used. A node would start from a directory that has an identity, so an attempt that
    * has left one counts, even if the power has failed before its end. After any other, the operator empties the directory.
    */
   async #recoverWithPowerCuts(
     machine: SpareMachine,
     first: RecoveryPlan,
     planAgain: () => Promise<RecoveryPlan>,
-  ): Promise<number> {
+  ): Promise<{ readonly cluster: number; readonly plan: RecoveryPlan }> {
     const { disks, random } = machine;
     for (let [plan, cuts] = [first, random.below(powerCutsMax + 1)]; ; plan = await planAgain(), cuts--) {
       const operations = cuts > 0 ? random.below(operationsPerShard * (1 + plan.shards.length)) : Infinity;
       disks.wipe();
       const done = await machine.untilPowerCut(
         operations,
-        recoverInto(plan, { disk: disks.disk, store: disks.store, random }),
+        recoverInto(plan, { disk: disks.disk, store: disks.store, random }, { skip: 1_000, nowMs: 0 }),
       );
       machine.crash();
       const cluster = done ?? (await clusterOn(disks.disk));
-      if (cluster !== undefined) return cluster;
+      if (cluster !== undefined) return { cluster, plan };
       this.#options.effects.count("recovery repeated after a power cut");
     }
   }

@@ -1,0 +1,66 @@
+/**
+ * Invalidates what clients may still know of the changes that the recovery of a shard or of a cluster has lost
+ * (docs/design/shard-recovery.md#the-new-state).
+ */
+import type { SlotSet } from "@quipu/routing";
+import type { State } from "@quipu/tables/state";
+import type { CounterMachine } from "../machine/machine.ts";
+import { skipAhead } from "./only-up.ts";
+import { RestoreWriter } from "./restore-writer.ts";
+
+/** Entries in one slice: about a millisecond. */
+const sliceEntries = 5_000;
+
+/** The writer of a recovery's own records. No node has this number. */
+const writerNode = 0;
+
+export function recoveryWriter(machine: CounterMachine): RestoreWriter {
+  return new RestoreWriter(machine, writerNode, machine.logTimeMs);
+}
+
+export interface Jumps {
+  /** A position above all that the lost changes can have had. */
+  readonly jumpsTo: number;
+  /** The amount by which ONLYUP counters jump ahead. */
+  readonly skip: number;
+  /** The current time in ms since the Unix epoch. Later recoveries skip more fencing tokens. */
+  readonly nowMs: number;
+}
+
+/**
+ * Moves the state above all that the lost changes may have given out: positions, versions, tokens and numbers. It also ends
+ * sessions and locks. Yields after each slice of the work.
+ */
+export function* jumpOverLostChanges(
+  machine: CounterMachine,
+  slots: SlotSet,
+  { jumpsTo, skip, nowMs }: Jumps,
+): Generator<void, void> {
+  const writer = recoveryWriter(machine);
+  for (; machine.hasBacklog; yield) machine.workOffBacklog(sliceEntries);
+  writer.jumpTo(jumpsTo);
+  // A frozen source lacks no change, and its target may be copying it.
+  if (machine.isFrozen) return;
+  for (const invalidation = new Invalidation(); machine.search(invalidation);) yield;
+  machine.forgetLocks(0, nowMs);
+  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots });
+}
+
+/**
+ * Ends all sessions, and gives every key the state's position as its version, whether it exists or not. So no version
+ * goes back, and a client that has seen a lost change finds the key changed. Pass it to {@link MachineView.search}.
+ */
+class Invalidation {
+  #id = 0;
+
+  /** Does the next slice. Returns false after the last one. */
+  scan(state: State): boolean {
+    const { counters, sessions, lsn } = state;
+    const end = Math.min(this.#id + sliceEntries, counters.idLimit);
+    for (; this.#id < end; this.#id++) if (state.owns(this.#id)) counters.setVersion(this.#id, lsn, 0);
+    if (this.#id < counters.idLimit) return true;
+    counters.removals.addAll(lsn, 0);
+    sessions.revokeAll();
+    return false;
+  }
+}
