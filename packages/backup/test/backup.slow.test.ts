@@ -223,3 +223,20 @@ test("a backup says so if a shard is far behind the time of the cut, and does no
   await expect(during(cluster, reading.next())).rejects.toThrow(/the log time of shard 0 is 59\d s behind/);
   expect(machine.appliedLsn - before).toBeLessThan(10);
 });
+
+test("a backup that meets a damaged file succeeds ten minutes later, as it advises", async () => {
+  // Only the backup makes this node look at its files.
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  vi.spyOn(cluster.host(1).store, "scrubIntervalMs", "get").mockReturnValue(dayMs);
+  await cluster.add(1, "key");
+  await during(cluster, cluster.host(1).up.checkpoint());
+  await cluster.run(120_000);
+  const { disk } = cluster.host(1);
+  disk.flipBit(disk.paths().find((path) => path.startsWith("store/") && path !== "store/shard-0") ?? "", 8 * 20);
+  await expect(backUp(cluster, 1)).rejects.toThrow("Make the backup again in ten minutes");
+  await cluster.run(600_000);
+  const other = new TestCluster(1);
+  other.isAlone = true;
+  expect(await restoreInto(other, await backUp(cluster, 1))).toMatchObject({ keys: 1 });
+});

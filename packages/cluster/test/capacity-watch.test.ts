@@ -137,6 +137,15 @@ test("more memory ends the refusals without a restart, also those of idempotency
   expect(await shortagesAt({ memoryBytes: 1_300 })).toBe(0);
 });
 
+test("a node whose filters have no room takes idempotency keys again after a deletion and a restart", async () => {
+  const [before, after] = [watched(), watched()];
+  for (const { replica } of [before, after]) replica.machine.filterBytes = 200 * mebibyte;
+  expect(await before.shortagesAt({ residentBytes: 950 }, 700)).toBe(shortageBits.memory | shortageBits.disk);
+  // The process keeps the memory of deleted keys for new ones.
+  expect(await before.shortagesAt({}, 400)).toBe(shortageBits.memory | shortageBits.disk);
+  expect(await after.shortagesAt({ residentBytes: 650 }, 400)).toBe(0);
+});
+
 test("full memory needs attention at once, on a standby too", async () => {
   const { gate, monitor, shortagesAt } = watched();
   gate.replicas.clear();

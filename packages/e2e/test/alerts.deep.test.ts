@@ -115,10 +115,15 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     }
   });
 
-  test.skipIf(!hasOwnDisk)("a disk that fills up", async () => {
-    small.fillDisk();
-    await raised("QuipuDiskNearlyFull", at(small));
-    await raised("QuipuFullSoon", at(small));
+  test.skipIf(!hasOwnDisk)("a disk that fills up, and gets room again", async () => {
+    const free = small.fillDisk();
+    const names = ["QuipuDiskNearlyFull", "QuipuFullSoon"];
+    for (const name of names) await raised(name, at(small));
+    free();
+    await cluster.until("the end of these alerts", async () => {
+      const alerts = await prometheus.alerts();
+      return alerts.some(({ labels }) => names.includes(labels["alertname"] ?? "")) ? undefined : true;
+    });
   });
 
   test("wrong tokens, too many connections", async () => {
@@ -315,7 +320,8 @@ interface SmallServer {
   readonly server: ChildServer;
   readonly sockets: readonly TLSSocket[];
   connect(): TLSSocket;
-  fillDisk(): void;
+  /** Returns a function that frees the space. */
+  fillDisk(): () => void;
 }
 
 async function startSmall(): Promise<SmallServer> {
@@ -346,6 +352,7 @@ async function startSmall(): Promise<SmallServer> {
       const inside = `/proc/${server.pid}/root${disk}`;
       const { bavail, bsize, blocks } = statfsSync(inside);
       writeFileSync(path.join(inside, "filler"), Buffer.alloc((bavail - blocks * 0.05) * bsize, 1));
+      return () => rmSync(path.join(inside, "filler"));
     },
   };
 }
