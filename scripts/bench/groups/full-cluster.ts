@@ -1,7 +1,9 @@
 /**
  * Groups `full-cluster` and `full-datastore`: three nodes of 512 MiB are filled until they refuse keys, and then get three
- * more nodes, twice, with no command. At the end, a node is killed and loads its shards again.
+ * more nodes, twice, with no command. At the end, a node is killed and loads its shards again. Then all start on damaged files.
  */
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { TemporaryDirectory } from "@quipu/processes";
@@ -61,14 +63,33 @@ async function measure(log: string, { scale }: BenchOptions, datastore?: string)
     const [restarted] = cluster.nodes as readonly [LocalNode];
     await restarted.server.stop("SIGKILL");
     await restarted.server.restart();
-    await pause(fullAfterMs);
-    const found = await RawConnection.askOnce(restarted.server.respPort, "DBSIZE");
-    if (found !== filler.keys)
-      throw new Error(`${filler.keys} keys were written, and DBSIZE is ${JSON.stringify(found)}`);
-    print(`| after a restart of one | ${found} | | | ${await peakOf(cluster.nodes)} |`);
+    await printRecovered("after a restart of one", cluster, filler.keys);
+    await Promise.all(cluster.nodes.map(({ server }) => server.stop("SIGTERM")));
+    for (const [index, node] of cluster.nodes.entries()) damage(node, (index + 1) / (cluster.nodes.length + 2));
+    await Promise.all(cluster.nodes.map(({ server }) => server.restart()));
+    await printRecovered("after a repair of all", cluster, filler.keys);
   } finally {
     await cluster.stop("SIGKILL");
     directory.remove();
+  }
+}
+
+async function printRecovered(title: string, { nodes }: LocalCluster, keys: number): Promise<void> {
+  await pause(fullAfterMs);
+  const found = await RawConnection.askOnce((nodes[0] as LocalNode).server.respPort, "DBSIZE");
+  if (found !== keys) throw new Error(`${keys} keys were written, and DBSIZE is ${JSON.stringify(found)}`);
+  print(`| ${title} | ${found} | | | ${await peakOf(nodes)} |`);
+}
+
+/** Flips a bit in each large state file of a node, at this share of its length. */
+function damage({ dataDirectory }: LocalNode, share: number): void {
+  const directory = path.join(dataDirectory, "store");
+  for (const file of readdirSync(directory).map((name) => path.join(directory, name))) {
+    const bytes = readFileSync(file);
+    if (bytes.length < 1024 ** 2) continue;
+    const offset = Math.floor(share * bytes.length);
+    bytes.writeUInt8(bytes.readUInt8(offset) ^ 1, offset);
+    writeFileSync(file, bytes);
   }
 }
 
