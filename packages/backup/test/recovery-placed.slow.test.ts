@@ -3,10 +3,11 @@
  */
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
+import type { SimulatedDisk } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import type { RecoveryPlan } from "../src/mod.ts";
-import { failRecovery, planOf, recover, startRecovered } from "./recovering.ts";
+import { failRecovery, type Left, planOf, recover, startRecovered } from "./recovering.ts";
 
 const registry = {
   nodes: [1, 2, 3].map((node) => ({
@@ -306,10 +307,60 @@ test("a node whose state has a split that its shard map lacks is not recovered w
   // This is what a node has that installed a snapshot before it heard of the split.
   const [disk, other] = [before.host(1).disk.crash("all"), after.host(1).disk.crash("all")];
   if (!(await disk.exists("store"))) await disk.makeDirectory("store");
-  for (const path of disk.paths()) if (path.startsWith("store/")) await disk.remove(path);
-  for (const path of other.paths())
-    if (path.startsWith("store/")) await (await disk.open(path, { create: "new" })).write(other.bytes(path), 0);
-  await expect(planOf(after, { disk })).rejects.toThrow("only a part of a split of shard 0");
+  await replaceAll(disk, "store/", other);
+  await expect(planOf(after, { disk })).rejects.toThrow(/only a part of a split of shard 0.*Add the data directory/);
+  await recoverSecond(after);
+  await recoverSecond(after, { disk });
+});
+
+test("if the log is older than a split, the advice to recover another node helps", async () => {
+  const [before, after] = [await counted(), await counted()];
+  await split(after);
+  await after.run(100);
+  const disk = after.host(1).disk.crash("all");
+  await replaceAll(disk, "wal/", before.host(1).disk.crash("all"));
+  await expect(planOf(after, { disk })).rejects.toThrow("may have lost data. Recover another one instead");
+  await recoverSecond(after);
+});
+
+/** Follows the advice to recover another node, alone or with `more`, and checks that the new cluster has every counter. */
+async function recoverSecond(cluster: PlacedCluster, ...more: readonly Left[]): Promise<void> {
+  const next = new PlacedCluster(3, { shards: 1 });
+  await startRecovered(next, await recover(cluster, { disk: cluster.host(2).disk.clone().crash("all") }, ...more));
+  for (const key of spread) expect(await next.count(2, key)).toBe("1:2");
+  next.allFine();
+}
+
+async function removeAll(disk: SimulatedDisk, prefix: string): Promise<void> {
+  for (const path of disk.paths()) if (path.startsWith(prefix)) await disk.remove(path);
+}
+
+async function replaceAll(disk: SimulatedDisk, prefix: string, from: SimulatedDisk): Promise<void> {
+  await removeAll(disk, prefix);
+  for (const path of from.paths())
+    if (path.startsWith(prefix)) await (await disk.open(path, { create: "new" })).write(from.bytes(path), 0);
+}
+
+test.each<[string, RegExp, (disk: SimulatedDisk) => unknown]>([
+  ["log is gone", /wal\/ is gone/, (disk) => removeAll(disk, "wal/")],
+  ["log is damaged", /wal-\d+ at offset/, (disk) => disk.flipBit("wal/wal-000000000001", 8 * 64)],
+  ["store is gone", /was store\/ removed/, (disk) => removeAll(disk, "store/")],
+  [
+    "state is damaged",
+    /store\/\w+ /,
+    (disk) => disk.flipBit(disk.paths().find((path) => /^store\/\w{64}$/.test(path)) ?? "", 100),
+  ],
+])("if the %s, the advice to recover another node helps", async (_, cause, damage) => {
+  const cluster = await counted();
+  for (const { up } of cluster.hosts) await cluster.result(up.checkpoint());
+  // The logs are trimmed.
+  await cluster.run(2_500);
+  const disk = cluster.host(1).disk.crash("all");
+  await damage(disk);
+  const refusal = await planOf(cluster, { disk }).then(() => "accepted", String);
+  expect(refusal).toMatch(cause);
+  expect(refusal).toContain("Recover another node");
+  await recoverSecond(cluster);
 });
 
 test("a recovery that is repeated after a crash has a split child that was only in its parent's log", async () => {

@@ -135,25 +135,41 @@ describe("the loss of all nodes", () => {
     },
   );
 
-  test.each(["deleted", "changed"])("ends the next start if all checkpoints of a shard were %s", async (fate) => {
-    const cluster = new DatastoreCluster(2);
-    await cluster.startEach(1);
-    for (let count = 0; published(cluster, 0).checkpoints.length < 2 || count < 30; count++)
-      await cluster.count(1, "k");
-    await cluster.run(2_000);
-    cluster.lose(1);
-    const { blobs } = cluster.datastore;
-    for (const [name, bytes] of [...blobs].filter(([each]) => each.startsWith("shard/"))) {
-      if (fate === "deleted") blobs.delete(name);
-      else if (!name.endsWith("manifest")) blobs.set(name, bytes.with(10, ~(bytes[10] ?? 0)));
-    }
-    void cluster.startEach(2).catch(() => undefined);
-    await cluster.until(() => cluster.host(2).fatal.length > 0, 30_000);
-    expect(cluster.host(2).fatal[0]).toMatchObject({
-      code: "LOG_CORRUPT",
-      message: expect.stringMatching(/is missing/),
-    });
-  });
+  test.each([
+    ["shard/", "deleted", /is missing.*Put the deleted data back/],
+    ["shard/", "changed", /is missing.*Put the deleted data back/],
+    ["metadata/", "deleted", /blobs metadata\/.* are missing or changed. Put the deleted or changed data back/],
+    ["metadata/", "changed", /blobs metadata\/.* are missing or changed. Put the deleted or changed data back/],
+  ])(
+    "ends each start while the blobs %s are %s, and loses nothing once they are put back",
+    async (prefix, fate, message) => {
+      const cluster = new DatastoreCluster(3);
+      await cluster.startEach(1);
+      let count = 0;
+      for (
+        ;
+        published(cluster, 0).checkpoints.length < 2 || count < 30 || blobsOf(cluster, prefix).length === 0;
+        count++
+      )
+        await cluster.count(1, "k");
+      await cluster.run(2_000);
+      cluster.lose(1);
+      const { blobs } = cluster.datastore;
+      const saved = [...blobs].filter(([name]) => name.startsWith(prefix));
+      for (const [name, bytes] of saved) {
+        if (fate === "deleted") blobs.delete(name);
+        else if (!name.endsWith("manifest")) blobs.set(name, bytes.with(10, ~(bytes[10] ?? 0)));
+      }
+      const { fatal } = cluster.host(2);
+      cluster.start(2).catch((error: unknown) => fatal.push(error));
+      await cluster.until(() => fatal.length > 0, 30_000);
+      expect(fatal[0]).toMatchObject({ code: "LOG_CORRUPT", message: expect.stringMatching(message) });
+      cluster.crash(2);
+      for (const [name, bytes] of saved) blobs.set(name, bytes);
+      await cluster.startEach(3);
+      expect(await cluster.count(3, "k")).toBe(`1:${count + 1}`);
+    },
+  );
 
   test.each([
     ["shard", /ends at position 0, before its checkpoint/],

@@ -1,4 +1,5 @@
 /** What a new user gets wrong with `quipu start --datastore`. Each error has a way out, and the test takes it. */
+import { execFileSync } from "node:child_process";
 import { mkdirSync, readdirSync } from "node:fs";
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
@@ -151,6 +152,23 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       await sql(`DELETE FROM rows.${table} WHERE ${where}; INSERT INTO rows.${table} TABLE saved; DROP TABLE saved`);
     }
     expect(await count(start(inSchema("rows")))).toBe(2);
+  });
+
+  test("goes on if a missing table is put back, or from a dump of the whole schema", async () => {
+    const [flags, url] = [inSchema("tables"), postgres.endpoints[0] as string];
+    expect(await count(start(flags))).toBe(1);
+    await sql("ALTER TABLE tables.blobs SET SCHEMA public");
+    await expectRefusal(start(flags), /lacks blobs\. Put that back .* load a dump of the whole schema and adopt it/);
+    await sql("ALTER TABLE public.blobs SET SCHEMA tables");
+    expect(await count(start(flags))).toBe(2);
+
+    const input = execFileSync("pg_dump", ["--schema", "tables", url]);
+    await sql("DROP SCHEMA tables CASCADE");
+    execFileSync("psql", ["--quiet", url], { input });
+    // The dump alone is not enough.
+    await expectRefusal(start(flags), /is a copy of cluster/);
+    expect(await runCli(["datastore", "adopt", ...flags])).toMatchObject({ code: 0 });
+    expect(await count(start(flags))).toBe(3);
   });
 
   test("goes on from a backup if its cluster was deleted", async () => {

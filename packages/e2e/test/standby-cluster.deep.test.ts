@@ -1,10 +1,11 @@
 /**
  * A standby follows a cluster, is killed and restarted, and is promoted when every node of the primary cluster is lost.
  */
-import { readdir, writeFile } from "node:fs/promises";
+import { readdir, rm, stat, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { BackupFiles } from "@quipu/backup";
 import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { flipBit } from "@quipu/testkit/fixtures/file-damage";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -183,3 +184,30 @@ test(
     expect(values).toEqual(counted.map(BigInt));
   },
 );
+
+test("a standby whose copy is damaged does not start, and follows again with an empty directory, as it says", async () => {
+  const primary = await ChildServer.start({ dataDirectory: path.join(root, "sound"), startTimeoutMs });
+  stops.push(() => primary.stop("SIGKILL"));
+  const count = (): Promise<unknown> => RawConnection.askOnce(primary.respPort, "INCR", "visits");
+  await count();
+  const dataDirectory = path.join(root, "damaged");
+  const standby = await ChildServer.start({
+    dataDirectory,
+    startTimeoutMs,
+    extraArguments: ["--standby-of", primary.httpUrl],
+  });
+  stops.push(() => standby.stop("SIGKILL"));
+  for (const part of ["backups", "parts"]) {
+    await standby.stop("SIGTERM");
+    const directory = path.join(dataDirectory, "standby", part);
+    for (const name of await readdir(directory, { recursive: true })) {
+      const file = path.join(directory, name);
+      if ((await stat(file)).isFile()) flipBit(file);
+    }
+    await expect(standby.restart(), part).rejects.toThrow("start this server with an empty --data directory");
+    await rm(dataDirectory, { recursive: true });
+    await standby.restart();
+    const visits = String(await count());
+    await until(async () => (await RawConnection.askOnce(standby.respPort, "GET", "visits")) === visits);
+  }
+});

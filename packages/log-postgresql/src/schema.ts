@@ -82,5 +82,9 @@ async function checkSchema(client: PostgresqlClient, { schema, format }: Tables,
   }
   const missing = row === undefined ? ["the row of format"] : tableNames.filter((name) => !found.tables.includes(name));
   if (missing.length === 0) return;
-  throw new QuipuError("LOG_CORRUPT", `${where} lacks ${missing.join(", ")}: restore the whole schema from a backup`);
+  // A schema that is loaded from a dump has another fingerprint, so no node starts on it.
+  const next =
+    "Put that back if it was only renamed or moved. Otherwise drop the schema, and either restore a backup (quipu restore), " +
+    "or load a dump of the whole schema and adopt it (quipu datastore adopt)";
+  throw new QuipuError("LOG_CORRUPT", `${where} lacks ${missing.join(", ")}. ${next}`);
 }

@@ -78,7 +78,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     await ask(primary, `CREATE TABLE "${schema}".notes ()`);
     expect(await open({ schema }).listLogs()).toEqual(["a"]);
     await ask(primary, `DROP TABLE "${schema}".blobs`);
-    await expect(open({ schema }).listLogs()).rejects.toMatchObject(refusal("LOG_CORRUPT", /lacks blobs: restore/));
+    await expect(open({ schema }).listLogs()).rejects.toMatchObject(refusal("LOG_CORRUPT", /lacks blobs\. Put/));
   });
 
   test("a wrong port, a missing database and a missing right each name their way out", async () => {

@@ -60,7 +60,7 @@ export async function copiesOn(
   const detached: SurvivingCopies["detached"][number][] = [];
   const replayShard = async (shard: number): Promise<ShardCopy | SurvivingCopies["detached"][number]> => {
     const machine = new CounterMachine();
-    await loadMachine(store, shard, machine);
+    await loadMachine(store, shard, machine).catch(withAdvice);
     const storedPosition = machine.appliedLsn;
     const replay = (storedPosition === 0 && children.get(shard)) || new Replay(shard, machine, undefined, options);
     const { records, gap, ...log } = await stopped.logOf(shard, replay.machine.appliedLsn);
@@ -132,6 +132,11 @@ async function replayAll(
   if (machine.frozenFor !== undefined) merges.push(machine.frozenFor);
   hashes.set(machine.appliedLsn, machine.stateHash());
   return { machine, position: machine.appliedLsn, hashes, keptRecords: records.length };
+}
+
+function withAdvice(cause: unknown): never {
+  if (!(cause instanceof QuipuError) || cause.code !== "STORE_CORRUPT") throw cause;
+  throw new QuipuError(cause.code, `${cause.message.replace(/\.$/, "")}. Recover another node instead.`, { cause });
 }
 
 function isDivergence(error: unknown): boolean {
