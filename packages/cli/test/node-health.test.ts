@@ -213,6 +213,12 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     false,
     /no majority\. Too many nodes have returned without their data\. .*: quipu shards recover 1$/,
   ],
+  [
+    "no replica is past a damaged batch",
+    ofFive(0, "n3", { isLogDamaged: true }),
+    false,
+    /^Some changes are refused, because shard 1 has a damaged log in the datastore, .* Put the deleted or changed data back/,
+  ],
   ["the shard is being recovered", ofFive(2, null, { recoversFrom: "n3" }), false, /recovered from the copy on n3\.$/],
   [
     "the node with the copy is lost too",

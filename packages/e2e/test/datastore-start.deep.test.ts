@@ -139,12 +139,6 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       ["registers", "true", "DELETE FROM rows.registers"],
       ["logs", ofShard, "DELETE FROM rows.logs"],
       ["batches", ofShard, "DELETE FROM rows.batches"],
-      ["batches", `${ofShard} AND number = 1`, "DELETE FROM rows.batches"],
-      [
-        "batches",
-        `${ofShard} AND number = 1`,
-        "UPDATE rows.batches SET bytes = set_byte(bytes, 30, get_byte(bytes, 30) # 1)",
-      ],
     ] as const;
     for (const [table, where, damage] of damages) {
       await sql(`CREATE TABLE saved AS SELECT * FROM rows.${table} WHERE ${where}; ${damage} WHERE ${where}`);

@@ -129,7 +129,7 @@ export class ZooKeeperLog implements ExternalLog {
       const numbers = Array.from({ length: ahead }, (_, i) => from + batches.length + i);
       const found = await this.#client.readEach(numbers.map((number) => this.#paths.batch(number)));
       for (const node of found) {
-        if (node === undefined) return batches.length > 0 ? batches : this.#explainMissing(from);
+        if (node === undefined) return batches.length > 0 ? batches : this.#readAgain(from);
         batches.push(node.value);
         bytes += node.value.length;
       }
@@ -242,14 +242,10 @@ export class ZooKeeperLog implements ExternalLog {
     return decoded;
   }
 
-  /** Finds out why batch `from` is missing. Everything relevant is read at one moment. */
-  async #explainMissing(from: number): Promise<readonly Uint8Array[]> {
-    const path = this.#paths.batch(from);
-    const [batch, ...rest] = await this.#client.readSeen([path, ...this.#headPaths()]);
-    if (batch !== undefined) return [batch.value];
-    const { firstBatch, nextBatch } = this.#decode(rest);
-    if (from < firstBatch || from >= nextBatch) return [];
-    throw this.#corrupt(path, "is missing: another client removed it");
+  /** Reads a batch that seemed to be missing, from a server that has everything that this client has seen. */
+  async #readAgain(number: number): Promise<readonly Uint8Array[]> {
+    const [batch] = await this.#client.readSeen([this.#paths.batch(number)]);
+    return batch === undefined ? [] : [batch.value];
   }
 
   /** Records which batches may be removed, before any is. Returns the resulting trim. */

@@ -84,11 +84,11 @@ describe.skipIf(missing !== undefined)(`zookeeper, one server${missing === undef
     },
   );
 
-  test("reading a removed batch fails with LOG_CORRUPT, and never skips it", async () => {
+  test("a read ends at a removed batch, and never skips it", async () => {
     const { log, at } = await newLog("1", "2", "3", "4");
     await stranger.remove(`${at}/e/3`);
     expect((await log.read(1, 1_000)).map(text)).toEqual(["1", "2"]);
-    await expect(log.read(3, 1_000)).rejects.toMatchObject(corrupt(`${at}/e/3`));
+    expect(await log.read(3, 1_000)).toEqual([]);
     expect((await log.read(4, 1_000)).map(text)).toEqual(["4"]);
   });
 

@@ -31,12 +31,16 @@ export type LogDelivery =
       /** At least one record. The bytes are read-only: other readers and the log itself may share them. */
       readonly records: readonly Uint8Array[];
     }
-  | {
-      /** The reader asked for trimmed positions: fetch a snapshot, then continue above it. */
-      readonly type: "gap";
-      /** All positions up to and including this one are gone. Deliveries continue right above it. */
-      readonly trimmedUpTo: Lsn;
-    };
+  | LogGap;
+
+/** The reader asked for positions that are trimmed or damaged: fetch a snapshot, then continue above it. */
+export interface LogGap {
+  readonly type: "gap";
+  /** All positions up to and including this one are gone. Deliveries continue right above it. */
+  readonly trimmedUpTo: Lsn;
+  /** Set if they are damaged, and says where. No snapshot may cover them yet, and an operator may put them back. */
+  readonly damage?: string | undefined;
+}
 
 /** An active read. */
 export interface Subscription {

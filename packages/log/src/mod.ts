@@ -4,6 +4,7 @@ export type {
   Chain,
   ChainSegment,
   LogDelivery,
+  LogGap,
   Loglet,
   LogletEngine,
   LogletName,

@@ -26,7 +26,8 @@ async function open(
   const log = await cluster.engine({ onDamage: (error) => damages.push(error), ...options }).open(parameters);
   const texts: string[] = [];
   log.read(lsn(1), (delivery: LogDelivery) => {
-    if (delivery.type === "gap") texts.push(`gap to ${delivery.trimmedUpTo}`);
+    if (delivery.type === "gap")
+      texts.push(`gap to ${delivery.trimmedUpTo}${/, batch \d+/.exec(delivery.damage ?? "")?.[0] ?? ""}`);
     else for (const bytes of delivery.records) texts.push(new TextDecoder().decode(bytes));
   });
   return { log, texts, damages };
@@ -130,13 +131,13 @@ test("an append without an answer that was done is acknowledged once the service
 });
 
 for (const what of ["removed", "changed", "of another number"] as const) {
-  test(`a follower that meets a batch that is ${what} names it and delivers nothing more`, async () => {
+  test(`a follower that meets a batch that is ${what} names it in a gap, and goes on above it`, async () => {
     const cluster = new TestService();
     const parameters = await cluster.engine().prepare();
     const service = tampering(cluster.cluster.connect(), {
       read: (from, batches) =>
         batches.flatMap((bytes, i) => {
-          if (from + i !== 2) return from + i < 2 || what !== "removed" ? [bytes] : [];
+          if (from + i !== 2) return from + i < 2 || from > 2 || what !== "removed" ? [bytes] : [];
           return what === "removed"
             ? []
             : [what === "changed" ? bytes.with(20, 1) : (batches[i + 1] ?? bytes.slice(1))];
@@ -146,30 +147,71 @@ for (const what of ["removed", "changed", "of another number"] as const) {
     const writer = await open(cluster, parameters);
     for (const text of ["a", "b", "c"]) await writer.log.append([record(text)]);
     await untilTime(cluster, 1000);
-    expect(reader.texts).toEqual(["a"]);
-    expect(reader.damages.map((error) => error.message)).toEqual([expect.stringMatching(/model, log \w+, batch 2: /)]);
-    expect(await outcome(reader.log.append([record("d")]))).toBe("LOG_CORRUPT definite");
-    expect(await outcome(reader.log.tail())).toBe("LOG_CORRUPT definite");
-    expect(writer.texts).toEqual(["a", "b", "c"]);
+    expect(await reader.log.append([record("d")])).toEqual({ first: 4, last: 4 });
+    expect(reader.texts).toEqual(["a", "gap to 2, batch 2", "c", "d"]);
+    expect(reader.damages).toEqual([]);
   });
 }
 
-test.each(["removed", "changed"])("a new reader names an old batch that is %s", async (what) => {
-  const all = ["a", "b", "c", "d", "e"];
-  for (let number = 1; number <= all.length; number++) {
+test.each(["removed", "changed"])("old batches that are %s cost a new reader only their own records", async (what) => {
+  const positions = [1, 2, 3, 4, 5];
+  for (let mask = 1; mask < 2 ** positions.length; mask++) {
+    const isDamaged = (position: number): boolean => ((mask << 1) & (1 << position)) !== 0;
     const cluster = new TestService();
     const parameters = await cluster.engine().prepare();
-    const writer = await open(cluster, parameters);
-    for (const text of all) await writer.log.append([record(text)]);
-    await writer.log.close();
-    const [bytes] = logOf(cluster).read(number, Infinity, 1);
-    logOf(cluster).damage(number, what === "removed" ? undefined : bytes?.with(-1, 0));
-    const { log, texts, damages } = await open(cluster, parameters);
-    await untilTime(cluster, 5_000);
-    await log.close();
-    expect(damages.some(({ message }) => message.includes(`batch ${number}:`))).toBe(true);
-    expect(texts).toEqual(all.slice(0, Math.min(texts.length, number - 1)));
+    const { log: writer } = await open(cluster, parameters);
+    for (const position of positions) await writer.append([record(`${position}`)]);
+    await writer.close();
+    for (const number of positions.filter(isDamaged)) {
+      const [bytes] = logOf(cluster).read(number, Infinity, 1);
+      logOf(cluster).damage(number, what === "removed" ? undefined : bytes?.with(-1, 0));
+    }
+    for (const from of positions) {
+      const log = await cluster.engine().open(parameters);
+      const read: number[] = [];
+      log.read(lsn(from), (delivery) => {
+        if (delivery.type === "records") read.push(...delivery.records.map((_, at) => delivery.first + at));
+      });
+      await untilTime(cluster, 100);
+      expect(read).toEqual(positions.filter((position) => position >= from && !isDamaged(position)));
+      if (from === 5) await log.trim(lsn(3));
+      await log.close();
+    }
+    if (!isDamaged(4)) expect(logOf(cluster).head().trimmedUpTo).toBe(3);
   }
+});
+
+test("an append without an answer is not repeated if its batch is damaged before the writer has read it", async () => {
+  const cluster = new TestService({ faults: { delayMsMax: 1 } });
+  const { log } = await open(cluster, await cluster.engine().prepare());
+  cluster.cluster.faults = { ...cluster.cluster.faults, answersLost: 1000 };
+  const appended = outcome(log.append([record("a")]));
+  await untilTime(cluster, 20);
+  logOf(cluster).damage(1, undefined);
+  cluster.cluster.faults = { ...cluster.cluster.faults, answersLost: 0 };
+  expect(await appended).toBe("LOG_APPEND_UNKNOWN unknown");
+  expect(logOf(cluster).head().nextBatch).toBe(2);
+});
+
+test("an append is acknowledged if the writer has skipped its damaged batch before the answer", async () => {
+  const cluster = new TestService();
+  const service = cluster.cluster.connect();
+  const openLog = service.openLog.bind(service);
+  service.openLog = async (name) => {
+    const log = await openLog(name);
+    const append = log.append.bind(log);
+    log.append = async (...call) => {
+      const head = await append(...call);
+      logOf(cluster).damage(1, undefined);
+      await untilTime(cluster, 1_000);
+      return head;
+    };
+    return log;
+  };
+  const { log, texts } = await open(cluster, await cluster.engine().prepare(), { service });
+  const appended = outcome(log.append([record("a")]));
+  expect(await Promise.race([appended, untilTime(cluster, 2_000)])).toBe("ok");
+  expect(texts).toEqual(["gap to 1, batch 1"]);
 });
 
 test("a head that is gone is damage", async () => {

@@ -45,6 +45,7 @@ export type Effect =
   | "recovery repeated after a power cut"
   | "published checkpoint loaded"
   | "log trimmed in the datastore"
+  | "damaged batch repaired"
   | "evicted node rejoined"
   | "all nodes lost"
   | "all nodes lost in a split"

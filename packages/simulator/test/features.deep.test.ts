@@ -8,8 +8,12 @@ import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
 const shareMin = 1 / 3;
-/** Faults interrupt most requests to switch the engine: about 28 % of the runs see one succeed. A wrong clock raises a doubt in about as many. */
-const rareEffects: readonly string[] = ["operator switched the engine", "refused for a time in doubt"];
+/** Faults interrupt most requests to switch the engine: about 28 % of the runs see one succeed. A wrong clock raises a doubt in about as many, and a damaged batch needs a repair. */
+const rareEffects: readonly string[] = [
+  "operator switched the engine",
+  "refused for a time in doubt",
+  "damaged batch repaired",
+];
 const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
 const runsMax = 60;

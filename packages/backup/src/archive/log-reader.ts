@@ -13,6 +13,8 @@ export interface LogPiece {
   readonly deliveries: readonly Extract<LogDelivery, { readonly type: "records" }>[];
   /** Set if the requested position was trimmed: the log begins after this position. */
   readonly trimmedUpTo?: Lsn;
+  /** Set if the positions up to there are damaged instead. */
+  readonly damage?: string | undefined;
 }
 
 /**
@@ -35,7 +37,7 @@ export function readSome(
       resolve(deliveries.length > 0 ? { deliveries } : otherwise);
     };
     const subscription = log.read(lsn(from), (delivery) => {
-      if (delivery.type === "gap") return finish({ deliveries: [], trimmedUpTo: delivery.trimmedUpTo });
+      if (delivery.type === "gap") return finish({ ...delivery, deliveries: [] });
       deliveries.push(delivery);
       for (const record of delivery.records) bytes += record.length;
       if (delivery.first + delivery.records.length - 1 >= end || bytes >= bytesMax) finish();

@@ -137,8 +137,10 @@ async function fetchUpload(
 async function* logAbove(old: Datastore, shard: number, after: number, clock: Clock): Chunks {
   const [chunk, voided] = [new ChunkBuilder(), new VoidedCommands(old.metadata)];
   for await (const delivery of storedRecords(old, shard, after, clock)) {
-    if (delivery.type === "gap")
-      throw damaged(old, `the log of shard ${shard} lacks the positions ${after + 1} to ${delivery.trimmedUpTo}`);
+    if (delivery.type === "gap") {
+      const lacking = delivery.damage ?? `the positions ${after + 1} to ${delivery.trimmedUpTo}`;
+      throw damaged(old, `the log of shard ${shard} lacks ${lacking}`);
+    }
     for (const [index, record] of delivery.records.entries()) {
       const position = lsn(delivery.first + index);
       chunk.record(position, voided.mark(shard, position, record));

@@ -103,8 +103,9 @@ export class NodeBackupSource implements FollowedCluster {
     await this.#passTime(shard, pastMs);
     await this.#appliedTail(shard);
     await prepareEndHash(this.#options.shards.find(shard));
-    yield* this.#records(shard, after, (trimmedUpTo) => {
-      const text = `the log was trimmed up to position ${trimmedUpTo} before the backup had read it; start it again`;
+    yield* this.#records(shard, after, (trimmedUpTo, damage) => {
+      const fate = damage === undefined ? "trimmed" : `damaged (${damage})`;
+      const text = `the log was ${fate} up to position ${trimmedUpTo} before the backup had read it; start it again`;
       return new QuipuError("OVERLOADED", text);
     });
   }
@@ -118,7 +119,11 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   /** Yields the records above position `after` that the replica has applied, the last one with the hash of its state. */
-  async *#records(shard: number, after: number, trimmed: (upTo: Lsn) => QuipuError): AsyncIterableIterator<Uint8Array> {
+  async *#records(
+    shard: number,
+    after: number,
+    trimmed: (upTo: Lsn, damage?: string) => QuipuError,
+  ): AsyncIterableIterator<Uint8Array> {
     const [replica, chunk] = [this.#replica(shard), new ChunkBuilder()];
     const end = replica.machine.appliedLsn;
     const endHash = end > after ? replica.endHash() : undefined;
@@ -126,8 +131,8 @@ export class NodeBackupSource implements FollowedCluster {
       const { logOf, clock } = this.#options;
       const read = await readSome(logOf(shard), next, end, aheadBytesMax, { clock, msMax: timeoutMs });
       if (read === undefined) throw stalled(shard);
-      const { deliveries, trimmedUpTo } = read;
-      if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo);
+      const { deliveries, trimmedUpTo, damage } = read;
+      if (trimmedUpTo !== undefined) throw trimmed(trimmedUpTo, damage);
       for (const { first, records } of deliveries) {
         for (const [index, record] of records.entries()) {
           if (first + index > end) break;

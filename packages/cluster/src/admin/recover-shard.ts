@@ -72,7 +72,8 @@ export const shardCopy: AdminOperation<CopyRequest> = {
 
 const inDatastore =
   "this cluster is in a datastore, which has every change, so its shards need no majority and no recovery. " +
-  "The running nodes take over those of lost nodes by themselves; if none has room for a shard, start one that has";
+  "The running nodes take over those of lost nodes by themselves; if none has room for a shard, start one that has. " +
+  "If a log is damaged, quipu status says what to do";
 const restoreAdvice = "or else restore a backup (quipu restore), which takes the whole cluster back to one moment";
 
 interface MemberCopy extends ShardCopy {

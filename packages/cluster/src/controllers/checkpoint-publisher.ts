@@ -1,16 +1,18 @@
 /**
  * Publishes checkpoints of the shards that this node leads in the datastore, one upload at a time, and removes the blobs
- * that no checkpoint needs any more. It also scrubs the newest checkpoint, and replaces it if it is damaged.
- * topology/publishing.ts has the rules, which hold whoever leads.
+ * that no checkpoint needs any more. It also scrubs the newest checkpoint and the log, and publishes again if one is
+ * damaged. topology/publishing.ts has the rules, which hold whoever leads.
  */
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
 import type { Scrubber } from "@quipu/store";
 import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
+import { storedRecords } from "../datastore/stored-logs.ts";
 import { nodeNumbered } from "../topology/node-registry.ts";
 import type { Published } from "../topology/published.ts";
-import { mayPublish, publishedOf, uploadsInUse } from "../topology/publishing.ts";
+import { mayPublish, needsRepair, publishedOf, reportLogDamage, uploadsInUse } from "../topology/publishing.ts";
+import { noWrites } from "../topology/state.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface PublishingSettings {
@@ -48,6 +50,8 @@ const uploadMsMax = 600_000;
 const scrubCostFactor = 4;
 /** The requests for the checkpoint of a shard cost as much as reading so many bytes. */
 const shardScrubBytes = 1024 * 1024;
+/** The same for a record of the log, which may be a row of its own. */
+const recordScrubBytes = 256;
 
 /** What this node remembers about one of its replicas. */
 interface Tracked {
@@ -66,6 +70,8 @@ interface Tracked {
   /** The time of the last scrub of a published checkpoint, and the upload that a scrub has found damaged. */
   scrubbedMs: number;
   damagedUpload: number | undefined;
+  /** The size of the log at the last scrub. */
+  logBytes: number;
 }
 
 export class CheckpointPublisher {
@@ -118,32 +124,57 @@ export class CheckpointPublisher {
     const { uploader, lastUpload: upload } = published;
     // No upload runs between two passes, so this one has failed.
     if (uploader === node) return void (await topology.change({ type: "abandonUpload", shard, node, upload }));
-    if (topology.leaderOf(shard) !== member) return;
-    // This comes first, because a full datastore may need the room.
-    if (tracked.collected !== published && upload > 0) {
-      const { kept, below } = uploadsInUse(published);
-      await tracked.blobs.collect(kept, below);
-      tracked.collected = published;
-    }
-    this.#scrubIfDue(shard, published, tracked);
+    const damage = replica.parts.replica?.logDamage;
+    if (damage !== undefined) return await this.#reportDamage(shard, damage.upTo, damage.text);
+    if (topology.leaderOf(shard) === member) {
+      // This comes first, because a full datastore may need the room.
+      if (tracked.collected !== published && upload > 0) {
+        const { kept, below } = uploadsInUse(published);
+        await tracked.blobs.collect(kept, below);
+        tracked.collected = published;
+      }
+      this.#scrubIfDue(shard, published, tracked);
+    } else if (!this.#helpsRepair(published)) return;
     // The disk of a node that stands aside may hang.
     const isGoingOn = uploader !== undefined && nodeNumbered(topology.registry, uploader)?.process?.isAside !== true;
     const isTaken = isGoingOn && clock.monotonicMs() - tracked.seenMs < uploadMsMax;
     if (!isTaken && this.#isDue(replica, published, tracked)) await this.#publish(shard, replica, upload + 1, tracked);
   }
 
-  /** Starts to read the newest checkpoint. No pass waits for that. */
-  #scrubIfDue(shard: number, { checkpoints }: Published, tracked: Tracked): void {
+  /**
+   * True if any replica may publish, because the leader may be the one that waits before damage. A tied child has to
+   * publish before its parent can.
+   */
+  #helpsRepair(published: Published): boolean {
+    const { parent } = published;
+    return (
+      needsRepair(published) || (parent !== undefined && needsRepair(publishedOf(this.#options.topology.state, parent)))
+    );
+  }
+
+  /** Tells the operator, and asks the replicas that are past the damage for a checkpoint. */
+  async #reportDamage(shard: number, upTo: number, text: string): Promise<void> {
+    const { topology } = this.#options;
+    const change = { type: "reportLogDamage", shard, upTo } as const;
+    if (reportLogDamage(topology.state, change) !== noWrites) await topology.change(change);
+    const next = "A replica that is past it publishes its state: keep the nodes running until then";
+    const isCured = (): boolean => !needsRepair(publishedOf(topology.state, shard));
+    this.#loop.alarm(`shard ${shard}: its log is damaged (${text}). ${next}`, isCured);
+  }
+
+  /** Starts to read the newest checkpoint and the log. No pass waits for that. */
+  #scrubIfDue(shard: number, { checkpoints, damagedUpTo = 0 }: Published, tracked: Tracked): void {
     const { topology, shards, scrubber, clock } = this.#options;
     const upload = checkpoints.at(-1)?.upload;
-    if (upload === undefined) return;
-    if (upload === tracked.damagedUpload) {
+    if (upload !== undefined && upload === tracked.damagedUpload) {
       const next = "This node publishes its own state in its place: keep it running until then";
       return this.#loop.alarm(`shard ${shard}: checkpoint ${upload} in the datastore is damaged. ${next}`);
     }
     if (scrubber.isBusy || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;
     const sizes = [...shards.entries()].map(
-      ([each]) => publishedOf(topology.state, each).checkpoints.at(-1)?.bytes ?? 0,
+      ([each, replica]) =>
+        (publishedOf(topology.state, each).checkpoints.at(-1)?.bytes ?? 0) +
+        (this.#tracked.get(replica)?.logBytes ?? 0),
     );
     const bytes = sizes.reduce((sum, size) => sum + size + shardScrubBytes, 0);
     this.#scrubIntervalMs = scrubber.intervalMsFor(scrubCostFactor * bytes);
@@ -151,9 +182,24 @@ export class CheckpointPublisher {
     tracked.scrubbedMs = clock.monotonicMs();
     const scrub = async (pace: (bytes: number) => Promise<void>): Promise<void> => {
       const paced = (count: number): Promise<void> => pace(count).then(() => this.#closed.signal.throwIfAborted());
-      if (!(await tracked.blobs.isIntact(upload, paced))) tracked.damagedUpload = upload;
+      if (upload !== undefined && !(await tracked.blobs.isIntact(upload, paced))) tracked.damagedUpload = upload;
+      tracked.logBytes = await this.#scrubLog(shard, Math.max(checkpoints[0]?.position ?? 0, damagedUpTo), paced);
     };
     void this.#loop.attempt(() => scrubber.run(clock, scrub), shard);
+  }
+
+  /** Reads the log above a position from the datastore, and not from this node's cache. Resolves to its size. */
+  async #scrubLog(shard: number, after: number, pace: (bytes: number) => Promise<void>): Promise<number> {
+    const { datastore, clock } = this.#options;
+    let total = 0;
+    for await (const delivery of storedRecords(datastore, shard, after, clock)) {
+      if (delivery.type === "records") {
+        const bytes = delivery.records.reduce((sum, { length }) => sum + length + recordScrubBytes, 0);
+        total += bytes;
+        await pace(bytes);
+      } else if (delivery.damage !== undefined) await this.#reportDamage(shard, delivery.trimmedUpTo, delivery.damage);
+    }
+    return total;
   }
 
   #track(shard: number, replica: Shard, published: Published): Tracked {
@@ -161,7 +207,7 @@ export class CheckpointPublisher {
     const tracked = this.#tracked.get(replica) ?? {
       ...{ blobs: datastore.checkpointsOf(shard), seen: published, seenMs: clock.monotonicMs() },
       ...{ recordBytesBefore: 0, begun: undefined, ownUpload: undefined, collected: undefined },
-      ...{ scrubbedMs: clock.monotonicMs(), damagedUpload: undefined },
+      ...{ scrubbedMs: clock.monotonicMs(), damagedUpload: undefined, logBytes: 0 },
     };
     this.#tracked.set(replica, tracked);
     const recordBytes = replica.applied?.recordBytes ?? 0;
@@ -177,8 +223,11 @@ export class CheckpointPublisher {
 
   #isDue({ applied, machine }: Shard, published: Published, tracked: Tracked): boolean {
     const { epoch, isFrozen, isSplitting } = machine;
-    if (applied === undefined || isFrozen || isSplitting || !mayPublish(published, { ...applied, epoch })) return false;
+    if (applied === undefined || isSplitting || !mayPublish(published, { ...applied, epoch })) return false;
     const newest = published.checkpoints.at(-1);
+    // The first checkpoint past the damage repairs the shard. The second one lets the log be trimmed.
+    if (applied.position >= (published.damagedUpTo ?? Infinity) && applied.position !== newest?.position) return true;
+    if (isFrozen) return false;
     if (newest !== undefined && newest.upload === tracked.damagedUpload) return true;
     if (applied.position === newest?.position) return false;
     // After a split or a merge, a new node should not have to repeat it.

@@ -62,7 +62,7 @@ export class ReplicaController {
       const placement = topology.placementOf(shard);
       const isInPlace = shards.hasReplica(shard) && placement.phase === "everywhere" && !awaitsReplicas(placement);
       // The log of a shard that was just created may not be open yet.
-      if (logs.has(shard) && !isInPlace) this.#follow(shard);
+      if (logs.has(shard) && (!isInPlace || this.#waitsBeforeDamage(shard))) this.#follow(shard);
     }
   }
 
@@ -120,13 +120,19 @@ export class ReplicaController {
     const stays = staysOn(placement, this.#node);
     if (stays || placement.phase === "copying") {
       const lacksMajority = this.#lacksMajority(shard, chain);
-      if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
+      if (this.#waitsBeforeDamage(shard)) shards.serveElsewhere(shard);
+      else if (shards.find(shard)?.isServing === true) shards.serveHere(shard);
       else if (lacksMajority || (!stays && this.#isLeftOut(shard))) shards.serveElsewhere(shard);
       return false;
     }
     if (placement.leaving.includes(this.#node)) await this.#drain(shard);
     else shards.serveElsewhere(shard);
     return false;
+  }
+
+  /** True if the node should go on without its replica, whose log is damaged. It cannot do without shard 0. */
+  #waitsBeforeDamage(shard: number): boolean {
+    return shard !== 0 && this.#options.shards.find(shard)?.parts.replica?.logDamage !== undefined;
   }
 
   /**

@@ -5,15 +5,16 @@
  *     register metadata              the position and the checksum of the checkpoint
  *     blobs metadata/POSITION/N      its chunks
  *
- * The state at a position is the same on all nodes, so any of them may write a checkpoint, at any time.
+ * The state at a position is the same on all nodes, so any of them may write a checkpoint, at any time. A node that
+ * cannot get past a damaged batch asks for one, by a record after the damage.
  */
 import { crc32 } from "node:zlib";
-import { lsn, QuipuError } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
+import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
+import type { ExternalService, LogGap } from "@quipu/log";
 import { z } from "zod";
 import { type AppliedRegisters, MetadataLog, type MetadataLogOptions } from "../metadata/metadata-log.ts";
-import { decodeState, emptyState, encodeState } from "../metadata/registers.ts";
-import { SharedRegister } from "../metadata/shared-register.ts";
+import { decodeState, emptyState, encodeCommand, encodeState } from "../metadata/registers.ts";
+import { decodeRegister, encodeRegister, SharedRegister } from "../metadata/shared-register.ts";
 
 export interface DatastoreMetadataOptions extends MetadataLogOptions {
   readonly service: ExternalService;
@@ -21,6 +22,9 @@ export interface DatastoreMetadataOptions extends MetadataLogOptions {
   readonly prefix: string;
   /** Retries while the datastore is away. */
   readonly untilAnswered: <Result>(action: () => Promise<Result>) => Promise<Result>;
+  readonly clock: Pick<Clock, "setTimer">;
+  /** Called again and again while this node waits before a damaged batch. Without it, such a batch is fatal. */
+  readonly onAwaitingRepair?: ((cause: QuipuError) => void) | undefined;
 }
 
 const count = z.number().int().min(0);
@@ -28,11 +32,18 @@ const checkpointSchema = z.object({ position: count, chunks: count, checksum: co
 type CheckpointRegister = SharedRegister<z.infer<typeof checkpointSchema>>;
 
 const blobPrefix = "metadata/";
+/** The key of the position up to which a node has found the log damaged. */
+const damageKey = "damaged-up-to";
+/** The interval at which a node that waits before damage reads the checkpoint and the log again. */
+const damagePollMs = 500;
 
 export class DatastoreMetadata extends MetadataLog {
   readonly #options: DatastoreMetadataOptions;
   /** The position of the newest checkpoint that this node knows. */
   #checkpointed: number;
+  /** The damage before which this node waits, and the position for which it has requested a checkpoint. */
+  #damage: QuipuError | undefined;
+  #requestedUpTo = 0;
 
   private constructor(options: DatastoreMetadataOptions, state: AppliedRegisters) {
     super(options, state);
@@ -47,9 +58,14 @@ export class DatastoreMetadata extends MetadataLog {
     return metadata;
   }
 
-  /** The reason why the datastore has been unreachable for a while. Undefined if it answers. */
+  /** The reason why the datastore has been unreachable for a while, or the damage before which this node waits. */
   get problem(): string | undefined {
-    return this.#options.log.problem;
+    return this.#options.log.problem ?? this.#damage?.message;
+  }
+
+  /** True if another node waits before damage that this node is past, and its last checkpoint is not. */
+  get isCheckpointRequested(): boolean {
+    return (decodeRegister(damageKey, this.known(damageKey), count) ?? 0) > this.#checkpointed;
   }
 
   /** The number of records that a new node has to apply, at most. */
@@ -81,26 +97,49 @@ export class DatastoreMetadata extends MetadataLog {
   }
 
   protected override onApplied(): void {
+    this.#damage = undefined;
     this.show(this.snapshot());
   }
 
-  protected override onGap(trimmedUpTo: number): void {
-    const { service, untilAnswered, onFatal } = this.#options;
-    const resume = (state: AppliedRegisters): void => {
-      if (this.isClosed) return;
-      if (state.position < trimmedUpTo)
-        throw damaged(service, `its log begins after ${trimmedUpTo}, and no checkpoint reaches there`);
+  protected override onGap(gap: LogGap): void {
+    this.#bridge(gap).then(
+      () => this.isClosed || this.follow(),
+      (error: unknown) => {
+        // A start that waits for the metadata has to end too.
+        if (error instanceof QuipuError && error.code === "SHUTTING_DOWN") void this.close();
+        else if (!this.isClosed) this.#options.onFatal(error);
+      },
+    );
+  }
+
+  /** Skips to a checkpoint above the gap. If there is none and the gap is damage, requests one, and pauses. */
+  async #bridge({ trimmedUpTo, damage }: LogGap): Promise<void> {
+    const { service, untilAnswered, onAwaitingRepair, clock } = this.#options;
+    const state = await untilAnswered(() => load(this.#options));
+    if (this.isClosed) return;
+    if (state.position >= trimmedUpTo) {
       this.#checkpointed = state.position;
       this.skipTo(state);
-      this.onApplied();
-      this.follow();
-    };
-    untilAnswered(() => load(this.#options))
-      .then(resume)
-      .catch(
-        (error: unknown) =>
-          (error instanceof QuipuError && error.code === "SHUTTING_DOWN") || this.isClosed || onFatal(error),
-      );
+      return this.onApplied();
+    }
+    if (damage === undefined)
+      throw damaged(service, `its log begins after ${trimmedUpTo}, and no checkpoint reaches there`);
+    if (onAwaitingRepair === undefined) throw damaged(service, damage);
+    this.#damage = damaged(service, `${damage}. A running node that is past it repairs that, if there is one`);
+    onAwaitingRepair(this.#damage);
+    if (trimmedUpTo > this.#requestedUpTo) await this.#requestCheckpoint(trimmedUpTo);
+    await sleep(clock, damagePollMs);
+  }
+
+  /** This node cannot apply the record, so it only appends it. If that fails, the next round tries again. */
+  async #requestCheckpoint(upTo: number): Promise<void> {
+    const values = new Map([[damageKey, encodeRegister(damageKey, upTo, count)]]);
+    try {
+      await this.#options.log.append([encodeCommand({ id: 0, versions: new Map(), values })]);
+      this.#requestedUpTo = upTo;
+    } catch (error) {
+      if (!(error instanceof QuipuError)) throw error;
+    }
   }
 }
 

@@ -14,11 +14,11 @@ import { BlobCheckpoints, type ControllerMonitor, isTemporary } from "@quipu/sha
 import { metadataShard } from "../metadata/cluster-metadata.ts";
 import { liveShards } from "../topology/state.ts";
 import { Topology } from "../topology/topology.ts";
-import { DatastoreMetadata } from "./datastore-metadata.ts";
+import { DatastoreMetadata, type DatastoreMetadataOptions } from "./datastore-metadata.ts";
 import { OneWriter, type OneWriterOptions } from "./one-writer.ts";
 import { metadataLogOf, prefixOf, type Root } from "./root.ts";
 
-export interface DatastoreOptions {
+export interface DatastoreOptions extends Pick<DatastoreMetadataOptions, "onAwaitingRepair"> {
   /** The owner closes it after the node has stopped. */
   readonly service: ExternalService;
   readonly clock: Clock;

@@ -264,8 +264,10 @@ export class Membership {
 
   async #checkpoint(): Promise<void> {
     const { metadata, topology } = this.#options.datastore;
-    if (topology.clusterLeader !== this.member) return;
-    if (metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords) await metadata.checkpoint();
+    const isDue = metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords;
+    // Every node answers a request, because it may be the leader's.
+    if ((isDue && topology.clusterLeader === this.member) || metadata.isCheckpointRequested)
+      await metadata.checkpoint();
   }
 }
 

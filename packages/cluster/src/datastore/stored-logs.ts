@@ -3,7 +3,7 @@ import { type Clock, lsn, withTimeout } from "@quipu/core";
 import { type LogDelivery, type Loglet, positionInLog, positionInLoglet } from "@quipu/log";
 import type { Datastore } from "./datastore.ts";
 
-/** A log that is damaged delivers nothing, so a reader asks for the reason after this time. */
+/** A log that is missing delivers nothing, so a reader asks for the reason after this time. */
 const silenceMs = 2_000;
 
 /** Resolves to the position of the last record. It is 0 if the shard has no log. */
@@ -38,7 +38,7 @@ export async function* storedRecords(
       for (let next = positionInLoglet(segment, after) + 1; next < tail;) {
         const delivery = await deliveryFrom(log, next, clock);
         if (delivery.type === "gap")
-          return yield { type: "gap", trimmedUpTo: positionInLog(segment, delivery.trimmedUpTo) };
+          return yield { ...delivery, trimmedUpTo: positionInLog(segment, delivery.trimmedUpTo) };
         yield { ...delivery, first: positionInLog(segment, delivery.first) };
         next = delivery.first + delivery.records.length;
       }

@@ -9,7 +9,7 @@
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
-import type { MetadataStore } from "@quipu/log";
+import type { LogGap, MetadataStore } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import type { ControllerMonitor, ShardLink } from "@quipu/shard";
 import { MetadataLog, type MetadataLogOptions } from "./metadata-log.ts";
@@ -76,7 +76,7 @@ export class ClusterMetadata extends MetadataLog {
     void this.#storeApplied();
   }
 
-  protected override onGap(trimmedUpTo: number): void {
+  protected override onGap({ trimmedUpTo }: LogGap): void {
     const what = `the metadata log begins after ${trimmedUpTo}, but the registers are at ${this.applied}`;
     throw new QuipuError("LOG_CORRUPT", `${what}: was ${this.#options.key} removed?`);
   }

@@ -3,7 +3,7 @@
  * A subclass stores the state, so that the log can be trimmed.
  */
 import { lsn, QuipuError, type Random } from "@quipu/core";
-import type { LogDelivery, Loglet, Register, Subscription } from "@quipu/log";
+import type { LogDelivery, LogGap, Loglet, Register, Subscription } from "@quipu/log";
 import {
   applyCommand,
   decodeCommand,
@@ -62,7 +62,7 @@ export abstract class MetadataLog implements TransactionalStore {
   protected abstract onApplied(): void;
 
   /** Called when the log lacks the next records. Nothing is read until the subclass calls {@link follow} again. */
-  protected abstract onGap(trimmedUpTo: number): void;
+  protected abstract onGap(gap: LogGap): void;
 
   async get(key: string): Promise<Register | undefined> {
     await this.#reached();
@@ -180,7 +180,7 @@ export abstract class MetadataLog implements TransactionalStore {
     if (delivery.type === "gap") {
       if (delivery.trimmedUpTo <= this.#applied) return;
       this.#subscription?.close();
-      return this.onGap(delivery.trimmedUpTo);
+      return this.onGap(delivery);
     }
     delivery.records.forEach((record, i) => {
       const position = delivery.first + i;

@@ -552,11 +552,12 @@ export class ClusterNode {
   }
 
   /**
-   * The reason why the datastore has been unreachable for some time. Undefined if it answers, or if there is none. The
+   * The reason why the datastore has been unreachable for some time, or the damage before which this node waits. The
    * logs of other shards than the first do not count: the trouble of one of them would be that of all its replicas.
    */
   get logProblem(): string | undefined {
-    return this.#datastore?.metadata.problem ?? this.#logs.get(0)?.log.problem?.();
+    const ofFirst = this.#logs.get(0)?.log.problem?.() ?? this.#shards?.find(0)?.parts.replica?.logDamage?.text;
+    return this.#datastore?.metadata.problem ?? ofFirst;
   }
 
   // The first shard. It holds the system database, and is the only shard in many clusters.

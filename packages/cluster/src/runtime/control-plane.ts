@@ -7,7 +7,7 @@
  */
 import { membersOf } from "@quipu/consensus";
 import { clusterText, type Disk, type PeerAddress, QuipuError, type Sickness, waitUntil } from "@quipu/core";
-import { Controller, type WriteGate } from "@quipu/shard";
+import { Controller, type Shard, type WriteGate } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
@@ -251,7 +251,7 @@ export class ControlPlane {
       appliedPosition: shard.machine.appliedLsn,
       committedPosition: view.committedPosition,
       loads: this.#loads.perSecond,
-      unserved: shards.map.shards.filter((each) => !isReady || shards.find(each)?.isServing !== true),
+      unserved: shards.map.shards.filter((each) => !isReady || !isServed(shards.find(each))),
       stopped: stoppedReplicas(node),
       leaders: shards.map.shards.flatMap((each) => {
         const { leader, term } = node.leadershipOf(each);
@@ -333,4 +333,8 @@ export class ControlPlane {
       throw error;
     }
   }
+}
+
+function isServed(shard: Shard | undefined): boolean {
+  return shard?.isServing === true && shard.parts.replica?.logDamage === undefined;
 }

@@ -68,7 +68,10 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   const onHeadRead = (log: string, read: Promise<unknown>): void =>
     void (isMetadataLog(log) && entry.health.datastoreReads.time(read));
   const engine = { ...entry.engine, onRefusal: writes.onRefusal, onHeadRead };
-  const [datastore, watch] = await open({ ...options, ...entry, engine, onWaiting }, entry);
+  const [datastore, watch] = await open(
+    { ...options, ...entry, engine, onWaiting, onAwaitingRepair: onWaiting },
+    entry,
+  );
   let [membership, peers]: [Membership?, ClusterPeers?] = [];
   const close = async (): Promise<void> => {
     watch.close();

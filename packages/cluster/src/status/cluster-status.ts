@@ -12,6 +12,7 @@ import type { NodeReport } from "../peers/node-report.ts";
 import type { NodeState, RegisteredNode } from "../topology/node-registry.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
 import { noPlanning } from "../topology/planning.ts";
+import { needsRepair, publishedOf } from "../topology/publishing.ts";
 import type {
   ClusterPeerStatus,
   ClusterShardStatus,
@@ -236,6 +237,7 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       split: splitOf(node.topology?.map?.splitOf(shard) ?? shards.map.splitOf(shard), placement),
       merge: merge === undefined ? null : { phase: merge.phase, into: merge.target },
       ...(leader === undefined && lost.has(shard) && { isMajorityLost: true }),
+      ...(waitsBeforeDamage(node, shard, reports) && { isLogDamaged: true }),
       ...(placement.recovery && { recoversFrom: nameOf(placement.recovery.survivor) }),
       commandsPerSecond: loads.get(shard) ?? 0,
       followers: followersOf(node, shard).map(({ member, lag }) => ({ name: nameOf(member), lag })),
@@ -243,6 +245,11 @@ function clusterShards({ node, nodes, reports }: ClusterShardsParts): readonly C
       disputed: agreement?.undecided !== undefined,
     };
   });
+}
+
+function waitsBeforeDamage({ topology }: ClusterNode, shard: number, reports: readonly NodeReport[]): boolean {
+  if (topology === undefined || !needsRepair(publishedOf(topology.state, shard))) return false;
+  return reports.every(({ unserved }) => unserved?.includes(shard) === true);
 }
 
 function splitOf(announced: ShardSplit | undefined, { split }: Placement): ClusterShardStatus["split"] {

@@ -185,6 +185,10 @@ const clusterSchema = z
           .literal(true)
           .exactOptional()
           .describe("Too many of its nodes have returned without their data, so only a recovery helps"),
+        isLogDamaged: z
+          .literal(true)
+          .exactOptional()
+          .describe("Its log in the datastore is damaged, and no replica is past the damage"),
         recoversFrom: z.string().exactOptional().describe("The node from whose copy it is being recovered"),
         commandsPerSecond: count.describe("Over the last few seconds, at all nodes that can be reached"),
         followers: z

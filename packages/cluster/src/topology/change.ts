@@ -6,7 +6,7 @@ import { changeDatastoreNode, type DatastoreNodeChange } from "./datastore-nodes
 import { violationsOf } from "./invariants.ts";
 import { changeNode, type NodeChange } from "./node-life.ts";
 import { isDeparting, type NodeRegistry } from "./node-registry.ts";
-import { changePublishing, type PublishingChange } from "./publishing.ts";
+import { changePublishing, type PublishingChange, type ReportLogDamage, reportLogDamage } from "./publishing.ts";
 import { changeMerge, changeShard, type MergeChange, type ShardChange } from "./shard-life.ts";
 import { changeRecovery, type RecoveryChange } from "./shard-recovery.ts";
 import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
@@ -22,7 +22,8 @@ export type TopologyChange =
   | RecoveryChange
   | ChainChange
   | DatastoreNodeChange
-  | PublishingChange;
+  | PublishingChange
+  | ReportLogDamage;
 
 /** The error for a change that the rules allow although it would break an invariant. It is always a bug. */
 export class TopologyViolation extends QuipuError {
@@ -89,6 +90,8 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "abandonUpload":
     case "publishCheckpoint":
       return changePublishing(state, change);
+    case "reportLogDamage":
+      return reportLogDamage(state, change);
     case "recoverShards":
     case "finishRecovery":
       return map === undefined ? noWrites : changeRecovery(state, map, change);

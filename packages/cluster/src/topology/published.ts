@@ -20,6 +20,8 @@ export interface Published {
   readonly lastUpload: number;
   /** The node that is writing that upload. Absent if it has ended. */
   readonly uploader?: number | undefined;
+  /** The last position of the log that was found damaged. Absent once both checkpoints are past it. */
+  readonly damagedUpTo?: number | undefined;
   /** On a tied parent: its child, and the epoch that the split gives the parent. */
   readonly child?: { readonly shard: number; readonly epoch: number } | undefined;
   /** On a tied child: its parent. */
@@ -33,6 +35,7 @@ export const publishedSchema: z.ZodType<Published> = z.object({
   checkpoints: z.array(z.object({ upload: count, position: count, epoch: count, bytes: count, memoryBytes: count })),
   lastUpload: count,
   uploader: count.optional(),
+  damagedUpTo: count.optional(),
   child: z.object({ shard: count, epoch: count }).optional(),
   parent: count.optional(),
 });

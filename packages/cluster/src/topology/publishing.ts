@@ -19,6 +19,13 @@ export type PublishingChange = { readonly shard: number; readonly node: number; 
   | ({ readonly type: "publishCheckpoint" } & PublishedCheckpoint)
 );
 
+/** Asks for checkpoints past a damaged part of the log. It has no effect if both are past it already. */
+export interface ReportLogDamage {
+  readonly type: "reportLogDamage";
+  readonly shard: number;
+  readonly upTo: number;
+}
+
 export function publishedOf(state: TopologyState, shard: number): Published {
   return state.datastore?.publishedOf(shard) ?? nothingPublished;
 }
@@ -39,10 +46,23 @@ export function changePublishing(state: TopologyState, change: PublishingChange)
   // One at the same position takes the place of a damaged one.
   const older = present.checkpoints.filter((each) => each.position < position);
   const checkpoints = [...older.slice(-1), { upload, position, epoch, bytes, memoryBytes }];
-  published.set(shard, { checkpoints, lastUpload: upload, child: present.child });
+  const next = { checkpoints, lastUpload: upload, child: present.child };
+  const { damagedUpTo = 0 } = present;
+  published.set(shard, damagedUpTo > trimLimitOf(next) ? { ...next, damagedUpTo } : next);
   if (present.parent !== undefined)
     published.set(present.parent, { ...publishedOf(state, present.parent), child: undefined });
   return { published };
+}
+
+export function reportLogDamage(state: TopologyState, { shard, upTo }: ReportLogDamage): TopologyWrites {
+  const present = publishedOf(state, shard);
+  if (state.map?.hasEnded(shard) !== false || upTo <= (present.damagedUpTo ?? trimLimitOf(present))) return noWrites;
+  return { published: new Map([[shard, { ...present, damagedUpTo: upTo }]]) };
+}
+
+/** True if the log is damaged above the newest checkpoint, so that the datastore alone cannot rebuild the shard. */
+export function needsRepair({ checkpoints, damagedUpTo = 0 }: Published): boolean {
+  return damagedUpTo > (checkpoints.at(-1)?.position ?? 0);
 }
 
 /** True if a state is not older than the last checkpoint, which may be damaged, and still has the keys of a tied child. */

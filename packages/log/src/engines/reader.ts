@@ -3,7 +3,7 @@
  * records. It switches within one turn, so it neither skips nor repeats records.
  */
 import { invariant, lsn } from "@quipu/core";
-import type { LogDelivery, Subscription } from "../loglet.ts";
+import type { LogDelivery, LogGap, Subscription } from "../loglet.ts";
 
 /** The source from which a reader gets records that were written before it subscribed. */
 export interface ReaderSource {
@@ -17,7 +17,7 @@ export interface ReaderSource {
    */
   recent(from: number): readonly Uint8Array[] | undefined;
   /** Like {@link recent}, but may use I/O. Returns undefined if the position was trimmed in the meantime. */
-  older(from: number): Promise<readonly Uint8Array[] | undefined>;
+  older(from: number): Promise<readonly Uint8Array[] | LogGap | undefined>;
   /**
    * The first position at or above `from` (not trimmed, below the tail) that holds a record; `end` if there is none.
    * Absent if positions are dense.
@@ -49,11 +49,11 @@ export class Readers {
   }
 
   /**
-   * Reports that positions up to `upTo` were trimmed before they reached this node. Live readers that wait for them
-   * continue above.
+   * Reports that positions up to `upTo` were trimmed or damaged before they reached this node. Live readers that wait
+   * for them continue above.
    */
-  skip(upTo: number): void {
-    for (const reader of this.#readers) reader.onSkipped(upTo);
+  skip(upTo: number, damage?: string): void {
+    for (const reader of this.#readers) reader.onSkipped(upTo, damage);
   }
 
   closeAll(): void {
@@ -90,9 +90,9 @@ class Reader implements Subscription {
     this.#deliver(skipped > 0 ? records.slice(skipped) : records, first + Math.max(0, skipped));
   }
 
-  /** Tells a live reader of trimmed positions. A reader that is still catching up notices them by itself. */
-  onSkipped(upTo: number): void {
-    if (this.#live && !this.#closed && this.#next <= upTo) this.#gap(upTo);
+  /** Tells a live reader of a gap. A reader that is still catching up notices it by itself. */
+  onSkipped(upTo: number, damage: string | undefined): void {
+    if (this.#live && !this.#closed && this.#next <= upTo) this.#gap(upTo, damage);
   }
 
   async catchUp(): Promise<void> {
@@ -111,7 +111,9 @@ class Reader implements Subscription {
         }
         const records = this.#source.recent(this.#next) ?? (await this.#source.older(this.#next));
         if (this.#closed) return;
-        if (records !== undefined) this.#deliver(records, this.#next);
+        if (records === undefined) continue;
+        if ("type" in records) this.#gap(records.trimmedUpTo, records.damage);
+        else this.#deliver(records, this.#next);
       }
       this.#live = true;
     } catch (error) {
@@ -119,9 +121,9 @@ class Reader implements Subscription {
     }
   }
 
-  #gap(upTo: number): void {
+  #gap(upTo: number, damage?: string): void {
     this.#next = upTo + 1;
-    this.#onDelivery({ type: "gap", trimmedUpTo: lsn(upTo) });
+    this.#onDelivery({ type: "gap", trimmedUpTo: lsn(upTo), ...(damage !== undefined && { damage }) });
   }
 
   #deliver(records: readonly Uint8Array[], first: number): void {

@@ -92,6 +92,9 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   // A removed node cannot reach the others, but that does not mean that they have a problem.
   if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
+  const damaged = cluster === null ? undefined : damagedLogText(cluster);
+  if (damaged !== undefined)
+    return ready ? { acceptsChanges: false, sentence: damaged } : refusing("NOT_READY", damaged);
   const own = cluster?.nodes.find(({ name }) => name === cluster.name);
   if (own?.sickness !== undefined)
     return refusing("NOT_READY", `T${sicknessText(own.sickness, "this server").slice(1)}. ${adviceFor([own])}`);
@@ -281,6 +284,14 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
       ? "Too many nodes have returned without their data. Go on with what is left"
       : `${cures.join(" ")} If the data is lost for good`;
   return `Some changes are refused, because ${which} no majority. ${todo}: ${command}`;
+}
+
+function damagedLogText({ shards }: ClusterStatus): string | undefined {
+  const damaged = shards.filter(({ isLogDamaged }) => isLogDamaged).map(({ shard }) => shard);
+  if (damaged.length === 0) return undefined;
+  const what = `${shardNames(damaged)} ${have(damaged)} a damaged log in the datastore, and no reachable replica is past the damage`;
+  const todo = "Put the deleted or changed data back, or restore a backup into an empty datastore (quipu restore)";
+  return `Some changes are refused, because ${what}. ${todo}.`;
 }
 
 function isOut({ shortage }: ClusterPeerStatus): boolean {

@@ -80,9 +80,9 @@ export class Controller {
     this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
 
-  /** Reports a condition that clients feel already, so that it needs attention at once. */
-  alarm(text: string): void {
-    this.#health?.failed(text, 0, true);
+  /** Reports a condition that clients feel already, so that it needs attention at once, and until `isCured`. */
+  alarm(text: string, isCured?: () => boolean): void {
+    this.#health?.failed(text, 0, true, isCured);
   }
 
   /** Starts no further pass. Resolves when the one in progress has ended. */

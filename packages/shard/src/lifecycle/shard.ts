@@ -115,7 +115,7 @@ export class Shard {
     this.handler = this.#handler;
     const takesForwards = (): boolean => this.isServing && !this.isDrained && options.gate?.aside === undefined;
     this.#service = new ForwardingService(options, this.#handler, () =>
-      takesForwards() && this.#replica?.isStopped === false ? this.#replica.remembered : undefined,
+      takesForwards() && this.#replica?.isApplying === true ? this.#replica.remembered : undefined,
     );
     const common = { shard, link, clock, settings: this.#settings };
     this.#receiver = new SnapshotReceiver(options.store);
@@ -530,6 +530,7 @@ export class Shard {
       ...{ groupCommit, onRecord, forwardingLimits, failpoint },
       machine: this.machine,
       limits: this.#options.replica,
+      hasSnapshotAt: this.#sources.hasSnapshotAt,
       onSplit: (applied) => {
         checkpointer.addChild(applied.split.child);
         this.#split(applied);

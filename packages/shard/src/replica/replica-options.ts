@@ -69,6 +69,8 @@ export interface ReplicaOptions {
    * snapshot. If absent, a gap is a broken invariant, because no other node has the state.
    */
   readonly onGap?: (trimmedUpTo: Lsn) => void;
+  /** Returns true if a snapshot at this position or later exists. Until then, the replica waits before a damaged record. */
+  readonly hasSnapshotAt?: ((position: number) => boolean) | undefined;
   /**
    * Called when the shard was split. The owner resends the requests that were in flight, and opens the new shard. If
    * absent, callers get an error that tells them to retry.

@@ -6,7 +6,7 @@
  * record, closes it; a delivery applies and answers. There is no await between a check and its use.
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
-import type { LogDelivery, Subscription, VirtualLog } from "@quipu/log";
+import type { LogDelivery, LogGap, Subscription, VirtualLog } from "@quipu/log";
 import type { ShardMerge, SlotSet } from "@quipu/routing";
 import {
   ApplyFailure,
@@ -46,6 +46,8 @@ export class Replica implements ReplicaHandler {
   /** The outcomes of records that nodes without a replica have forwarded. */
   readonly remembered: RememberedRecords;
   readonly splitPreparer: SplitPreparer;
+  /** Set while the next record is damaged. The replica waits for a snapshot that reaches `upTo`, or for the record. */
+  logDamage: { readonly upTo: number; readonly text: string } | undefined;
   readonly #log: VirtualLog;
   readonly #clock: Clock;
   readonly #gate: ReplicaOptions["gate"];
@@ -64,6 +66,7 @@ export class Replica implements ReplicaHandler {
   #hashedUpTo: number;
   readonly #markVoided: ReplicaOptions["markVoided"];
   readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
+  readonly #hasSnapshotAt: ReplicaOptions["hasSnapshotAt"];
   readonly #onApplied: ((position: Lsn) => void) | undefined;
   readonly #onRecord: ReplicaOptions["onRecord"];
   /** One object that this replica and its batches share. */
@@ -87,7 +90,7 @@ export class Replica implements ReplicaHandler {
   #isFrozen: boolean;
   /** True while the state is being split. Nothing is applied meanwhile. */
   #isSplitting = false;
-  /** True while applying is paused until a later turn, because records have taken many steps, or the node is out. */
+  /** True while applying is paused until a later turn, after many steps, before damage, or while the node is out. */
   #isPausing = false;
   /** While the next record waits for the disk: the deliveries that follow, from that record on. */
   #waitingForDisk: LogDelivery[] | undefined;
@@ -122,7 +125,7 @@ export class Replica implements ReplicaHandler {
     this.#onMerge = options.onMerge;
     this.#isFrozen = options.machine.isFrozen;
     this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
-    this.#onGap = options.onGap;
+    [this.#onGap, this.#hasSnapshotAt] = [options.onGap, options.hasSnapshotAt];
     this.#onApplied = options.onApplied;
     this.#onRecord = options.onRecord;
     this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
@@ -339,6 +342,11 @@ export class Replica implements ReplicaHandler {
     return this.#stoppedBecause !== undefined;
   }
 
+  /** False if the replica has stopped, or waits before a damaged record. */
+  get isApplying(): boolean {
+    return !this.isStopped && this.logDamage === undefined;
+  }
+
   /** The time for which this node's oldest record has been waiting to be applied, or 0 if there is none. */
   get waitingMs(): number {
     return this.#batcher.proposer.waitingMs;
@@ -383,15 +391,10 @@ export class Replica implements ReplicaHandler {
   #take(delivery: LogDelivery): void {
     if (this.#isOver) return;
     if (this.#waitingForDisk !== undefined) return this.#keep(this.#waitingForDisk, delivery);
-    if (this.#gate?.isOut === true) return this.#pause();
+    if (this.#gate?.isOut === true) return this.#pause(outPollMs);
     try {
-      if (delivery.type === "gap") {
-        const isStarting = this.#startFailed !== undefined;
-        if (this.#onGap === undefined) throw gapWithoutPeers(delivery.trimmedUpTo, this.machine.appliedLsn, isStarting);
-        this.#stop(new QuipuError("OVERLOADED", "this node lacks a part of the log and fetches the state instead"));
-        this.#onGap(delivery.trimmedUpTo);
-        return;
-      }
+      if (delivery.type === "gap") return this.#takeGap(delivery);
+      this.logDamage = undefined;
       let position: number = delivery.first;
       const pauseAtSteps = this.machine.spentSteps + stepsPerTurn;
       const isChecked = this.#isCheckedReplay(delivery.records);
@@ -420,6 +423,19 @@ export class Replica implements ReplicaHandler {
     } catch (error) {
       this.#failed(error);
     }
+  }
+
+  #takeGap({ trimmedUpTo, damage }: LogGap): void {
+    // A snapshot must not go back behind what the log has delivered.
+    const upTo = Math.max(trimmedUpTo, this.#deliveredUpTo);
+    if (damage !== undefined && this.#hasSnapshotAt?.(upTo) === false) {
+      this.logDamage = { upTo, text: damage };
+      return this.#pause(damagePollMs);
+    }
+    const isStarting = this.#startFailed !== undefined;
+    if (this.#onGap === undefined) throw gapWithoutPeers(trimmedUpTo, this.machine.appliedLsn, isStarting);
+    this.#stop(new QuipuError("OVERLOADED", "this node lacks a part of the log and fetches the state instead"));
+    this.#onGap(trimmedUpTo);
   }
 
   /**
@@ -471,14 +487,14 @@ export class Replica implements ReplicaHandler {
     this.#subscription = undefined;
   }
 
-  #pause(): void {
+  /** Pauses until the next turn, or leaves the log alone for `pollMs`. */
+  #pause(pollMs?: number): void {
     this.#isPausing = true;
-    const isOut = this.#gate?.isOut === true;
-    if (isOut) this.#subscription?.close();
-    this.#clock.setTimer(isOut ? outPollMs : 1, () => {
+    if (pollMs !== undefined) this.#subscription?.close();
+    this.#clock.setTimer(pollMs ?? 1, () => {
       this.#isPausing = false;
       if (this.#isOver) return;
-      if (this.#gate?.isOut === true) this.#pause();
+      if (this.#gate?.isOut === true) this.#pause(outPollMs);
       else this.#readAgain();
     });
   }
@@ -615,6 +631,8 @@ const waitingDeliveriesMax = 8;
 const backlogPerTurn = 50_000;
 /** The interval at which the replica of a node that has dropped out checks if it is back. */
 const outPollMs = 100;
+/** The interval at which a replica reads a damaged record again. */
+const damagePollMs = 500;
 /** Wait before a log without a quorum is asked again. */
 const tailRetryMs = 100;
 

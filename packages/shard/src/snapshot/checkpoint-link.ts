@@ -70,6 +70,9 @@ export class CheckpointLink implements SnapshotLink {
     if (this.#offered?.transfer === transfer) this.#giveUp(this.#offered);
   }
 
+  readonly hasSnapshotAt = (atLeast: number): boolean =>
+    this.#options.published().some(({ position }) => position >= atLeast);
+
   async hasIntactState(): Promise<boolean> {
     const { blobs, published } = this.#options;
     try {

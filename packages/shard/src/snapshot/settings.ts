@@ -78,6 +78,8 @@ export interface ShardLink {
 export interface SnapshotLink extends Pick<ShardLink, "member" | "peers" | "send" | "handle"> {
   /** Called when the bytes of a transfer do not match their checksums. */
   onDamaged?(transfer: number): void;
+  /** Returns true if a state at this position or later is on offer. */
+  readonly hasSnapshotAt?: (position: number) => boolean;
   /** Resolves to true if a new replica could get a state from here. It reads that state. */
   hasIntactState?(): Promise<boolean>;
 }

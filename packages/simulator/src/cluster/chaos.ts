@@ -184,6 +184,7 @@ export class Chaos {
     if (happens(swarm.badBlocks)) this.#damageBlock(this.#anyHost());
     if (happens(swarm.adminRequests)) this.#request(this.#anyHost());
     if (happens(swarm.outages)) this.#outage();
+    if (isPossible["damaged batch repaired"](swarm) && happens(4 * swarm.outages)) this.#damageBatches(this.#anyHost());
     if (happens(swarm.checkpoints)) this.#anyHost().checkpoint();
     if (happens(swarm.orderlyStops)) this.#orderlyStop(this.#anyHost());
     if (this.#shortages < swarm.shortages) this.#runShort(this.#anyHost());
@@ -558,6 +559,15 @@ export class Chaos {
     for (const host of hosts) host.metOften(fault === "isFull" ? "datastore full" : "datastore down");
     service[fault] = true;
     scheduler.schedule(random.below(outageUsMax), undefined, () => (service[fault] = false));
+  }
+
+  /** Damages batches in the datastore, and kills a node, so that its successor has to read them. */
+  #damageBatches(host: ClusterHost): void {
+    const { service, scheduler, random } = this.#options;
+    if (!host.isReachable || service?.damageBatches(random) !== true) return;
+    host.met("killed after damage to batches");
+    host.crash("after damage to batches");
+    scheduler.schedule(random.below(2 * outageUsMax), undefined, () => service.putBatchesBack());
   }
 
   /** Cuts one node off from the datastore, and mostly from its peers too, or pauses it. The peers then evict it. */

@@ -127,7 +127,14 @@ export class ClusterLog implements VirtualLog {
   /** Checks that a delivery has only committed records and skips none. Returns the next expected position. */
   #delivered(next: number, delivery: LogDelivery): number {
     const { history, chain, appends } = this.#options;
-    if (delivery.type === "gap") return Math.max(next, delivery.trimmedUpTo + 1);
+    if (delivery.type === "gap") {
+      // Damaged records are a part of the history, even if no reader has got them yet.
+      for (let position = next; delivery.damage !== undefined && position <= delivery.trimmedUpTo; position++) {
+        const record = chain.recordAt(position);
+        if (record instanceof Uint8Array) history.observe(position, record);
+      }
+      return Math.max(next, delivery.trimmedUpTo + 1);
+    }
     const { first, records } = delivery;
     for (
       let position = next;

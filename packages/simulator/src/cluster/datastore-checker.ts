@@ -112,6 +112,8 @@ export class DatastoreChecker {
         () => `shard ${shard} has no checkpoint, and ${parent} none before the split`,
       );
     }
+    const { damagedUpTo = Infinity } = this.topology.datastore?.publishedOf(shard) ?? {};
+    if (positionsOf(shard).some((position) => position >= damagedUpTo)) effects.countOnce("damaged batch repaired");
     const chain = chains.of(shard);
     for (const segment of chain.segments) {
       const [log, needed] = [logOf(segment), Math.max(1, indexIn(segment, older ?? 0) + 1)];

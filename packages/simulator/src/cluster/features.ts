@@ -134,6 +134,14 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "recovery repeated after a power cut": ({ recovers }) => recovers,
   "published checkpoint loaded": keepsDatastore,
   "log trimmed in the datastore": keepsDatastore,
+  // Backups, the archive and standbys are checked for a history without gaps.
+  "damaged batch repaired": (swarm) =>
+    keepsDatastore(swarm) &&
+    swarm.outages > 0 &&
+    swarm.nodes > 1 &&
+    !swarm.backsUp &&
+    !swarm.archives &&
+    !swarm.isFollowed,
   "evicted node rejoined": (swarm) => keepsDatastore(swarm) && !swarm.minorityStaysDead && swarm.outages > 0,
   "all nodes lost": ({ losesAllNodes }) => losesAllNodes,
   "all nodes lost in a split": ({ losesAllNodes, splits }) => losesAllNodes && splits > 0,

@@ -5,6 +5,7 @@
 import type { Clock, QuipuError, Random } from "@quipu/core";
 import type { ExternalEngineOptions, ExternalFailpoint, ExternalService } from "@quipu/log";
 import { SimulatedClock, WallClock } from "../clock.ts";
+import type { ModelLog } from "../external/model-log.ts";
 import { ModelEnsemble, noFaults } from "../external/model-service.ts";
 import { NodeMarks } from "../external/node-marks.ts";
 import type { Scheduler } from "../scheduler.ts";
@@ -44,6 +45,8 @@ export class ClusterService {
   readonly #marks: Map<number, NodeMarks> = new Map();
   /** The nodes that have refused to start after a failover. Undefined if the service has lost nothing. */
   #refused: Set<number> | undefined;
+  /** The damaged batches, with their true content. */
+  readonly #damaged: { readonly log: ModelLog; readonly number: number; readonly bytes: Uint8Array }[] = [];
   /** The nodes that cannot reach the service. */
   readonly cutOff: Set<number> = new Set();
 
@@ -142,7 +145,27 @@ export class ClusterService {
     return true;
   }
 
+  /** Removes or changes one of the last batches of some logs. Returns false if earlier damage is still there. */
+  damageBatches(random: Random): boolean {
+    if (this.#damaged.length > 0) return false;
+    for (const log of this.#ensemble.logs.values()) {
+      const number = log.head().nextBatch - 1 - random.below(3);
+      const [bytes] = log.read(number, Infinity, 1);
+      if (bytes === undefined || random.chance(1, 3)) continue;
+      log.damage(number, random.chance(1, 2) ? undefined : bytes.slice(1));
+      this.#damaged.push({ log, number, bytes });
+    }
+    return this.#damaged.length > 0;
+  }
+
+  /** Puts the damaged batches back, as an operator has to if no node is past them. */
+  putBatchesBack(): void {
+    for (const { log, number, bytes } of this.#damaged.splice(0))
+      if (number >= log.head().firstBatch) log.damage(number, bytes);
+  }
+
   heal(): void {
+    this.putBatchesBack();
     this.#ensemble.isDown = false;
     this.#ensemble.isFull = false;
     this.cutOff.clear();

@@ -214,9 +214,9 @@ export class Appends {
       // No answer: the batch may be in the log, or may still be written.
       const head = await this.#headAfter(sent);
       if (sent.isDecided || head === undefined) break;
-      if (head.firstBatch > sent.at.nextBatch) {
-        // The batch with this number was trimmed before this node read it, so its writer is unknown.
-        this.#reject(sent, this.#error("LOG_APPEND_UNKNOWN", "the batch with its number was already trimmed"));
+      if (follower.goneBelow > sent.at.nextBatch) {
+        // This node cannot read the batch with this number, so its writer is unknown.
+        this.#reject(sent, this.#error("LOG_APPEND_UNKNOWN", "the batch with its number is trimmed or damaged"));
         return "moved";
       }
       // No attempt succeeded, and none can succeed any more.
@@ -239,6 +239,8 @@ export class Appends {
         this.#ownToken = head.token;
         this.#options.exchange.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
+        // The follower has skipped the batch before this answer came.
+        if (!sent.isDecided) this.delivered(sent.batch);
         return "appended";
       }
       this.#mustReadHead = true;

@@ -20,7 +20,7 @@ export interface ExternalEngineOptions {
   readonly settings?: Partial<ExternalEngineSettings>;
   /**
    * Called when the service returns data that the driver did not write (LOG_CORRUPT). This node stops using the log
-   * with these parameters.
+   * with these parameters. A single damaged batch is not such a case: readers get a gap in its place.
    */
   readonly onDamage?: (error: QuipuError, parameters: string) => void;
   /** Called when appends have failed for good although the service answers reads, for example because it is read-only. */

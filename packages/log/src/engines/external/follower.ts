@@ -1,9 +1,10 @@
 /**
  * Follows a log on its service: learns of new heads, fetches the batches of other nodes, and delivers everything to the
  * readers in order. Batches that this node appended are delivered without a read. Readers have been given everything
- * below `end`.
+ * below `end`. Damaged batches are a gap for them, and the log goes on above it.
  */
 import { type Clock, DecodeError, invariant, lsn, QuipuError, type Random } from "@quipu/core";
+import type { LogGap } from "../../loglet.ts";
 import { RecordWindow } from "../../record-window.ts";
 import { Readers, type ReaderSource } from "../reader.ts";
 import { type Batch, checksumSeed, decodeBatch } from "./batch.ts";
@@ -27,7 +28,7 @@ export interface FollowerOptions {
   readonly onHeadRead: (read: Promise<unknown>) => void;
   /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
-  /** Called if the log is damaged or a reader threw. Delivery stops. */
+  /** Called if the log as a whole is damaged, or a reader threw. Delivery stops. */
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -44,8 +45,9 @@ export class Follower implements ReaderSource {
   readonly #catchUp: SharedCall<void>;
   readonly #watch: { readonly close: () => void } | undefined;
   #window: RecordWindow;
-  /** Batches below this number were delivered, or were trimmed before this node read them. */
+  /** Batches below this number were delivered, or were trimmed or damaged before this node read them. */
   #nextBatch: number;
+  #skippedBelow = 0;
   #end: number;
   #isClosed = false;
   #checks = 0;
@@ -96,6 +98,11 @@ export class Follower implements ReaderSource {
 
   get nextBatch(): number {
     return this.#nextBatch;
+  }
+
+  /** This node may never see the batches below this number. */
+  get goneBelow(): number {
+    return Math.max(this.#skippedBelow, this.heads.newest.firstBatch);
   }
 
   /**
@@ -208,11 +215,11 @@ export class Follower implements ReaderSource {
     return this.#window.batchFrom(from);
   }
 
-  async older(from: number): Promise<readonly Uint8Array[] | undefined> {
+  async older(from: number): Promise<readonly Uint8Array[] | LogGap | undefined> {
     const { random, settings } = this.#options;
     for (let failures = 1; !this.#isClosed; failures++) {
       try {
-        return await this.#readFrom(from);
+        return await this.#readFrom(from).catch((error: unknown) => this.#gapFrom(from, error));
       } catch (error) {
         if (!isUnreachable(error)) throw error;
         await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
@@ -225,7 +232,12 @@ export class Follower implements ReaderSource {
     const end = this.#end;
     const found = await this.batches.find(from);
     if (found === undefined) return undefined;
-    const batches = await this.batches.read(found, this.#options.settings.readBytesMax);
+    const { readBytesMax } = this.#options.settings;
+    let batches = await this.batches.read(found, readBytesMax);
+    const last = batches.at(-1);
+    // The search has ended before a damaged batch.
+    if (last !== undefined && last.first + last.records.length <= from)
+      batches = await this.batches.read(last.number + 1, readBytesMax);
     const records: Uint8Array[] = [];
     for (const batch of batches) {
       // Records at or above `end` are delivered once the local tail has passed them.
@@ -234,9 +246,16 @@ export class Follower implements ReaderSource {
       this.#index.mark(batch.number + 1, batch.first + batch.records.length);
     }
     if (batches.length > 0 && records.length === 0) {
-      throw this.batches.damage(found, `position ${from} is not in it`);
+      throw this.batches.contradiction(found, `position ${from} is not in it`);
     }
     return batches.length === 0 ? undefined : records;
+  }
+
+  /** Returns the gap that a damaged batch leaves for a reader at `from`. Rethrows other errors. */
+  async #gapFrom(from: number, error: unknown): Promise<LogGap | undefined> {
+    if (!(error instanceof DamagedBatch)) throw error;
+    const { first } = await this.batches.nextAfter(error);
+    return first > from ? { type: "gap", trimmedUpTo: lsn(first - 1), damage: error.message } : undefined;
   }
 
   #hint(nextBatch: number | undefined): void {
@@ -304,13 +323,23 @@ export class Follower implements ReaderSource {
     if (this.#isBehind || this.isFinal) this.#wake?.();
   }
 
-  /** Skips batches that were trimmed before this node read them. */
-  #passOver(firstBatch: number, trimmedUpTo: number): void {
-    this.#nextBatch = firstBatch;
-    this.#end = trimmedUpTo + 1;
+  /** Skips batches that were trimmed or damaged before this node read them. */
+  #passOver(nextBatch: number, upTo: number, damage?: string): void {
+    this.#nextBatch = this.#skippedBelow = nextBatch;
+    this.#end = upTo + 1;
     this.#window = new RecordWindow(this.#options.settings.windowBytesMax);
-    this.#index.restart(firstBatch);
-    this.readers.skip(trimmedUpTo);
+    this.#index.restart(nextBatch);
+    this.readers.skip(upTo, damage);
+  }
+
+  /** Skips a damaged batch, unless another node has passed it on meanwhile. Rethrows other errors. */
+  async #passOverDamage(error: unknown): Promise<readonly Batch[]> {
+    if (!(error instanceof DamagedBatch)) throw error;
+    const { number, first } = await this.batches.nextAfter(error);
+    // A read may be ahead of the known head. It is repeated when the head has arrived.
+    const isNext = this.#nextBatch === error.number && number > error.number;
+    if (isNext && !this.#isClosed) this.#passOver(number, first - 1, error.message);
+    return [];
   }
 
   async #catchUpNow(): Promise<void> {
@@ -320,13 +349,13 @@ export class Follower implements ReaderSource {
   /** Fetches batches from number `from` on, which is not delivered yet, and delivers the new ones. */
   async #pull(from: number): Promise<void> {
     try {
-      const batches = await this.batches.read(from, this.#options.settings.readBytesMax);
-      for (const batch of batches) {
+      const reading = this.batches.read(from, this.#options.settings.readBytesMax);
+      for (const batch of await reading.catch((error: unknown) => this.#passOverDamage(error))) {
         if (this.#isClosed) return;
         // Another read, or the answer to an append, may have delivered it already.
         if (batch.number < this.#nextBatch) continue;
         if (batch.first !== this.#end) {
-          throw this.batches.damage(batch.number, `it begins at position ${batch.first}, not ${this.#end}`);
+          throw this.batches.contradiction(batch.number, `it begins at position ${batch.first}, not ${this.#end}`);
         }
         this.#take(batch);
       }
@@ -358,7 +387,7 @@ export class Follower implements ReaderSource {
     const { nextBatch, tail } = this.heads.newest;
     if (this.#nextBatch !== nextBatch || this.#end === tail) return;
     this.fail(
-      this.batches.damage(nextBatch - 1, `it ends before position ${this.#end}, the log's tail is ${lsn(tail)}`),
+      this.batches.contradiction(nextBatch - 1, `it ends before position ${this.#end}, the log's tail is ${lsn(tail)}`),
     );
   }
 }
@@ -370,6 +399,16 @@ function isBugOrDamage(error: unknown): boolean {
 /** True for transient errors: the service may be reachable again later. */
 export function isUnreachable(error: unknown): boolean {
   return error instanceof QuipuError && (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN");
+}
+
+/** A batch is missing or does not decode. The others can still be read, and the log takes appends. */
+class DamagedBatch extends QuipuError {
+  readonly number: number;
+
+  constructor(describe: string, number: number, what: string, cause?: unknown) {
+    super("LOG_CORRUPT", `${describe}, batch ${number}: ${what}`, { cause });
+    this.number = number;
+  }
 }
 
 interface BatchReaderOptions {
@@ -394,10 +433,10 @@ class BatchReader {
 
   /**
    * Returns batches from number `from` on. An empty result means that `from` was trimmed, which the newest head
-   * confirms, or that it is not written yet. Rejects with LOG_CORRUPT, or with the service's error.
+   * confirms, or that it is not written yet. Rejects with {@link DamagedBatch}, or with the service's error.
    */
   async read(from: number, bytesMax: number): Promise<readonly Batch[]> {
-    const { log, heads } = this.#options;
+    const { log, heads, describe } = this.#options;
     const isWritten = from < heads.newest.nextBatch;
     const found = await log.read(from, bytesMax);
     if (found.length > 0) return this.#decoded(from, found);
@@ -408,7 +447,27 @@ class BatchReader {
     if (again.length > 0) return this.#decoded(from, again);
     const head = await heads.fresh();
     if (from < head.firstBatch) return [];
-    throw this.damage(from, `it is missing, but the log has batches up to ${head.nextBatch - 1}`);
+    throw new DamagedBatch(describe, from, `it is missing, but the log has batches up to ${head.nextBatch - 1}`);
+  }
+
+  /** Returns the first batch from number `from` on, and below `below`, that is neither damaged nor trimmed. */
+  async firstIntact(from: number, below: number): Promise<Batch | undefined> {
+    const { heads } = this.#options;
+    for (let number = from; number < below; number = Math.max(number + 1, heads.newest.firstBatch)) {
+      try {
+        const [batch] = await this.read(number, 1);
+        if (batch !== undefined) return batch;
+      } catch (error) {
+        if (!(error instanceof DamagedBatch)) throw error;
+      }
+    }
+    return undefined;
+  }
+
+  /** Returns where the log goes on after damage: at the next intact batch, or else at the newest known head. */
+  async nextAfter({ number }: DamagedBatch): Promise<Pick<Batch, "number" | "first">> {
+    const { nextBatch, tail } = this.#options.heads.newest;
+    return (await this.firstIntact(number + 1, nextBatch)) ?? { number: nextBatch, first: tail };
   }
 
   /** Returns undefined if the bytes are not a batch of this log. */
@@ -423,7 +482,7 @@ class BatchReader {
 
   /**
    * Returns the number of the batch that holds `position`, which must lie below the tail. Returns undefined if the
-   * newest head shows that it was trimmed.
+   * newest head shows that it was trimmed. If that batch is damaged, the result may be the last intact one before it.
    */
   async find(position: number): Promise<number | undefined> {
     const { heads, index } = this.#options;
@@ -436,18 +495,17 @@ class BatchReader {
     // The batch lies in [low, high).
     while (high - low > 1) {
       const middle = Math.floor((low + high) / 2);
-      const [batch] = await this.read(middle, 1);
-      if (batch === undefined) {
-        low = Math.max(low, heads.newest.firstBatch);
-        if (position <= heads.newest.trimmedUpTo) return undefined;
-      } else if (batch.first <= position) low = middle;
+      const batch = await this.firstIntact(middle, high);
+      if (position <= heads.newest.trimmedUpTo) return undefined;
+      if (batch !== undefined && batch.first <= position) low = batch.number;
       else high = middle;
     }
-    return position <= heads.newest.trimmedUpTo ? undefined : low;
+    return position <= heads.newest.trimmedUpTo ? undefined : Math.max(low, heads.newest.firstBatch);
   }
 
-  damage(number: number, what: string, cause?: unknown): QuipuError {
-    return new QuipuError("LOG_CORRUPT", `${this.#options.describe}, batch ${number}: ${what}`, { cause });
+  /** Returns the error for an intact batch that contradicts the others or the head. No part of such a log can be trusted. */
+  contradiction(number: number, what: string): QuipuError {
+    return new QuipuError("LOG_CORRUPT", `${this.#options.describe}, batch ${number}: ${what}`);
   }
 
   #decoded(from: number, found: readonly Uint8Array[]): readonly Batch[] {
@@ -474,13 +532,13 @@ class BatchReader {
   }
 
   #decode(number: number, bytes: Uint8Array): Batch {
-    const { checksumSeed } = this.#options;
+    const { checksumSeed, describe } = this.#options;
     try {
       const batch = decodeBatch(bytes, checksumSeed);
       if (batch.number !== number) throw new DecodeError(`it is batch ${batch.number}`);
       return batch;
     } catch (error) {
-      if (error instanceof DecodeError) throw this.damage(number, error.message, error);
+      if (error instanceof DecodeError) throw new DamagedBatch(describe, number, error.message, error);
       throw error;
     }
   }

@@ -118,7 +118,7 @@ export class ExternalLoglet implements Loglet {
       let trimmedUpTo: number = upTo;
       if (upTo + 1 < this.#follower.end) {
         const found = await batches.find(upTo + 1);
-        const [first] = found === undefined ? [] : await batches.read(found, 1);
+        const first = found === undefined ? undefined : await batches.firstIntact(found, found + 1);
         if (first === undefined) return;
         firstBatch = first.number;
         trimmedUpTo = first.first - 1;
