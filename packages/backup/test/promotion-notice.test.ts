@@ -1,8 +1,11 @@
 /** A promoted standby keeps telling its old primary cluster, and needs an operator only if that cluster runs and refuses. */
-import { type ErrorCode, QuipuError } from "@quipu/core";
+import { type ErrorCode, QuipuError, SeededRandom } from "@quipu/core";
 import { ControllerMonitor } from "@quipu/shard";
+import { ManualClock } from "@quipu/shard/testing";
+import { locationOn } from "@quipu/simulator";
 import { expect, test, vi } from "vitest";
-import { type NoticeOptions, notifyReplaced } from "../src/mod.ts";
+import { type NoticeOptions, notifyReplaced, type StoredBackup } from "../src/mod.ts";
+import { type StandbyDirectory, StandbyFiles } from "../src/standby/standby-files.ts";
 
 test.each<[ErrorCode, boolean]>([
   ["CONNECTION_LOST", false],
@@ -47,4 +50,16 @@ test("a damaged record of the promotion does not prevent a start", async () => {
   const options = { directory: { blobs, location: { blobs } }, log: { warn } };
   expect(await notifyReplaced(options as unknown as NoticeOptions)).toBeUndefined();
   expect(warn).toHaveBeenCalledWith({}, expect.stringContaining("took-over is damaged"));
+});
+
+test("a damaged mark of an interrupted promotion never keeps numbers from jumping ahead", async () => {
+  const location = locationOn(new Map(), { clock: new ManualClock(), random: new SeededRandom(1) });
+  const restore = vi.fn<StandbyDirectory["restore"]>().mockRejectedValue(new Error("interrupted"));
+  const files = new StandbyFiles({ location, restore } as unknown as StandbyDirectory);
+  vi.spyOn(files, "stored").mockResolvedValue({} as StoredBackup);
+  await files.markPromotion(false);
+  const mark = Buffer.from((await location.blobs.get("taking-over")) ?? []);
+  await location.blobs.put("taking-over", mark.fill(mark.readUInt8(0) ^ 1, 0, 1));
+  await expect(files.becomePrimary(1_000)).rejects.toThrow("interrupted");
+  expect(restore).toHaveBeenCalledWith(expect.anything(), 1_000, false);
 });

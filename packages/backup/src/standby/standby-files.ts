@@ -33,6 +33,8 @@ import { createBackup } from "../source/create.ts";
 export const standbyDirectory = "standby";
 const idFile = "id";
 const markFile = "taking-over";
+/** The content of that file if no change was lost. A damaged file has another one, so that numbers jump ahead. */
+const completeMark = "complete";
 const promotionFile = "took-over";
 
 /** The data directory of a standby, which this process has locked. */
@@ -190,7 +192,7 @@ export class StandbyFiles {
 
   /** `isComplete` is true if the primary cluster has stopped, and the copy has all its changes. */
   async markPromotion(isComplete: boolean): Promise<void> {
-    await this.#location.blobs.put(markFile, Uint8Array.of(Number(isComplete)));
+    await this.#location.blobs.put(markFile, Buffer.from(isComplete ? completeMark : "forced"));
   }
 
   /**
@@ -200,7 +202,7 @@ export class StandbyFiles {
   async becomePrimary(skip: number): Promise<RestoreReport> {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
-    const isComplete = (await this.#location.blobs.get(markFile))?.[0] === 1;
+    const isComplete = Buffer.from((await this.#location.blobs.get(markFile)) ?? []).toString() === completeMark;
     const report = await this.#directory.restore({ ...backup, isChecked: true }, skip, isComplete);
     await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();
