@@ -32,8 +32,10 @@ export class NaiveModel {
   readonly #model: Model;
   /** The versions of each counter in log order, by its name (`database/key`). */
   readonly #versions = new Map<string, Version[]>();
-  /** The last record in which a hold on a counter was open, by the counter's name. */
+  /** The last position at which a hold on a counter was open, by the counter's name. */
   readonly #heldUntil = new Map<string, number>();
+  /** The counters that have an open hold now. */
+  readonly #held = new Set<string>();
   /** The records whose clock was ahead of log time, and not trusted. */
   readonly #recordsInDoubt = new Set<number>();
   #point: Point = { lsn: 0, step: 0 };
@@ -96,6 +98,7 @@ export class NaiveModel {
     return (
       versions.findLast((version) => version.lsn < lsn)?.expires === true ||
       versions.some((version) => version.lsn === lsn && version.expires) ||
+      this.#held.has(name) ||
       (this.#heldUntil.get(name) ?? -1) >= lsn ||
       this.#model.state.windowEndMs(database, textOf(key)) !== undefined
     );
@@ -109,10 +112,15 @@ export class NaiveModel {
 
   #keepVersions(): void {
     const { changed, counters, holds } = this.#model.state;
+    const { lsn } = this.#point;
+    // The positions since the previous record had none, for example because of an election.
+    for (const name of this.#held) this.#heldUntil.set(name, Math.max(lsn - 1, this.#heldUntil.get(name) ?? 0));
+    this.#held.clear();
     for (const { state, database, amounts } of holds.values()) {
       if (state !== "open") continue;
-      for (const { key } of amounts) this.#heldUntil.set(counterName(database, bytesOf(key)), this.#point.lsn);
+      for (const { key } of amounts) this.#held.add(counterName(database, bytesOf(key)));
     }
+    for (const name of this.#held) this.#heldUntil.set(name, lsn);
     for (const name of changed) {
       const counter = counters.get(name);
       const version = { ...this.#point, value: counter?.value, expires: counter?.expiresAtMs !== undefined };
