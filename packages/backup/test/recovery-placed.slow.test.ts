@@ -1,7 +1,7 @@
 /**
  * Recovery from a lost majority in a cluster with placed shards: no remaining node has all shards, but two together do.
  */
-import { SlotSet } from "@quipu/routing";
+import { keySlot, SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
@@ -298,6 +298,23 @@ test("one node that is left has both shards, also if no checkpoint has seen the 
   await startRecovered(next, recovered);
   for (const key of spread) expect(await next.count(1, key)).toBe("1:3");
   next.allFine();
+});
+
+test("no version goes back, although the node has missed a split, whose child began far ahead", async () => {
+  const cluster = await counted();
+  const behind = { disk: cluster.host(1).disk.clone().crash("all") };
+  await split(cluster);
+  for (const key of spread) await cluster.count(1, key);
+  const versionsOn = ({ up }: TestHost): readonly number[] =>
+    spread.map((text) => {
+      const key = new TextEncoder().encode(text);
+      const { machine } = up.openShards?.of(up.shards.map.shardOf(keySlot(key))) ?? expect.unreachable();
+      return machine.lastChangeOf({ database: 0, key }).position.lsn;
+    });
+  const seen = Math.max(...versionsOn(cluster.host(1)));
+  const next = new PlacedCluster(3, { shards: 1 });
+  await startRecovered(next, await recover(cluster, behind));
+  expect(Math.min(...versionsOn(next.host(1)))).toBeGreaterThan(seen);
 });
 
 test("a node whose state has a split that its shard map lacks is not recovered without the new shard", async () => {

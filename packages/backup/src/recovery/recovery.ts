@@ -98,6 +98,9 @@ function latestOf(first: StoppedNode, nodes: readonly StoppedNode[]): StoppedNod
     }, first);
 }
 
+/** Each split, merge or recovery of a shard makes positions leap ahead. The sources may have missed so many in a row. */
+const missedLeapsMax = 64;
+
 /**
  * Fills an empty data directory, and resolves to the id of its cluster. This uses up the plan. Rejects with
  * INVALID_CONFIGURATION if a shard is missing, or the directory is not empty. Unless the plan is complete, each shard jumps
@@ -116,10 +119,11 @@ export async function recoverInto(
   }
   const { store } = ports;
   const cluster = await NewCluster.begin(ports, first.identity);
+  let jumpsTo = Math.max(...shards.map(({ machine }) => machine.appliedLsn));
+  for (let leap = 0; leap <= missedLeapsMax; leap++) jumpsTo = firstPositionAbove(jumpsTo);
   // A split child has a higher number than its parent, and is stored first.
   for (const { shard, machine, store: source } of shards.toReversed()) {
     machine.abandonMerge();
-    const jumpsTo = firstPositionAbove(machine.appliedLsn);
     // Nothing else runs in this process, so it needs no pauses.
     if (!plan.isComplete) Array.from(jumpOverLostChanges(machine, map.slotsOf(shard), { ...jumps, jumpsTo }));
     const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
