@@ -1,4 +1,5 @@
 /** A node whose disk hangs or is slow costs no more than a dead one, and nobody steps aside for a fault that all share. */
+import { sleep } from "@quipu/core";
 import { KeyEvents } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
@@ -223,4 +224,41 @@ test("the successor of an evicted node stays aside until it can know that its pr
   await cluster.until(() => cluster.control(2).isServing, 7_000);
   // A starved process notices that within three seconds.
   expect(cluster.clock.monotonicMs() - sinceMs).toBeGreaterThan(4_000);
+});
+
+/** Returns a cluster in which host 2 was evicted, and both hosts have stopped since. */
+async function withEvictedHost(): Promise<DatastoreCluster> {
+  const cluster = new DatastoreCluster(2);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2);
+  await cluster.result(cluster.host(1).up.topology?.change({ type: "evictNode", member: cluster.host(2).up.member }));
+  await cluster.until(() => cluster.host(2).fatal.length > 0);
+  for (const host of [2, 1]) await cluster.stop(host);
+  return cluster;
+}
+
+test("the successor of an evicted node serves if it is alone, however far away the datastore is", async () => {
+  const cluster = await withEvictedHost();
+  cluster.wrap = (service) => {
+    const openLog = service.openLog.bind(service);
+    service.openLog = async (name) => {
+      const log = await openLog(name);
+      const [head, recent] = [log.head.bind(log), log.recent?.bind(log)];
+      log.head = () => sleep(cluster.clock, 80).then(head);
+      log.recent = () => sleep(cluster.clock, 80).then(recent ?? head);
+      return log;
+    };
+    return service;
+  };
+  await cluster.startEach(2);
+  await cluster.until(() => cluster.control(2).isServing, 7_000);
+  expect(await cluster.count(2, "k")).toBe("1:1");
+});
+
+test("the successor of an evicted node keeps its clients when its first peer comes much later", async () => {
+  const cluster = await withEvictedHost();
+  await cluster.startEach(2);
+  await cluster.until(() => cluster.control(2).isServing, 7_000);
+  void cluster.start(1);
+  for (let ms = 0; ms < 3_000; ms += 50, await cluster.run(50)) expect(cluster.control(2).sickness).toBeUndefined();
 });

@@ -110,12 +110,14 @@ export class HealthWatch {
     const { clock, machine } = this.#options;
     if (reports.length > 0 && this.#pauses === undefined) {
       this.#pauses = new ProcessPauses(clock, () => machine.cpuMs());
-      this.#beginTrial();
+      // A node that has been serving alone keeps its clients.
+      if (this.isAside || this.#options.node()?.isServing !== true) this.#beginTrial();
     }
     const [nowMs, node, earlier, before] = [clock.monotonicMs(), this.#options.node(), this.#earlier, this.#aside];
     this.#links.sample(nowMs, peers, this.#pauses?.longestMs ?? 0);
     this.#earlier = reports;
-    const found = this.#worstLag();
+    // Without a peer, no lag is a reason to stay aside (K2).
+    const found = this.#pauses === undefined ? undefined : this.#worstLag();
     // After a freeze of the process, calls seem to hang whose results are waiting for it.
     const present = found?.part === "process" || nowMs - this.#checkedMs < laggingMs || before ? found : undefined;
     this.#checkedMs = nowMs;
