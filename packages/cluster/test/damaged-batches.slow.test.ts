@@ -210,6 +210,27 @@ describe("a damaged batch of the metadata", () => {
     cluster.allFine();
   });
 
+  test("is replaced by a checkpoint within a minute, so that the loss of all nodes loses nothing", async () => {
+    const { cluster } = await withDamagedMetadata();
+    await cluster.run(62_000);
+    cluster.lose(1);
+    await cluster.startEach(2);
+    expect(await cluster.count(2, "k")).toMatch(/\b2$/);
+  });
+
+  test("has a checkpoint that is written again if it is damaged, even in an idle cluster", async () => {
+    const { cluster } = await withDamagedMetadata();
+    await cluster.run(62_000);
+    const { blobs } = cluster.datastore.connect();
+    const names = (await cluster.result(blobs.list("")))?.filter((name) => name.includes("metadata/")) ?? [];
+    expect(names).toHaveLength(1);
+    for (const name of names) await cluster.result(blobs.remove(name));
+    await cluster.run(62_000);
+    cluster.lose(1);
+    await cluster.startEach(2);
+    expect(await cluster.count(2, "k")).toMatch(/\b2$/);
+  });
+
   test.each(["the batch is put back", "it is stopped"])("lets the only node wait until %s", async (end) => {
     const { cluster, damage } = await withDamagedMetadata();
     cluster.lose(1);

@@ -96,6 +96,19 @@ export class DatastoreMetadata extends MetadataLog {
         await blobs.remove(name);
   }
 
+  /**
+   * Makes sure that the datastore alone has the registers, whatever has happened to its batches: the checkpoint is intact,
+   * and has every change so far. Rejects with the errors of the datastore.
+   */
+  async scrubCheckpoint(): Promise<void> {
+    const stored = await load(this.#options).catch((error: unknown): undefined => {
+      if (!(error instanceof QuipuError) || error.code !== "LOG_CORRUPT") throw error;
+    });
+    // The request is a record, so the next checkpoint has a later position, and shares no blob with the damaged one.
+    if (stored === undefined) await this.#requestCheckpoint(this.position + 1);
+    else if (stored.position < this.position) await this.checkpoint();
+  }
+
   protected override onApplied(): void {
     this.#damage = undefined;
     this.show(this.snapshot());
@@ -131,7 +144,7 @@ export class DatastoreMetadata extends MetadataLog {
     await sleep(clock, damagePollMs);
   }
 
-  /** This node cannot apply the record, so it only appends it. If that fails, the next round tries again. */
+  /** This node may be unable to apply the record, so it only appends it. If that fails, the next round tries again. */
   async #requestCheckpoint(upTo: number): Promise<void> {
     const values = new Map([[damageKey, encodeRegister(damageKey, upTo, count)]]);
     try {

@@ -81,6 +81,8 @@ interface Watched {
 /** The most warnings about one outage. Its cause may change with each attempt. */
 const causesMax = 8;
 const checkIntervalMs = 100;
+/** The interval at which the leader scrubs the metadata. */
+const scrubIntervalMs = 60_000;
 /** A datastore that takes longer to answer counts as away. */
 const slowMs = 2_000;
 /** The longest wait for the datastore in each step of a stop. */
@@ -99,12 +101,14 @@ export class Membership {
   #syncedMs = -Infinity;
   /** The latest time at which this node is known to have been an unsuspected member. */
   #confirmedMs = -Infinity;
+  #scrubbedMs: number;
   /** The causes of the present outage that are in the log. */
   readonly #causes = new Set<string>();
 
   constructor(options: MembershipOptions) {
     this.#options = options;
     this.member = memberOfNode(options.self);
+    this.#scrubbedMs = options.clock.monotonicMs();
     this.#awayMs = options.hasWaited ? options.clock.monotonicMs() : -Infinity;
     const every = (name: string, intervalMs: number, reconcile: () => Promise<void>): Controller =>
       new Controller(options, { name, intervalMs, reconcile });
@@ -265,9 +269,12 @@ export class Membership {
   async #checkpoint(): Promise<void> {
     const { metadata, topology } = this.#options.datastore;
     const isDue = metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords;
+    const [isLeader, nowMs] = [topology.clusterLeader === this.member, this.#options.clock.monotonicMs()];
     // Every node answers a request, because it may be the leader's.
-    if ((isDue && topology.clusterLeader === this.member) || metadata.isCheckpointRequested)
-      await metadata.checkpoint();
+    if ((isDue && isLeader) || metadata.isCheckpointRequested) return await metadata.checkpoint();
+    if (!isLeader || nowMs - this.#scrubbedMs < scrubIntervalMs) return;
+    this.#scrubbedMs = nowMs;
+    await metadata.scrubCheckpoint();
   }
 }
 
