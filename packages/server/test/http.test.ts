@@ -1,5 +1,6 @@
 /** The HTTP server on a real state machine: injected requests, and some through a real socket. */
 import { once } from "node:events";
+import { ServerResponse } from "node:http";
 import { connect as connectSocket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import type { NodeStatus } from "@quipu/cluster";
@@ -12,7 +13,7 @@ import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { knownUsers } from "@quipu/testkit/fixtures/resp-server";
 import type { LightMyRequestResponse } from "fastify";
-import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { HttpApplication } from "../src/http/application.ts";
 import { createHttpApplication, type HttpServerOptions, startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
@@ -487,6 +488,26 @@ test("through a real socket: requests, a port in use, and closing, which answers
   });
   await server.close();
   await expect(post()).rejects.toThrow();
+});
+
+test("the server forgets pipelined requests whose connection has closed before their turn", async () => {
+  const stuck = vi.spyOn(options.replica, "submit").mockReturnValue();
+  onTestFinished(() => stuck.mockRestore());
+  const server = await startHttpServer({ ...options, metrics: new Metrics() }, await HeldPort.open("127.0.0.1", 0));
+  onTestFinished(() => server.close());
+  const destroy = vi.spyOn(ServerResponse.prototype, "destroy").mockReturnThis();
+  onTestFinished(() => destroy.mockRestore());
+  const remembered = (): number => {
+    destroy.mockClear();
+    server.endClients()();
+    return destroy.mock.calls.length;
+  };
+  const socket = connectSocket(server.port, "127.0.0.1");
+  const headers = "Host: localhost\r\nContent-Type: application/json\r\nContent-Length: 13";
+  socket.write(`POST ${at(key)}:add HTTP/1.1\r\n${headers}\r\n\r\n{"delta":"1"}`.repeat(3));
+  await expect.poll(remembered).toBeGreaterThan(0);
+  socket.resetAndDestroy();
+  await expect.poll(remembered).toBe(0);
 });
 
 test("transactions over several shards can be listed and resolved", async () => {

@@ -114,8 +114,13 @@ export async function startHttpServer(options: HttpServerOptions, held: HeldPort
   const application = await createHttpApplication(options);
   const unanswered = new Set<ServerResponse>();
   application.server.on("request", (_request, response: ServerResponse) => {
-    unanswered.add(response);
-    response.on("close", () => unanswered.delete(response));
+    const begin = (): void => {
+      unanswered.add(response);
+      response.on("close", () => unanswered.delete(response));
+    };
+    // A pipelined response has no socket until its turn, and gets no event if the connection closes before that.
+    if (response.socket === null) response.once("socket", begin);
+    else begin();
   });
   try {
     await held.handOver(application.server, () => application.listen({ host: bind, port }));
