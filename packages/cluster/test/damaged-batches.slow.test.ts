@@ -1,5 +1,5 @@
 /** A batch of a log in the datastore is damaged. A node that is past it repairs that; otherwise only its shard waits. */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { ControllerMonitor } from "@quipu/shard";
 import { DatastoreCluster } from "@quipu/simulator/testing";
@@ -48,6 +48,17 @@ function damagedShards(cluster: DatastoreCluster, host: number): readonly number
   const parts = { name, listed, node, peers, reports, cluster: 1, view: node.view, own: control.report };
   const { shards } = clusterStatus({ ...parts, waitingFor: undefined, removal: undefined });
   return shards.filter(({ isLogDamaged }) => isLogDamaged).map(({ shard }) => shard);
+}
+
+function slowDownUploads(cluster: DatastoreCluster): void {
+  const connect = cluster.datastore.connect.bind(cluster.datastore);
+  cluster.datastore.connect = (...parameters) => {
+    const service = connect(...parameters);
+    const put = service.blobs.put.bind(service.blobs);
+    service.blobs.put = (name, bytes) =>
+      name.startsWith("shard/") ? sleep(cluster.clock, 1_200).then(() => put(name, bytes)) : put(name, bytes);
+    return service;
+  };
 }
 
 /** Starts two nodes, and makes the leader, on host 1, miss a change of shard 1, whose batch is then damaged. */
@@ -107,6 +118,37 @@ describe("a replica that is past a damaged batch", () => {
     await cluster.until(() => damage.isTrimmed() && cluster.serving(1).length === 2, 10_000);
     expect(await cluster.count(1, cluster.keyOf(1))).toMatch(/\b3$/);
     cluster.allFine();
+  });
+
+  test.each(["moved away", "stopped"])("publishes before it is %s", async (fate) => {
+    const cluster = newCluster(2);
+    slowDownUploads(cluster);
+    await withLeaderBehind(cluster);
+    await cluster.until(() => publishedOf(stateOn(cluster, 2), 1).damagedUpTo !== undefined, 5_000);
+    if (fate === "stopped") {
+      await cluster.result(cluster.control(2).startMode.datastore?.member.membership.handOverShards());
+      await cluster.stop(2);
+    } else await cluster.place(1, [1]);
+    await cluster.run(10_000);
+    expect(await cluster.count(1, cluster.keyOf(1))).toMatch(/\b3$/);
+    await cluster.until(() => cluster.serving(1).join() === "1", 5_000);
+  });
+
+  test("is not held up by the upload of a replica that has moved away", async () => {
+    const cluster = newCluster(2);
+    slowDownUploads(cluster);
+    await cluster.startEach(1, 2);
+    await cluster.count(1, cluster.keyOf(1));
+    const report = { type: "reportLogDamage", shard: 1, upTo: 1 } as const;
+    await cluster.place(1, [1, 2]);
+    await cluster.result(cluster.host(1).up.topology?.change(report));
+    const published = () => publishedOf(stateOn(cluster, 1), 1);
+    await cluster.until(() => published().checkpoints.length === 1);
+    await cluster.count(1, cluster.keyOf(1));
+    await cluster.until(() => published().uploader === cluster.nodeOn(1));
+    await cluster.place(1, [2]);
+    await cluster.until(() => published().checkpoints.length === 2, 20_000);
+    expect(published().damagedUpTo).toBeUndefined();
   });
 
   test("first publishes the child of a split that the leader has not reached", async () => {

@@ -12,7 +12,7 @@ import { storedRecords } from "../datastore/stored-logs.ts";
 import { nodeNumbered } from "../topology/node-registry.ts";
 import type { Published } from "../topology/published.ts";
 import { mayPublish, needsRepair, publishedOf, reportLogDamage, uploadsInUse } from "../topology/publishing.ts";
-import { noWrites } from "../topology/state.ts";
+import { liveShards, noWrites } from "../topology/state.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface PublishingSettings {
@@ -100,6 +100,12 @@ export class CheckpointPublisher {
 
   async #reconcile(): Promise<void> {
     const { shards, topology, datastore, member } = this.#options;
+    for (const shard of liveShards(topology.state)) {
+      const { uploader: node, lastUpload: upload } = publishedOf(topology.state, shard);
+      // No upload runs between two passes, so this one has failed, or its replica has moved away.
+      if (node === nodeOf(member))
+        await this.#loop.attempt(() => topology.change({ type: "abandonUpload", shard, node, upload }), shard);
+    }
     for (const [shard, replica] of shards.entries()) {
       if (this.#loop.isClosed) return;
       if (topology.map?.hasEnded(shard) === false && shards.find(shard) === replica)
@@ -119,11 +125,10 @@ export class CheckpointPublisher {
 
   async #maintain(shard: number, replica: Shard): Promise<void> {
     const { topology, member, clock } = this.#options;
-    const [published, node] = [publishedOf(topology.state, shard), nodeOf(member)];
+    const published = publishedOf(topology.state, shard);
     const tracked = this.#track(shard, replica, published);
     const { uploader, lastUpload: upload } = published;
-    // No upload runs between two passes, so this one has failed.
-    if (uploader === node) return void (await topology.change({ type: "abandonUpload", shard, node, upload }));
+    if (uploader === nodeOf(member)) return;
     const damage = replica.parts.replica?.logDamage;
     if (damage !== undefined) return await this.#reportDamage(shard, damage.upTo, damage.text);
     if (topology.leaderOf(shard) === member) {

@@ -13,7 +13,7 @@ import type { ShardLog } from "../logs/shard-log.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
 import { awaitsReplicas, hasReplicaOn, type Placement, staysOn } from "../topology/placement.ts";
-import { publishedOf } from "../topology/publishing.ts";
+import { needsRepair, publishedOf } from "../topology/publishing.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 /** The interval at which failed steps are retried. A change of a placement is handled immediately. */
@@ -106,7 +106,7 @@ export class ReplicaController {
     if (!isWanted) {
       // The move may have ended while this node was down. Its start must not wait for a replica that gets no more records.
       if (replica !== undefined) shards.serveElsewhere(shard);
-      if (!this.#isRemoved(chain, placement) || !shards.requestLeave(shard)) return false;
+      if (!this.#isRemoved(chain, placement) || this.#mustRepair(shard) || !shards.requestLeave(shard)) return false;
       await this.#removeReplica(shard, chain);
       return true;
     }
@@ -128,6 +128,13 @@ export class ReplicaController {
     if (placement.leaving.includes(this.#node)) await this.#drain(shard);
     else shards.serveElsewhere(shard);
     return false;
+  }
+
+  /** True if the replica is past damage in its log, and no checkpoint is yet. It may have the only good copy. */
+  #mustRepair(shard: number): boolean {
+    const { shards, topology } = this.#options;
+    const published = publishedOf(topology.state, shard);
+    return needsRepair(published) && (shards.find(shard)?.applied?.position ?? 0) >= (published.damagedUpTo ?? 0);
   }
 
   /** True if the node should go on without its replica, whose log is damaged. It cannot do without shard 0. */

@@ -16,7 +16,8 @@ import {
   registeredAs,
 } from "../topology/datastore-nodes.ts";
 import { nodeNamed, type RegisteredNode } from "../topology/node-registry.ts";
-import { noWrites } from "../topology/state.ts";
+import { needsRepair, publishedOf } from "../topology/publishing.ts";
+import { liveShards, noWrites } from "../topology/state.ts";
 import type { Datastore } from "./datastore.ts";
 
 export interface MembershipSettings {
@@ -137,12 +138,15 @@ export class Membership {
 
   /**
    * Begins to drain this node, and waits for some seconds until each of its shards has a replica elsewhere. Otherwise
-   * clients would wait while another node loads it. Never rejects with an error of the datastore.
+   * clients would wait while another node loads it. It also waits for the repair of a damaged log, which may need its
+   * state. Never rejects with an error of the datastore.
    */
   async handOverShards(): Promise<void> {
     const { datastore, clock } = this.#options;
     const [{ topology }, node] = [datastore, nodeOf(this.member)];
-    const isNeeded = (): boolean => isOnlyReplica(topology.state, node) && !topology.planning.isPaused;
+    const isNeeded = (): boolean =>
+      (isOnlyReplica(topology.state, node) && !topology.planning.isPaused) ||
+      liveShards(topology.state).some((shard) => needsRepair(publishedOf(topology.state, shard)));
     if (!isNeeded()) return;
     await this.#briefly(topology.change({ type: "drainNode", node }));
     await waitUntil(clock, { timeoutMs: handOverMsMax, pollMs: checkIntervalMs }, () => !isNeeded());
