@@ -264,15 +264,17 @@ export function leadershipOf(
   shard: number,
   reports: Iterable<NodeReport>,
 ): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
-  const known = node.leadershipOf(shard);
-  if (known.leader !== undefined || node.placementOf(shard).phase === "everywhere") return known;
-  let newest = known as Pick<typeof known, "leader" | "term">;
+  const [known, { phase, nodes }] = [node.leadershipOf(shard), node.placementOf(shard)];
+  if (known.leader !== undefined || phase === "everywhere") return known;
+  // A replica that has left the group hears no leader, although its term goes on.
+  const term = (nodes.includes(nodeOf(node.member)) ? known.term : 0) as typeof known.term;
+  let newest: Pick<typeof known, "leader" | "term"> = { leader: undefined, term };
   const all = [...reports];
   // After a hand-over, the report of the old leader may come long before that of the new one.
   for (const { leaders = [] } of all) {
-    const [, term = 0, leader] = leaders.find(([number]) => number === shard) ?? [];
-    if (term > newest.term && all.some(({ member, lost }) => member === leader && lost?.includes(shard) !== true))
-      newest = { leader: leader as MemberId, term: term as typeof known.term };
+    const [, reported = 0, leader] = leaders.find(([number]) => number === shard) ?? [];
+    if (reported > newest.term && all.some(({ member, lost }) => member === leader && lost?.includes(shard) !== true))
+      newest = { leader: leader as MemberId, term: reported as typeof known.term };
   }
   return newest;
 }
