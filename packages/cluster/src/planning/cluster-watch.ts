@@ -119,6 +119,7 @@ export class ClusterWatch {
         isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,
         bytesMax: work?.budget && work.budget.shardKibibytes * 1024,
+        ratedBytes: work?.budget && work.budget.ratedKibibytes * 1024,
         splitBytesMax: (work?.budget?.copyKibibytes ?? Infinity) * 1024,
         unfreedBytes: (work?.budget?.unfreedKibibytes ?? 0) * 1024,
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
