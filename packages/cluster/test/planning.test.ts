@@ -63,6 +63,16 @@ describe("what the planner sees", () => {
     expect(seen?.shards.get(0)).toMatchObject({ isBusy: true, serving: [1, 2] });
   });
 
+  test("keeps the size of a shard while no leader reports it, so that its nodes do not seem to have room", () => {
+    const watch = new ClusterWatch();
+    watch.sample(0, sightOf(first, second));
+    watch.observe(0, sightOf(first, second));
+    for (const nowMs of [1_000, 2_000]) {
+      const seen = watch.observe(nowMs, sightOf(report(1, {}), second))?.shards.get(1);
+      expect(seen).toMatchObject({ leader: undefined, bytes: 2 * 1024 ** 2, diskBytes: 3_072 });
+    }
+  });
+
   test("has the load of each half after a split, and says until when that is uncertain", () => {
     const watch = new ClusterWatch();
     watch.sample(0, { ...sightOf(report(1, { loads: [[0, 8_000]] })), shards: [0] });

@@ -99,7 +99,6 @@ export class MemoryAccount {
       limitBytes: Math.max(limitBytes, isTiny ? usedBytes + stateBytesMin - stateBytes : 0),
       budget: {
         shardBytesMax: Math.max(stateBytesMin, filterBytes + Math.min(stateBytesMax, heldBytesMax)),
-        ratedBytes: Math.max(stateBytesMin, stateBytesMax),
         copyBytesMax: Math.max(0, Math.min(reusedBytes + newBytes, Math.max(0, roomBytes) + spareBytes)),
         unfreedBytes: splitBytes + garbageBytes,
       },

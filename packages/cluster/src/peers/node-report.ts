@@ -52,9 +52,7 @@ const workReportSchema = z.object({
   /** The memory limit of the node's process. */
   memoryMebibytesMax: amount,
   /** What the memory takes: the shards together, the copies of splits, and the part of these that is taken. Undefined if unknown. */
-  budget: z
-    .object({ shardKibibytes: amount, ratedKibibytes: amount, copyKibibytes: amount, unfreedKibibytes: amount })
-    .optional(),
+  budget: z.object({ shardKibibytes: amount, copyKibibytes: amount, unfreedKibibytes: amount }).optional(),
   /** For each large shard that the node leads: slots that stand for equal shares of its memory. */
   sampled: z
     .array(z.tuple([amount, z.array(amount).max(sampledSlotCount)]))

@@ -31,8 +31,6 @@ export interface PlannedNode {
   readonly cpuShare: number;
   /** The size of its shards at which the node refuses new keys. Undefined if unknown. */
   readonly bytesMax: number | undefined;
-  /** The same for a typical process with its memory limit, which does not vary with use. Default: `bytesMax`. */
-  readonly ratedBytes?: number | undefined;
   /** The most that splits may copy on it. Default: Infinity. */
   readonly splitBytesMax?: number;
   /** The part of that which earlier splits and moves have not freed yet. Default: 0. */

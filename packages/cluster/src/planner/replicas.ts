@@ -94,37 +94,14 @@ export function relieveFullNodes(draft: Draft): void {
   }
 }
 
-/**
- * Returns the node with its rated capacity. The measured one is too high while a node has room, and too low once it is
- * full. So a move has to help by both, or a full cluster would pass its shards around for ever.
- */
-function rated(node: DraftNode): DraftNode {
-  return { ...node, bytesMax: node.ratedBytes ?? node.bytesMax };
-}
-
-/** Returns the fullness of the fuller of the two nodes after a move of this size. */
-function fullerAfter(source: DraftNode, target: DraftNode, bytes: number): number {
-  return Math.max(fullnessOf(source, -bytes), fullnessOf(target, bytes));
-}
-
-function relieves(source: DraftNode, target: DraftNode, bytes: number): boolean {
-  return fullerAfter(source, target, bytes) <= fullnessOf(source) - reliefMin;
-}
-
-/** Returns the size of the move after which both nodes are equally full. */
-function bytesToEvenOut(source: DraftNode, target: DraftNode): number {
-  const [sourceBytes, targetBytes] = [source.bytesMax ?? Infinity, target.bytesMax ?? Infinity];
-  return (fullnessOf(source) - fullnessOf(target)) / (1 / sourceBytes + 1 / targetBytes);
-}
-
 function moveForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): boolean {
-  const helps = ({ shard: { bytes }, target }: Move): boolean =>
-    relieves(source, target, bytes) && relieves(rated(source), rated(target), bytes);
+  const fuller = ({ shard, target }: Move): number =>
+    Math.max(fullnessOf(source, -shard.bytes), fullnessOf(target, shard.bytes));
   const best = smallest(
-    moves.filter((move) => canTake(draft, move.target, move.shard) && helps(move)),
-    ({ shard, target }) => [fullerAfter(source, target, shard.bytes), fullnessOf(target, shard.bytes)],
+    moves.filter(({ shard, target }) => canTake(draft, target, shard)),
+    (move) => [fuller(move), fullnessOf(move.target, move.shard.bytes)],
   );
-  if (best === undefined) return false;
+  if (best === undefined || fuller(best) > fullnessOf(source) - reliefMin) return false;
   const { shard, target } = best;
   const why = `${source.name} is nearly full, and ${target.name} has room; the replica moves there`;
   draft.copy(shard, target);
@@ -133,9 +110,13 @@ function moveForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): b
 }
 
 function splitForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): void {
-  const sourceBytes = Math.max(source.bytesMax ?? Infinity, source.ratedBytes ?? 0);
+  const sourceBytes = source.bytesMax ?? Infinity;
+  // With this much, both nodes are equally full.
   const evenBytes = ({ shard, target }: Move): number =>
-    Math.min(shard.bytes / 2, bytesToEvenOut(source, target), bytesToEvenOut(rated(source), rated(target)));
+    Math.min(
+      shard.bytes / 2,
+      (fullnessOf(source) - fullnessOf(target)) / (1 / sourceBytes + 1 / (target.bytesMax ?? Infinity)),
+    );
   const best = smallest(
     moves.filter((move) =>
       canTake(draft, move.target, { bytes: evenBytes(move), diskBytes: move.shard.diskBytes / 2 }),

@@ -116,7 +116,6 @@ export class ClusterPlanning {
       diskRoomMebibytes: node.diskRoomBytes === Infinity ? undefined : Math.floor(node.diskRoomBytes / kibibyte ** 2),
       budget: memory && {
         shardKibibytes: Math.floor(memory.shardBytesMax / kibibyte),
-        ratedKibibytes: Math.floor((memory.ratedBytes ?? memory.shardBytesMax) / kibibyte),
         copyKibibytes: Math.floor(memory.copyBytesMax / kibibyte),
         unfreedKibibytes: Math.ceil(memory.unfreedBytes / kibibyte),
       },

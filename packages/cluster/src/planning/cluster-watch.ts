@@ -60,6 +60,8 @@ export class ClusterWatch {
   readonly #nodes: Map<string, Watched> = new Map();
   /** The average load of each shard. */
   #loads: ReadonlyMap<number, Load> = new Map();
+  /** The last sizes of each shard. Only its leader reports them, so nobody does for a moment after a hand-over. */
+  #sizes: ReadonlyMap<number, Pick<FoundShard, "bytes" | "diskBytes">> = new Map();
   #lastMs: number | undefined;
 
   /** Updates the liveness of nodes and the average loads. Call it a few times per second. */
@@ -119,7 +121,6 @@ export class ClusterWatch {
         isFull: hasDroppedOut({ shortage }) || (shortage?.effect === "refusesKeys" && shortage.resource === "disk"),
         cpuShare: (work?.busyPercent ?? 0) / 100,
         bytesMax: work?.budget && work.budget.shardKibibytes * 1024,
-        ratedBytes: work?.budget && work.budget.ratedKibibytes * 1024,
         splitBytesMax: (work?.budget?.copyKibibytes ?? Infinity) * 1024,
         unfreedBytes: (work?.budget?.unfreedKibibytes ?? 0) * 1024,
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
@@ -166,6 +167,8 @@ export class ClusterWatch {
         busy.busiestSlots.set(slot, Math.max(perSecond, busy.busiestSlots.get(slot) ?? 0));
       }
     }
+    for (const [shard, each] of found) if (each.leader === undefined) Object.assign(each, this.#sizes.get(shard));
+    this.#sizes = new Map([...found].map(([shard, { bytes, diskBytes }]) => [shard, { bytes, diskBytes }]));
     return new Map([...found].map(([shard, each]) => [shard, { ...each, busiestSlots: slotsOf(each) }]));
   }
 }

@@ -364,25 +364,6 @@ describe("full nodes", () => {
     }
   }
 
-  test("come to rest, although the capacity that they measure varies by a tenth", () => {
-    const cluster = new ToyCluster(9, 18);
-    cluster.fill(420 * mebibyte, 0);
-    cluster.settle(60);
-    const run = (): number => {
-      const { copied } = cluster;
-      for (let round = 0; round < 60; round++) {
-        for (const node of cluster.nodes) {
-          const bytesMax = (130 + 10 * ((node.node + (round >> 2)) % 4)) * mebibyte;
-          Object.assign(node, { bytesMax, ratedBytes: 160 * mebibyte });
-        }
-        cluster.advance(1_000);
-      }
-      return cluster.copied - copied;
-    };
-    run();
-    expect(run()).toBe(0);
-  });
-
   /** Plans for a while. No split may exceed the memory of a node. */
   function plan(cluster: ToyCluster): void {
     for (let second = 0; second < 30; second++) {

@@ -18,8 +18,6 @@ export interface Admitted {
 export interface MemoryBudget {
   /** The size that its shards may have together. */
   readonly shardBytesMax: number;
-  /** The same for a typical process with this memory limit. Unlike `shardBytesMax`, it does not vary with use. */
-  readonly ratedBytes?: number;
   /** The size of a second copy that it can hold for a while, even if it is full. */
   readonly copyBytesMax: number;
   /** The part of that which is taken: by the copies of splits, and by keys that have left but are not freed yet. */
