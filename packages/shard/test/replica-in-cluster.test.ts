@@ -3,8 +3,8 @@
  */
 import { QuipuError } from "@quipu/core";
 import { CounterMachine } from "@quipu/state";
-import { describe, expect, test } from "vitest";
-import { LogClock, Replica, type ReplicaLimits } from "../src/mod.ts";
+import { describe, expect, test, vi } from "vitest";
+import { LogClock, Replica, type ReplicaLimits, WriteGate } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ClusterLog, CommonLog } from "./cluster-log.ts";
@@ -20,6 +20,7 @@ class Node {
   readonly clock = new ManualClock();
   readonly fatal: unknown[] = [];
   readonly gaps: number[] = [];
+  readonly gate = new WriteGate();
   readonly log: ClusterLog;
   readonly replica: Replica;
 
@@ -37,6 +38,7 @@ class Node {
       identity: { node, incarnation: 1 },
       limits: { requestDeadlineMs: 4_000, ...limits },
       isShared: true,
+      gate: this.gate,
       onGap: (upTo) => this.gaps.push(upTo),
       onFatal: (error) => this.fatal.push(error),
     });
@@ -103,6 +105,24 @@ describe("positions with gaps", () => {
     await started;
     expect(two.gaps).toEqual([1]);
     expect([...one.fatal, ...two.fatal]).toEqual([]);
+  });
+
+  test("after a pause, a snapshot has to cover the gap, and not all records that the replica has ignored", async () => {
+    const common = new CommonLog();
+    const two = await new Node(common, 2).start();
+    two.gate.isOut = true;
+    // It ignores these records, which arrive together.
+    vi.spyOn(two.log, "deliver").mockReturnValue();
+    for (const node of [1, 3, 4]) await new Node(common, node).start();
+    vi.restoreAllMocks();
+    two.log.deliver();
+    const [ignoredUpTo, trimmedUpTo] = [two.replica.deliveredUpTo, two.replica.machine.appliedLsn + 1];
+    expect(ignoredUpTo).toBeGreaterThan(trimmedUpTo);
+    [two.log.start, two.gate.isOut] = [trimmedUpTo, false];
+    two.clock.advance(100);
+    await two.clock.settle();
+    expect(two.gaps).toEqual([trimmedUpTo]);
+    expect(two.replica.deliveredUpTo).toBeLessThanOrEqual(trimmedUpTo);
   });
 });
 

@@ -502,6 +502,8 @@ export class Replica implements ReplicaHandler {
   /** Subscribes to the log again, because deliveries were ignored in the meantime. */
   #readAgain(): void {
     this.#subscription?.close();
+    // If those are trimmed by now, a snapshot need not reach their end. An idle shard in a datastore has none that does.
+    this.#deliveredUpTo = this.#nextPosition - 1;
     this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
   }
 
