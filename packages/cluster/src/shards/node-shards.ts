@@ -324,7 +324,7 @@ export class NodeShards implements ShardSet {
     const drained = (returned: readonly ReturnedRequest[]): void => this.#step({ type: "drained", shard, returned });
     const remoteShard = this.#options.remoteShards.find(shard);
     if (remoteShard === undefined) drained([]);
-    else remoteShard.changeOver(drained);
+    else await remoteShard.changeOver(drained);
   }
 
   #startTimer(shard: number): void {

@@ -114,7 +114,6 @@ export class RemoteShard implements ShardHandler {
   readonly #forgottenBy = new Map<number, Set<MemberId>>();
   /** The service has reported that records above this number are void, because the shard was split. */
   #voidAbove = Infinity;
-  #onChangeOver: ((returned: readonly ReturnedRequest[]) => void) | undefined;
   #deliveringLsn: Lsn = lsn(0);
   /**
    * The highest position that a reply to a client of this node has reflected. Reads never see an older state, whichever
@@ -176,7 +175,6 @@ export class RemoteShard implements ShardHandler {
         for (const { commandId, results } of ended) this.#commands.resume(commandId, results);
         this.#applier.endRecord();
         this.#batcher.checkDrained();
-        this.#checkChangeOver();
       },
     });
   }
@@ -281,19 +279,15 @@ export class RemoteShard implements ShardHandler {
    * Called after the shard was split. When no record of the old epoch is in flight any more, calls `finish` with all
    * commands that were not executed. The clients of this node must use the new map when `finish` returns.
    */
-  changeOver(finish: (returned: readonly ReturnedRequest[]) => void): void {
+  async changeOver(finish: (returned: readonly ReturnedRequest[]) => void): Promise<void> {
+    const { proposer } = this.#batcher;
     void this.#batcher.hold();
-    this.#onChangeOver = finish;
-    this.#checkChangeOver();
-  }
-
-  #checkChangeOver(): void {
-    const finish = this.#onChangeOver;
-    if (finish === undefined || !this.#applier.owed.isEmpty) return;
-    if (this.#batcher.proposer.unresolved.some(({ number }) => number <= this.#voidAbove)) return;
-    this.#onChangeOver = undefined;
+    await this.#batcher.until(
+      () => this.#applier.owed.isEmpty && proposer.unresolved.every(({ number }) => number > this.#voidAbove),
+    );
     this.#voidAbove = Infinity;
-    finish(this.#batcher.returnAll(this.#options.epoch()));
+    // A stop has answered all callers.
+    finish(this.#isStopped ? [] : this.#batcher.returnAll(this.#options.epoch()));
     this.#batcher.resume();
   }
 
@@ -335,14 +329,10 @@ export class RemoteShard implements ShardHandler {
   close(reason: QuipuError = new QuipuError("SHUTTING_DOWN", "the server is stopping")): void {
     if (this.#isStopped) return;
     this.#isStopped = true;
-    const changeOver = this.#onChangeOver;
-    this.#onChangeOver = undefined;
     this.#batcher.stop(reason);
     this.#reads.close(reason);
     this.#waiting.close();
     this.#link.close(reason);
-    // All callers have been answered, so there is nothing to return.
-    changeOver?.([]);
   }
 
   // Records
@@ -367,7 +357,7 @@ export class RemoteShard implements ShardHandler {
       } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, service));
     }
     this.#applyReady();
-    this.#checkChangeOver();
+    this.#batcher.checkDrained();
     return appended(number);
   }
 

@@ -319,6 +319,11 @@ export class Batcher implements Admitted {
     return new Promise((resolve) => void this.#waiters.push({ isDone, resolve }));
   }
 
+  /** Resolves once `isDone` returns true, which may be now, or at a stop. */
+  async until(isDone: () => boolean): Promise<void> {
+    if (!isDone() && this.#stoppedBecause === undefined) await this.#when(isDone);
+  }
+
   /** Resolves once a record, or the last reply owed, has ended and nothing else is in progress. */
   whenDrained(): Promise<void> {
     return this.#when(() => this.#isDrained);
@@ -327,7 +332,7 @@ export class Batcher implements Admitted {
   /** Resolves once everything submitted so far is answered. The servers must have stopped submitting. */
   async drain(): Promise<void> {
     this.closeBatches();
-    if (!this.#isDrained && this.#stoppedBecause === undefined) await this.whenDrained();
+    await this.until(() => this.#isDrained);
   }
 
   /**
@@ -336,7 +341,7 @@ export class Batcher implements Admitted {
    */
   async flush(): Promise<void> {
     this.closeBatches();
-    if (!this.isIdle && this.#stoppedBecause === undefined) await this.#when(() => this.isIdle);
+    await this.until(() => this.isIdle);
   }
 
   // Holding, and handing over between a replica and a remote shard
@@ -421,6 +426,7 @@ export class Batcher implements Admitted {
       if (next.openedMs > openedBeforeMs) break;
       this.#refuse(this.#batches.take(), this.#options.late(`${text}; nothing was changed`));
     }
+    this.checkDrained();
   }
 }
 

@@ -223,7 +223,7 @@ test("after a split of the shard, commands that were routed before are returned 
   await world.pass(3_000, () => world.epochsRefused.length > 0);
   expect(world.epochsRefused[0]).toBe(1);
   const returned: ReturnedRequest[] = [];
-  remoteShard.changeOver((commands) => {
+  void remoteShard.changeOver((commands) => {
     returned.push(...commands);
     world.epoch = 2;
   });
@@ -232,6 +232,21 @@ test("after a split of the shard, commands that were routed before are returned 
   add(remoteShard, caller, 3, "a");
   await world.pass(3_000, () => caller.replies.length === 2);
   expect(caller.replies).toEqual(["1:1", "3:2"]);
+});
+
+test("a node takes the new map after a split even if its last record is refused", async () => {
+  await open();
+  const [remoteShard, caller] = [world.remoteShard(), new RecordingCaller()];
+  for (const host of world.hosts) world.kill(host);
+  add(remoteShard, caller, 1, "a");
+  await world.pass(10);
+  let returned: readonly ReturnedRequest[] | undefined;
+  void remoteShard.changeOver((commands) => void (returned = commands));
+  add(remoteShard, caller, 2, "a");
+  await world.pass(10);
+  expect(returned).toBeUndefined();
+  await world.pass(8_000, () => returned !== undefined);
+  expect([caller.replies, returned]).toEqual([["1:!NOQUORUM/definite", "2:!NOQUORUM/definite"], []]);
 });
 
 test("a host counts what users have, and finds their holds, for a guest", async () => {
