@@ -376,9 +376,8 @@ export class RemoteShard implements ShardHandler {
       throw unknown("a later writer of this node has begun");
     }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
-    this.#forgottenBy.set(number, forgottenBy.add(service));
-    if (this.#link.candidates.every((candidate) => forgottenBy.has(candidate))) return "lost";
-    this.#link.avoid(service);
+    this.#forgottenBy.set(number, forgottenBy);
+    if (!this.#link.askElsewhere(service, forgottenBy)) return "lost";
     throw unknown("the node that serves this shard does not remember the outcomes");
   }
 
@@ -401,7 +400,7 @@ export class RemoteShard implements ShardHandler {
     // Its callers were answered long ago.
     if (batch.isGivenUp) return;
     if (results === "lost") {
-      const text = "no replica remembers the outcome: all of them were restarted; the change may have been made";
+      const text = "no replica that serves remembers the outcome; the change may have been made";
       this.#applier.failAll(batch, new QuipuError("INDOUBT", text), new QuipuError("OVERLOADED", "retry the read"));
       return;
     }
@@ -604,14 +603,7 @@ class WaitingCommands {
     for (const { index, results } of answers) {
       const command = commands[index];
       if (command === undefined) continue;
-      if (results === undefined) {
-        command.forgottenBy.add(service);
-        if (!link.candidates.every((candidate) => command.forgottenBy.has(candidate))) {
-          link.avoid(service);
-          continue;
-        }
-      }
-      ended.set(command, results);
+      if (results !== undefined || !link.askElsewhere(service, command.forgottenBy)) ended.set(command, results);
     }
     onEnded([...ended].map(([{ commandId }, results]) => ({ commandId, results })));
     return commands.filter((command) => !ended.has(command));

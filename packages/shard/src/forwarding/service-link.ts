@@ -95,8 +95,8 @@ export class ServiceLink {
   #services: readonly ChosenService[] = [];
   /** A better service. The link switches to it when no record is in flight. */
   #wanted: MemberId | undefined;
-  /** Nodes whose service has failed, each with the time until which it is avoided. */
-  readonly #avoided = new Map<MemberId, number>();
+  /** Nodes whose service has failed, or has only forgotten an outcome, each with the time until which it is avoided. */
+  readonly #avoided = new Map<MemberId, { readonly untilMs: number; readonly hasFailed: boolean }>();
   /** The time since which no service has accepted requests. Undefined while one does. */
   #unservedSinceMs: number | undefined;
   /** The time at which a service was last chosen. */
@@ -134,16 +134,16 @@ export class ServiceLink {
   }
 
   /**
-   * Avoids the service of `member` for a while, and switches to another one if there is one. The requests that the
-   * present service has not answered then fail with an unknown outcome.
+   * Adds `service` to those that do not remember an outcome, and switches to another one. Returns false if none is left
+   * to ask. A service that has just failed counts as dead: its node may be sick or full, and refuse requests for hours.
    */
-  avoid(member: MemberId): void {
-    this.#avoided.set(member, this.#options.clock.monotonicMs() + avoidMs);
-    if (this.#service?.member === member) {
-      this.#service = undefined;
-      for (const service of this.#services) if (service.member === member) service.client.end("has failed");
-    }
-    this.#pump();
+  askElsewhere(service: MemberId, forgottenBy: Set<MemberId>): boolean {
+    forgottenBy.add(service);
+    const hasFailed = (member: MemberId): boolean =>
+      this.#avoided.get(member)?.hasFailed === true && this.#isAvoided(member);
+    if (this.candidates.every((member) => forgottenBy.has(member) || hasFailed(member))) return false;
+    this.#avoid(service, false);
+    return true;
   }
 
   close(error: QuipuError): void {
@@ -155,10 +155,26 @@ export class ServiceLink {
 
   // Choosing a service
 
+  /**
+   * Avoids the service of `member` for a while, and switches to another one if there is one. The requests that the
+   * present service has not answered then fail with an unknown outcome.
+   */
+  #avoid(member: MemberId, hasFailed: boolean = true): void {
+    this.#avoided.set(member, { untilMs: this.#options.clock.monotonicMs() + avoidMs, hasFailed });
+    if (this.#service?.member === member) {
+      this.#service = undefined;
+      for (const service of this.#services) if (service.member === member) service.client.end("has failed");
+    }
+    this.#pump();
+  }
+
+  #isAvoided(member: MemberId): boolean {
+    return (this.#avoided.get(member)?.untilMs ?? 0) > this.#options.clock.monotonicMs();
+  }
+
   #choose(): MemberId | undefined {
-    const nowMs = this.#options.clock.monotonicMs();
     const { candidates } = this;
-    const healthy = candidates.filter((member) => (this.#avoided.get(member) ?? 0) <= nowMs);
+    const healthy = candidates.filter((member) => !this.#isAvoided(member));
     if (this.#wanted !== undefined && healthy.includes(this.#wanted)) return this.#wanted;
     const among = healthy.length > 0 ? healthy : candidates;
     return among[Math.floor(this.#options.random.uint32() % Math.max(1, among.length))];
@@ -169,8 +185,7 @@ export class ServiceLink {
     this.#unservedSinceMs ??= nowMs;
     const member = this.#choose();
     // If all services have just failed, wait a little before asking one again.
-    const isAvoided = member !== undefined && (this.#avoided.get(member) ?? 0) > nowMs;
-    if (member === undefined || (isAvoided && nowMs - this.#chosenMs < checkMs)) return;
+    if (member === undefined || (this.#isAvoided(member) && nowMs - this.#chosenMs < checkMs)) return;
     this.#chosenMs = nowMs;
     this.#wanted = undefined;
     const client = this.#connect(member);
@@ -228,7 +243,7 @@ export class ServiceLink {
       } else client.receive(rpc);
     }
     // The client ends if the service no longer knows its ticket.
-    if (this.#service?.client.hasEnded === true) this.avoid(this.#service.member);
+    if (this.#service?.client.hasEnded === true) this.#avoid(this.#service.member);
     this.#pump();
   }
 
@@ -247,12 +262,12 @@ export class ServiceLink {
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
       call?.reject(unknown("has sent a reply that cannot be read"));
-      this.avoid(from);
+      this.#avoid(from);
     }
   }
 
   #probed(from: MemberId, answer: ForwardedAnswer): void {
-    if (answer.type !== "serving") return this.avoid(from);
+    if (answer.type !== "serving") return this.#avoid(from);
     if (this.#service?.member !== from) return;
     this.#service.isServing = true;
     this.#unservedSinceMs = undefined;
@@ -266,7 +281,7 @@ export class ServiceLink {
       this.#waiting.push(call);
       this.#waiting.sort((left, right) => left.order - right.order);
     } else call.reject(error);
-    if (isElsewhere) this.avoid(service);
+    if (isElsewhere) this.#avoid(service);
   }
 
   /** Prefers the service on the shard's leader, which saves each record a network hop. */
@@ -274,7 +289,7 @@ export class ServiceLink {
     const nowMs = this.#options.clock.monotonicMs();
     if (leader === undefined || leader === this.#service?.member) this.#wanted = undefined;
     // After an election, nodes may disagree for a while.
-    else if (nowMs - this.#chosenMs < avoidMs || (this.#avoided.get(leader) ?? 0) > nowMs) return;
+    else if (nowMs - this.#chosenMs < avoidMs || this.#isAvoided(leader)) return;
     else if (this.candidates.includes(leader)) this.#wanted = leader;
   }
 
@@ -294,7 +309,7 @@ export class ServiceLink {
     const service = this.#service;
     // An election ends soon, but a node that is cut off from the others stays without a leader.
     const isCutOff = nowMs - (service?.leaderlessSinceMs ?? nowMs) >= serviceSilentMsMax;
-    if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.avoid(service.member);
+    if (service !== undefined && (isCutOff || this.#isSilent(service, nowMs))) this.#avoid(service.member);
     // The answer to a probe shows whether the service merely has no outcome yet, or is cut off.
     else if (service?.isServing === true && nowMs - service.heardMs >= pingMs) {
       service.client.call({ call: undefined, sentMs: nowMs }, encodeRequest({ type: "probe" }), 2 * serviceSilentMsMax);

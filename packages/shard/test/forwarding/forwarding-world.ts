@@ -24,6 +24,8 @@ export interface HostNode {
   readonly log: ClusterLog;
   replica: Replica | undefined;
   incarnation: number;
+  /** True while its service refuses all requests, as that of a sick node does. */
+  isAside?: boolean;
 }
 
 type Handler = (from: MemberId, message: PeerMessage) => void;
@@ -82,7 +84,9 @@ export class ForwardingWorld {
       leaderOf: () => this.leader,
       ...(forwardingLimits === undefined ? {} : { forwardingLimits }),
     };
-    const host = new ForwardingService(options, handlerOf(node), () => node.replica?.remembered);
+    const host = new ForwardingService(options, handlerOf(node), () =>
+      node.isAside ? undefined : node.replica?.remembered,
+    );
     this.#hosts.set(node.member, host);
   }
 

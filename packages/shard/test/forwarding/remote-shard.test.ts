@@ -74,8 +74,9 @@ test("a host dies after it has appended a record: another one has the outcomes, 
 });
 
 /** Returns the replies to a caller whose outcomes all replicas forget, and to the next caller. */
-async function afterForgetting(): Promise<readonly (readonly string[])[]> {
+async function afterForgetting(aside: number): Promise<readonly (readonly string[])[]> {
   await open({ forwardingLimits: { rememberedMax: 0 } });
+  for (const host of world.hosts.slice(0, aside)) host.isAside = true;
   const remoteShard = world.remoteShard();
   const [first, second] = [new RecordingCaller(), new RecordingCaller()];
   // The services' replies with outcomes are lost.
@@ -95,32 +96,40 @@ async function afterForgetting(): Promise<readonly (readonly string[])[]> {
   return [firstReplies, second.replies];
 }
 
-test("if no replica remembers an outcome, its caller hears INDOUBT, and others go on", async () => {
-  const expected = [["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"], ["1:2"]];
-  expect(await afterForgetting()).toEqual(expected);
-});
+test.each([0, 1])(
+  "if no replica remembers an outcome, its caller hears INDOUBT, and others go on (%i aside)",
+  async (aside) => {
+    const expected = [["1:!INDOUBT/unknown", "2:!OVERLOADED/definite"], ["1:2"]];
+    expect(await afterForgetting(aside)).toEqual(expected);
+  },
+);
 
-test("a forgotten outcome of a command that waited for a transaction is a failure, not the command's reply", async () => {
-  await open({ forwardingLimits: { rememberedMax: 0 } });
-  const [remoteShard, caller] = [world.remoteShard(), new RecordingCaller()];
-  const deadlineMs = world.clock.wallMs() + 5_000;
-  const step = (command: Command): void =>
-    world.hosts[0]?.replica?.submit(new RecordingCaller(), 0, { type: "write", command });
-  step(prepareStep(1, deadlineMs, [{ type: "append", database: 0, key: text("a"), value: text("1") }]));
-  await world.pass(10);
-  add(remoteShard, caller, 1, "a");
-  await world.pass(100);
-  expect(caller.replies).toEqual([]);
-  // The command runs while no reply gets through.
-  world.filter = (_from, _to, message) => message.type !== "shardReply";
-  step(finishStep(1, deadlineMs));
-  await world.pass(1_500);
-  world.filter = () => true;
-  await world.pass(5_000, () => caller.replies.length === 1);
-  remoteShard.submit(caller, 2, { type: "read", operation: get("a") });
-  await world.pass(3_000, () => caller.replies.length === 2);
-  expect(caller.replies).toEqual(["1:!INDOUBT/unknown", "2:2"]);
-});
+test.each([0, 1])(
+  "a forgotten outcome of a command that waited is a failure, not its reply (%i aside)",
+  async (aside) => {
+    await open({ forwardingLimits: { rememberedMax: 0 } });
+    for (const host of world.hosts.slice(0, aside)) host.isAside = true;
+    const [remoteShard, caller] = [world.remoteShard(), new RecordingCaller()];
+    const deadlineMs = world.clock.wallMs() + 5_000;
+    const step = (command: Command): void =>
+      world.hosts[0]?.replica?.submit(new RecordingCaller(), 0, { type: "write", command });
+    step(prepareStep(1, deadlineMs, [{ type: "append", database: 0, key: text("a"), value: text("1") }]));
+    await world.pass(10);
+    add(remoteShard, caller, 1, "a");
+    await world.pass(100);
+    expect(caller.replies).toEqual([]);
+    // The command runs while no reply gets through.
+    world.filter = (_from, _to, message) => message.type !== "shardReply";
+    step(finishStep(1, deadlineMs));
+    await world.pass(1_500);
+    world.filter = () => true;
+    await world.pass(3_000, () => caller.replies.length === 1);
+    expect(caller.replies).toHaveLength(1);
+    remoteShard.submit(caller, 2, { type: "read", operation: get("a") });
+    await world.pass(3_000, () => caller.replies.length === 2);
+    expect(caller.replies).toEqual(["1:!INDOUBT/unknown", "2:2"]);
+  },
+);
 
 test("without any host, callers hear that nothing was changed", async () => {
   await open();
