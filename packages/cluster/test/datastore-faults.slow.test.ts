@@ -343,6 +343,46 @@ test("a running node rebuilds an unpublished split child, even if its parent's l
   cluster.allFine();
 });
 
+test("a node that lags by two splits rebuilds the unpublished child, even if it opens that log first", async () => {
+  const cluster = new DatastoreCluster(2, { shards: 2 });
+  let [isLagging, isPublishing] = [false, true];
+  cluster.wrap = (service, host) => {
+    const [openLog, put] = [service.openLog.bind(service), service.blobs.put.bind(service.blobs)];
+    service.blobs.put = (name, bytes) => (isPublishing ? put(name, bytes) : new Promise(() => undefined));
+    service.openLog = async (name) => {
+      const isOfParent = (): boolean =>
+        topologyOf(cluster).state.chainOf(2)?.segments[0]?.parameters.includes(name) === true;
+      const isHeld = (): boolean => host === 2 && isLagging && isOfParent();
+      while (isHeld()) await sleep(cluster.clock, 50);
+      return await openLog(name);
+    };
+    return service;
+  };
+  await cluster.startEach(1, 2);
+  await cluster.place(1, [1, 2]);
+  await cluster.until(() => cluster.placement(1).phase === "placed");
+  const topology = topologyOf(cluster);
+  const split = async (shard: number, firstSlot: number): Promise<void> => {
+    const leaving = SlotSet.of([[firstSlot, 16_383]]);
+    await cluster.result(topology.change({ type: "requestSplit", shard, leaving, isPlanned: false }));
+    await cluster.until(
+      () => topology.map?.shards.includes(shard + 1) === true && cluster.serving(shard + 1).includes(1),
+    );
+  };
+  isLagging = true;
+  await split(1, 9_000);
+  await cluster.until(() => publishedOf(topology.state, 2).parent === undefined);
+  isPublishing = false;
+  await split(2, 12_000);
+  const key = cluster.keyOf(3);
+  await cluster.count(1, key);
+  isLagging = false;
+  cluster.lose(1);
+  await cluster.until(() => cluster.serving(3).join() === "2", 15_000);
+  expect(await cluster.count(2, key)).toMatch(/\b2$/);
+  cluster.allFine();
+});
+
 test("a node can enter after a crash loop has filled the registry with dead ones", async () => {
   const cluster = new DatastoreCluster(2);
   await cluster.startEach(1);

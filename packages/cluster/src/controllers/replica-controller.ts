@@ -96,9 +96,6 @@ export class ReplicaController {
     // A recovery has stopped the replica, and left its log open.
     const isStopped = isWanted && replica === undefined && placement.recoveredAt !== undefined;
     if (isStopped || (!chain.hasReplica && (isWanted || chain.groups?.takesPart !== true))) {
-      // A tied child gets its state from its parent's replica, and would look for a checkpoint if there were none.
-      const { parent } = publishedOf(topology.state, shard);
-      if (isWanted && parent !== undefined && shards.find(parent) === undefined) return false;
       if (isWanted) await this.#addReplica(shard, chain);
       else await this.#clearAfterCrash(shard, chain);
       return isWanted;

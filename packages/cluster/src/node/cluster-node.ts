@@ -59,6 +59,7 @@ import { RemoteShards } from "../shards/remote-shards.ts";
 import { copyOf, type ShardCopy } from "../shards/shard-copy.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
 import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
+import { publishedOf } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
 import {
   type ClusterMember,
@@ -246,6 +247,7 @@ export class ClusterNode {
       map,
       logs: new Map([...logs].filter(([shard]) => chainOf(shard).hasReplica && !isRecovering(shard))),
       isRecovering,
+      tiedParentOf: (shard) => publishedOf(topology.state, shard).parent,
       store,
       remoteShards,
       logStartOf: (shard) => {

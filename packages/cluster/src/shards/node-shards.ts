@@ -16,6 +16,7 @@ import {
   GroupCommit,
   KeySampler,
   refuseAll,
+  type ReplicaEvent,
   Shard,
   type ShardHandler,
   type ShardOptions,
@@ -60,6 +61,8 @@ export interface NodeShardsOptions {
   readonly takesPart: (shard: number) => boolean;
   /** True while no node may run a replica of the shard. */
   readonly isRecovering: (shard: number) => boolean;
+  /** Only in a datastore: returns the parent of a split child that has no checkpoint yet. */
+  readonly tiedParentOf: (shard: number) => number | undefined;
   /** The remote shards, which forward this node's requests for shards whose replicas are on other nodes. */
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
@@ -71,6 +74,8 @@ export interface NodeShardsOptions {
 const archiverMsMax = 60_000;
 /** The time for which requests wait for the local replica of a split child. They then go to another node. */
 const awaitingMsMax = 5_000;
+/** The interval at which a tied child checks whether this node has a replica of its parent. */
+const parentPollMs = 50;
 
 /** The replicas on one node, and the request handler for every shard of the cluster. */
 export class NodeShards implements ShardSet {
@@ -554,12 +559,7 @@ export class NodeShards implements ShardSet {
       link: linkOf(shard),
       checkpointLink: this.#options.checkpointLinkOf?.(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
-      onEvent: (event) => {
-        if (this.find(shard) !== created) return;
-        this.#step({ ...event, shard });
-        if (event.type === "loaded") this.events.sources.refresh();
-        if (event.type === "split") this.#dropUnplacedChildren();
-      },
+      onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
         this.#keySampler.applied(record);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
@@ -567,6 +567,17 @@ export class NodeShards implements ShardSet {
       },
     });
     return created;
+  }
+
+  #onEvent(shard: number, replica: Shard, event: ReplicaEvent): void {
+    if (this.find(shard) !== replica) return;
+    // A tied child has no snapshot to fetch. Its parent is placed here too, but the logs open in any order (S6).
+    const parent = event.type === "needsState" && !this.#isStopped ? this.#options.tiedParentOf(shard) : undefined;
+    if (parent !== undefined && !this.#shards.has(parent))
+      return void this.#options.common.clock.setTimer(parentPollMs, () => this.#onEvent(shard, replica, event));
+    this.#step({ ...event, shard });
+    if (event.type === "loaded") this.events.sources.refresh();
+    if (event.type === "split") this.#dropUnplacedChildren();
   }
 }
 
