@@ -93,6 +93,8 @@ class PeerPort implements PeerLinks {
   #self: PeerSelf;
   #isClosed = false;
   #isCheckDue = false;
+  /** The time of its last heartbeat. */
+  #beatenUs = -Infinity;
 
   constructor(all: PeerPorts, owner: PortOwner, options: PeerLinksOptions) {
     this.#all = all;
@@ -186,6 +188,7 @@ class PeerPort implements PeerLinks {
   }
 
   #beat(): void {
+    this.#beatenUs = this.#all.scheduler.nowUs;
     this.#check();
     if (this.isOpen) this.#all.scheduler.schedule(beatUs, this.#owner.incarnation, () => this.#beat());
   }
@@ -214,9 +217,11 @@ class PeerPort implements PeerLinks {
     link.problem = isSilent && !link.isReachable ? "no answer" : obstacle;
   }
 
+  /** A starved process is paused at almost every check, but sends its heartbeats in between. */
   #hears(other: PeerPort): boolean {
     const { node, incarnation } = other.#owner;
-    return incarnation.held === undefined && !this.#all.network.isCutBetween(this.#owner.node, node);
+    const isSending = incarnation.held === undefined || this.#all.scheduler.nowUs - other.#beatenUs <= beatUs;
+    return isSending && !this.#all.network.isCutBetween(this.#owner.node, node);
   }
 
   /** Returns the reason why the handshake with `other`, which is expected to have this name, fails. */
