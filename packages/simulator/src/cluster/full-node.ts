@@ -79,7 +79,9 @@ export class FullNode {
   #isSpare(host: ClusterHost, others: readonly ClusterHost[]): boolean {
     const { swarm, chains, standing } = this.#options;
     const isCalm = chains.placements.areSettled && !chains.isMerging && !chains.isSwitching;
-    if (!isCalm || host.isRetired || !others.every(({ isReachable }) => isReachable)) return false;
+    // A full node drops out only for nodes that are ready (K3), and one that was sick stands aside for some more seconds.
+    const areReady = others.every(({ isReachable, process }) => isReachable && process?.isAside === false);
+    if (!isCalm || host.isRetired || !areReady) return false;
     if (!swarm.isInDatastore) return standing.haveMajorities(others);
     const machines = host.process?.machines ?? [];
     return machines.every((machine, shard) => !machine || others.some(({ process }) => process?.serves(shard)));

@@ -61,6 +61,8 @@ export interface NodeUnderTest {
   /** The number of cross-shard transactions that this node coordinates at the moment. */
   readonly transactionsInFlight: number;
   readonly isServing: boolean;
+  /** True while it refuses clients, because it is sick or full, or was so a moment ago. */
+  readonly isAside: boolean;
   /** The parts of its status that tell its health. Undefined until the node serves. */
   readonly status: NodeStatus | undefined;
   /** The slots that each node leads, as this one tells its clients. */

@@ -235,6 +235,10 @@ export class WholeNode implements NodeUnderTest {
     return !this.#isStopping && this.#node?.isServing === true;
   }
 
+  get isAside(): boolean {
+    return this.#gate.aside !== undefined;
+  }
+
   get status(): NodeStatus | undefined {
     const [node, control] = [this.#node, this.#control];
     if (node === undefined || this.#opened === undefined) return undefined;
