@@ -38,8 +38,8 @@ export interface ChainCheckerOptions {
   readonly recordOnService: (log: string, index: number) => Uint8Array | "unknown" | undefined;
   /** Returns the log position up to which the member's store has the state. */
   readonly stateUpTo: (member: MemberId) => number;
-  /** True if the shard has a placement, and all its nodes have the state up to `upTo`. */
-  readonly isOnAllPlaced: (upTo: number) => boolean;
+  /** True if the state up to `upTo` is on all nodes of the shard's placement, or without one on a majority of the cluster. */
+  readonly isOnPresentMembers: (upTo: number) => boolean;
 }
 
 export class ChainChecker {
@@ -272,7 +272,7 @@ export class ChainChecker {
     for (const { base, end, ...name } of before.segments.slice(0, count)) {
       check(end !== undefined, "chain", () => `the open segment at ${base} is dropped`);
       // An empty segment can always be dropped: other segments stored the records below it.
-      if (end === base || this.#options.isOnAllPlaced(end - 1)) continue;
+      if (end === base || this.#options.isOnPresentMembers(end - 1)) continue;
       const configuration = this.#options.checkerOf(groupOf(name) ?? metadataGroup)?.configuration;
       for (const voters of [configuration?.voters ?? [], configuration?.outgoing ?? []]) {
         const holders = voters.filter((voter) => this.#options.stateUpTo(voter) >= end - 1);

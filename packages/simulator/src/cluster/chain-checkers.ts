@@ -1,5 +1,5 @@
 /** The chain checkers of all shards of a cluster, with queries about the groups that the chains name. */
-import { membersOf, nodeOf } from "@quipu/consensus";
+import { membersOf, nodeOf, quorumIndex } from "@quipu/consensus";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { AppendChecker } from "./append-checker.ts";
@@ -114,7 +114,12 @@ export class ChainCheckers {
       recordOnService,
       isSplit: shard >= shards,
       stateUpTo: (member) => stateUpTo(member, shard),
-      isOnAllPlaced: (upTo) => this.placements.of(shard)?.nodes.every((node) => nodeUpTo(node, shard) >= upTo) === true,
+      isOnPresentMembers: (upTo) => {
+        const [placement, cluster] = [this.placements.of(shard), checkerOf(metadataGroup)?.configuration];
+        if (placement !== undefined) return placement.nodes.every((node) => nodeUpTo(node, shard) >= upTo);
+        if (cluster === undefined || cluster.voters.length === 0) return false;
+        return quorumIndex(cluster, (member) => stateUpTo(member, shard)) >= upTo;
+      },
     });
   }
 
