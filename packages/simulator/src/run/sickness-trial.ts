@@ -25,6 +25,8 @@ export interface SicknessTrialOptions extends SicknessesOptions {
 /** The client of one shard. */
 interface Writer {
   readonly key: Uint8Array;
+  /** The name of the host that it uses. */
+  through?: string;
   /** The time of the first attempt of the write in progress. */
   sinceMs: number | undefined;
   /** The times that its writes took in the current part of the trial. */
@@ -125,6 +127,7 @@ export class SicknessTrial {
     const { random, scheduler } = this.#options;
     const host = through && this.#well.includes(through) ? through : (shuffled(this.#well, random)[0] as ClusterHost);
     const sinceMs = (writer.sinceMs ??= this.#nowMs);
+    writer.through = host.name;
     let isAnswered = false;
     const answered = (isDone: boolean): void => {
       if (isAnswered) return;
@@ -171,8 +174,9 @@ export class SicknessTrial {
   }
 
   #checkStatus(): void {
-    const { effects, sickness } = this.#options;
-    const isStuck = this.#longestWaitMs >= statusMsMax;
+    const { effects, sickness, hasCut } = this.#options;
+    const nowMs = this.#nowMs;
+    const stuck = this.#writers.filter(({ sinceMs = nowMs }) => nowMs - sinceMs >= statusMsMax);
     for (const host of this.#well) {
       const status = host.process?.status;
       if (status === undefined) continue;
@@ -180,6 +184,9 @@ export class SicknessTrial {
       const says = (): string => `${sickness} on ${this.#sickNames}, and ${host.name} says: ${sentence}`;
       const own = status.cluster?.nodes.find(({ name }) => name === host.name);
       check(own?.sickness === undefined, "false-status", says);
+      // A node whose relay is sick is cut off. The others may well accept changes, if they say that it is not ready.
+      const cutOff = hasCut ? (status.cluster?.nodes.filter(({ isReady }) => !isReady) ?? []) : [];
+      const isStuck = stuck.some(({ through }) => !cutOff.some(({ name }) => name === through));
       check(!isStuck || !acceptsChanges, "false-status", () => `a write has waited for seconds, with ${says()}`);
       if (isStuck) effects.countOnce("stalled shard reported");
     }
