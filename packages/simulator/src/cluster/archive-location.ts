@@ -142,6 +142,13 @@ export class SimulatedArchive {
     return !this.#options.histories.some((history, shard) => this.#isTorn(history, shard));
   }
 
+  /** True if a node has stored the first piece of a new shard, and not yet the reach that ends its round. */
+  get lacksReach(): boolean {
+    const reached = new Set([...this.#reaches.values()].map(({ shard }) => shard));
+    const isLive = (shard: number): boolean => this.#options.histories[shard]?.frozenEpoch === undefined;
+    return this.#pieces.some(({ shard }) => isLive(shard) && !reached.has(shard));
+  }
+
   #isTorn({ firstLsn, lastLsn }: RecordHistory, shard: number): boolean {
     return firstMissing(this.#rangesOf(shard), firstLsn).after < lastLsn;
   }

@@ -179,8 +179,9 @@ export class Restores {
     checkAll: (node: SpareNode) => void,
   ): Promise<void> {
     const { effects, swarm } = this.#options;
-    // A shard whose log time is far behind that of others counts as a missing file.
-    const mayRefuse = effects.get("archive complete") === 0 || swarm.wallJumps > 0;
+    // A shard whose log time is far behind that of others counts as a missing file. So does the reach of a shard
+    // that the planner has split off just before the end of the run.
+    const mayRefuse = effects.get("archive complete") === 0 || swarm.wallJumps > 0 || archive.lacksReach;
     await this.#restore(archive.files, {}, mayRefuse, async ({ clock }, node, cutMs) => {
       if (cutMs <= lastChangeMs) return;
       for (let seconds = 0; node.machines.some(hasUnsplitFiles); seconds++) {
