@@ -298,6 +298,7 @@ export class ClusterHost {
       disk: this.disks.disk,
       store: this.#store,
       fullness: () => this.fullness,
+      survivesDamage: () => swarm.badBlocks > 0 || (this.isDamaged && this.#loneDisk === undefined),
       openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
       random: split(),

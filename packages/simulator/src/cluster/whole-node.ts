@@ -134,7 +134,7 @@ export class WholeNode implements NodeUnderTest {
       observeGroup: (group, raft) => observeGroup(group, this.#observed(raft)),
       recovered,
       onApplyFailure: (shard, failure) => {
-        if (failure.damage === undefined || swarm.badBlocks === 0) onFatal(failure);
+        if (failure.damage === undefined || !this.#options.survivesDamage()) onFatal(failure);
         else this.#options.note(`shard ${shard}: ${failure.message}`);
       },
       onDivergence: (report) => diverged(JSON.stringify(report)),
