@@ -17,6 +17,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   HOLD_ENDED: "The message says which. Use a new id for a new hold.",
   GONE: "Settle the hold with the amounts of its other counters, or release it.",
   NO_HOLD: "Check the id. Take what you need with a new hold.",
+  KEPT: "Correct the usage with an addition, start a new period (`Q.NEWPERIOD`), or erase the customer (`Q.ERASE`).",
   ONLY_UP: "Add to the counter, or change the rule (`Q.RULE SHOW key`).",
   FENCED: "Stop the work that needs the lock. Take the lock again, and read again what you want to change.",
   PRECONDITION_FAILED: "Read the counter again and decide again.",

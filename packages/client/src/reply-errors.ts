@@ -11,6 +11,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["GONE", "GONE"],
   ["NOHOLD", "NO_HOLD"],
   ["ONLYUP", "ONLY_UP"],
+  ["KEPT", "KEPT"],
   ["FENCED", "FENCED"],
   ["CONFLICT", "PRECONDITION_FAILED"],
   ["TRYAGAIN", "CONFLICT"],

@@ -68,6 +68,11 @@ export const errorCatalogue = {
     "A counter of the hold was flushed or has expired; nothing was booked, and the hold stays.",
   ),
   ONLY_UP: definite(409, "ONLYUP", "The rule of the counter lets it only grow; nothing changed."),
+  KEPT: definite(
+    409,
+    "KEPT",
+    "The rule of the counter keeps its usage, so only additions may change it; nothing changed.",
+  ),
   FENCED: definite(409, "FENCED", "The fencing token does not hold the lock, or not any more; nothing changed."),
   PRECONDITION_FAILED: definite(412, "CONFLICT", "A condition on the value or version is not met; nothing changed."),
   CONFLICT: definite(

@@ -9,10 +9,28 @@ export const resultFields = {
   describe: ["value", "version", "min", "max", "expiresAtMs"],
   /** Q.INFO. `adding` is what open holds will add, `room` what fits below the maximum, and `holds` their number. `grants` is an array. */
   info: ["value", "version", "min", "max", "expiresAtMs", "held", "available", "adding", "room", "holds", "grants"],
-  /** One grant of Q.INFO. After its end, `left` is what open holds can still spend of it. */
-  listedGrant: ["id", "amount", "left", "endsAtMs"],
-  /** Q.GRANT. `isNew` is 0 if the id was used before, and otherwise 1. */
+  /**
+   * One grant of Q.INFO. `state` is pending, active, expired or revoked; one of the last two is listed only while it is held.
+   * `amount` is the sum of `left`, `held`, `spent`, `expired` and `revoked`. `startsAtMs` is nil once it has started.
+   */
+  listedGrant: ["id", "amount", "left", "endsAtMs", "state", "startsAtMs", "held", "spent", "expired", "revoked"],
+  /** Q.GRANT. `isNew` is 0 if the id was used before, also by a revocation, and otherwise 1. */
   grant: ["isNew", "value"],
+  /**
+   * Q.REVOKE. `amount` is the sum of the next four, or 0 if the grant has not come yet. `revoked` is what was left, and `charged`
+   * what a chargeback has taken for `spent`. All are totals, so a repetition has them too.
+   */
+  revoke: ["isNew", "value", "amount", "revoked", "held", "spent", "expired", "charged"],
+  /** Q.WINDOWS, and one key of Q.WINDOWSCAN. `windows` has each one that has ended after `sinceMs`, which is nil without KEEP. */
+  keyWindows: ["key", "sinceMs", "windows"],
+  /** One window. `state` is open, closed or final. The ids of up to ten of the `holds` that keep it from being final follow. */
+  listedWindow: ["startMs", "endMs", "used", "limit", "state", "holds"],
+  /** Q.PERIOD and Q.NEWPERIOD: the customer's current window. `isNew` is 0 if nothing has changed. */
+  period: ["isNew", "startMs", "endMs"],
+  /** Q.CUSTOMER. `periodOf` is the customer whose period is shown; without one, the first four are nil. `keys` is an array. */
+  customer: ["periodOf", "period", "startMs", "endMs", "keys"],
+  /** One key of a customer: its `keyWindows`, its TYPE, and the `info` of a counter or nil. */
+  customerKey: ["key", "sinceMs", "windows", "type", "info"],
   /** INCREX. `applied` is the amount that was added. */
   addWithin: ["value", "applied"],
   /** Q.CAS. `isSet` is 0 or 1. */
@@ -28,14 +46,14 @@ export const resultFields = {
    * for a stock at its maximum. A key that is not an integer has only the first item.
    */
   listedBalance: ["key", "value", "left", "held", "limit", "isFull"],
-  /** Q.SETTLE. `state` is SETTLED or LATE. The new values follow, and then a `pastBooking` for each ended window. */
+  /** Q.SETTLE. `state` is SETTLED, LATE, or OPEN after a part. The new values follow, and then each `pastBooking`. */
   settle: ["state"],
-  /** An amount that counts for the window that admitted it, and not for the present one. */
+  /** An amount that counts for the window that admitted it, and not for the current one. If `windowEndMs` is nil, it is the excess of a part, and was not booked. */
   pastBooking: ["key", "amount", "windowEndMs"],
   /** One item of Q.HOLDS. The key and the amount of each counter follow. */
   listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
   /**
-   * One entry of a hold. `parts` has the names of its other entries, and `[key, amount]` follows for each counter. A
+   * One entry of a hold. `parts` has the names of its other entries, and `[key, amount, booked]` follows for each counter. A
    * settled or released hold has only the first two items.
    */
   holdInfo: ["state", "endsAtMs", "openedAtMs", "owner", "parts"],

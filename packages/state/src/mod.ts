@@ -51,6 +51,7 @@ export { decodeMoved } from "./access/moved-collection.ts";
 export { collectionValue } from "@quipu/tables/common/counter-entry";
 export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
 export {
+  bookLimits,
   clocksAgreeMsMax,
   defaultLimits,
   grantLimits,
@@ -72,6 +73,7 @@ export { isStep } from "./record/opcodes.ts";
 export {
   type DatabaseOperation,
   eachKey,
+  isOnCustomer,
   isOnDatabase,
   isRead,
   type Operation,
@@ -109,6 +111,8 @@ export { counterName, type GivenNumbers, onlyUpCounters, skipAhead, type Skipped
 export { RestoreWriter } from "./restore/restore-writer.ts";
 export { WindowSearch } from "./searches/window-search.ts";
 export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";
+export { isCustomerName, type Period, prefixOfCustomer } from "@quipu/tables/rules/period";
+export { type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { RuleSet } from "@quipu/tables/rules/rule-set";
 export {

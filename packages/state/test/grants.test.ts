@@ -8,10 +8,10 @@ import { add, bound, finish, get, prepare, remove, set, ShardBench } from "./tra
 const dayMs = 86_400_000;
 const together = { type: "transaction", watches: [], conditions: [], atomicity: "all" } as const;
 
-/** Returns what is left of each grant of `c`, by id. */
+/** Returns what is left or held of each grant of `c`, by id. */
 function left(bench: Bench): Record<string, Plain> {
   const grants = bench.read({ type: "info", database: 0, key: bytes("c") })?.at(-1) as string[][];
-  return Object.fromEntries(grants.map(([id, , rest]) => [id as string, rest as string]));
+  return Object.fromEntries(grants.map(([id, , rest, , , , held]) => [id as string, `${Number(rest) + Number(held)}`]));
 }
 
 /** At time 1,000: 100 that end at 2,000, and 100 that never end. */
@@ -40,11 +40,11 @@ test("a grant first pays off a negative value", () => {
   expect(bench.get("c")).toBe("0");
 });
 
-test("an id grants once for thirty days, also after DEL and a restart", () => {
+test("an id grants once until 180 days after its end, also after DEL and a restart", () => {
   const first = withCredit();
   first.run(remove("c"));
   const bench = first.restored();
-  bench.tick(30 * dayMs - 1);
+  bench.tick(180 * dayMs - 1);
   expect(bench.run(grant("c", "g", 100, 2_000))).toEqual(["0", "0"]);
   expect(bench.run(grant("c", "g", 99, null))).toBe("IDEMPOTENCY_MISMATCH");
   expect(bench.run(grant("d", "g", 99, null))).toEqual(["1", "99"]);
@@ -202,7 +202,7 @@ test("work on a long list of grants costs steps", () => {
   for (let number = 0; number < 20; number++) bench.run(hold(`h${number}`, 9_000, { c: -10 }));
   bench.tick(1_000);
   const kinds: ((number: number) => Operation)[] = [
-    (number) => grant("c", `x${number}`, 1, null),
+    (number) => grant("c", `g${number}`, 1, null),
     (number) => ({ type: "extend", database: 0, key: bytes(`h${number}`), lifetimeMs: 20_000 }),
     (number) => settle(`h${number}`),
     (number) => release(`h${number}`),
@@ -216,14 +216,6 @@ test("work on a long list of grants costs steps", () => {
   bench.run(add("c", 20));
   const jobs = Array.from({ length: 20 }, (_, at) => [hold(`x${at}`, 9_000, { c: -1 }), settle(`x${at}`)]);
   expect(bench.run({ ...together, operations: jobs.flat() }), "later holds cost nothing").toHaveLength(40);
-});
-
-test("after a new billing day, a refusal still names the end of the present window", () => {
-  const bench = new ShardBench();
-  for (const each of [windowRule("q", 7 * dayMs, { maximum: 1 }), add("q", 1)]) bench.run(each);
-  bench.run({ type: "setKeyRule", database: 0, key: bytes("q"), change: { fromDay: 3 } });
-  bench.run(add("q", 1));
-  expect(bench.machine.run.detail).toMatchObject({ windowEndMs: 7 * dayMs });
 });
 
 /** Gives `c` 200 grants that end at 2,000. */

@@ -1,5 +1,4 @@
 /** Windows: quotas that begin anew at midnight, on the 17th, every 90 seconds. */
-import type { KeyRuleChange } from "@quipu/tables/rules/key-rule";
 import fc from "fast-check";
 import { type Expected, Model, replyText } from "@quipu/state/testing";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
@@ -24,6 +23,7 @@ import {
 import { settle as settleHold } from "./support/hold-commands.ts";
 import { compare, shown, stamped, withoutPositions } from "./support/views.ts";
 import { add, set, ShardBench } from "./transactions/shard-bench.ts";
+import { periodOf } from "./support/book-operations.ts";
 
 const hourMs = 3_600_000;
 const dayMs = 24 * hourMs;
@@ -146,48 +146,6 @@ const adopt = (version: number, prefix: string, rule: Omit<Rule, "database" | "p
   list: { version, rules: [{ database: 0, prefix: bytes(prefix), ...rule }] },
 });
 
-const keyRule = (key: string, change: KeyRuleChange): Operation => ({
-  type: "setKeyRule",
-  database: 0,
-  key: bytes(key),
-  change,
-});
-
-describe("a key with a first day of its own", () => {
-  const week = { window: { unit: "day", count: 7, anchorMs: 0, ...utc }, maximum: 100 } as const;
-
-  test("has its limit and its windows after each end, and after a restart", () => {
-    let bench = new ShardBench();
-    bench.run(adopt(1, "api:", week));
-    expect(bench.run(keyRule("api:1", { maximum: 2, fromDay: 3 }))).toEqual([null, "2", "0", `${3 * dayMs}`]);
-    for (const days of [3, 7, 7]) {
-      expect([3, 2].map((delta) => bench.run(add("api:1", delta)))).toEqual(["OUT_OF_BOUNDS", "2"]);
-      bench.tick((days - 1) * dayMs);
-      expect(bench.run(add("api:1", 1))).toBe("OUT_OF_BOUNDS");
-      bench = bench.restored();
-      bench.tick(dayMs);
-    }
-  });
-
-  test("ends its present window as before, also while the windows of the prefix are not settled", () => {
-    const first = new ShardBench();
-    first.run(add("api:1", 5));
-    first.run(adopt(1, "api:", week));
-    expect(first.run(keyRule("api:1", { fromDay: 3 }))).toEqual([null, "100", "5", `${7 * dayMs}`]);
-    for (const bench of [first, first.restored()]) {
-      bench.tick(6 * dayMs);
-      expect(bench.run(add("api:1", 1))).toBe("6");
-      bench.tick(dayMs);
-      expect(bench.run(add("api:1", 1))).toBe("1");
-      expect(bench.run(keyRule("api:1", {}))).toEqual([null, "100", "1", `${10 * dayMs}`]);
-    }
-  });
-
-  test("keeps the zone and the time of day of its prefix", () => {
-    const times = new WindowTimes({ unit: "month", count: 1, anchorMs: local("2026-01-01T06:00"), ...berlin });
-    expect(times.from(dayNumber(2027, 0, 31)).at(time("2026-06-10T00:00Z")).endMs).toBe(time("2026-06-30T04:00Z"));
-  });
-});
 
 describe("a change of windows neither skips a reset nor gives the limit twice", () => {
   const zoned = (unit: "day" | "month", hours: number, anchorMs = 0): Window => {
@@ -264,15 +222,6 @@ describe("a change of windows neither skips a reset nor gives the limit twice", 
     const deleted = rulesInForce(old, none, time("2027-01-20T00:00Z"));
     expect([deleted.list.rules.length, deleted.hasWindows]).toEqual([1, false]);
     expect(rulesInForce(deleted, none, time("2027-02-20T00:00Z")).list.rules).toEqual([]);
-  });
-
-  test("for a key with a billing day", () => {
-    const bench = new ShardBench();
-    change(bench, "01-02T00", { "use:": month });
-    bench.run(keyRule("use:old", { fromDay: 16 }));
-    bench.run(add("use:old", 100));
-    change(bench, "01-16T18", { "use:": tokyo });
-    expect(resets(bench, "use:old")).toBe("01-17T00 02-16T15");
   });
 
   test("if a rule is deleted, and that of a shorter prefix takes over", () => {
@@ -453,7 +402,11 @@ test("replies and reads are the model's, whenever a node gives older counters th
     { weight: 12, arbitrary: tameCommand.filter((one) => !/"(adoptRules|version|versionOf)"/.test(shown(one))) },
     {
       weight: 2,
-      arbitrary: fc.tuple(fc.constantFrom("a", "b"), fc.nat(6)).map(([key, fromDay]) => keyRule(key, { fromDay })),
+      arbitrary: fc.tuple(fc.constantFrom(7, 30), fc.nat(6), fc.boolean()).map(([count, anchorMs, isNew]): Command => {
+        const customer = { database: 0, key: bytes("{a}") };
+        if (isNew) return { type: "newPeriod", ...customer, id: bytes(`${anchorMs}`) };
+        return { type: "setPeriod", ...customer, period: periodOf(count, anchorMs) };
+      }),
     },
     { weight: 1, arbitrary: list.map((drawn): Command => ({ type: "adoptRules", database: null, list: drawn })) },
   );

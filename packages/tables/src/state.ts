@@ -16,9 +16,11 @@ import type { Resumed } from "./common/resumed.ts";
 import type { ShortageEnds } from "./common/shortage.ts";
 import type { SplitCommand } from "./common/split-command.ts";
 import type { EntryCursor } from "./common/store-entry.ts";
+import type { Grant } from "./counters/grant-list.ts";
 import { KeyStore } from "./counters/key-store.ts";
 import type { PastBooking } from "./holds/hold.ts";
 import { HoldStore } from "./holds/hold-store.ts";
+import { receiptEndMs, receiptName } from "./holds/receipt.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
 import { LockStore } from "./locks/lock-store.ts";
 import { MergeTable } from "./merge/merge-table.ts";
@@ -149,6 +151,7 @@ export class State implements EndContext, Meta {
     this.holds = store(
       new HoldStore(this.counters, { seed, shard: this, retentionMs: limits.holdRetentionMs }, writer, this.sum),
     );
+    this.counters.grants.file = (counter, grant) => this.#fileGrant(counter, grant);
     this.journal = new UndoJournal(this.counters, this.holds, this.context.publications);
     const answer = (resumed: Resumed): void => void this.waitQueue.ended.push(resumed);
     this.locks = store(new LockStore({ limits, failpoint, answer }, writer, this.sum));
@@ -167,6 +170,14 @@ export class State implements EndContext, Meta {
       // After the holds, whose ends free what they have kept of ended grants.
       { expiry: this.counters.grants.expiry, table: this.counters.grants },
     ];
+  }
+
+  /** Replaces the receipt of a grant that leaves the list of its counter. */
+  #fileGrant(counter: number, { id, user, endsAtMs, amount, expired, revoked, revocation }: Grant): void {
+    const { counters } = this;
+    const name = { database: counters.database(counter), key: receiptName("grant", counters.key(counter), id) };
+    const receipt = { amount, expired, revoked, revocation, mark: counters.heldMark(counter) };
+    this.holds.putReceipt(name, receipt, user, receiptEndMs(this.logTimeMs, endsAtMs));
   }
 
   /** The time that scripts see, and with which new expiries are compared. */

@@ -6,8 +6,6 @@ import { measuredMachine, usedBytes } from "./open-holds.ts";
 
 const customers = 1_000_000;
 const perRecord = 10_000;
-/** 2027-01-01. */
-const firstDay = 20_819;
 
 export function benchmarkBudgetsMemory(): void {
   print(`\n### A limit for each customer\n\n${customers.toLocaleString("en")} rules with MAX and FROM:`);
@@ -28,7 +26,7 @@ function measure(keyOf: (number: number) => Uint8Array): void {
   forAll(add);
   const [plainNs, before] = [forAll(add), usedBytes()];
   const setNs = forAll((number) => {
-    const change = { maximum: 500_000_000 + number, fromDay: firstDay + (number % 365) };
+    const change = { maximum: 500_000_000 + number };
     return { type: "setKeyRule", database: 0, key: keyOf(number), change };
   });
   forAll(add);

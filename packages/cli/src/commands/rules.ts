@@ -41,7 +41,7 @@ Examples:
   quipu rules apply rules.yaml --dry-run         # shows what would change
   quipu rules apply rules.yaml --prune stock:    # deletes rules for stock: that are not in the file
   quipu rules list
-  quipu rules set api:42 --max 500 --from 2027-01-17    # for this one key
+  quipu rules set api:42 --max 500  # for this one key
   quipu rules keys api:`,
     )
     .addCommand(applyCommand())
@@ -100,16 +100,14 @@ function setCommand(): Command {
     .option("--max <NUMBER>", "highest value")
     .option("--warn-below <LIMIT>", "warn below this number, or this part of the maximum such as 10%")
     .option("--warn-above <LIMIT>", "warn above this")
-    .option("--from <DAY>", "a day on which a window begins, such as 2027-01-17; the present window ends as before")
     .addHelpText("after", '\n"rule" leaves a property to the prefix again; "none" switches a bound or a warning off.')
     .action(async (key: string, options: CommonOptions & Omit<KeyRuleDocument, "key">) => {
-      const { endpoint, output, database, min, max, warnBelow, warnAbove, from } = options;
+      const { endpoint, output, database, min, max, warnBelow, warnAbove } = options;
       const now = await askNode<Bounds>(endpoint, "PATCH", pathOf(key, database), {
         min,
         max,
         warnBelow,
         warnAbove,
-        from,
       });
       const end = now.windowEndsAtMs === null ? "" : ` until ${new Date(Number(now.windowEndsAtMs)).toISOString()}`;
       printResult(output, now, () => `min: ${now.min ?? "none"}, max: ${now.max ?? "none"}, value: ${now.value}${end}`);

@@ -13,6 +13,7 @@ import {
 import {
   collectionTexts,
   fieldsText,
+  bookLimits,
   grantLimits,
   type OutcomeValue,
   resourceBits,
@@ -130,6 +131,14 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.id)} holds nothing of ${shown(detail.key)} any more, which was deleted or has expired; ${code === "GONE" ? "nothing was booked. Settle it without this counter, or release it" : "release it, and use a new id"}`;
     case "oppositeSign":
       return `the hold has ${detail.held} of ${shown(detail.key)}, so settle it with a ${detail.held < 0 ? "negative" : "positive"} amount or 0; nothing was booked`;
+    case "lowerTotal":
+      return `the hold has booked ${detail.booked} of ${shown(detail.key)} already, so its last total cannot be less; nothing was booked`;
+    case "unheldCounter":
+      return `${shown(detail.id)} holds nothing of ${shown(detail.key)}; only its last settlement may name other counters`;
+    case "overgrown":
+      return `${shown(detail.id)} has grown in too many windows of ${shown(detail.key)}; settle a part first`;
+    case "customer":
+      return customerText(detail);
     case "grant":
       return grantText(detail);
     case "usedGrant":
@@ -152,12 +161,23 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
 function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "grant" }>): string {
   return {
     ended: `the grant for ${shown(key)} has ended already; give its end as a date, or as Unix time in milliseconds`,
-    tooLong: `a grant for ${shown(key)} lasts at most ten years; leave out the end for credit that never expires`,
+    startsLate: `the grant for ${shown(key)} would not start before its end; nothing was granted`,
+    tooLong: `a grant for ${shown(key)} starts and ends within ten years; leave out the end for credit that never expires`,
     rule: `${shown(key)} takes no grants, because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
     expires: `${shown(key)} expires, and the credit would go with it; call PERSIST first`,
     tooMany: `${shown(key)} has ${grantLimits.perCounterMax} grants already; wait until one is used up or has ended`,
     tooMuch: `the grants of ${shown(key)} may have at most ${Number.MAX_SAFE_INTEGER} left together`,
     rename: `${shown(key)} has grants, so it cannot be renamed or replaced`,
+  }[problem];
+}
+
+function customerText({ key, problem }: Extract<ErrorDetail, { readonly type: "customer" }>): string {
+  return {
+    noWindows: `no key of ${shown(key)} has windows; give its prefix a rule first, as in Q.RULE SET use: EVERY month`,
+    tooShort: `with so short a period, a key of ${shown(key)} would keep more than ${bookLimits.keepMax} windows; give its prefix a shorter EVERY, or a lower KEEP`,
+    tooManyWindows: `${shown(key)} has too many closed windows; end its old holds, or wait until some windows are dropped`,
+    onlyUp: `the rule of ${shown(key)} lets it only grow, so nothing was changed; name a customer whose prefix leaves it out`,
+    busy: `a transaction over shards is changing a key of ${shown(key)}; nothing was changed, retry`,
   }[problem];
 }
 

@@ -1,4 +1,4 @@
-/** /v1/key-rules: the rules for single keys, such as the limit and the billing day of a customer. */
+/** /v1/key-rules: the rules for single keys, such as the limit of a customer. */
 import { exactText } from "@quipu/protocol";
 import { databaseQuery, int64Text, keyParameters, type Route, route } from "./route.ts";
 import { errorOf, fieldsOf, integerText } from "../common/outcome-values.ts";
@@ -9,7 +9,7 @@ import { ownRuleLines } from "../resp/commands/rules.ts";
 import { counterName, planCommand } from "./counter-commands.ts";
 import { changeRoute, listQuery, positionText, scanKeys, shard } from "./counters.ts";
 
-const keywords = { min: "MIN", max: "MAX", warnBelow: "WARN BELOW", warnAbove: "WARN ABOVE", from: "FROM" } as const;
+const keywords = { min: "MIN", max: "MAX", warnBelow: "WARN BELOW", warnAbove: "WARN ABOVE" } as const;
 const names = Object.keys(keywords) as (keyof typeof keywords)[];
 
 const property = (description: string, example: string): z.ZodOptional<z.ZodNullable<z.ZodString>> =>
@@ -25,7 +25,6 @@ const properties = {
   max: property("The highest value; null: none", "500"),
   warnBelow: property("Warn below this integer, or this part of the maximum; null: never", "10%"),
   warnAbove: property("Warn above this; null: never", "90%"),
-  from: property("A day on which a window begins; it takes effect when the present window ends", "2027-01-17"),
 };
 
 const changeBody = z

@@ -1,16 +1,18 @@
 /** Parses and formats the properties of a rule, as `Q.RULE SET` takes them and `Q.RULE LIST` shows them. */
 import { type Int64, int64Format } from "@quipu/core";
 import {
+  bookLimits,
   isWarningLevel,
   type KeyRuleChange,
+  type Period,
   retentionMsMax,
   type RuleProperties,
   type WarningLevel,
   type Window,
-  type ZoneOffset,
 } from "@quipu/state";
 import { type CommandArguments, int64At, keywordAt, Refusal, requireOptionValue, textAt } from "@quipu/state/redis";
 import { formatDuration, isBeyondMonth, parseDuration } from "./durations.ts";
+import { isZone, rulesOfZone, zoneOffsets } from "./zones.ts";
 
 const warningSyntax = "[WARN BELOW|ABOVE limit|percent%|NONE]";
 
@@ -52,7 +54,7 @@ function wordsOfWarnings(properties: RuleProperties): readonly string[] {
   });
 }
 
-export const rulePropertySyntax: string = `[MIN minimum] [MAX maximum] [EVERY window [ZONE zone] [FROM date]] ${warningSyntax} [ONLYUP [NONE]] [OVERDRAFT [NONE]] [RETENTION duration] [REFUSALS duration]`;
+export const rulePropertySyntax: string = `[MIN minimum] [MAX maximum] [EVERY window [ZONE zone] [FROM date]] [KEEP periods] ${warningSyntax} [ONLYUP [NONE]] [OVERDRAFT [NONE]] [RETENTION duration] [REFUSALS duration]`;
 
 export interface RuleWords {
   readonly properties: RuleProperties;
@@ -93,6 +95,7 @@ const words: Readonly<Record<string, Word>> = {
   MAX: { name: "maximum", ...bound },
   ONLYUP: { name: "onlyUp" },
   OVERDRAFT: { name: "overdraft" },
+  KEEP: { name: "keep", read: periodsAt, show: int64Format },
   RETENTION: { name: "retentionMs", ...duration(retentionMsMin) },
   REFUSALS: { name: "refusalRetentionMs", ...duration(refusalRetentionMsMin) },
 };
@@ -145,7 +148,7 @@ export function sayingNothing(syntax: string): Refusal {
   return new Refusal(`ERR the rule says nothing; name what it sets: ${syntax}`);
 }
 
-export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] ${warningSyntax} [FROM day]`;
+export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] ${warningSyntax}`;
 
 /** Parses a change of the rule for one key, from index `from` on. `RULE` leaves a property to the prefixes again. */
 export function readKeyRuleWords(args: CommandArguments, from: number): KeyRuleChange {
@@ -165,11 +168,14 @@ function keyPropertyAt(
   index: number,
 ): { readonly given: KeyRuleChange; readonly next: number } {
   const keyword = keywordAt(args, index);
-  if (!["MIN", "MAX", "WARN", "FROM"].includes(keyword)) {
+  if (["EVERY", "ZONE", "FROM"].includes(keyword))
+    throw new Refusal(
+      "ERR a billing period belongs to a customer, as in: Q.PERIOD use:{acme} EVERY month FROM 2027-01-17",
+    );
+  if (!["MIN", "MAX", "WARN"].includes(keyword)) {
     throw new Refusal(`ERR ${keyword} is not a property of the rule for one key; expected ${keyRuleSyntax}`);
   }
   const [word, next] = [keywordAt(args, requireOptionValue(args, index)), index + 2];
-  if (keyword === "FROM") return { given: { fromDay: word === "RULE" ? "rule" : dayAt(args, index + 1) }, next };
   if (keyword === "WARN") {
     const end = ends.find(([each]) => each === word);
     const isReset = end !== undefined && keywordAt(args, requireOptionValue(args, index + 1)) === "RULE";
@@ -179,16 +185,23 @@ function keyPropertyAt(
   return { given: keyword === "MIN" ? { minimum: value } : { maximum: value }, next };
 }
 
-function dayAt(args: CommandArguments, index: number): number {
-  const text = textAt(args, index);
-  const ms = parseDate(`${text}T00:00`);
-  if (ms !== undefined && ms >= 0) return ms / dayMs;
-  throw new Refusal(`ERR FROM takes a day from 1970 on, such as 2027-01-17, or RULE, and not ${text}`);
+function periodsAt(args: CommandArguments, index: number): number {
+  const refusal = `ERR KEEP takes a number of periods from 1 to ${bookLimits.keepMax}, or NONE, and not ${textAt(args, index)}`;
+  const periods = Number(int64At(args, index, refusal));
+  if (periods < 1 || periods > bookLimits.keepMax) throw new Refusal(refusal);
+  return periods;
 }
 
-/** Formats a day that is counted from 1970-01-01. */
-export function dayText(day: number): string {
-  return new Date(day * dayMs).toISOString().slice(0, 10);
+/** Parses `EVERY window [ZONE zone] [FROM date]`, from index `from` to the end. The result does not depend on the time. */
+export function readPeriodWords(args: CommandArguments, from: number): Period {
+  const { words: given, next } = keywordAt(args, from) === "EVERY" ? windowAt(args, from) : { words: null, next: from };
+  if (given === null || next < args.length) throw new Refusal("ERR expected EVERY window [ZONE zone] [FROM date]");
+  const parsed = parseWords(given);
+  if (typeof parsed === "string") throw new Refusal(`ERR ${parsed}`);
+  const { length, zone, localMs } = parsed;
+  if (length.unit !== "ms") return { ...length, anchorMs: localMs, zone, zoneRules: rulesOfZone(zone) };
+  const { anchorMs, offsets } = fixedWindow(parsed, localMs);
+  return { ...length, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
 }
 
 /** Parses `EVERY window [ZONE zone] [FROM date]` at `index`. `next` is the index after it. */
@@ -281,42 +294,52 @@ const named: Readonly<Record<string, Length>> = {
   day: { unit: "day", count: 1 },
   week: { unit: "day", count: 7 },
   month: { unit: "month", count: 1 },
+  quarter: { unit: "month", count: 3 },
   year: { unit: "month", count: 12 },
 };
 
 /** Weeks begin on Monday. */
 const firstMondayMs = 4 * dayMs;
 
-/** Returns the window, or an error text. */
-export function parseWindow({ every, zone = "UTC", from }: WindowWords, nowMs: number): Window | string {
+interface ParsedWords {
+  readonly length: Length;
+  readonly zone: string;
+  /** The start of one window in local time, written as if it were UTC. */
+  readonly localMs: number;
+}
+
+function parseWords({ every, zone = "UTC", from }: WindowWords): ParsedWords | string {
   const length = lengthOf(every.toLowerCase());
   if (length === undefined) {
-    return `${every} is not a window; use minute, hour, day, week, month, year, or a duration from 1s to 366d such as 90s`;
+    return `${every} is not a window; use minute, hour, day, week, month, quarter, year, or a duration from 1s to 366d such as 90s`;
   }
   if (!isZone(zone)) return `${zone} is not a time zone; write it like Europe/Berlin`;
   const localMs =
     from === undefined ? (length.count === 7 && length.unit === "day" ? firstMondayMs : 0) : parseDate(from);
   if (localMs === undefined) return `${from} is not a date; write it like 2027-01-17 or 2027-01-17T06:00`;
-  const knownUntilMs = nowMs + knownAheadMs;
-  if (length.unit !== "ms") {
-    return {
-      ...length,
-      anchorMs: localMs,
-      zone,
-      offsets: zoneOffsets(zone, nowMs - knownBehindMs, knownUntilMs),
-      knownUntilMs,
-    };
-  }
-  // Windows of a fixed length are aligned with the zone's clock once, and ignore later changes of its offset.
-  const at = from === undefined ? nowMs : localMs;
-  const offsetMs = zoneOffsets(zone, at, at)[0]?.offsetMs ?? 0;
+  return { length, zone, localMs };
+}
+
+/** Returns the window, or an error text. */
+export function parseWindow(given: WindowWords, nowMs: number): Window | string {
+  const parsed = parseWords(given);
+  if (typeof parsed === "string") return parsed;
+  const [{ length, zone, localMs }, knownUntilMs] = [parsed, nowMs + knownAheadMs];
+  if (length.unit === "ms") return fixedWindow(parsed, given.from === undefined ? nowMs : localMs);
   return {
     ...length,
-    anchorMs: localMs - offsetMs,
+    anchorMs: localMs,
     zone,
-    offsets: [{ fromMs: 0, offsetMs }],
-    knownUntilMs: Number.MAX_SAFE_INTEGER,
+    offsets: zoneOffsets(zone, nowMs - knownBehindMs, knownUntilMs),
+    knownUntilMs,
   };
+}
+
+/** Windows of a fixed length are aligned with the zone's clock once, at `atMs`, and ignore later changes of its offset. */
+function fixedWindow({ length, zone, localMs }: ParsedWords, atMs: number): Window {
+  const offsetMs = zoneOffsets(zone, atMs, atMs)[0]?.offsetMs ?? 0;
+  const offsets = [{ fromMs: 0, offsetMs }];
+  return { ...length, anchorMs: localMs - offsetMs, zone, offsets, knownUntilMs: Number.MAX_SAFE_INTEGER };
 }
 
 function lengthOf(every: string): Length | undefined {
@@ -353,60 +376,4 @@ export function renewedWindow(window: Window, nowMs: number): Window | undefined
   if (window.knownUntilMs > nowMs + knownAheadMs / 2) return undefined;
   const knownUntilMs = nowMs + knownAheadMs;
   return { ...window, offsets: zoneOffsets(window.zone, nowMs - knownBehindMs, knownUntilMs), knownUntilMs };
-}
-
-// Reads the offsets of time zones from the tables of Node.js. Rules store the result, so that all replicas use the same
-// offsets.
-
-/** The interval at which offsets are sampled. Some zones change their offset for only a month. */
-const stepMs = 7 * dayMs;
-
-function isZone(zone: string): boolean {
-  try {
-    return new Intl.DateTimeFormat("en", { timeZone: zone }).resolvedOptions().timeZone !== "";
-  } catch {
-    return false;
-  }
-}
-
-/** Returns all offsets of the zone between the two times. The first one applies from `fromMs`. */
-function zoneOffsets(zone: string, fromMs: number, untilMs: number): readonly ZoneOffset[] {
-  const offsetAt = offsetsOf(zone);
-  const offsets: ZoneOffset[] = [{ fromMs, offsetMs: offsetAt(fromMs) }];
-  for (let timeMs = fromMs; timeMs < untilMs; timeMs += stepMs) {
-    const offsetMs = offsetAt(timeMs + stepMs);
-    if (offsetMs !== offsets.at(-1)?.offsetMs)
-      offsets.push({ fromMs: changeIn(offsetAt, timeMs, timeMs + stepMs), offsetMs });
-  }
-  return offsets;
-}
-
-/** Finds, by binary search, the first second at which the offset is that of `toMs`. */
-function changeIn(offsetAt: (timeMs: number) => number, fromMs: number, toMs: number): number {
-  const offsetMs = offsetAt(toMs);
-  let [before, after] = [Math.floor(fromMs / 1_000), Math.ceil(toMs / 1_000)];
-  while (after - before > 1) {
-    const middle = Math.floor((before + after) / 2);
-    if (offsetAt(middle * 1_000) === offsetMs) after = middle;
-    else before = middle;
-  }
-  return after * 1_000;
-}
-
-function offsetsOf(zone: string): (timeMs: number) => number {
-  const format = new Intl.DateTimeFormat("en-US", {
-    timeZone: zone,
-    hourCycle: "h23",
-    year: "numeric",
-    month: "numeric",
-    day: "numeric",
-    hour: "numeric",
-    minute: "numeric",
-    second: "numeric",
-  });
-  return (timeMs) => {
-    const parts = Object.fromEntries(format.formatToParts(timeMs).map(({ type, value }) => [type, Number(value)]));
-    const { year = 0, month = 1, day = 1, hour = 0, minute = 0, second = 0 } = parts;
-    return Date.UTC(year, month - 1, day, hour, minute, second) - Math.floor(timeMs / 1_000) * 1_000;
-  };
 }

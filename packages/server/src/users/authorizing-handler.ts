@@ -17,6 +17,7 @@ import {
   firstFieldDatabase,
   idOfPart,
   isEmptyRule,
+  isOnCustomer,
   isRead,
   isSlotChange,
   isStep,
@@ -24,6 +25,7 @@ import {
   type Operation,
   operationsOf,
   ownedId,
+  prefixOfCustomer,
 } from "@quipu/state";
 import type { User } from "./rights.ts";
 
@@ -55,6 +57,7 @@ function refuse(caller: Caller, tag: number, error: QuipuError): void {
 
 /** True if the operation needs the right to set the rule of its key, instead of the right to write. */
 export function changesRule(operation: Operation): boolean {
+  if (isOnCustomer(operation)) return !isRead(operation);
   return operation.type === "deleteKeyRule" || (operation.type === "setKeyRule" && !isEmptyRule(operation.change));
 }
 
@@ -80,14 +83,22 @@ function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler 
   return owner === undefined ? handler : new OwnerHandler(handler, owner);
 }
 
-function needsOwner({ type }: Operation): boolean {
-  return type === "loadScript" || type === "hold" || type === "grant";
+/** True if the operation leaves an id, which counts toward the limits of its user. */
+function leavesId(
+  operation: Operation,
+): operation is Extract<Operation, { type: "hold" | "grant" | "revoke" | "newPeriod" }> {
+  const { type } = operation;
+  return type === "hold" || type === "grant" || type === "revoke" || type === "newPeriod";
+}
+
+function needsOwner(operation: Operation): boolean {
+  return operation.type === "loadScript" || leavesId(operation);
 }
 
 /** Names the user in an operation that may store something toward its limits. */
 function withOwner(operation: Operation, owner: string): Operation {
   if (operation.type === "loadScript") return { ...operation, owner };
-  return operation.type === "hold" || operation.type === "grant" ? { ...operation, user: owner } : operation;
+  return leavesId(operation) ? { ...operation, user: owner } : operation;
 }
 
 class OwnerHandler extends DelegatingHandler {
@@ -265,6 +276,7 @@ class AuthorizingHandler extends DelegatingHandler {
 function mayRun(user: User, operation: Operation): boolean {
   if (bringsScript(operation)) return user.isWriter;
   if (operation.type === "holdInfo") return user.mayRead(idOfPart(operation.key) ?? operation.key);
+  if (isOnCustomer(operation)) return forbiddenKeyOf(user, operation) === undefined;
   const need = needOf(operation);
   let isAllowed = true;
   const isOnKeys = eachKey(operation, (database, name) => {
@@ -282,6 +294,8 @@ function mayRun(user: User, operation: Operation): boolean {
 interface ForbiddenKey {
   readonly need: "read" | "change" | "publish on" | "change the rule of";
   readonly key: Uint8Array;
+  /** True if `key` is the name of a customer. */
+  readonly isCustomer?: true;
 }
 
 function needOf(operation: Operation): ForbiddenKey["need"] {
@@ -297,6 +311,12 @@ function hasRight(user: User, need: ForbiddenKey["need"], key: Uint8Array): bool
 
 function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefined {
   const need = needOf(operation);
+  if (isOnCustomer(operation) && "key" in operation) {
+    // Anything may stand between the prefix and the tag, so the right to one key is not enough.
+    const [{ key }, needs] = [operation, operation.type === "erase" ? ([need, "change"] as const) : [need]];
+    const missing = needs.find((each) => !hasRight(user, each, prefixOfCustomer(key)));
+    return missing && { need: missing, key, isCustomer: true };
+  }
   let first: ForbiddenKey | undefined;
   eachKey(operation, (database, name) => {
     const key = clientKeyOf(database, name);
@@ -306,6 +326,11 @@ function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefi
 }
 
 function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): string {
+  if (forbidden?.isCustomer === true) {
+    const [{ need, key }, prefix] = [forbidden, keyText(prefixOfCustomer(forbidden.key))];
+    const keys = prefix === "" ? "all keys" : `all keys that begin with ${prefix}`;
+    return `user ${name} may not ${need} ${keys}, which the customer ${keyText(key)} needs; name a customer with a prefix of its own`;
+  }
   const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;
   return `user ${name} may not ${what}`;
 }

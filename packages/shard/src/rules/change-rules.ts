@@ -93,7 +93,13 @@ function refuseUnusable(list: RuleList): void {
   if (list.rules.length > rulesMax) {
     throw new QuipuError("OVERLOADED", `there are ${rulesMax} rules, the maximum; combine some under a shorter prefix`);
   }
-  const { problem } = new RuleSet(list);
+  const set = new RuleSet(list);
+  const idle = list.rules.find(({ database, prefix, keep }) => keep && set.ruleFor(database, prefix).window === null);
+  if (idle !== undefined) {
+    const text = `keys that begin with ${decodeUtf8(idle.prefix)} would have KEEP, but no windows to keep; add EVERY, or say KEEP NONE`;
+    throw new QuipuError("INVALID_ARGUMENT", text);
+  }
+  const { problem } = set;
   if (problem === undefined) return;
   const prefix = decodeUtf8(problem.prefix);
   throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that begin with ${prefix}`);

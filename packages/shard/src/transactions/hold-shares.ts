@@ -144,6 +144,14 @@ export function shareSettle(operation: Variant<"settle">, known: KnownHold | nul
     };
   });
   const others = (placed ?? []).filter(({ name }) => !held.has(name));
+  const [primary, ...ofParts] = settles;
+  if (operation.step !== undefined && others[0] !== undefined && primary?.type === "settle") {
+    const reads = others.map(({ amount }) => ({ type: "typeOf", database, key: amount.key }) as const);
+    return {
+      operations: [{ ...primary, unheld: others[0].amount.key }, ...ofParts, ...reads],
+      reply: { type: "settle" },
+    };
+  }
   return {
     operations: [...settles, ...others.map(({ amount }) => ({ type: "book", database, ...amount }) as const)],
     reply: { type: "settle" },

@@ -41,7 +41,7 @@ export class RuleWorkload {
       return {
         type: "setKeyRule",
         ...on,
-        change: { maximum: random.below(2 * quota), fromDay: 20_000 + random.below(7) },
+        change: { maximum: random.below(2 * quota) },
       };
     }
     if (kind > 3) return { type: "add", ...on, delta: 1 + random.below(3) };

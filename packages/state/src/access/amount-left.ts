@@ -22,9 +22,8 @@ export interface Balance {
 }
 
 /** Returns the balance of a live key. A value that is not an integer counts as 0. */
-export function balanceOf(state: State, id: number): Balance {
+export function balanceOf(state: State, id: number, value: Int64 | Uint8Array = valueForRead(state, id)): Balance {
   const { counters } = state;
-  const value = valueForRead(state, id);
   const { minimum, maximum, namesMaximum } = counters.ruleOf(id);
   return {
     value: typeof value === "object" ? 0 : value,
@@ -41,7 +40,8 @@ export function balanceOf(state: State, id: number): Balance {
 /** Returns the balance of a counter that does not exist. Holds may have reserved under its name. */
 export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs: number = state.logTimeMs): Balance {
   const { counters } = state;
-  const { minimum, maximum, namesMaximum, times } = counters.rules.find(database, key);
+  const { minimum, maximum, namesMaximum } = counters.rules.find(database, key);
+  const times = counters.periods.timesFor(database, key);
   const id = counters.lookup(database, key, 0, key.length);
   const { amounts } = counters.heldNames;
   return {

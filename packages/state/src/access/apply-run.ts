@@ -7,6 +7,7 @@ import { databaseCount } from "@quipu/tables/common/codec-fields";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import {
   clientDatabaseOf,
+  clientKeyOf,
   firstFieldDatabase,
   hashKeyEnd,
   hashKeyStart,
@@ -14,7 +15,7 @@ import {
 } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { RunOutcome } from "@quipu/tables/common/outcome";
-import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
+import { type EffectiveRule, keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
 import { isOutside } from "./bounds.ts";
@@ -60,6 +61,7 @@ export function applyRun(
     run.detail = timeInDoubt.detail;
     return refuse(run, timeInDoubt.code);
   }
+  if (database >= firstFieldDatabase && isOfKeptHash(state, database, bytes, start, end)) return refuse(run, "KEPT");
   const found = counters.lookup(database, bytes, start, end, hash);
   const isPresent = found >= 0 && counters.isPresent(found);
   if (isPresent && !counters.isInteger(found)) return refuseValue(state, run, found);
@@ -103,6 +105,14 @@ function mayCreate(state: State, database: number, bytes: Uint8Array, start: num
   if (!mayHaveField(state, database, bytes, start, end)) return false;
   state.counters.lookup(database, bytes, start, end);
   return true;
+}
+
+/** True for a field whose hash is under KEEP, and has no other type. A window has one number, so fields cannot be kept. */
+function isOfKeptHash(state: State, database: number, bytes: Uint8Array, start: number, end: number): boolean {
+  const { rules } = state.counters;
+  if (!rules.hasKeep) return false;
+  const rule = rules.inherited(clientDatabaseOf(database), clientKeyOf(database, bytes, start, end));
+  return keepsWindows(rule) && mayHaveField(state, database, bytes, start, end);
 }
 
 /** Returns the rule of a key. `id` is the id of the key, live or not, or -1 if it has none. */

@@ -1,9 +1,11 @@
 /**
- * Handles counters whose grants are due, but have not been ended by a record yet. As with overdue keys, a write first
+ * Handles counters whose grants are due to start or end, before a record has done that. As with overdue keys, a write first
  * applies the ends, and a read shows what they will leave. So nobody spends credit after its end.
  */
-import type { Int64 } from "@quipu/core";
-import type { StoredGrants } from "@quipu/tables/common/counter-entry";
+import { type Int64, resultItems } from "@quipu/core";
+import { minimumEnd } from "@quipu/tables/common/counter-entry";
+import { array, bytes, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
+import { type Grant, isClosed, isWaiting, listGrants, spentOf } from "@quipu/tables/counters/grant-list";
 import type { State } from "@quipu/tables/state";
 
 /**
@@ -32,7 +34,35 @@ export function valueForRead(state: State, id: number): Int64 | Uint8Array {
 }
 
 /** Returns the grants that belong to {@link valueForRead}. */
-export function grantsForRead(state: State, id: number): StoredGrants | null {
-  const untilMs = state.hasOverdue ? dueUntilMs(state, id) : -1;
-  return untilMs < 0 ? state.counters.grants.get(id) : state.counters.grants.afterEnds(id, untilMs).grants;
+export function grantsForRead(state: State, id: number): readonly Grant[] {
+  const [{ grants }, untilMs] = [state.counters, state.hasOverdue ? dueUntilMs(state, id) : -1];
+  return untilMs < 0 ? listGrants(grants.get(id)) : grants.afterEnds(id, untilMs).grants;
+}
+
+/**
+ * Returns a `listedGrant` of `resultFields` for each grant of which something is left, in the order in which they are spent.
+ * No hold is tied to a grant, so what is held of each is what the open holds would spend of it now.
+ */
+export function describeGrants(state: State, id: number): readonly OutcomeValue[] {
+  let rest = -Number(state.counters.held.sum(id, minimumEnd));
+  const listed = grantsForRead(state, id).filter(({ left }) => left > 0);
+  return listed.map((grant) => {
+    const { amount, left, startsAtMs, endsAtMs, expired, revoked, revocation } = grant;
+    const held = isWaiting(grant) ? 0 : Math.max(0, Math.min(left, rest));
+    rest -= held;
+    const closed = revocation === "none" ? "expired" : "revoked";
+    const fields = {
+      id: bytes(grant.id.slice()),
+      state: textOutcome(isClosed(grant) ? closed : isWaiting(grant) ? "pending" : "active"),
+      startsAtMs: startsAtMs === 0 ? nil : integer(startsAtMs),
+      endsAtMs: endsAtMs === Infinity ? nil : integer(endsAtMs),
+      amount: integer(amount),
+      left: integer(left - held),
+      held: integer(held),
+      spent: integer(spentOf(grant)),
+      expired: integer(expired),
+      revoked: integer(revoked),
+    };
+    return array(resultItems("listedGrant", fields));
+  });
 }

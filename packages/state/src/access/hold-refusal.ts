@@ -19,7 +19,8 @@ export function refusalOfAmount(state: State, id: number, addition: Addition, co
 export function detailOfRefusal(state: State, id: number, addition: Addition): ErrorDetail {
   const { database, key, delta } = addition;
   const isPresent = id >= 0 && state.counters.isPresent(id);
-  const balance = isPresent ? balanceOf(state, id) : balanceOfMissing(state, addition);
+  // A settlement has given its amounts back for the moment, and may still spend what they keep of closed grants.
+  const balance = isPresent ? balanceOf(state, id, state.counters.value(id)) : balanceOfMissing(state, addition);
   const [minimum, maximum] = [balance.minimum ?? int64Min, balance.maximum ?? int64Max];
   // The first value of a counter may be too low although it is above 0.
   const isTooLow =

@@ -5,7 +5,6 @@
 import { type CounterContent, collectionValue } from "@quipu/tables/common/counter-entry";
 import { firstFieldDatabase, hashNameOf, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
-import { grantReceipt } from "@quipu/tables/holds/hold";
 import { keyOfReceipt } from "@quipu/tables/holds/receipt";
 import type { State } from "@quipu/tables/state";
 import type { EntryChange, HoldChange, KeyChanges, ReservedRoom } from "@quipu/tables/transactions/branch";
@@ -45,8 +44,8 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
     const image = holds.image(id);
     if (image === null) continue;
     const [database, name] = [holds.database(id), holds.name(id)];
-    if (holds.state(id) === grantReceipt) under({ database, key: keyOfReceipt(name) }).holds.push({ name, image });
-    else under({ database, key: name }).holds.push({ name: null, image });
+    const counter = keyOfReceipt(name);
+    under({ database, key: counter ?? name }).holds.push({ name: counter === undefined ? null : name, image });
   }
   return found;
 }

@@ -8,6 +8,7 @@ import { type CounterContent, maximumEnd, minimumEnd } from "@quipu/tables/commo
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName, Position } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
+import { storeGrants } from "@quipu/tables/counters/grant-list";
 import { type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
@@ -26,7 +27,7 @@ export const entrySteps = 40;
 export interface KeyImage {
   /** See {@link sizeOfKey}. Above {@link imagesBytesMax}, the image has no entries. */
   readonly bytes: number;
-  /** The key, its fields by name, and its own rule, as far as they exist. Versions are left out. */
+  /** The key, its fields by name, its own rule and its customer's period, as far as they exist. Versions are left out. */
   readonly entries: readonly EntryChange[];
   /** Amounts that reserve as much as all open holds on the key. Empty if it has none. */
   readonly held: readonly Int64[];
@@ -72,8 +73,8 @@ export function imageOf(state: State, name: KeyName): KeyImage {
   const rules = all.filter((rule) => rule.database === database && rule.prefix.every((byte, at) => key[at] === byte));
   const id = bytes > imagesBytesMax ? -1 : findForRead(state, database, key);
   const entries = id < 0 ? [] : entriesOf(state, id, bytes);
-  const ruleId = state.counters.keyRules.idOf(database, key);
-  if (ruleId >= 0) entries.push(entryOf(state, ruleId, null, -1));
+  for (const each of [state.counters.keyRules.idOf(database, key), state.counters.periods.idFor(database, key)])
+    if (each >= 0) entries.push(entryOf(state, each, null, -1));
   return { bytes, entries, held: heldOf(state, name), rules: { version, rules } };
 }
 
@@ -88,18 +89,16 @@ function entriesOf(state: State, id: number, bytes: number): EntryChange[] {
 
 function entryOf(state: State, id: number, heldMark: Position | null, expiresAtMs: number): EntryChange {
   const { counters } = state;
-  const [value, keepsWindow] = [valueForRead(state, id), counters.keepsWindow(id) && expiresAtMs >= 0];
   const content = {
-    value,
+    value: valueForRead(state, id),
     collection: counters.collections.get(id),
     ordinal: counters.fields.ordinalOf(id),
     versionLsn: 0,
     versionIndex: 0,
     expiresAtMs,
-    keepsWindow,
     heldMark,
     warned: 0,
-    grants: grantsForRead(state, id),
+    grants: storeGrants(grantsForRead(state, id)),
   };
   return { database: counters.database(id), key: counters.key(id), wasRemoved: false, content };
 }

@@ -13,7 +13,6 @@ export function putContent(state: State, database: number, key: Uint8Array, cont
   counters.setCollection(id, content.collection);
   counters.fields.setOrdinal(id, content.ordinal);
   counters.setExpiry(id, content.expiresAtMs);
-  counters.setKeepsWindow(id, content.keepsWindow);
 }
 
 /** Writes the entry of a collection, and returns its id. `found` is that id, or -1 if the key has to be created. */
@@ -42,12 +41,11 @@ export function putField(
 /** Replaces a key by a new one with the same expiry, so that it can get another type or form. Returns the new id. */
 export function renewKey({ counters, lsn, index }: State, id: number, change: "type" | "form"): number {
   const [database, key] = [counters.database(id), counters.key(id)];
-  const [expiresAtMs, keepsWindow] = [counters.expiresAt(id), counters.keepsWindow(id)];
+  const expiresAtMs = counters.expiresAt(id);
   if (change === "type" || counters.fields.hasFields(id)) counters.remove(id, lsn, index);
   // A packed set that moves into fields is still the same for clients.
   else counters.drop(id);
   const next = counters.ensure(database, key);
   counters.setExpiry(next, expiresAtMs);
-  counters.setKeepsWindow(next, keepsWindow);
   return next;
 }

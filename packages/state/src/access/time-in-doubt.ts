@@ -7,7 +7,7 @@ import { type ExpiryChange, systemDatabase } from "@quipu/tables/common/codec-fi
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
-import { listGrants } from "@quipu/tables/counters/grants";
+import { isClosed, listGrants } from "@quipu/tables/counters/grant-list";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 
@@ -39,11 +39,12 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
     if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;
     // The time at which a counter is due may belong to a spent grant, and may differ between replicas.
     const grants = counters.grants.isDue(id, doubtedMs) ? listGrants(counters.grants.get(id)) : [];
-    if (grants.some(({ hasEnded, endsAtMs }) => !hasEnded && endsAtMs <= doubtedMs)) return true;
+    if (grants.some((each) => each.left > 0 && !isClosed(each) && (each.startsAtMs || each.endsAtMs) <= doubtedMs))
+      return true;
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
   } else if (id >= 0 && counters.heldNames.amounts.nextEndMs(id) <= doubtedMs) return true;
-  return isEndInDoubt(state, counters.rules.find(database, key).times?.at(logTimeMs).endMs ?? 0);
+  return isEndInDoubt(state, counters.periods.timesFor(database, key)?.at(logTimeMs).endMs ?? 0);
 }
 
 /** True if the open hold with this id has ended by the clock. */

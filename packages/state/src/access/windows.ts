@@ -7,6 +7,8 @@
  * before a command uses it, and nodes list the remaining ones in `enterWindows`. When all are done, the rules are
  * settled, and commands skip this check.
  */
+import type { KeyName, Position } from "@quipu/tables/common/keys";
+import { keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 
 /**
@@ -15,9 +17,7 @@ import type { State } from "@quipu/tables/state";
  */
 export function expiryOfNew({ counters, logTimeMs }: State, id: number, otherwise: number): number {
   if (!counters.rules.hasWindows) return otherwise;
-  const { times } = counters.ruleOf(id);
-  if (times === null) return otherwise;
-  return counters.keepsWindow(id) ? counters.expiresAt(id) : times.at(logTimeMs).endMs;
+  return counters.periods.timesOf(id)?.at(logTimeMs).endMs ?? otherwise;
 }
 
 /** Creates a key with value 0, in its window. `found` is the result of the lookup that must come just before. */
@@ -50,4 +50,21 @@ export function ensureCounter(state: State, database: number, key: Uint8Array): 
 /** True if the key's rule has windows, and therefore controls its expiry. */
 export function isInWindow({ counters }: State, id: number): boolean {
   return counters.rules.hasWindows && counters.ruleOf(id).times !== null;
+}
+
+/** Returns the mark by which holds and grants identify a live counter. It gets the current position if it has none. */
+export function markOf({ counters, lsn, index }: State, id: number): Position {
+  let mark = counters.heldMark(id);
+  if (mark === null) counters.setHeldMark(id, (mark = { lsn, index }));
+  return mark;
+}
+
+/** Returns the error code if the rule of one of these keys allows only additions. ONLYUP comes first, whichever key has it. */
+export function refusalOfRules(
+  { counters: { rules } }: State,
+  names: readonly KeyName[],
+): "ONLY_UP" | "KEPT" | undefined {
+  if (!rules.hasOnlyUp && !rules.hasKeep) return undefined;
+  const all = names.map(({ database, key }) => rules.inherited(database, key));
+  return all.some(({ onlyUp }) => onlyUp) ? "ONLY_UP" : all.some(keepsWindows) ? "KEPT" : undefined;
 }

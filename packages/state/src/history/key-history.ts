@@ -19,7 +19,7 @@ import { holdOpen, holdSettled, type PastBooking } from "@quipu/tables/holds/hol
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
-import { eachKey, isOnDatabase, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
+import { eachKey, isOnDatabase, isRead, namesNoKey, type Operation, isOnCustomer } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import {
   type Command,
@@ -667,6 +667,7 @@ function mayChange(operation: Operation, name: KeyName): boolean {
   if (isRead(operation)) return false;
   // These do not name the counters that they change.
   if (operation.type === "settle" || operation.type === "release" || isOnDatabase(operation)) return true;
+  if (isOnCustomer(operation)) return operation.database === name.database;
   return doesName(operation, name) || doesName(operation, hashNameOf(name));
 }
 
@@ -709,7 +710,8 @@ function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCaus
     operations.find((operation) => doesName(operation, hashNameOf(name))) ??
     operations[0];
   if (found === undefined) return ofTransaction;
-  if (found.type === "grant") return { type: "grant", ...nobody, grant: found.id.slice() };
+  if (found.type === "grant" || found.type === "revoke")
+    return { type: found.type, ...nobody, grant: found.id.slice() };
   // A batch may have several jobs on one counter.
   const alike = operations.filter((each) => each === found || (each.type === found.type && doesName(each, name)));
   return { type: found.type, ...nobody, holds: alike.flatMap(holdOf) };

@@ -24,9 +24,13 @@ export interface Hold extends KeyName {
 /** Settles a hold. `key` is the id of the hold. */
 export interface Settle extends KeyName, LimitedToWritable, MayBeInBatch, MayHaveExpired {
   readonly type: "settle";
+  /** With "part", the hold stays open with the rest. With "grow", it books nothing, and reserves up to the amounts. */
+  readonly step?: "part" | "grow" | undefined;
+  /** Set by the coordinator if such a step names a counter that no entry of the hold has. */
+  readonly unheld?: Uint8Array | undefined;
   /**
-   * The amounts to add; each counter appears once, and the rest of the hold is released. Null means exactly the held
-   * amounts.
+   * The totals since the hold was opened; each counter appears once, and the rest of the hold is released. Null means all
+   * that is held.
    */
   readonly amounts: readonly Amount[] | null;
   /** The counters of the hold, if a cross-shard transaction must put intents on them. */

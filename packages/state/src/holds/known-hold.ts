@@ -4,12 +4,12 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import {
   type FoundHold,
-  type HeldAmount,
   holdExpired,
   holdReleased,
   holdSettled,
   partMark,
   partsOf,
+  type Portion,
   type Spread,
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
@@ -141,13 +141,17 @@ export function goneCounter(code: "HOLD_ENDED" | "GONE", name: Uint8Array, key: 
 }
 
 /**
- * Returns the end of the window that admitted an amount, if that has passed; otherwise 0. A newer rule may have ended
+ * Returns the end of the window that admitted an amount, if that has passed; otherwise 0. A newer rule or period may have ended
  * the window early, or have brought the first one.
  */
-export function endedWindowMs(state: State, database: number, amount: HeldAmount, openedAtMs: number): number {
-  const { key, windowEndMs } = amount;
+export function endedWindowMs(state: State, { database, key }: KeyName, portion: Portion, openedAtMs: number): number {
+  const { windowEndMs } = portion;
   if (windowEndMs > 0 && windowEndMs <= state.logTimeMs) return windowEndMs;
-  const endMs = state.counters.rules.find(database, key).times?.at(openedAtMs).endMs ?? 0;
+  const times = state.counters.periods.timesFor(database, key);
+  const first = times?.window.first;
+  // A new period may have begun in the same millisecond as the hold.
+  if (first?.startMs === openedAtMs && first.cutStartMs !== null) return openedAtMs;
+  const endMs = times?.at(openedAtMs).endMs ?? 0;
   return endMs <= state.logTimeMs ? endMs : 0;
 }
 

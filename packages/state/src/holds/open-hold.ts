@@ -3,7 +3,8 @@ import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { ContentHash } from "@quipu/tables/common/hash";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { bookLimits } from "@quipu/tables/common/limits";
+import { array, failure, integer, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { ownerPrefix, resourceBits } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
@@ -11,6 +12,7 @@ import {
   type FoundHold,
   type HeldAmount,
   holdOpen,
+  openedWith,
   partMark,
   type SharedRequest,
   sharesOfHold,
@@ -20,7 +22,7 @@ import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { isOutside } from "../access/bounds.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
-import { ensureCounter, isInWindow } from "../access/windows.ts";
+import { ensureCounter, isInWindow, markOf } from "../access/windows.ts";
 import type { Hold } from "./commands.ts";
 import { endedHold, endedWindowMs, findHold, goneCounter, mismatchedHold, spendOnHold } from "./known-hold.ts";
 
@@ -84,7 +86,16 @@ function tryAmount(
   const id = state.counters.lookup(database, key, 0, key.length);
   const delta = isUpTo ? upTo(state, { database, key }, id, wanted) : wanted;
   const refusal = delta === 0 ? "OUT_OF_BOUNDS" : refusalOfAdd(state, id, { database, key, delta });
-  return refusal === null ? { id, delta } : refusalOfAmount(state, id, { database, key, delta: wanted }, refusal);
+  if (refusal !== null) return refusalOfAmount(state, id, { database, key, delta: wanted }, refusal);
+  return refusalOfWindows(state, { database, key }, id) ?? { id, delta };
+}
+
+/** Each held window stays for as long as its holds do. So a key with very many closed windows gets no further held one. */
+export function refusalOfWindows({ counters }: State, name: KeyName, id: number): OutcomeValue | undefined {
+  if (!counters.rules.hasKeep || (id >= 0 && counters.isPresent(id) && counters.heldMark(id) !== null))
+    return undefined;
+  if (counters.windows.bytesOf(name) <= bookLimits.windowBytesMax) return undefined;
+  return failure("INVALID_ARGUMENT", { type: "customer", key: refusedName(name.key), problem: "tooManyWindows" });
 }
 
 /**
@@ -127,11 +138,12 @@ function answerAgain(state: State, id: number, operation: Hold, fingerprint: Sha
   if (held === undefined) return mismatchedHold(holds.name(id));
   const { database } = operation;
   const isGone = (amount: HeldAmount): boolean =>
-    holds.isGone(database, amount) && endedWindowMs(state, database, amount, holds.openedAtMs(id)) === 0;
+    holds.isGone(database, amount.key, amount) &&
+    endedWindowMs(state, { database, key: amount.key }, amount, holds.openedAtMs(id)) === 0;
   // Name the counter that several shards would find first.
   const gone = held.some(isGone) ? inOrderOfShares(operation.key, held).find(isGone) : undefined;
   if (gone !== undefined) return goneCounter("HOLD_ENDED", holds.name(id), gone.key);
-  const outcome = outcomeOf(held);
+  const outcome = array(held.map((amount) => integer(openedWith(amount))));
   return state.context.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
@@ -222,13 +234,16 @@ function upTo({ counters }: State, { database, key }: KeyName, id: number, wante
  * held under the name.
  */
 function marked(state: State, { key, delta }: Amount, id: number): HeldAmount {
-  const { counters, lsn, index } = state;
-  if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrantMs: 0 };
-  let mark = counters.heldMark(id);
-  if (mark === null) counters.setHeldMark(id, (mark = { lsn, index }));
+  const { counters } = state;
+  if (id < 0) return { key, delta, mark: null, windowEndMs: 0, afterGrant: 0, stream: null };
   const windowEndMs = isInWindow(state, id) ? Math.max(0, counters.expiresAt(id)) : 0;
-  const afterGrantMs = counters.grants.lastEndedMs(id);
-  return { key, delta, mark, windowEndMs, afterGrantMs };
+  return { key, delta, mark: markOf(state, id), windowEndMs, afterGrant: counters.grants.lastClosed(id), stream: null };
+}
+
+/** Returns an amount that fits, in the form in which a hold takes it. */
+export function reserve(state: State, database: number, amount: Amount): HeldAmount {
+  const found = state.counters.find(database, amount.key);
+  return marked(state, amount, found < 0 ? openWindow(state, database, amount.key) : found);
 }
 
 /** Creates a missing counter with the value 0 if its rule has windows, and allows 0. Returns its id, or -1. */

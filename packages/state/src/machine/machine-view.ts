@@ -3,7 +3,7 @@ import { type Int64, QuipuError } from "@quipu/core";
 import type { ShardMerge, SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
-import { databaseEnd, ruleDatabaseOf } from "@quipu/tables/common/field-name";
+import { companionDatabasesOf, databaseEnd, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { MachineLimits } from "@quipu/tables/common/limits";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
@@ -520,12 +520,15 @@ function statisticsOf(state: State): MachineStatistics {
     departedExpiring += sizeOf(counters.departed, "expiringKeys", database);
   }
   let hidden = counters.databaseSize(systemDatabase);
-  for (let database = 0; database < systemDatabase; database++)
-    hidden +=
-      counters.databaseSize(database) - state.keysIn(database) + counters.databaseSize(ruleDatabaseOf(database));
+  let expiring = counters.expiry.size - departedExpiring;
+  for (let database = 0; database < systemDatabase; database++) {
+    hidden += counters.databaseSize(database) - state.keysIn(database);
+    for (const each of companionDatabasesOf(database)) hidden += counters.databaseSize(each);
+    expiring -= counters.databaseSize(windowDatabaseOf(database));
+  }
   return {
     keys: counters.size - hidden,
-    keysWithExpiry: counters.expiry.size - departedExpiring,
+    keysWithExpiry: expiring,
     expiredKeys,
     sessions: sessions.size,
     idempotencyEntries: idempotency.sizeOf(),

@@ -39,11 +39,9 @@ export function lookUpFor(state: State, lookups: Lookups, command: Command): voi
   }
   for (const each of operationsOf(command)) {
     if (!namesHold(each)) continue;
-    state.holds.closed.lookUp(
-      lookups,
-      each.database,
-      each.type === "grant" ? receiptName(each.key, each.id) : each.key,
-    );
+    const name =
+      "id" in each ? receiptName(each.type === "newPeriod" ? "period" : "grant", each.key, each.id) : each.key;
+    state.holds.closed.lookUp(lookups, each.database, name);
   }
 }
 

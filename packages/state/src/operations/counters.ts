@@ -37,7 +37,6 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { opcodeRun, readRun, writeRun } from "@quipu/tables/common/run-layout";
-import { type Grant, listGrants } from "@quipu/tables/counters/grants";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import {
@@ -51,7 +50,7 @@ import {
 import { changeExpiry, refusalOfExpiry, resolveExpiry } from "../access/apply-expiry.ts";
 import { applyRun } from "../access/apply-run.ts";
 import { refusalOfWrite } from "../access/bounds.ts";
-import { grantsForRead, valueForRead } from "../access/grant-ends.ts";
+import { describeGrants, valueForRead } from "../access/grant-ends.ts";
 import { refusalOfValue } from "../access/hold-refusal.ts";
 import { findForRead } from "../access/overdue.ts";
 import { decimalOf, failureOf, spendOnDecimals, stay, type Step, storedForm, takeStep } from "../access/steps.ts";
@@ -120,6 +119,7 @@ export const addDecimal: WriteKind<AddDecimal> = {
   stepsMax: 2 * decimalStepsMax,
   keys: oneKey,
   growsOnly: () => true,
+  keepsUsage: () => false,
   encoding: { ...keyFields, increment: codec.bytes },
   apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation)),
 };
@@ -179,6 +179,7 @@ export const addWithin: WriteKind<AddWithin> = {
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   growsOnly: ({ expiry }) => expiry.type === "keep",
+  keepsUsage: ({ by }) => by.type === "integer",
   encoding: { ...keyFields, by: byCodec, saturate: codec.flag, expiry: expiryCodec, expiryOnlyIfNone: codec.flag },
   apply(state, operation) {
     const { by, saturate } = operation;
@@ -515,7 +516,7 @@ export const info: ReadKind<Info> = {
       adding: isInteger ? integer(amountReserved(balance, maximumEnd)) : nil,
       room: isInteger && balance.maximum !== null ? integer(amountLeft(balance, maximumEnd)) : nil,
       holds: integer(balance.holds),
-      grants: array(id < 0 ? [] : listGrants(grantsForRead(state, id)).map(describeGrant)),
+      grants: array(id < 0 ? [] : describeGrants(state, id)),
     };
     if (id >= 0) return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
     const bounds = { min: integerOrNil(balance.minimum), max: integerOrNil(balance.maximum) };
@@ -524,11 +525,6 @@ export const info: ReadKind<Info> = {
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };
-
-function describeGrant({ id, amount, left, endsAtMs }: Grant): OutcomeValue {
-  const amounts = { amount: integer(amount), left: integer(left) };
-  return array(resultItems("listedGrant", { id: bytes(id.slice()), endsAtMs: integer(endsAtMs), ...amounts }));
-}
 
 export type CounterKind =
   | typeof add

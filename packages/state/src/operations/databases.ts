@@ -26,8 +26,10 @@ import {
 import { listSteps, Search, slotPageKeys } from "../access/key-search.ts";
 import { isOverdue } from "../access/overdue.ts";
 import { isAnyKeyInDoubt } from "../access/time-in-doubt.ts";
+import { rangeCodec, type WindowRange } from "../access/window-history.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
+import { scanWindows } from "./windows.ts";
 
 export interface DatabaseSize {
   readonly type: "databaseSize";
@@ -82,9 +84,11 @@ export interface Scan {
    * `balance` lists every key as a `listedBalance`; only nodes ask for that.
    */
   readonly of?: KeyType | "rule" | "balance";
+  /** If set, lists a `keyWindows` for each key that has windows in this range. */
+  readonly range?: WindowRange;
 }
 
-/** The values of `of`, by their tag in the encoding. 0 means all types. */
+/** The values of `of`, by their tag in the encoding. 0 means all types, and the next tag a `range`. */
 const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule", "balance", "set", "zset"];
 
 /**
@@ -111,24 +115,30 @@ export const scan: ReadKind<Scan> = {
   keys: null,
   encoding: {
     bytesMin: 4,
-    write(writer, { database, cursor, count, pattern, of }) {
+    write(writer, { database, cursor, count, pattern, of, range }) {
       databaseCodec.write(writer, database);
       writer.varint(cursor);
       writer.varint(count);
       // The first bit says whether there is a pattern.
-      writer.u8((types.indexOf(of) << 1) | (pattern === null ? 0 : 1));
+      writer.u8(((range === undefined ? types.indexOf(of) : types.length) << 1) | (pattern === null ? 0 : 1));
       if (pattern !== null) writer.bytesWithLength(pattern);
+      if (range !== undefined) rangeCodec.write(writer, range);
     },
     read(reader) {
       const database = databaseCodec.read(reader);
       const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
-      if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
+      if (flags >> 1 > types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
       const of = types[flags >> 1];
       const pattern = (flags & 1) === 0 ? null : reader.bytes();
+      if (flags >> 1 === types.length)
+        return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
       return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
     },
   },
-  evaluate: scanFrom,
+  evaluate: (state, operation, bytesMax, nowMs) =>
+    operation.range === undefined
+      ? scanFrom(state, operation, bytesMax)
+      : scanWindows(state, operation, operation.range, bytesMax, nowMs),
 };
 
 const noPage = { ids: [], end: positionEnd };

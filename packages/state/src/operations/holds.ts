@@ -27,6 +27,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
   amountFields,
+  bookedOf,
   grantReceipt,
   type HoldContent,
   holdExpired,
@@ -36,6 +37,7 @@ import {
   indexesCodec,
   partsOf,
   spreadCodec,
+  stillHeld,
 } from "@quipu/tables/holds/hold";
 import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
 import type { HoldStore } from "@quipu/tables/holds/hold-store";
@@ -115,7 +117,7 @@ function takeHeldCounters({ holds, budget }: State, { database, key, parts }: Se
 }
 
 /**
- * Q.SETTLE: settles a hold. The result `settle` of `resultFields` | error,
+ * Q.SETTLE, Q.GROW: settles a hold, or lets it grow. The result `settle` of `resultFields` | error,
  * which leaves the hold unchanged.
  */
 export const settle: WriteKind<Settle> = {
@@ -134,6 +136,8 @@ export const settle: WriteKind<Settle> = {
   growsOnly: () => true,
   encoding: {
     ...keyFields,
+    step: codec.oneOf([undefined, "part", "grow"]),
+    unheld: codec.optional(codec.bytes),
     amounts: codec.nullable(amountsCodec),
     counters: bytesList,
     indexes: indexesCodec,
@@ -363,7 +367,10 @@ export const holdInfo: ReadKind<HoldInfo> = {
       owner: owner === null ? nil : bytes(owner.slice()),
       parts: keysOutcome(spread?.type === "primary" ? spread.parts.map((part) => part.key.slice()) : []),
     });
-    return array([...items, ...amounts.map((amount) => array([bytes(amount.key.slice()), integer(amount.delta)]))]);
+    const described = amounts.map((each) =>
+      array([bytes(each.key.slice()), integer(stillHeld(each)), integer(bookedOf(each))]),
+    );
+    return array([...items, ...described]);
   },
 };
 
@@ -490,7 +497,7 @@ export function describeHold({ holds }: State, id: number, isShown: (key: Uint8A
     openedAtMs: integer(holds.openedAtMs(id)),
     endsAtMs: integer(holds.endsAtMs(id)),
   });
-  for (const { key, delta } of amounts) items.push(bytes(key.slice()), integer(delta));
+  for (const amount of amounts) items.push(bytes(amount.key.slice()), integer(stillHeld(amount)));
   return array(items);
 }
 

@@ -152,6 +152,8 @@ export const expire: WriteKind<Expire> = {
   on: "anything",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
+  // The end of a window belongs to its rule, so this changes nothing there.
+  keepsUsage: () => true,
   encoding: {
     ...keyFields,
     expiry: timedExpiryCodec,

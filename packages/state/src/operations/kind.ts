@@ -45,6 +45,11 @@ interface Kind<Operation extends { readonly type: string }> {
   dependsOnTime?(state: State, operation: Operation): boolean;
   /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
+  /**
+   * Set if the operation uses all keys of a customer, which it does not name. True for each of them. No transaction can claim
+   * those keys, so the operation is allowed only where a final one is.
+   */
+  covers?(operation: Operation, name: KeyName): boolean;
   /** The bytes after the opcode: a codec for each field, in the order of the bytes. Byte strings are read as views. */
   readonly encoding: codec.Body<Operation, "type">;
 }
@@ -61,6 +66,8 @@ export interface WriteKind<Operation extends { readonly type: string }> extends 
    * Without this function, the operation is refused there.
    */
   growsOnly?(operation: Operation): boolean;
+  /** True if the operation is allowed under a rule with KEEP, because it drops no usage. Default: `growsOnly`. */
+  keepsUsage?(operation: Operation): boolean;
   /**
    * Set if the operation cannot be rolled back, because other clients may have seen its effect. It is then not allowed
    * in all-or-nothing or cross-shard transactions.

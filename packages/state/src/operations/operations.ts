@@ -5,20 +5,22 @@
  * Times are log time in milliseconds since the Unix epoch. A relative time is resolved when the record is applied, so a
  * retry has the same bytes.
  */
-import { type ByteReader, type ByteWriter, codec, DecodeError, OutOfSteps } from "@quipu/core";
+import { type ByteReader, type ByteWriter, codec, DecodeError, type ErrorCode, OutOfSteps } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { failure, isEncodable, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { overUserLimit } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
+import { keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
-import type { IntentMode } from "@quipu/tables/storage/intents";
+import type { IntentMode, KeyIntents } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
 import { isKeyInDoubt, isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import { type ChannelKind, channelKinds } from "./channels.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
+import { type CustomerKind, customerKinds } from "./customers.ts";
 import { type DatabaseKind, databaseKinds } from "./databases.ts";
 import { type GrantKind, grantKinds } from "./grants.ts";
 import { type HashKind, hashKinds } from "./hashes.ts";
@@ -31,6 +33,7 @@ import { type ScriptKind, scriptKinds } from "./scripts.ts";
 import { type RenameKind, renameKinds } from "./rename.ts";
 import { type SetKind, setKinds } from "./sets.ts";
 import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
+import { type WindowKind, windowKinds } from "./windows.ts";
 
 type EveryKind =
   | ChannelKind
@@ -45,7 +48,9 @@ type EveryKind =
   | RenameKind
   | SetKind
   | RuleKind
-  | ScriptKind;
+  | ScriptKind
+  | WindowKind
+  | CustomerKind;
 
 export type WriteOperation = WrittenBy<EveryKind>;
 export type ReadOperation = ReadBy<EveryKind>;
@@ -65,6 +70,8 @@ const table: Kinds<EveryKind> = {
   ...setKinds,
   ...ruleKinds,
   ...scriptKinds,
+  ...windowKinds,
+  ...customerKinds,
 };
 
 type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
@@ -124,12 +131,23 @@ export function modeOf(operation: Operation): AnyKind["mode"] {
 }
 
 /**
- * False if the operation is final or covers a whole database. It is then not allowed in all-or-nothing or cross-shard
+ * False if the operation is final, or covers a customer or a whole database. It is then not allowed in all-or-nothing or cross-shard
  * transactions.
  */
 export function canBeUndone(operation: Operation): boolean {
   const kind = kindOf(operation);
-  return kind.keys !== null && (kind.mode === "read" || kind.isFinal !== true);
+  return kind.keys !== null && kind.covers === undefined && (kind.mode === "read" || kind.isFinal !== true);
+}
+
+/** True if the operation uses all keys of a customer. */
+export function isOnCustomer(operation: Operation): boolean {
+  return kindOf(operation).covers !== undefined;
+}
+
+/** Returns the intents on those keys of a customer that the operation uses without naming them. */
+export function coveredIntents({ intents }: State, operation: Operation): readonly KeyIntents[] {
+  const kind = kindOf(operation);
+  return kind.covers === undefined ? [] : [...intents.all()].filter((intent) => kind.covers?.(operation, intent));
 }
 
 /** True if the names of the operation only give it a shard and a place in a queue, as a channel does. */
@@ -253,9 +271,8 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
   if (kind.stepsMax === Infinity && state.budget.isUsedUp) return failure("TOO_MANY_STEPS");
   if (hasWrongType(state, operation, kind)) return failure("WRONG_TYPE");
   if (kind.mode !== "read") {
-    const isRefused =
-      state.counters.rules.hasOnlyUp && kind.growsOnly?.(operation) !== true && mayOnlyGrow(state, operation);
-    return isRefused ? failure("ONLY_UP") : applyWrite(state, operation, kind);
+    const refusal = refusalByRule(state, operation, kind);
+    return refusal === undefined ? applyWrite(state, operation, kind) : failure(refusal);
   }
   if (state.hasOverdue) spendOnDueGrants(state, operation);
   const outcome = kind.evaluate(state, operation, state.context.outcomeBytesLeft, state.commandTimeMs);
@@ -266,8 +283,9 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
 export function isInDoubt(state: State, operation: Operation): boolean {
   const kind = kindOf(operation);
   if (namesNoKey(operation)) return false;
-  // The keys of final operations are the names of locks, whose leases have both times.
-  if (operation.database === systemDatabase || (kind.mode !== "read" && kind.isFinal === true)) return false;
+  // The keys of other final operations are the names of locks, whose leases have both times.
+  const isOnLock = kind.mode !== "read" && kind.isFinal === true && kind.covers === undefined;
+  if (operation.database === systemDatabase || isOnLock) return false;
   let isFound = kind.dependsOnTime?.(state, operation) === true;
   const check = (database: Database, key: Uint8Array): void => {
     isFound ||= isKeyInDoubt(state, { database, key });
@@ -324,12 +342,23 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
   return isWrong;
 }
 
-function mayOnlyGrow({ counters }: State, operation: Operation): boolean {
-  let mayOnly = false;
+/** Returns the error code if the rule of a key allows only additions, and the operation is none. */
+function refusalByRule(
+  { counters: { rules } }: State,
+  operation: Operation,
+  kind: WriteKind<Operation>,
+): ErrorCode | undefined {
+  if (!rules.hasOnlyUp && !rules.hasKeep) return undefined;
+  const grows = kind.growsOnly?.(operation) === true;
+  const keeps = kind.keepsUsage?.(operation) ?? grows;
+  if (grows && keeps) return undefined;
+  let code: ErrorCode | undefined;
   eachKey(operation, (database, key) => {
-    mayOnly ||= counters.rules.inherited(database, key).onlyUp;
+    const rule = rules.inherited(database, key);
+    if (rule.onlyUp && !grows) code = "ONLY_UP";
+    else if (keepsWindows(rule) && !keeps) code ??= "KEPT";
   });
-  return mayOnly;
+  return code;
 }
 
 /** Removes expired keys that the operation names or implies. Reads of whole databases remove nothing. */

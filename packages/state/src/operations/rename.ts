@@ -34,7 +34,7 @@ import {
 } from "../access/moved-collection.ts";
 import { findForRead } from "../access/overdue.ts";
 import { storedForm } from "../access/steps.ts";
-import { expiryOfNew } from "../access/windows.ts";
+import { expiryOfNew, refusalOfRules } from "../access/windows.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
 import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
@@ -86,7 +86,8 @@ function writeMoved(state: State, target: KeyName, { value, expiresAtMs, collect
 /** Returns the error if this key cannot be renamed, whatever the other key is. */
 function refusalOfKey(state: State, database: number, key: Uint8Array): OutcomeValue | undefined {
   const { counters } = state;
-  if (counters.rules.hasOnlyUp && counters.rules.inherited(database, key).onlyUp) return failure("ONLY_UP");
+  const ruled = refusalOfRules(state, [{ database, key }]);
+  if (ruled !== undefined) return failure(ruled);
   const tooLarge = state.refusalOfLength(key);
   if (tooLarge !== null) return failure(tooLarge);
   const id = counters.find(database, key);
@@ -110,6 +111,7 @@ export function refusalOfRenamedKeys(
     outcomes.find((each): each is Refusal => each?.type === "error" && each.code === code);
   return (
     first("ONLY_UP", source, target) ??
+    first("KEPT", source, target) ??
     first("KEY_TOO_LARGE", target) ??
     first("WRONG_TYPE", source, target) ??
     (source?.type === "error" ? { type: "error", code: "NOT_FOUND" } : undefined)
@@ -139,7 +141,7 @@ export const rename: WriteKind<Rename> = {
     take(key);
     take(target);
   },
-  // It checks ONLYUP itself, together with the other reasons to refuse a key.
+  // It checks ONLYUP and KEEP itself, together with the other reasons to refuse a key.
   growsOnly: () => true,
   encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
   apply(state, { database, key, target, ifAbsent }) {

@@ -1,11 +1,9 @@
 /** The operations on rules, and on the windows and warnings that follow from them. */
 import { isWarningLevel } from "@quipu/tables/rules/warning-level";
-import { isInWindow } from "../access/windows.ts";
 import type { State } from "@quipu/tables/state";
 import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import {
   changedRule,
-  fromDayMax,
   isEmptyRule,
   type KeyRule,
   type KeyRuleChange,
@@ -40,6 +38,7 @@ import { compareBytes } from "@quipu/tables/common/store-key";
 import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
 import { timeInDoubt } from "../access/time-in-doubt.ts";
+import { shownPeriod } from "./customers.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
 export interface AdoptRules {
@@ -127,14 +126,15 @@ export const setKeyRule: WriteKind<SetKeyRule> = {
     const value = id < 0 ? 0 : counters.value(id);
     if (typeof value === "object") return failure("NOT_AN_INTEGER");
     const own = changedRule(counters.keyRules.get(database, key), change);
-    const isValid = isWarningLevel(own.warnBelow) && isWarningLevel(own.warnAbove) && (own.fromDay ?? 0) <= fromDayMax;
+    const isValid = isWarningLevel(own.warnBelow) && isWarningLevel(own.warnAbove);
     if (database >= systemDatabase || !isValid) return failure("INVALID_ARGUMENT");
-    const { minimum, maximum, times } = withKeyRule(counters.rules.inherited(database, key), own);
+    const { minimum, maximum } = withKeyRule(counters.rules.inherited(database, key), own);
     if (!isEmptyRule(change)) {
       if (minimum !== null && maximum !== null && minimum > maximum)
         return failure("INVALID_ARGUMENT", { type: "crossedBounds", minimum, maximum });
       if (!putKeyRule(state, operation, own)) return failure("OVERLOADED");
     }
+    const times = counters.periods.timesFor(database, key);
     const windowEndsAtMs = times && (id < 0 ? times.at(state.logTimeMs).endMs : counters.expiresAt(id));
     const items = resultItems("keyRule", { min: minimum, max: maximum, value, windowEndsAtMs });
     return array(items.map((item) => (item === null ? nil : integer(item))));
@@ -165,7 +165,6 @@ export const deleteKeyRule: WriteKind<DeleteKeyRule> = {
 function putKeyRule(state: State, { database, key }: KeyName, own: KeyRule): boolean {
   const { counters, lsn, index } = state;
   const [id, ruleId] = [counters.find(database, key), counters.keyRules.idOf(database, key)];
-  const { fromDay } = counters.keyRules.get(database, key);
   const hadWarnings = id >= 0 && warns(counters.ruleOf(id));
   if (!isEmptyRule(own)) {
     const stored = packKeyRule(own);
@@ -173,7 +172,6 @@ function putKeyRule(state: State, { database, key }: KeyName, own: KeyRule): boo
     counters.write(counters.ensure(ruleDatabaseOf(database), key), stored, lsn, index);
   } else if (ruleId >= 0) counters.remove(ruleId, lsn, index);
   if (id < 0) return true;
-  if (own.fromDay !== fromDay && isInWindow(state, id)) counters.setKeepsWindow(id, true);
   // The marks of warnings that were switched off must not silence new ones.
   if (!hadWarnings) counters.setWarned(id, 0);
   counters.setVersion(id, lsn, index);
@@ -187,6 +185,7 @@ export interface RuleOf extends KeyName {
 const others = [
   ["onlyUp", "ONLYUP"],
   ["overdraft", "OVERDRAFT"],
+  ["keep", "KEEP"],
   ["retentionMs", "RETENTION"],
   ["refusalRetentionMs", "REFUSALS"],
 ] as const;
@@ -198,7 +197,7 @@ const warningsOfRules = [
 
 /**
  * Q.RULE SHOW: the settings that apply to a key, and their sources. array of [property, value, prefix of the rule | nil
- * for the key's own rule]. The value of EVERY is a window that `decodeWindow` reads, and that of FROM the number of a day.
+ * for the key's own rule]. The values of EVERY and PERIOD are windows that `decodeWindow` reads; the source of PERIOD is a customer.
  */
 export const ruleOf: ReadKind<RuleOf> = {
   opcode: 76,
@@ -212,7 +211,7 @@ export const ruleOf: ReadKind<RuleOf> = {
     const rule = counters.rules.find(database, key);
     const own = counters.keyRules.get(database, key);
     const lines: OutcomeValue[] = [];
-    const addLine = (name: Exclude<keyof KeyRule, "fromDay">, word: string, value: OutcomeValue): void => {
+    const addLine = (name: keyof KeyRule, word: string, value: OutcomeValue): void => {
       const source = rule.sources[name];
       if (own[name] !== undefined) lines.push(array([textOutcome(word), value, nil]));
       else if (source !== undefined) lines.push(array([textOutcome(word), value, bytes(source.prefix)]));
@@ -236,7 +235,11 @@ export const ruleOf: ReadKind<RuleOf> = {
       const what = window === null ? textOutcome("NONE") : bytes(encodeWindow(window));
       lines.push(array([textOutcome("EVERY"), what, bytes(sources.window.prefix)]));
     }
-    if (own.fromDay !== undefined) lines.push(array([textOutcome("FROM"), integer(own.fromDay), nil]));
+    const period = window === null ? -1 : counters.periods.idFor(database, key);
+    if (period >= 0)
+      lines.push(
+        array([textOutcome("PERIOD"), shownPeriod(counters.periods.get(period)), bytes(counters.key(period))]),
+      );
     return array(lines);
   },
 };

@@ -26,7 +26,7 @@ import { findForRead } from "../access/overdue.ts";
 import { renewKey } from "../access/put-content.ts";
 import { storedForm } from "../access/steps.ts";
 import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
-import { ensureCounter } from "../access/windows.ts";
+import { ensureCounter, refusalOfRules } from "../access/windows.ts";
 import { formatDecimal } from "../common/decimal.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
 
@@ -159,6 +159,8 @@ export const getAndExpire: WriteKind<GetAndExpire> = {
   mode: "write",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
+  // The end of a window belongs to its rule, so this changes nothing there.
+  keepsUsage: () => true,
   encoding: { ...keyFields, expiry: expiryCodec },
   apply(state, { database, key, expiry }) {
     const { counters } = state;
@@ -249,7 +251,7 @@ export const setMany: WriteKind<SetMany> = {
   level: 1,
   mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
-  // MSETNX checks ONLYUP itself, after it has checked that the keys are missing, because that is the order on several
+  // MSETNX checks ONLYUP and KEEP itself, after it has checked that the keys are missing, because that is the order on several
   // shards.
   growsOnly: ({ ifNoneExists }) => ifNoneExists,
   encoding: {
@@ -261,8 +263,13 @@ export const setMany: WriteKind<SetMany> = {
     const { counters } = state;
     const { database, pairs, ifNoneExists } = operation;
     if (ifNoneExists && pairs.some(({ key }) => counters.find(database, key) >= 0)) return unmet(zero);
-    if (ifNoneExists && pairs.some(({ key }) => counters.rules.inherited(database, key).onlyUp))
-      return failure("ONLY_UP");
+    const ruled = ifNoneExists
+      ? refusalOfRules(
+          state,
+          pairs.map(({ key }) => ({ database, key })),
+        )
+      : undefined;
+    if (ruled !== undefined) return failure(ruled);
     const refusal = refusalOf(state, operation);
     // Several shards check key by key, so the error is that of the refused key that is named first.
     if (refusal !== null) return refusalOf(state, { ...operation, pairs: pairsByKey(pairs).flat() }) ?? refusal;

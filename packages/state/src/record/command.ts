@@ -127,13 +127,25 @@ export function lookupCountOf(command: Command): number {
   return count;
 }
 
-type OnHold = "hold" | "settle" | "release" | "extend" | "followPrimary" | "holdHead" | "holdInfo" | "grant";
+const withLookups = [
+  "hold",
+  "settle",
+  "release",
+  "extend",
+  "followPrimary",
+  "holdHead",
+  "holdInfo",
+  "grant",
+  "revoke",
+  "newPeriod",
+] as const;
+const typesWithLookups: ReadonlySet<string> = new Set(withLookups);
 
-/** True if the operation names a hold, or a grant, whose receipt is stored like an ended hold. */
-export function namesHold(operation: Operation): operation is Extract<Operation, { readonly type: OnHold }> {
-  const { type } = operation;
-  const changesHold = type === "hold" || type === "settle" || type === "release" || type === "extend";
-  return changesHold || type === "followPrimary" || type === "holdHead" || type === "holdInfo" || type === "grant";
+/** True if the operation names a hold, or an id whose receipt is stored like an ended hold. */
+export function namesHold(
+  operation: Operation,
+): operation is Extract<Operation, { readonly type: (typeof withLookups)[number] }> {
+  return typesWithLookups.has(operation.type);
 }
 
 /** The operations in a command. */

@@ -284,8 +284,9 @@ export function eachKeyIn(
   }
 }
 
-/** Operations whose own key is the name of a hold or lock. */
+/** Operations whose own key is the name of a hold, lock or customer. */
 const otherNames: ReadonlySet<string> = new Set<Operation["type"]>([
   ...(["hold", "extend", "release", "settle"] as const),
   ...(["lock", "renewLock", "unlock"] as const),
+  ...(["setPeriod", "newPeriod", "erase"] as const),
 ]);

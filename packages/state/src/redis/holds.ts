@@ -5,7 +5,7 @@
  *   Q.HOLD cart:17:a 600000 ADD stock:7 -2      Q.SETTLE cart:17:a      Q.RELEASE cart:17:a
  */
 import { defaultLimits } from "@quipu/tables/common/limits";
-import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { array, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Amount } from "@quipu/tables/holds/hold";
 import { areDistinct } from "../holds/open-hold.ts";
 import {
@@ -92,11 +92,34 @@ function checkCount(amounts: readonly Amount[]): void {
   }
 }
 
+const alone = { counters: [], indexes: [], parts: 0 };
+
+/** `Q.SETTLE id [PART] [ADD key total …]`. */
 function planSettle(args: CommandArguments, { database }: PlanContext): Plan {
-  const amounts = args.length === 2 ? null : amountsFrom(args, 2);
-  const alone = { counters: [], indexes: [], parts: 0 };
-  return { operation: { type: "settle", database, key: idAt(args, 1), amounts, ...alone }, format: formatInteger };
+  const key = idAt(args, 1);
+  if (args.length === 2 || keywordAt(args, 2) !== "PART") {
+    const amounts = args.length === 2 ? null : amountsFrom(args, 2);
+    return { operation: { type: "settle", database, key, amounts, ...alone }, format: formatInteger };
+  }
+  if (args.length === 3) throw new Refusal("ERR PART needs at least one ADD key total");
+  const amounts = amountsFrom(args, 3);
+  return { operation: { type: "settle", step: "part", database, key, amounts, ...alone }, format: formatInteger };
 }
+
+/** `Q.GROW id ADD key total …`. Replies with the total that the hold now has of each counter. */
+function planGrow(args: CommandArguments, { database }: PlanContext): Plan {
+  const operation = {
+    type: "settle",
+    step: "grow",
+    database,
+    key: idAt(args, 1),
+    amounts: amountsFrom(args, 2),
+  } as const;
+  return { operation: { ...operation, ...alone }, format: formatByContext, show: showTotals };
+}
+
+const showTotals: ShowOutcome = (reply, outcome) =>
+  writeReply(reply, outcome.type === "array" ? array(outcome.items.slice(1)) : outcome, formatInteger);
 
 /** Returns the indexes of the id and the counters. There may be other words between them. */
 function keysOf(args: CommandArguments): readonly number[] {
@@ -181,13 +204,23 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
   },
   {
     name: "q.settle",
-    syntax: "key [ADD key increment [ADD key increment ...]]",
+    syntax: "key [PART] [ADD key increment [ADD key increment ...]]",
     flags: ["write", "denyoom", "movablekeys"],
     movableKeys: keysOf,
     since: "0.1.0",
-    summary: "Book what is held, or other amounts instead",
+    summary: "Book what is held, or other totals instead; with PART, the hold stays open",
     complexity: "O(N) where N is the number of counters",
     plan: planSettle,
+  },
+  {
+    name: "q.grow",
+    syntax: "key ADD key increment [ADD key increment ...]",
+    flags: ["write", "denyoom", "movablekeys"],
+    movableKeys: keysOf,
+    since: "0.1.0",
+    summary: "Raise the totals of an open hold",
+    complexity: "O(N) where N is the number of counters",
+    plan: planGrow,
   },
   {
     name: "q.release",

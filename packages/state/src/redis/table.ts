@@ -10,6 +10,7 @@ import { lockCommands } from "./locks.ts";
 import type { OperationCommand } from "./rows.ts";
 import { setCommands, sortedSetCommands } from "./sets.ts";
 import { stringCommands } from "./strings.ts";
+import { windowCommands } from "./windows.ts";
 
 export const operationCommands: readonly OperationCommand[] = [
   ...stringCommands,
@@ -21,6 +22,7 @@ export const operationCommands: readonly OperationCommand[] = [
   ...sortedSetCommands,
   ...holdCommands,
   ...grantCommands,
+  ...windowCommands,
   ...lockCommands,
   ...channelCommands,
 ];

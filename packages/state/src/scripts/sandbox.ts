@@ -3,6 +3,7 @@
  * commands, so a script computes the same here as on a shard that has all its keys.
  */
 import { invariant, lsn, OutOfSteps, stringOfBytes } from "@quipu/core";
+import { isWindowDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
@@ -49,6 +50,7 @@ export class ScriptSandbox {
     // Only the shards know how much room they have.
     const room = Number.MAX_SAFE_INTEGER;
     this.#state = new State({ ...limits, keysMax: room, storedBytesMax: room }, seed, undefined);
+    this.#state.counters.grants.file = undefined;
     this.#state.scripts.runner = new StateScriptRunner(this.#state);
   }
 
@@ -122,7 +124,9 @@ export class ScriptSandbox {
     const reply = applyOperation(state, call);
     const changes = call.type === "runScript" ? changesInJournal(state) : undefined;
     const found = keys.map((each) => {
-      const { entries, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
+      const { entries: all, room } = changes?.get(keyText(each.database, each.key)) ?? noChanges;
+      // The shard closes a window itself, when it removes the counter.
+      const entries = all.filter(({ database }) => !isWindowDatabase(database));
       return { entries, room, after: entries.length === 0 ? each.image : this.#imageAfter(each), ...each };
     });
     const publications = [...state.context.publications];

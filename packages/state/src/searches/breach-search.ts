@@ -6,7 +6,7 @@
  */
 import type { Int64 } from "@quipu/core";
 import { type KeyType, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
-import { clientDatabaseOf, isLeftoverDatabase, isRuleDatabase, shownKey } from "@quipu/tables/common/field-name";
+import { clientDatabaseOf, isLeftoverDatabase, isCompanionDatabase, shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { KeyStore } from "@quipu/tables/counters/key-store";
@@ -56,7 +56,7 @@ export class BreachSearch {
       const id = this.#id;
       const database = counters.database(id);
       const isOther =
-        clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database) || isRuleDatabase(database);
+        clientDatabaseOf(database) !== this.#database || isLeftoverDatabase(database) || isCompanionDatabase(database);
       if (isOther || !state.owns(id) || counters.collections.typeOf(id) === "hash") continue;
       // A set counts once, not with each of its pages. The fields of a deleted hash do not count at all.
       const owner = counters.fields.ownerOf(id);

@@ -9,10 +9,9 @@
 import { invariant } from "@quipu/core";
 import { clientDatabaseOf, clientKeyOf, hashNameOf, isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import { type KeyName, keyText } from "@quipu/tables/common/keys";
-import { idOfPart } from "@quipu/tables/holds/hold";
 import { keyOfReceipt } from "@quipu/tables/holds/receipt";
 import type { AccessChecker, State } from "@quipu/tables/state";
-import { eachImpliedKey, eachKey, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
+import { eachImpliedKey, eachKey, isOnCustomer, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
 import { isStep } from "../record/opcodes.ts";
 import type { TransactionStep } from "../record/step-commands.ts";
 import { needsOfWork } from "../transactions/needs.ts";
@@ -100,8 +99,8 @@ class ClaimChecker implements AccessChecker {
 
   /** Undefined if the operation may touch anything. */
   #keysOfOperation(operation: Operation): Claims["keys"] | undefined {
-    // This is the expiry of a hold over shards.
-    if (operation.type === "followPrimary") return undefined;
+    // The first is the expiry of a hold over shards. The others look for intents themselves.
+    if (operation.type === "followPrimary" || isOnCustomer(operation)) return undefined;
     const keys: Claims["keys"] = new Map();
     if (namesNoKey(operation)) return keys;
     const claim = (database: number, key: Uint8Array): void =>
@@ -134,8 +133,10 @@ class ClaimChecker implements AccessChecker {
     if (this.#open.length === 0) return;
     const { holds } = this.#state;
     const [database, name] = [holds.database(id), holds.name(id)];
-    const isReceipt = this.#open.at(-1)?.of === "grant" && idOfPart(name) !== undefined;
-    this.#check("changes", { database, key: isReceipt ? keyOfReceipt(name) : name });
+    const counter = keyOfReceipt(name);
+    // A grant may end by time, also of a counter that is only read.
+    const mayBeByTime = counter !== undefined && !holds.tracker.isRecording && this.#state.hasOverdue;
+    this.#check(mayBeByTime ? "reads" : "changes", { database, key: counter ?? name });
   }
 
   #check(access: "reads" | "changes", name: KeyName): void {

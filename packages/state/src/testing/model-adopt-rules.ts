@@ -27,7 +27,14 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   const untilMs = state.clockMs + 86_400_000;
   const shortestMs = Math.min(state.earlierRetention.shortestMs, ...retentions);
   if (isSet) state.earlierRetention = { untilMs, shortestMs };
+  // The books of a key begin with the value that it has when KEEP comes.
+  const enterAll = (sum: "booked" | "dropped"): void => {
+    for (const { database, key, value } of state.counters.values())
+      if (state.keepOf(database, key) !== undefined) state.enter(database, key, sum, value);
+  };
+  enterAll("dropped");
   state.rules = list;
+  enterAll("booked");
   state.adopted = [...state.adopted, { list, sinceMs: state.logTimeMs }];
   if (!isChanged) return integer(1);
   state.areWindowsSettled = !list.rules.some(({ window, onlyUp }) => (window ?? null) !== null || onlyUp === true);
@@ -35,10 +42,8 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
   // without a window.
   for (const [id, counter] of state.counters) {
     const expiresAtMs = state.windowEndMs(counter.database, counter.key);
-    if (expiresAtMs !== undefined && counter.keepsWindow === true) continue;
     const mayOnlyGrow = ruled(list, counter.database, counter.key, "onlyUp") === true;
-    if (expiresAtMs !== undefined || mayOnlyGrow)
-      state.counters.set(id, { ...counter, expiresAtMs, keepsWindow: false });
+    if (expiresAtMs !== undefined || mayOnlyGrow) state.counters.set(id, { ...counter, expiresAtMs });
   }
   return integer(1);
 }

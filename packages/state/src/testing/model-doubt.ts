@@ -15,7 +15,9 @@ export function isKeyInDoubt(state: ModelState, database: number, key: string): 
   const counter = state.get(database, key);
   const ends = [
     counter?.expiresAtMs ?? state.windowEndMs(database, key) ?? Infinity,
-    ...(counter?.grants ?? []).filter(({ endedAt }) => endedAt === undefined).map(({ endsAtMs }) => endsAtMs),
+    ...(counter?.grants ?? []).flatMap((each) =>
+      each.pending > 0n ? each.startsAtMs : each.left > 0n && each.endedAt === undefined ? each.endsAtMs : [],
+    ),
     ...openHoldsOn(state, counter ?? { database, key }).map(({ endsAtMs }) => endsAtMs),
   ];
   return ends.some((endMs) => endMs <= state.clockMs);
@@ -50,7 +52,8 @@ function dependsOnTime(state: ModelState, operation: Operation): boolean {
     const { expiry } = operation;
     return expiry.type === "in" ? expiry.ms > 0 : expiry.type === "at" && isBetween(expiry.ms);
   }
-  if (type === "grant") return isBetween(operation.endsAtMs);
+  if (type === "grant") return isBetween(operation.endsAtMs) || isBetween(operation.startsAtMs ?? 0);
+  if (["customer", "setPeriod", "newPeriod", "erase"].includes(type)) return true;
   if (type === "timeToLive")
     return !operation.absolute && state.get(operation.database, textOf(operation.key))?.expiresAtMs !== undefined;
   if (type === "keys" || type === "scan" || type === "randomKey") return true;

@@ -3,18 +3,27 @@ import { keySlot, type Slot, tagOfSlot } from "@quipu/routing";
 import type { Operation } from "../operations/operations.ts";
 import { bytesOf } from "./text.ts";
 
-interface Amount {
-  readonly key: string;
+export interface ModelPortion {
   readonly delta: bigint;
   /**
    * The `born` of the counter from which the amount was taken. Null if there was none, so that it was reserved under
    * the name.
    */
   readonly born: number | null;
-  /** Orders the hold among the ends of grants. */
+  /** Orders the portion among the ends of grants. */
   readonly serial: number;
   readonly windowEndMs: number | undefined;
 }
+
+export interface ModelAmount {
+  readonly key: string;
+  readonly opened: bigint;
+  readonly booked: bigint;
+  /** One for the opening and for each growth, the oldest first. Only the last one stays when it is used up. */
+  readonly portions: readonly ModelPortion[];
+}
+
+export const heldIn = ({ portions }: ModelAmount): bigint => portions.reduce((sum, { delta }) => sum + delta, 0n);
 
 export interface ModelHold {
   readonly database: number;
@@ -30,7 +39,7 @@ export interface ModelHold {
    */
   readonly early: { readonly fromMs: number; readonly lifetimeMs: number } | undefined;
   readonly state: "open" | "settled" | "released" | "expired";
-  readonly amounts: readonly Amount[];
+  readonly amounts: readonly ModelAmount[];
   readonly spread: Extract<Operation, { readonly type: "hold" }>["spread"];
 }
 
@@ -45,8 +54,11 @@ export interface CounterName {
   readonly born?: number;
 }
 
-function isFrom(hold: ModelHold, { key, born }: Amount, name: CounterName): boolean {
-  return born === null ? hold.database === name.database && key === name.key : born === name.born;
+/** Returns the portions that an open hold has of the counter. */
+function portionsFrom(hold: ModelHold, name: CounterName): readonly ModelPortion[] {
+  if (hold.state !== "open" || hold.database !== name.database) return [];
+  const portions = hold.amounts.find(({ key }) => key === name.key)?.portions ?? [];
+  return portions.filter(({ delta, born }) => delta !== 0n && (born === null || born === name.born));
 }
 
 /** Returns the sums that open holds will subtract from the counter (0 or less) and add to it. */
@@ -56,13 +68,14 @@ export function heldOf(state: Holds, name: CounterName): { readonly down: bigint
   return { down: sum(deltas.filter((delta) => delta < 0n)), up: sum(deltas.filter((delta) => delta > 0n)) };
 }
 
-export function amountsHeldOf(state: Holds, name: CounterName): readonly Amount[] {
-  return openHoldsOn(state, name).flatMap((hold) => hold.amounts.filter((amount) => isFrom(hold, amount, name)));
+export function amountsHeldOf(state: Holds, name: CounterName): readonly ModelPortion[] {
+  return [...state.holds.values()].flatMap((hold) => portionsFrom(hold, name));
 }
 
+/** A hold that has reserved under the name, and has then grown on the counter, is listed twice. */
 export function openHoldsOn(state: Holds, name: CounterName): readonly ModelHold[] {
-  return [...state.holds.values()].filter(
-    (hold) => hold.state === "open" && hold.amounts.some((amount) => isFrom(hold, amount, name)),
+  return [...state.holds.values()].flatMap((hold) =>
+    [...new Set(portionsFrom(hold, name).map(({ born }) => born))].map(() => hold),
   );
 }
 

@@ -2,8 +2,19 @@
 import { int64Max, int64Min } from "@quipu/core";
 import type { Operation } from "../operations/operations.ts";
 import { hasDoubt } from "./model-doubt.ts";
-import { integerAfterEnds } from "./model-grants.ts";
-import { heldOf, type ModelHold, openHoldsOn, type CounterName, slotOf, partCount } from "./model-held.ts";
+import { bookInWindow, windowOfHold } from "./model-books.ts";
+import { integerAfterEnds, listedGrants } from "./model-grants.ts";
+import {
+  heldIn,
+  heldOf,
+  type ModelAmount,
+  type ModelHold,
+  type ModelPortion,
+  openHoldsOn,
+  type CounterName,
+  slotOf,
+  partCount,
+} from "./model-held.ts";
 import { isOutside, ruled } from "./model-rules.ts";
 import { refusedValue } from "./model-refusals.ts";
 import { type Counter, fits, type ModelState, spent } from "./model-state.ts";
@@ -73,14 +84,21 @@ function refusalOfAdd(state: ModelState, database: number, key: string, delta: b
 }
 
 /** True if the counter from which the amount was taken does not exist any more. */
-function isGone(state: ModelState, database: number, { key, born }: ModelHold["amounts"][number]): boolean {
+function isGone(state: ModelState, database: number, key: string, { born }: ModelPortion): boolean {
   return born !== null && state.get(database, key)?.born !== born;
 }
 
-/** Returns the end of the amount's window if that has passed, also under a newer rule. */
-function endedWindow(state: ModelState, hold: ModelHold, amount: ModelHold["amounts"][number]): number | undefined {
-  const ends = [amount.windowEndMs, state.windowEndMs(hold.database, amount.key, hold.openedAtMs)];
+/** Returns the end of the portion's window if that has passed, also under a newer rule or period. */
+function endedWindow(state: ModelState, hold: ModelHold, key: string, portion: ModelPortion): number | undefined {
+  const first = state.timesOf(hold.database, key)?.window.first;
+  const cutMs = first?.startMs === hold.openedAtMs && first.cutStartMs !== null ? first.startMs : undefined;
+  const ends = [portion.windowEndMs, cutMs, state.windowEndMs(hold.database, key, hold.openedAtMs)];
   return ends.find((endMs) => endMs !== undefined && endMs <= state.logTimeMs);
+}
+
+/** True if the portion's counter is gone for another reason than the end of its window. */
+function isLost(state: ModelState, hold: ModelHold, key: string, portion: ModelPortion): boolean {
+  return isGone(state, hold.database, key, portion) && endedWindow(state, hold, key, portion) === undefined;
 }
 
 function hasSeveralSlots(hold: ModelHold): boolean {
@@ -122,12 +140,11 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
   if (known !== undefined && known.state !== "open") return ended(known);
   if (known !== undefined && known.request !== request) return error("IDEMPOTENCY_MISMATCH");
   const lost =
-    known?.amounts.filter((each) => isGone(state, database, each) && endedWindow(state, known, each) === undefined) ??
-    [];
+    known?.amounts.filter(({ key, portions }) => isLost(state, known, key, portions[0] as ModelPortion)) ?? [];
   const keys = amounts.map(({ key }) => textOf(key));
   const firstLost = firstRefusal(id, keys, new Map(lost.map(({ key }) => [key, gone("HOLD_ENDED", id, key)])));
   if (firstLost !== undefined) return firstLost;
-  if (known !== undefined) return array(...known.amounts.map(({ delta }) => integer(delta)));
+  if (known !== undefined) return array(...known.amounts.map(({ opened }) => integer(opened)));
 
   const taken: { readonly key: string; readonly delta: bigint }[] = [];
   const refusals = new Map<string, Expected>();
@@ -146,14 +163,12 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     refusals,
   );
   if (refusal !== undefined) return refusal;
-  const held = taken.map(({ key, delta }) => {
-    const hasWindows = state.windowEndMs(database, key) !== undefined;
-    const isMissing = state.get(database, key) === undefined;
-    if (hasWindows && isMissing && !isOutside(0n, state.boundsOf(database, key)))
-      state.put(database, key, 0n, undefined);
-    const { born = null, expiresAtMs } = state.get(database, key) ?? {};
-    return { key, delta, born, serial: state.nextSerial(), windowEndMs: hasWindows ? expiresAtMs : undefined };
-  });
+  const held = taken.map(({ key, delta }) => ({
+    key,
+    opened: delta,
+    booked: 0n,
+    portions: [reserve(state, database, key, delta)],
+  }));
   state.holds.set(`${database}/${id}`, {
     database,
     id,
@@ -165,7 +180,15 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     amounts: held,
     spread,
   });
-  return array(...held.map(({ delta }) => integer(delta)));
+  return array(...held.map(({ opened }) => integer(opened)));
+}
+
+function reserve(state: ModelState, database: number, key: string, delta: bigint): ModelPortion {
+  const hasWindows = state.windowEndMs(database, key) !== undefined;
+  const isMissing = state.get(database, key) === undefined;
+  if (hasWindows && isMissing && !isOutside(0n, state.boundsOf(database, key))) state.put(database, key, 0n, undefined);
+  const { born = null, expiresAtMs } = state.get(database, key) ?? {};
+  return { delta, born, serial: state.nextSerial(), windowEndMs: hasWindows ? expiresAtMs : undefined };
 }
 
 function atMost(state: ModelState, database: number, key: string, wanted: bigint): bigint {
@@ -180,76 +203,169 @@ function atMost(state: ModelState, database: number, key: string, wanted: bigint
   return lowest > 0n ? 0n : wanted > lowest ? wanted : lowest;
 }
 
+type Total = { readonly key: string; readonly delta: bigint };
+
+const abs = (amount: bigint): bigint => (amount < 0n ? -amount : amount);
+
 export function settle(state: ModelState, operation: Variant<"settle">): Expected {
-  const { database, key, amounts, indexes } = operation;
+  const { database, key, amounts, step } = operation;
   if (amounts !== null && !isDistinct(amounts)) return error("INVALID_ARGUMENT");
   const name = `${database}/${textOf(key)}`;
   const known = holdToEnd(state, name, operation);
   if (known === undefined) return error("NO_HOLD");
-  if (known.state === "settled" || known.state === "released") return ended(known);
+  if (known.state !== "open" && (known.state !== "expired" || step !== undefined)) return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   if (isMisjudged(known, operation)) return error("CONFLICT");
-  state.holds.set(name, { ...known, state: "settled" }); // From here on, its amounts are available again.
-  const booked = amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ?? known.amounts;
-  const changes: (() => void)[] = [];
-  const refusals = new Map<string, Expected>();
-  const past = new Map<string, Expected>();
-  for (const amount of booked) {
-    const booking = planBooking(state, known, amount.key, amount.delta);
-    if ("type" in booking) {
-      refusals.set(amount.key, booking);
-      continue;
-    }
-    changes.push(booking.change);
-    if (booking.past !== undefined) past.set(amount.key, booking.past);
-  }
-  const refusal = firstRefusal(
-    known.id,
-    known.amounts.map((amount) => amount.key),
-    refusals,
+  const totals =
+    amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ??
+    known.amounts.map((amount) => ({ key: amount.key, delta: amount.booked + heldIn(amount) }));
+  const namesOthers = operation.unheld !== undefined || totals.some((total) => ownOf(known, total.key) === undefined);
+  if (step !== undefined && namesOthers) return error("INVALID_ARGUMENT");
+  const items = step === "grow" ? grow(state, known, totals) : bookTotals(state, known, totals, step === "part");
+  if ("type" in items) return items;
+  const { indexes } = operation;
+  const placed = items.values.flatMap((value, at) =>
+    at < indexes.length ? [integer(indexes[at] as number), value] : [value],
   );
+  return array(
+    text(step !== undefined ? "OPEN" : known.state === "open" ? "SETTLED" : "LATE"),
+    ...placed,
+    ...items.past,
+  );
+}
+
+const ownOf = (hold: ModelHold, key: string): ModelAmount | undefined => hold.amounts.find((each) => each.key === key);
+
+interface Items {
+  readonly values: readonly Expected[];
+  readonly past: readonly Expected[];
+}
+
+function refusalAmong(
+  known: ModelHold,
+  results: readonly (readonly [string, object | undefined])[],
+): Expected | undefined {
+  const refusals = results.filter((each): each is [string, Expected] => each[1] !== undefined && "type" in each[1]);
+  const held = known.amounts.map(({ key }) => key);
+  return firstRefusal(known.id, held, new Map(refusals));
+}
+
+function grow(state: ModelState, known: ModelHold, totals: readonly Total[]): Items | Expected {
+  const { database } = known;
+  const totalIn = (own: ModelAmount): bigint => own.booked + heldIn(own);
+  const moreOf = (own: ModelAmount): bigint => {
+    const wanted = totals.find(({ key }) => key === own.key)?.delta ?? 0n;
+    return abs(wanted) > abs(totalIn(own)) ? wanted - totalIn(own) : 0n;
+  };
+  const refusalOf = ({ key, delta }: Total): Expected | undefined => {
+    const own = ownOf(known, key) as ModelAmount;
+    if (own.opened * delta < 0n) return error("INVALID_ARGUMENT");
+    if (moreOf(own) === 0n) return undefined;
+    if (own.portions.some((each) => isLost(state, known, key, each))) return gone("GONE", known.id, key);
+    return refusalOfAdd(state, database, key, moreOf(own));
+  };
+  const refusal = refusalAmong(
+    known,
+    totals.map((total) => [total.key, refusalOf(total)]),
+  );
+  if (refusal !== undefined) return refusal;
+  const amounts = known.amounts.map((own) => {
+    if (moreOf(own) === 0n) return own;
+    const portions = [
+      ...own.portions.filter(({ delta }) => delta !== 0n),
+      reserve(state, database, own.key, moreOf(own)),
+    ];
+    return { ...own, portions };
+  });
+  const grown = { ...known, amounts };
+  state.holds.set(`${database}/${known.id}`, grown);
+  return { values: totals.map(({ key }) => integer(totalIn(ownOf(grown, key) as ModelAmount))), past: [] };
+}
+
+function bookTotals(state: ModelState, known: ModelHold, totals: readonly Total[], isPart: boolean): Items | Expected {
+  const name = `${known.database}/${known.id}`;
+  state.holds.set(name, { ...known, state: "settled" }); // From here on, its amounts are available again.
+  const lacksRoom = (total: Total): boolean => {
+    const tried = planBooking(state, known, total, isPart, false);
+    return "code" in tried && ["OUT_OF_BOUNDS", "OVERFLOW"].includes(tried.code);
+  };
+  const capped = isPart ? totals.filter(lacksRoom).map(({ key }) => slotOf(key)) : [];
+  const planned = totals.map(
+    (total) => [total.key, planBooking(state, known, total, isPart, capped.includes(slotOf(total.key)))] as const,
+  );
+  const refusal = refusalAmong(known, planned);
   if (refusal !== undefined) {
     state.holds.set(name, known);
     return refusal;
   }
-  for (const change of changes) change();
-  state.holds.set(name, closed(known, "settled", state));
-  const values = booked.map((amount) => integer(integerAfterEnds(state, state.get(database, amount.key))));
-  const placed = values.flatMap((value, at) =>
-    at < indexes.length ? [integer(indexes[at] as number), value] : [value],
-  );
-  const inOrder = [...past].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, item]) => item);
-  return array(text(known.state === "open" ? "SETTLED" : "LATE"), ...placed, ...inOrder);
+  const bookings = new Map(planned as (readonly [string, Booking])[]);
+  for (const { change } of bookings.values()) change();
+  const amounts = known.amounts.map((own) => bookings.get(own.key)?.rest ?? own);
+  state.holds.set(name, isPart ? { ...known, amounts } : closed(known, "settled", state));
+  return {
+    values: totals.map(({ key }) => integer(integerAfterEnds(state, state.get(known.database, key)))),
+    past: [...bookings].sort(([left], [right]) => (left < right ? -1 : 1)).flatMap(([, { past }]) => past),
+  };
 }
 
 interface Booking {
-  readonly past: Expected | undefined;
+  readonly past: readonly Expected[];
+  /** What the hold has of the counter afterwards. */
+  readonly rest: ModelAmount | undefined;
   readonly change: () => void;
 }
 
-function planBooking(state: ModelState, known: ModelHold, key: string, wanted: bigint): Booking | Expected {
-  const { database } = known;
-  const counter = state.get(database, key);
-  const own = known.amounts.find((amount) => amount.key === key);
-  if (own !== undefined && own.delta * wanted < 0n) return error("INVALID_ARGUMENT");
-  const promised = known.state === "open" ? (own?.delta ?? 0n) : 0n;
-  const held = wanted ** 2n < promised ** 2n ? wanted : promised;
-  const isLost = own !== undefined && isGone(state, database, own);
-  const endMs = isLost ? endedWindow(state, known, own) : undefined;
-  if (isLost && wanted !== 0n && endMs === undefined) return gone("GONE", known.id, key);
-  const past = endMs === undefined || held === 0n ? undefined : array(text(key), integer(held), integer(endMs));
-  const delta = isLost ? wanted - held : wanted;
-  const isFree = isLost ? delta === 0n : promised !== 0n && held === delta && (counter !== undefined || delta === 0n);
-  const refused = isFree ? undefined : refusalOfAdd(state, database, key, delta);
+function planBooking(
+  state: ModelState,
+  known: ModelHold,
+  total: Total,
+  isPart: boolean,
+  isCapped: boolean,
+): Booking | Expected {
+  const [{ database }, { key }] = [known, total];
+  const [counter, own] = [state.get(database, key), ownOf(known, key)];
+  const { opened = 0n, booked = 0n, portions = [] } = own ?? {};
+  const isLower = abs(total.delta) < abs(booked);
+  if (opened * total.delta < 0n || (isLower && !isPart)) return error("INVALID_ARGUMENT");
+  let excess = isLower ? 0n : total.delta - booked;
+  const taken: (ModelPortion & { readonly endMs: number | undefined })[] = [];
+  for (const portion of portions) {
+    const delta = known.state !== "open" ? 0n : abs(excess) < abs(portion.delta) ? excess : portion.delta;
+    const kept = delta === 0n ? undefined : windowOfHold(state, database, key, portion)?.endMs;
+    if (excess !== 0n && kept === undefined && isLost(state, known, key, portion)) return gone("GONE", known.id, key);
+    const endMs = isGone(state, database, key, portion) ? (kept ?? endedWindow(state, known, key, portion)) : undefined;
+    taken.push({ ...portion, delta, endMs });
+    excess -= delta;
+  }
+  const spending = taken.filter((each) => each.delta !== 0n && each.endMs === undefined);
+  const past = taken.filter((each) => each.delta !== 0n && each.endMs !== undefined);
+  const [unbooked, beyond] = isCapped ? [excess, 0n] : [0n, excess];
+  const delta = spending.reduce((sum, each) => sum + each.delta, beyond);
+  const wasGone = portions[0] !== undefined && isGone(state, database, key, portions[0]);
+  const isPromised =
+    own !== undefined && known.state === "open" && beyond === 0n && (counter !== undefined || delta === 0n);
+  const refused = isPromised || (wasGone && delta === 0n) ? undefined : refusalOfAdd(state, database, key, delta);
   if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
-  const next = (typeof counter?.value === "bigint" ? counter.value : 0n) + delta;
   const change = (): void => {
-    if (delta !== 0n) state.put(database, key, next, counter?.expiresAtMs);
-    if (delta >= 0n || own === undefined || isLost) return;
-    state.setGrants(database, key, spent(counter?.grants ?? [], -delta, { serial: own.serial, held: -held }));
+    for (const each of past) bookInWindow(state, database, key, each);
+    if (delta === 0n) return;
+    state.put(database, key, (typeof counter?.value === "bigint" ? counter.value : 0n) + delta, counter?.expiresAtMs);
+    if (delta < 0n) state.setGrants(database, key, spent(counter?.grants ?? [], -delta, spending));
   };
-  return { past, change };
+  const left = portions.map((each, at) => ({ ...each, delta: each.delta - (taken[at]?.delta ?? 0n) }));
+  const rest = own && {
+    ...own,
+    booked: past.reduce((sum, each) => sum + each.delta, booked + delta),
+    portions: left.filter((each, at) => each.delta !== 0n || at === left.length - 1),
+  };
+  // The reply has one item for each window.
+  const items = [...new Set(past.map(({ born }) => born))]
+    .map((born) => past.filter((each) => each.born === born))
+    .map((all) =>
+      array(text(key), integer(all.reduce((sum, each) => sum + each.delta, 0n)), integer(all.at(-1)?.endMs as number)),
+    );
+  return { past: unbooked === 0n ? items : [...items, array(text(key), integer(unbooked), nil)], rest, change };
 }
 
 /** Books an amount of a counter that the settled hold did not name. */
@@ -314,7 +430,9 @@ export function release(state: ModelState, operation: Variant<"release">): Expec
   if (isMisjudged(known, operation)) return error("CONFLICT");
   state.holds.set(name, closed(known, "released", state));
   if (known.state === "expired") return integer(0);
-  return integer(known.amounts.filter((amount) => !isGone(state, database, amount)).length);
+  const getsBack = (amount: ModelAmount): boolean =>
+    amount.portions.some((each) => each.delta !== 0n && !isGone(state, database, amount.key, each));
+  return integer(known.amounts.filter(getsBack).length);
 }
 
 export function extend(state: ModelState, operation: Variant<"extend">): Expected {
@@ -398,7 +516,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
           ...each.amounts
             .filter(({ key }) => counter === null || key === textOf(counter))
             .sort((left, right) => byText(left.key, right.key))
-            .flatMap(({ key, delta }) => [text(key), integer(delta)]),
+            .flatMap((amount) => [text(amount.key), integer(heldIn(amount))]),
         ),
       ),
   );
@@ -443,7 +561,7 @@ export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo
     integer(known.openedAtMs),
     known.owner === undefined ? nil : text(known.owner),
     array(...(known.spread?.type === "primary" ? known.spread.parts : []).map((part) => text(textOf(part.key)))),
-    ...known.amounts.map((amount) => array(text(amount.key), integer(amount.delta))),
+    ...known.amounts.map((amount) => array(text(amount.key), integer(heldIn(amount)), integer(amount.booked))),
   );
 }
 
@@ -475,10 +593,6 @@ export function info(state: ModelState, { database, key }: Variant<"info">): Exp
     isText ? nil : integer(within64Bits(up)),
     orNil(room),
     integer(openHoldsOn(state, counter).length),
-    array(
-      ...(counter.grants ?? []).map((each) =>
-        array(text(each.id), ...[each.amount, each.left, each.endsAtMs].map(integer)),
-      ),
-    ),
+    array(...listedGrants(counter.grants ?? [], -down)),
   );
 }

@@ -5,6 +5,8 @@ import { encodeRules, type Rule, type RuleList } from "@quipu/tables/rules/rule"
 import { encodeWindow } from "@quipu/tables/rules/window";
 import { hashText } from "@quipu/tables/scripts/script-store";
 import type { ReadOperation } from "../operations/operations.ts";
+import { keyWindows, scanWindows } from "./model-books.ts";
+import { customer, shownPeriod } from "./model-customers.ts";
 import { withoutEndedGrants } from "./model-grants.ts";
 import { available, headOf, holdInfo, info, listHolds } from "./model-holds.ts";
 import { listLocks } from "./model-locks.ts";
@@ -66,7 +68,18 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
     case "databaseSize":
       return integer(state.in(database).length);
     case "scan":
-      return scan(state, operation);
+      return operation.range === undefined
+        ? scan(state, operation)
+        : scanWindows(
+            state,
+            operation.database,
+            operation.range,
+            (key) => operation.pattern === null || matches(operation.pattern, key),
+          );
+    case "windows":
+      return keyWindows(state, operation);
+    case "customer":
+      return customer(state, operation);
     case "keys":
       return { type: "keysInAnyOrder", keys: matching(state, database, operation.pattern) };
     case "randomKey": {
@@ -223,7 +236,13 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     const word = { minimum: "MIN", maximum: "MAX" }[property];
     return [array(text(word), value, isOwn || rule === undefined ? nil : text(textOf(rule.prefix)))];
   });
-  const others = { onlyUp: "ONLYUP", overdraft: "OVERDRAFT", retentionMs: "RETENTION", refusalRetentionMs: "REFUSALS" };
+  const others = {
+    onlyUp: "ONLYUP",
+    overdraft: "OVERDRAFT",
+    keep: "KEEP",
+    retentionMs: "RETENTION",
+    refusalRetentionMs: "REFUSALS",
+  };
   for (const [property, word] of Object.entries(others) as [keyof typeof others, string][]) {
     const rule = longestWith(state.rules, database, name, property);
     const value = rule?.[property];
@@ -248,6 +267,7 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     const value: Expected = window === null ? text("NONE") : { type: "bytes", value: encodeWindow(window) };
     lines.push(array(text("EVERY"), value, text(textOf(rule.prefix))));
   }
-  if (own.fromDay !== undefined) lines.push(array(text("FROM"), integer(own.fromDay), nil));
+  const owner = state.timesOf(database, name) === undefined ? "" : state.customerOf(database, name);
+  if (owner !== "") lines.push(array(text("PERIOD"), shownPeriod(state, database, owner), text(owner)));
   return array(...lines);
 }

@@ -16,7 +16,6 @@ export function refusedValue(state: ModelState, code: ErrorCode, database: numbe
   const value = typeof counter?.value === "bigint" ? counter.value : 0n;
   const isTooLow = typeof counter?.value === "bigint" ? next < value : next + down < minimum;
   const windowEndMs = state.windowEndMs(database, key);
-  const keptEndMs = counter?.keepsWindow === true ? counter.expiresAtMs : undefined;
   return error(code, {
     type: "counter",
     key: clientKeyOf(database, bytesOf(key)),
@@ -26,6 +25,6 @@ export function refusedValue(state: ModelState, code: ErrorCode, database: numbe
     held: int64Saturate(isTooLow ? -down : up),
     available: int64Saturate(isTooLow ? value + down - minimum : maximum - value - up),
     holdEndMs: ends.length === 0 ? 0 : Math.min(...ends),
-    windowEndMs: windowEndMs === undefined ? 0 : (keptEndMs ?? windowEndMs),
+    windowEndMs: windowEndMs ?? 0,
   });
 }

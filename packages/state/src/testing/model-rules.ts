@@ -56,7 +56,7 @@ export function isUsable(list: RuleList): boolean {
       (other, at) => at !== index && other.database === database && textOf(other.prefix) === textOf(prefix),
     );
     const retentions = [rule.retentionMs ?? 0, rule.refusalRetentionMs ?? 0];
-    if (Math.max(...retentions) > 366 * 86_400_000) return false;
+    if (Math.max(...retentions) > 366 * 86_400_000 || (rule.keep ?? 0) > 1_000) return false;
     return database < 16 && !isTwice && !(minimum !== undefined && maximum !== undefined && minimum > maximum);
   });
 }

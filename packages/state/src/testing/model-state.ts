@@ -4,6 +4,7 @@ import type { KeyRule } from "@quipu/tables/rules/key-rule";
 import { type ErrorCode, int64Max, int64Min } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { removalBucket } from "@quipu/tables/counters/removals";
+import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { RuleList } from "@quipu/tables/rules/rule";
 import { replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
@@ -24,35 +25,70 @@ export interface Counter {
   readonly type?: "hash" | "set" | "zset" | undefined;
   /** The scores of a sorted set. Those of a set are 0. */
   readonly members?: ReadonlyMap<string, number> | undefined;
-  /** True if its key has got another FROM since it got this expiry. */
-  readonly keepsWindow?: boolean;
   /** The properties of its rule that have warned, and will not do so again yet. */
   readonly warned?: readonly string[];
   readonly grants?: readonly ModelGrant[];
 }
 
+/** A grant stays with its counter for good. Each part of its amount is counted by itself. */
 export interface ModelGrant {
   readonly id: string;
   readonly amount: bigint;
+  readonly pending: bigint;
+  /** Includes what is held. */
   readonly left: bigint;
+  readonly spent: bigint;
+  readonly expired: bigint;
+  readonly revoked: bigint;
+  readonly startsAtMs: number;
   readonly endsAtMs: number;
-  /** The serial number of its end, once that has come. */
+  /** The serial number of its end or its revocation, once that has come. */
   readonly endedAt: number | undefined;
+  /** If it was revoked: what was left of the grants that would have been spent before it. */
+  readonly ahead: bigint;
+  readonly revocation: 0 | 1 | 2;
 }
 
-/** Takes `amount` from the first grants. A hold with this serial number takes up to `held` of those that ended after it. */
+/** Takes `amount` from the first grants. Each portion of a hold takes from those that ended after its serial number first. */
 export function spent(
   grants: readonly ModelGrant[],
   amount: bigint,
-  hold: { readonly serial: number; readonly held: bigint } = { serial: Infinity, held: 0n },
+  portions: readonly { readonly serial: number; readonly delta: bigint }[] = [],
 ): readonly ModelGrant[] {
-  let [rest, held] = [amount, hold.held];
-  return grants.flatMap((grant) => {
-    const most = grant.endedAt === undefined ? rest : grant.endedAt > hold.serial ? held : 0n;
-    const taken = [most, rest, grant.left].reduce((least, each) => (each < least ? each : least));
-    [rest, held] = [rest - taken, held - taken];
-    return taken === grant.left ? [] : [{ ...grant, left: grant.left - taken }];
-  });
+  let [all, rest] = [grants, amount];
+  const take = (most: bigint, mayTake: (grant: ModelGrant) => boolean): void => {
+    const leaves = rest - most;
+    all = all.map((grant) => {
+      const taken = !mayTake(grant) ? 0n : rest - leaves < grant.left ? rest - leaves : grant.left;
+      rest -= taken;
+      return { ...grant, left: grant.left - taken, spent: grant.spent + taken };
+    });
+  };
+  for (const { serial, delta } of portions) take(-delta, ({ endedAt = 0 }) => endedAt > serial);
+  take(rest, ({ endedAt }) => endedAt === undefined);
+  return all;
+}
+
+export const hasGrants = (counter: Counter | undefined): boolean =>
+  counter?.grants?.some(({ left, pending }) => left + pending > 0n) === true;
+
+export interface ModelWindow {
+  readonly startMs: number;
+  readonly endMs: number;
+  readonly used: bigint;
+  readonly limit: bigint | undefined;
+  /** The `born` of its counter, until a check has found no hold in it. */
+  readonly born: number | undefined;
+  /** The time of the next check, or of its removal. */
+  readonly untilMs: number;
+}
+
+/** The usage of a key under KEEP. What was `booked` is in its counter, in its windows, or in the other two sums. */
+export interface ModelBooks {
+  readonly windows: readonly ModelWindow[];
+  readonly booked: bigint;
+  readonly dropped: bigint;
+  readonly erased: bigint;
 }
 
 /** The place of a client that holds a lock, has lost it, or waits for it. */
@@ -84,6 +120,19 @@ export const slotOf = (key: string): number => {
   return keySlot(bytes, 0, bytes.length);
 };
 
+/** Returns the names of one database in a map by `database/name`. */
+export function namesIn(map: ReadonlyMap<string, unknown>, database: number): string[] {
+  const start = `${database}/`;
+  return [...map.keys()].filter((name) => name.startsWith(start)).map((name) => name.slice(start.length));
+}
+
+export const prefixOf = (customer: string): string => customer.slice(0, customer.indexOf("{"));
+export const tagOf = (key: string): string | undefined => /^[^{]*\{([^}]+)\}/.exec(key)?.[1];
+
+export function belongsTo(customer: string, key: string): boolean {
+  return key.startsWith(prefixOf(customer)) && tagOf(key) === tagOf(customer);
+}
+
 export class ModelState {
   readonly counters: Map<string, Counter> = new Map();
   /** The rules of single keys, by `database/key`. */
@@ -97,9 +146,15 @@ export class ModelState {
   readonly changed: Set<string> = new Set();
   /** Open and ended holds, by `database/id`. */
   readonly holds: Map<string, ModelHold> = new Map();
-  /** The ids of grants. */
-  readonly receipts: Map<string, { readonly key: string; readonly amount: bigint; readonly untilMs: number }> =
-    new Map();
+  /** The ids of grants and of new periods. */
+  readonly receipts: Map<
+    string,
+    { readonly key: string; readonly amount: bigint; readonly revocation: number; readonly untilMs: number }
+  > = new Map();
+  /** By `database/key`. */
+  readonly books: Map<string, ModelBooks> = new Map();
+  /** The periods of customers, by `database/name`. */
+  readonly periods: Map<string, StoredPeriod> = new Map();
   /** The seats of each lock in the order of their tokens, by `database/name`. */
   readonly locks: Map<string, readonly Seat[]> = new Map();
   /** The highest token of each slot. */
@@ -143,6 +198,8 @@ export class ModelState {
     for (const [name, hold] of saved.holds) this.holds.set(name, hold);
     this.receipts.clear();
     for (const [name, receipt] of saved.receipts) this.receipts.set(name, receipt);
+    this.books.clear();
+    for (const [name, books] of saved.books) this.books.set(name, books);
     this.scripts.clear();
     for (const [hash, source] of saved.scripts) this.scripts.set(hash, source);
   }
@@ -157,7 +214,7 @@ export class ModelState {
 
   setGrants(database: number, key: string, grants: readonly ModelGrant[]): void {
     const counter = this.get(database, key) as Counter;
-    this.counters.set(`${database}/${key}`, { ...counter, grants: grants.filter(({ left }) => left > 0n) });
+    this.counters.set(`${database}/${key}`, { ...counter, grants });
   }
 
   keyRule(database: number, key: string): KeyRule {
@@ -166,8 +223,7 @@ export class ModelState {
 
   /** Returns the keys of a database that have rules of their own. */
   keysWithRules(database: number): string[] {
-    const start = `${database}/`;
-    return [...this.keyRules.keys()].filter((name) => name.startsWith(start)).map((name) => name.slice(start.length));
+    return namesIn(this.keyRules, database);
   }
 
   warningLevel(database: number, key: string, property: "warnBelow" | "warnAbove"): WarningLevel | null {
@@ -181,20 +237,48 @@ export class ModelState {
 
   /** Returns the end of the key's current window, or undefined if its rule has no windows. */
   windowEndMs(database: number, key: string, atMs: number = this.logTimeMs): number | undefined {
-    const { fromDay } = this.keyRule(database, key);
-    const dayMs = 86_400_000;
-    const moved = (window: Window): Window => {
-      const { previous } = window;
-      const offsetMs = window.unit === "ms" ? (window.offsets[0]?.offsetMs ?? 0) : 0;
-      const timeOfDayMs = (((window.anchorMs + offsetMs) % dayMs) + dayMs) % dayMs;
-      const anchorMs = fromDay === undefined ? window.anchorMs : fromDay * dayMs + timeOfDayMs - offsetMs;
-      return { ...window, anchorMs, ...(previous && { previous: { ...previous, window: moved(previous.window) } }) };
-    };
+    return this.timesOf(database, key)?.at(atMs).endMs;
+  }
+
+  /** Returns the windows of the key's customer, or else those of its rule. The arithmetic has tests of its own. */
+  timesOf(database: number, key: string): WindowTimes | undefined {
+    const ofRule = this.timesOfRule(database, key);
+    const period = this.periods.get(`${database}/${this.customerOf(database, key)}`);
+    return ofRule === undefined || period === undefined ? ofRule : new WindowTimes(windowOfPeriod(period));
+  }
+
+  timesOfRule(database: number, key: string): WindowTimes | undefined {
     if ((ruled(this.rules, database, key, "window") ?? null) === null) return undefined;
     let window: Window | null = null;
     for (const { list, sinceMs } of this.adopted)
       window = replaceWindow(window, ruled(list, database, key, "window") ?? null, sinceMs);
-    return new WindowTimes(moved(window as Window)).at(atMs).endMs;
+    return new WindowTimes(window as Window);
+  }
+
+  /** Returns the longest name of a customer that has the key and a period, or an empty text. */
+  customerOf(database: number, key: string): string {
+    const names = namesIn(this.periods, database).filter((name) => belongsTo(name, key));
+    return names.sort((left, right) => right.length - left.length)[0] ?? "";
+  }
+
+  /** Returns the key's number of periods under KEEP, or undefined. */
+  keepOf(database: number, key: string): number | undefined {
+    if ((ruled(this.rules, database, key, "window") ?? null) === null) return undefined;
+    return ruled(this.rules, database, key, "keep") ?? undefined;
+  }
+
+  booksOf(database: number, key: string): ModelBooks {
+    return this.books.get(`${database}/${key}`) ?? { windows: [], booked: 0n, dropped: 0n, erased: 0n };
+  }
+
+  /** Adds to one of the sums in the books of a key. */
+  enter(database: number, key: string, sum: "booked" | "dropped" | "erased", amount: Value | undefined): void {
+    const books = this.booksOf(database, key);
+    if (typeof amount === "bigint") this.books.set(`${database}/${key}`, { ...books, [sum]: books[sum] + amount });
+  }
+
+  setWindows(database: number, key: string, windows: readonly ModelWindow[]): void {
+    this.books.set(`${database}/${key}`, { ...this.booksOf(database, key), windows });
   }
 
   /** Returns the bounds in force for a key, whether it exists or not. */
@@ -216,7 +300,7 @@ export class ModelState {
     const bounds = this.boundsOf(database, key);
     const { minimum, maximum } = bounds;
     const { down, up } = heldOf(this, counter ?? { database, key });
-    if (typeof next === "string" && (counter?.grants ?? []).length > 0) return "NOT_AN_INTEGER";
+    if (typeof next === "string" && hasGrants(counter)) return "NOT_AN_INTEGER";
     if (ruled(this.rules, database, key, "onlyUp") === true) {
       if (typeof next === "string") return "NOT_AN_INTEGER";
       if (typeof counter?.value !== "string" && next < (counter?.value ?? 0n)) return "ONLY_UP";
@@ -256,7 +340,7 @@ export class ModelState {
   /** Makes the key a new counter, without a removal that clients could see. */
   replace(database: number, key: string): void {
     const old = this.get(database, key);
-    if (old !== undefined) this.counters.set(`${database}/${key}`, { ...old, born: ++this.#born });
+    if (old !== undefined) this.counters.set(`${database}/${key}`, { ...old, born: ++this.#born, grants: [] });
   }
 
   /**
@@ -282,8 +366,10 @@ export class ModelState {
     const warned = present?.warned ?? [];
     const [before, { value }] = [present?.value, content];
     const areIntegers = typeof before === "bigint" && typeof value === "bigint";
-    const grants = areIntegers ? spent(present?.grants ?? [], value < before ? before - value : 0n) : [];
-    const keepsWindow = present?.keepsWindow === true && present.expiresAtMs === content.expiresAtMs;
+    const grants = spent(present?.grants ?? [], areIntegers && value < before ? before - value : 0n);
+    const amountOf = (each: Value | undefined): bigint => (typeof each === "bigint" ? each : 0n);
+    if (this.keepOf(database, key) !== undefined)
+      this.enter(database, key, "booked", amountOf(value) - amountOf(before));
     this.counters.set(`${database}/${key}`, {
       database,
       key,
@@ -292,7 +378,6 @@ export class ModelState {
       born,
       warned,
       grants,
-      keepsWindow,
     });
     if (database >= 32) this.#changeHash(hashOf(database, key));
     // A counter whose expiry has passed already is removed at once.
@@ -309,7 +394,7 @@ export class ModelState {
     const present = this.get(database, key);
     if (this.fieldsOf(database, key).length === 0) return void this.remove(database, key);
     const expiresAtMs = present === undefined ? this.windowEndMs(database, key) : present.expiresAtMs;
-    const own = { keepsWindow: present?.keepsWindow === true, type: "hash" } as const;
+    const own = { type: "hash" } as const;
     const born = present?.born ?? ++this.#born;
     const hash = { database, key, value: "", expiresAtMs, version: this.position, born, ...own };
     this.counters.set(`${database}/${key}`, hash);
@@ -332,6 +417,8 @@ export class ModelState {
   removeAll(database: number | null): void {
     for (const name of this.keyRules.keys())
       if (database === null || name.startsWith(`${database}/`)) this.keyRules.delete(name);
+    for (const map of [this.books, this.periods])
+      for (const name of map.keys()) if (database === null || name.startsWith(`${database}/`)) map.delete(name);
     for (const counter of [...this.counters.values()]) {
       if (database === null || counter.database === database) this.remove(counter.database, counter.key);
     }
@@ -341,7 +428,10 @@ export class ModelState {
       if (database !== null && hold.database !== database) continue;
       this.holds.set(name, {
         ...hold,
-        amounts: hold.amounts.map((amount) => ({ ...amount, born: amount.born ?? -1 })),
+        amounts: hold.amounts.map((amount) => ({
+          ...amount,
+          portions: amount.portions.map((each) => ({ ...each, born: each.born ?? -1 })),
+        })),
       });
     }
   }
@@ -380,16 +470,17 @@ export class ModelState {
       from.receipts.delete(name);
     }
     for (const [slot, token] of from.tokens) this.tokens.set(slot, token);
-    for (const [name, seats] of from.locks) {
-      if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
-      this.locks.set(name, seats);
-      from.locks.delete(name);
-    }
-    for (const [name, rule] of from.keyRules) {
-      if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
-      this.keyRules.set(name, rule);
-      from.keyRules.delete(name);
-    }
+    const move = <Item>(source: Map<string, Item>, target: Map<string, Item>): void => {
+      for (const [name, item] of source) {
+        if (!leaves(slotOf(name.slice(name.indexOf("/") + 1)))) continue;
+        target.set(name, item);
+        source.delete(name);
+      }
+    };
+    move(from.locks, this.locks);
+    move(from.keyRules, this.keyRules);
+    move(from.books, this.books);
+    move(from.periods, this.periods);
     for (const [name, counter] of from.counters) {
       if (!leaves(slotOf(counter.key))) continue;
       this.counters.set(name, counter);

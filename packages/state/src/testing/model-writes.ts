@@ -14,19 +14,20 @@ import {
   parse,
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
-import { endGrantsOf, grant } from "./model-grants.ts";
+import { erase, newPeriod, setPeriod } from "./model-customers.ts";
+import { endGrantsOf, grant, revoke } from "./model-grants.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
 import { answerRead } from "./model-reads.ts";
 import { boundsOf, isOutside, isUsable, ruled } from "./model-rules.ts";
 import { callScript, loadModelScript } from "./model-scripts.ts";
 import { refusedValue } from "./model-refusals.ts";
-import { type Counter, counterName, fits, type ModelState, valueOf } from "./model-state.ts";
+import { type Counter, counterName, fits, hasGrants, type ModelState, valueOf } from "./model-state.ts";
 import { writeSet } from "./model-sets.ts";
 import { throttle } from "./model-throttle.ts";
 import { hasWrongType } from "./model-types.ts";
 import { array, error, type Expected, integer, nil, ok, text, type Value, valueReply } from "./replies.ts";
-import { bytesOf, keysOf, textOf } from "./text.ts";
+import { bytesOf, hashOf, keysOf, textOf } from "./text.ts";
 
 type Variant<Type extends WriteOperation["type"]> = Extract<WriteOperation, { readonly type: Type }>;
 
@@ -35,7 +36,25 @@ const freeTypes: readonly string[] = [
   // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"],
+  ...["setPeriod", "newPeriod", "erase"],
 ];
+
+/** True if KEEP forbids the operation. It allows additions of integers to keys, and what changes no value. */
+function dropsUsage(state: ModelState, operation: WriteOperation): boolean {
+  const { database, type } = operation;
+  const isOfHash = (database ?? 0) >= 32;
+  const isFree = freeTypes.includes(type) || ["expire", "getAndExpire", "revoke"].includes(type);
+  if ((isFree && type !== "addDecimal" && !isOfHash) || (type === "addWithin" && operation.by.type === "integer"))
+    return false;
+  const exists = (key: Uint8Array): boolean => state.get(database as number, textOf(key)) !== undefined;
+  if (type === "setMany" && operation.ifNoneExists && keysOf(operation).some(exists)) return false;
+  return keysOf(operation).some((bytes) => {
+    const name = isOfHash
+      ? hashOf(database as number, textOf(bytes))
+      : { database: database as number, key: textOf(bytes) };
+    return state.keepOf(name.database, name.key) !== undefined;
+  });
+}
 
 /** True if ONLYUP forbids the operation. Additions without an expiry, changes of rules, and PERSIST are allowed. */
 function isForbidden(state: ModelState, operation: WriteOperation): boolean {
@@ -51,6 +70,7 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
   endGrantsOf(state, operation);
   if (hasWrongType(state, operation)) return error("WRONG_TYPE");
   if (isForbidden(state, operation)) return error("ONLY_UP");
+  if (dropsUsage(state, operation)) return error("KEPT");
   switch (operation.type) {
     case "add":
       return add(state, operation);
@@ -126,6 +146,14 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return writeSet(state, operation);
     case "grant":
       return grant(state, operation);
+    case "revoke":
+      return revoke(state, operation);
+    case "setPeriod":
+      return setPeriod(state, operation);
+    case "newPeriod":
+      return newPeriod(state, operation);
+    case "erase":
+      return erase(state, operation);
     case "hold":
       return hold(state, operation);
     case "settle":
@@ -376,10 +404,8 @@ function setKeyRule(state: ModelState, { database, key, change }: Variant<"setKe
 function putKeyRule(state: ModelState, database: number, key: string, own: KeyRule): void {
   const [name, old] = [`${database}/${key}`, state.get(database, key)];
   if (old !== undefined) {
-    const isMoved =
-      own.fromDay !== state.keyRule(database, key).fromDay && state.windowEndMs(database, key) !== undefined;
     const warned = state.warns(database, key) ? (old.warned ?? []) : [];
-    state.counters.set(name, { ...old, version: state.position, warned, ...(isMoved && { keepsWindow: true }) });
+    state.counters.set(name, { ...old, version: state.position, warned });
     state.changed.add(name);
   }
   if (Object.keys(own).length === 0) state.keyRules.delete(name);
@@ -407,7 +433,7 @@ function compareAndSet(state: ModelState, operation: Variant<"compareAndSet">): 
 function rename(state: ModelState, { database, key, target, ifAbsent }: Variant<"rename">): Expected {
   const [from, to] = [textOf(key), textOf(target)];
   const found = state.get(database, from);
-  if ([found, state.get(database, to)].some((each) => (each?.grants ?? []).length > 0)) return error("WRONG_TYPE");
+  if ([found, state.get(database, to)].some(hasGrants)) return error("WRONG_TYPE");
   if (found === undefined) return error("NOT_FOUND");
   if (ifAbsent && state.get(database, to) !== undefined) return integer(0);
   if (from === to) return ok;

@@ -14,6 +14,7 @@ import type {
   TransactionCommand,
 } from "../record/command.ts";
 import type { Condition, TransactionStep } from "../record/step-commands.ts";
+import { checkBooks, checkWindows, endCounter } from "./model-books.ts";
 import { hasDoubt, isFirstExpiry, isInDoubt, isKeyInDoubt, timeInDoubt } from "./model-doubt.ts";
 import { endGrants, endGrantsOf } from "./model-grants.ts";
 import { endHolds } from "./model-holds.ts";
@@ -109,6 +110,7 @@ export class Model {
   /** The reply to the record's next command. */
   apply(command: AnyCommand): Expected {
     const reply = this.#command(command as Command);
+    checkBooks(this.state);
     // Indexes do not depend on replies.
     this.#index += operationCount(command as Command);
     return reply;
@@ -137,7 +139,8 @@ export class Model {
     const { state } = this;
     const due = (entry: { readonly expiresAtMs: number | undefined }): boolean =>
       entry.expiresAtMs !== undefined && entry.expiresAtMs <= state.logTimeMs;
-    for (const counter of [...state.counters.values()]) if (due(counter)) state.remove(counter.database, counter.key);
+    for (const counter of [...state.counters.values()]) if (due(counter)) endCounter(state, counter);
+    checkWindows(state);
     endHolds(state);
     for (const counter of state.counters.values()) endGrants(state, counter);
     endLocks(state);
@@ -196,6 +199,7 @@ export class Model {
       "holdsList",
       "locksList",
       ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
+      ...["customer", "setPeriod", "newPeriod", "erase"],
       "loadScript",
       "endSessions",
       "knownScripts",
@@ -386,6 +390,8 @@ const readTypes: ReadonlySet<string> = new Set<ReadOperation["type"]>([
   "versionOf",
   "available",
   "info",
+  "windows",
+  "customer",
   "holdsList",
   "holdHead",
   "holdInfo",

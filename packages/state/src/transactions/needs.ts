@@ -7,7 +7,14 @@ import { opcodeRun, readRun } from "@quipu/tables/common/run-layout";
 import type { State } from "@quipu/tables/state";
 import type { IntentMode, IntentTable, Need, Needs } from "@quipu/tables/storage/intents";
 import type { Add } from "../operations/counters.ts";
-import { canBeUndone, eachImpliedKey, eachKey, modeOf, type Operation } from "../operations/operations.ts";
+import {
+  canBeUndone,
+  coveredIntents,
+  eachImpliedKey,
+  eachKey,
+  modeOf,
+  type Operation,
+} from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, operationsOf } from "../record/command.ts";
 import type { BranchWork } from "../record/step-commands.ts";
@@ -49,6 +56,10 @@ export function needsNow(state: State, command: Command): Needs | undefined {
       implied.push({ database, key });
       bytes += impliedKeyBytes + key.length;
     });
+    for (const { database, key } of coveredIntents(state, operation)) {
+      implied.push({ database, key });
+      bytes += impliedKeyBytes + key.length;
+    }
     if (bytes > impliedBytesMax) return undefined;
   }
   return implied.length === 0 ? needsOf(command) : { ...needsOf(command), implied };

@@ -44,7 +44,7 @@ export function isCheckedByKind(plan: CommandPlan): boolean {
 }
 
 function refusalByKind(outcomes: readonly (OutcomeValue | undefined)[]): Refusal | undefined {
-  return firstRefusal(outcomes, "WRONG_TYPE") ?? firstRefusal(outcomes, "ONLY_UP");
+  return firstRefusal(outcomes, "WRONG_TYPE") ?? firstRefusal(outcomes, "ONLY_UP") ?? firstRefusal(outcomes, "KEPT");
 }
 
 function firstRefusal(outcomes: readonly (OutcomeValue | undefined)[], code?: Refusal["code"]): Refusal | undefined {
@@ -119,7 +119,7 @@ function inOrder(outcomes: readonly IndexedOutcome[], others: readonly OutcomeVa
 }
 
 /**
- * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED or LATE, index, value, index, value, …,
+ * Builds the reply to Q.SETTLE. Each entry of the hold has answered [SETTLED, LATE or OPEN, index, value, index, value, …,
  * past bookings], all with the same word. Integers are outcomes of amounts that the hold did not name; they take
  * the remaining indexes.
  */

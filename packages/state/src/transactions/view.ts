@@ -2,7 +2,8 @@
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { CommitProtocol, TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
-import { eachKey, type ReadOperation } from "../operations/operations.ts";
+import type { KeyIntents } from "@quipu/tables/storage/intents";
+import { coveredIntents, eachKey, type ReadOperation } from "../operations/operations.ts";
 
 export interface TransactionInProgress {
   readonly transaction: TransactionId;
@@ -66,14 +67,15 @@ export function* transactionsInProgress({ branches, decisions }: State): Generat
  * of a key of the read, or of a field of such a key. A read of single fields ignores additions to other fields. Reads
  * of whole databases name no keys.
  */
-export function hasPreparedChange({ intents }: State, operation: ReadOperation, count: number): boolean {
+export function hasPreparedChange(state: State, operation: ReadOperation, count: number): boolean {
+  const { intents } = state;
   if (intents.size === 0) return false;
   const isOfFields = (operation.database ?? 0) >= firstFieldDatabase;
-  let isFound = false;
-  eachKey(operation, (database, key) => {
-    const intent = intents.find(database, key);
-    if (intent === undefined || intent.mode === "read" || (intent.mode === "fields" && isOfFields)) return;
-    isFound ||= intent.firstOwner !== undefined && intent.firstOwner.ordinal <= count;
-  });
+  const changes = (intent: KeyIntents | undefined): boolean => {
+    if (intent === undefined || intent.mode === "read" || (intent.mode === "fields" && isOfFields)) return false;
+    return intent.firstOwner !== undefined && intent.firstOwner.ordinal <= count;
+  };
+  let isFound = coveredIntents(state, operation).some(changes);
+  eachKey(operation, (database, key) => void (isFound ||= changes(intents.find(database, key))));
   return isFound;
 }

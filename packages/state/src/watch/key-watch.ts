@@ -16,7 +16,7 @@ import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
-import { eachKey, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
+import { eachKey, isRead, namesNoKey, type Operation, isOnCustomer } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { operationsOf } from "../record/command.ts";
 import { isStep } from "../record/opcodes.ts";
@@ -219,6 +219,7 @@ function noteCause(causes: Map<string, ChangedBy>, name: string, next: ChangedBy
  * database.
  */
 function eachChange(operation: Operation, onChange: (name: string, changedBy: ChangedBy) => void): boolean {
+  if (isOnCustomer(operation)) return isRead(operation);
   const changedBy = changeOf(operation);
   return eachKey(operation, (database, key) => {
     if (database === systemDatabase || namesNoKey(operation)) return;

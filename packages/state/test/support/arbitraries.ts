@@ -136,7 +136,7 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
   const { database, holdId: key } = fields;
   const lifetimeMs = fc.oneof({ weight: 9, arbitrary: fields.setTimeMs }, { weight: 1, arbitrary: fields.timeMs });
   const amount = fc.record({ key: fields.key, delta: fields.amount });
-  const on = { database, key };
+  const [on, timeMs] = [{ database, key }, fields.timeMs.map((ms) => Math.abs(absolute(ms)))];
   return [
     {
       weight: 4,
@@ -146,7 +146,18 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
         key: fields.key,
         id: key,
         amount: fc.constantFrom(0, 3, 3, 7, Number.MAX_SAFE_INTEGER),
-        endsAtMs: orNull(fields.timeMs.map((ms) => Math.abs(absolute(ms)))),
+        endsAtMs: orNull(timeMs),
+        startsAtMs: fc.option(timeMs, { nil: undefined, freq: 2 }),
+      }),
+    },
+    {
+      weight: 2,
+      arbitrary: fc.record({
+        type: fc.constant("revoke" as const),
+        database,
+        key: fields.key,
+        id: key,
+        isChargeback: flag,
       }),
     },
     {
@@ -166,6 +177,7 @@ function holds(fields: Fields): fc.WeightedArbitrary<Operation>[] {
       arbitrary: ofUser(
         fc.record({
           type: fc.constant("settle" as const),
+          step: fc.constantFrom(undefined, undefined, "part" as const, "grow" as const),
           ...on,
           amounts: orNull(fc.array(amount, { maxLength: 3 })),
           indexes: anyIndexes,
@@ -231,10 +243,9 @@ function keyRule(fields: Fields): fc.Arbitrary<Operation> {
   const minimum = end(fc.integer({ min: -9, max: 2 }));
   const maximum = end(fc.integer({ min: 0, max: 9 }));
   const warning = fc.oneof(fc.constant("rule" as const), warningLevel);
-  const fromDay = fc.constantFrom("rule" as const, 0, 1, 20_835, 20_836);
   const change = fc.oneof(
-    fc.record({ minimum, maximum, fromDay, warnBelow: warning, warnAbove: warning }, { requiredKeys: [] }),
-    fc.record({ maximum, fromDay }, { requiredKeys: [] }),
+    fc.record({ minimum, maximum, warnBelow: warning, warnAbove: warning }, { requiredKeys: [] }),
+    fc.record({ maximum }, { requiredKeys: [] }),
     fc.record({ minimum, maximum }),
   );
   return fc.oneof(

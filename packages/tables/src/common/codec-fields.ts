@@ -11,7 +11,7 @@ import {
   type Lsn,
   stringOfBytes,
 } from "@quipu/core";
-import { isFieldDatabase, isRuleDatabase } from "./field-name.ts";
+import { isCompanionDatabase, isFieldDatabase } from "./field-name.ts";
 import type { Database, KeyName, Position } from "./keys.ts";
 
 /** Redis' default number of databases, and one more for the entries of the cluster itself. */
@@ -24,12 +24,12 @@ export const systemDatabase = 16;
  */
 export const itemsMax: number = 1024 * 1024;
 
-/** True for a client database, the system database, and the databases that store fields and the rules of keys. */
+/** True for a client database, the system database, and the databases that store fields and companions. */
 export function isDatabase(database: number): boolean {
   return (
     Number.isInteger(database) &&
     database >= 0 &&
-    (database < databaseCount || isFieldDatabase(database) || isRuleDatabase(database))
+    (database < databaseCount || isFieldDatabase(database) || isCompanionDatabase(database))
   );
 }
 

@@ -10,7 +10,15 @@ import {
   type ErrorCode,
   unreachable,
 } from "@quipu/core";
-import { type ErrorDetail, collectionProblems, grantProblems, nil, ok, type OutcomeValue } from "./outcome.ts";
+import {
+  type ErrorDetail,
+  collectionProblems,
+  customerProblems,
+  grantProblems,
+  nil,
+  ok,
+  type OutcomeValue,
+} from "./outcome.ts";
 
 /**
  * First byte of a stored outcome. These numbers, and those of errors, never change: new code reads old logs and stores.
@@ -74,6 +82,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   NO_HOLD: 43,
   GONE: 56,
   ONLY_UP: 44,
+  KEPT: 57,
   BACKUP_CORRUPT: 45,
   READ_ONLY: 46,
   FENCED: 47,
@@ -125,12 +134,16 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   usedGrant: [15, { id: copied, granted: codec.varint }],
   collection: [16, { problem: codec.oneOf(collectionProblems) }],
   timeInDoubt: [17, {}],
+  lowerTotal: [18, { key: copied, booked: codec.int64 }],
+  unheldCounter: [19, { id: copied, key: copied }],
+  overgrown: [20, { id: copied, key: copied }],
+  customer: [21, { key: copied, problem: codec.oneOf(customerProblems) }],
   condition: [30, { key: copied }],
 });
 
 /**
- * The deepest nesting of arrays. Four levels are in use: a session's reply, its outcomes, the reply to a scan, and its
- * keys.
+ * The deepest nesting of arrays. Seven levels are in use: a session's reply, its outcomes, a customer, its keys, one of them,
+ * its windows, and one of those.
  */
 const outcomeDepthMax = 8;
 /** The items of an array have no limit of their own; the number of bytes limits them. */

@@ -22,6 +22,11 @@ export interface Collection {
 
 export const inFields: Uint8Array = new Uint8Array(0);
 
+/** Returns the content of a list of closed windows, or of a period. Stored like a small set, it costs no object. */
+export function companionContent(packed: Uint8Array): Collection {
+  return { type: "zset", packed };
+}
+
 /** One end of the bounds, and its field in a column of bounds. */
 export type BoundEnd = 0 | 1;
 export const minimumEnd = 0;
@@ -45,10 +50,8 @@ export interface CounterContent {
   readonly versionIndex: number;
   /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
-  /** True if the key got another FROM in its present window, which therefore ends at `expiresAtMs` and not by the rule. */
-  readonly keepsWindow: boolean;
   /**
-   * The mark by which holds identify the counter (held-counters.ts), or null if it was never held. For a hash, the
+   * The mark by which holds and grants identify the counter (held-counters.ts), or null if it never had one. For a hash, the
    * position at which it was created, by which it recognizes its fields.
    */
   readonly heldMark: Position | null;
@@ -61,7 +64,6 @@ export interface CounterContent {
 export const plainContent = 0;
 const isBytes = 1;
 const hasExpiry = 2;
-const keepsWindow = 4;
 const hasGrants = 8;
 const hasHeldMark = 16;
 /** The type follows, and then the packed content of a collection, or the ordinal of a field. */
@@ -78,7 +80,6 @@ export function writeContent(writer: ByteWriter, content: CounterContent): void 
     (bytes ? isBytes : 0) |
       (isTyped ? hasType : 0) |
       (expiresAtMs >= 0 ? hasExpiry : 0) |
-      (content.keepsWindow ? keepsWindow : 0) |
       (heldMark === null ? 0 : hasHeldMark) |
       (grants === null ? 0 : hasGrants) |
       (content.warned << warnedShift),
@@ -110,7 +111,6 @@ export function readContent(reader: ByteReader): CounterContent {
     versionLsn: reader.varint(),
     versionIndex: reader.varint(),
     expiresAtMs: (flags & hasExpiry) === 0 ? -1 : reader.varint(),
-    keepsWindow: (flags & keepsWindow) !== 0,
     heldMark: (flags & hasHeldMark) === 0 ? null : positionCodec.read(reader),
     warned: (flags >>> warnedShift) & 3,
     grants: (flags & hasGrants) === 0 ? null : { list: reader.bytes().slice(), spendable: reader.varint() },

@@ -19,8 +19,12 @@ export const firstFieldDatabase = 32;
 const firstLeftoverDatabase = 64;
 /** The rules for single keys of database `n` are in database 80 + n, under the same keys: see {@link KeyRules}. */
 const firstRuleDatabase = 80;
+/** Their closed windows are in database 96 + n: see {@link ClosedWindows}. */
+const firstWindowDatabase = 96;
+/** The periods of its customers are in database 112 + n: see {@link Periods}. */
+const firstPeriodDatabase = 112;
 /** Every database number in use is below this one. */
-export const databaseEnd: number = firstRuleDatabase + clientDatabases;
+export const databaseEnd: number = firstPeriodDatabase + clientDatabases;
 
 const openBrace = 0x7b;
 const closeBrace = 0x7d;
@@ -45,9 +49,34 @@ export function ruleDatabaseOf(clientDatabase: number): number {
   return firstRuleDatabase + clientDatabase;
 }
 
+export function isWindowDatabase(database: number): boolean {
+  return database >= firstWindowDatabase && database < firstWindowDatabase + clientDatabases;
+}
+
+export function windowDatabaseOf(clientDatabase: number): number {
+  return firstWindowDatabase + clientDatabase;
+}
+
+export function isPeriodDatabase(database: number): boolean {
+  return database >= firstPeriodDatabase && database < databaseEnd;
+}
+
+export function periodDatabaseOf(clientDatabase: number): number {
+  return firstPeriodDatabase + clientDatabase;
+}
+
+/** True for the hidden databases whose entries have the names that clients know: key rules, closed windows and periods. */
+export function isCompanionDatabase(database: number): boolean {
+  return database >= firstRuleDatabase && database < databaseEnd;
+}
+
+export function companionDatabasesOf(clientDatabase: number): readonly number[] {
+  return [ruleDatabaseOf(clientDatabase), windowDatabaseOf(clientDatabase), periodDatabaseOf(clientDatabase)];
+}
+
 /** True if the entries of the database are in the lists of their slots. */
 export function isListedBySlot(database: number): boolean {
-  return database < firstFieldDatabase || isRuleDatabase(database);
+  return database < firstFieldDatabase || isCompanionDatabase(database);
 }
 
 /** The database that clients see for an entry. */
@@ -55,9 +84,9 @@ export function clientDatabaseOf(database: number): number {
   return database < firstFieldDatabase ? database : database % clientDatabases;
 }
 
-/** Returns the databases that store the entries of a client database: itself, its fields, leftovers and rules. */
+/** Returns the databases that store the entries of a client database: itself, its fields, leftovers and companions. */
 export function databasesBehind(database: number): readonly number[] {
-  return [database, firstFieldDatabase + database, firstLeftoverDatabase + database, ruleDatabaseOf(database)];
+  return [database, firstFieldDatabase + database, firstLeftoverDatabase + database, ...companionDatabasesOf(database)];
 }
 
 /** For each slot, two bytes that hash to it. */
@@ -140,7 +169,7 @@ export function clientKeyOf(
   start: number = 0,
   end: number = bytes.length,
 ): Uint8Array {
-  if (database < firstFieldDatabase || isRuleDatabase(database))
+  if (database < firstFieldDatabase || isCompanionDatabase(database))
     return end - start === bytes.length ? bytes : bytes.subarray(start, end);
   return bytes.subarray(Math.min(end, hashKeyStart(bytes, start)), hashKeyEnd(bytes, start, end));
 }

@@ -177,3 +177,15 @@ export const grantLimits = {
   /** Ten years. A later end is probably in the wrong unit. */
   lifetimeMaxMs: 316_224_000_000,
 } as const;
+
+/** The limits of closed windows and customers. */
+export const bookLimits = {
+  /** The most periods of KEEP, and about the most windows of a key. Those of each day for two years fit. */
+  keepMax: 1_000,
+  /** The size of a key's closed windows from which nothing may add more than time does: a hold, or a new period. */
+  windowBytesMax: 65_536,
+  /** Each length that is in use costs a lookup when a counter is created. */
+  customerPrefixBytesMax: 64,
+  /** The whole name of a customer. The receipt of each new period has a copy. */
+  customerBytesMax: 512,
+} as const;

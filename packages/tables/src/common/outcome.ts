@@ -34,6 +34,12 @@ export type ErrorDetail =
   | { readonly type: "goneCounter"; readonly id: Uint8Array; readonly key: Uint8Array }
   /** A settlement has the opposite sign of the amount that is held. */
   | { readonly type: "oppositeSign"; readonly key: Uint8Array; readonly held: Int64 }
+  /** The last total of a settlement is below what its parts have booked. */
+  | { readonly type: "lowerTotal"; readonly key: Uint8Array; readonly booked: Int64 }
+  /** A part or a growth names a counter that the hold does not have, or one that has grown in too many windows. */
+  | { readonly type: "unheldCounter" | "overgrown"; readonly id: Uint8Array; readonly key: Uint8Array }
+  /** `key` is the name of the customer, or that of its key which causes the problem. */
+  | { readonly type: "customer"; readonly key: Uint8Array; readonly problem: CustomerProblem }
   | { readonly type: "grant"; readonly key: Uint8Array; readonly problem: GrantProblem }
   /** The id was used for a grant of another amount. */
   | { readonly type: "usedGrant"; readonly id: Uint8Array; readonly granted: number }
@@ -60,8 +66,21 @@ export type ErrorDetail =
     };
 
 /** The reasons to refuse a grant, or the RENAME of a counter that has one. */
-export const grantProblems = ["ended", "tooLong", "rule", "tooMany", "tooMuch", "rename", "expires"] as const;
+export const grantProblems = [
+  "ended",
+  "tooLong",
+  "rule",
+  "tooMany",
+  "tooMuch",
+  "rename",
+  "expires",
+  "startsLate",
+] as const;
 export type GrantProblem = (typeof grantProblems)[number];
+
+/** The reasons to refuse a command on a customer, or a hold on a key with too many closed windows. */
+export const customerProblems = ["noWindows", "tooShort", "tooManyWindows", "onlyUp", "busy"] as const;
+export type CustomerProblem = (typeof customerProblems)[number];
 
 /** The reasons to refuse a command on a hash, set or sorted set that have a text of their own. */
 export const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename"] as const;

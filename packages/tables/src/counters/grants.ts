@@ -1,15 +1,13 @@
 /**
- * Grants: the parts of a counter's value that end at a certain time (docs/design/state-machine.md#grants). The rest of
- * the value never ends.
+ * Grants: the parts of a counter's value that have an id, and may start, end or be revoked (docs/design/books.md#grants).
  *
  * Grants are spent in the order of their ends, so one number says what is left of each: their sum. A subtraction
- * changes only this number. The list is written again when a grant is added or ends.
+ * changes only this number. The list is written again when a grant is added, starts or is closed.
  *
- * A grant that has ended keeps as much as the holds from before its end have reserved. Only they can spend it.
+ * A closed grant keeps as much as the holds from before that moment have reserved. Only they can spend it.
  */
-import { ByteReader, ByteWriter, codec, type Int64, int64Saturate } from "@quipu/core";
-import { listOf } from "../common/codec-fields.ts";
-import { type BoundEnd, minimumEnd, type StoredGrants } from "../common/counter-entry.ts";
+import { type Int64, int64Max, int64Saturate } from "@quipu/core";
+import { type BoundEnd, maximumEnd, minimumEnd, type StoredGrants } from "../common/counter-entry.ts";
 import type { ContentHash } from "../common/hash.ts";
 import { keepImported } from "../merge/merge-table.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
@@ -17,63 +15,28 @@ import { ByteColumn, fromSlab } from "../storage/byte-column.ts";
 import { Float64Column, IdMap } from "../storage/columns.ts";
 import { ExpiryHeap, type KeyOrder } from "../storage/expiry-heap.ts";
 import type { EndContext } from "../storage/state-table.ts";
+import {
+  afterDebt,
+  cutTo,
+  decodeGrants,
+  type Grant,
+  inOrder,
+  isClosed,
+  isSpendable,
+  isUnfiled,
+  isWaiting,
+  listGrants,
+  storeGrants,
+  sumLeft,
+  sumStarted,
+  takeFrom,
+} from "./grant-list.ts";
 import type { HeldTotals } from "./held-counters.ts";
 
-/** Amounts are safe integers, and so is the sum of `left` over the grants of a counter. */
-export interface Grant {
-  readonly id: Uint8Array;
-  readonly amount: number;
-  readonly left: number;
-  /** Log time. */
-  readonly endsAtMs: number;
-  /** True once the end was applied. A transaction with an intent on the counter delays that. */
-  readonly hasEnded: boolean;
-}
-
-const { varint } = codec;
-const listCodec = listOf(
-  codec.struct<Grant>({ id: codec.bytes, amount: varint, left: varint, endsAtMs: varint, hasEnded: codec.flag }),
-);
-const writer = new ByteWriter(256);
-const reader = new ByteReader();
-
-export function sumLeft(grants: readonly Grant[]): number {
-  return grants.reduce((sum, { left }) => sum + left, 0);
-}
-
-/** Returns the stored form of grants that are in the order of their ends; null if nothing is left of any. */
-export function storeGrants(all: readonly Grant[]): StoredGrants | null {
-  const grants = all.filter(({ left }) => left > 0);
-  if (grants.length === 0) return null;
-  writer.reset();
-  listCodec.write(writer, grants);
-  return { list: writer.copy(), spendable: sumLeft(grants.filter(isSpendable)) };
-}
-
-/** Returns the grants of which something is left. */
-export function listGrants(stored: StoredGrants | null): readonly Grant[] {
-  if (stored === null) return [];
-  const grants = decode(stored.list);
-  return takeFrom(grants, sumLeft(grants.filter(isSpendable)) - stored.spendable, isSpendable);
-}
-
-function decode(list: Uint8Array): readonly Grant[] {
-  reader.reset(list);
-  return listCodec.read(reader);
-}
-
-const isSpendable = (grant: Grant): boolean => !grant.hasEnded;
-
-/** Takes up to `amount` from the first grants that `mayTake` accepts. */
-function takeFrom(grants: readonly Grant[], amount: number, mayTake: (grant: Grant) => boolean): readonly Grant[] {
-  let rest = amount;
-  const after: Grant[] = [];
-  for (const grant of grants) {
-    const taken = mayTake(grant) ? Math.min(rest, grant.left) : 0;
-    rest -= taken;
-    if (taken < grant.left) after.push(taken === 0 ? grant : { ...grant, left: grant.left - taken });
-  }
-  return after;
+/** A counter's value with its grants. */
+export interface Credit {
+  readonly value: Int64;
+  readonly grants: readonly Grant[];
 }
 
 /** The parts of the counter table that this module uses. */
@@ -82,14 +45,15 @@ interface Counters {
   isPresent(id: number): boolean;
   value(id: number): Int64 | Uint8Array;
   limit(id: number, end: BoundEnd): Int64 | null;
+  room(id: number, end: BoundEnd): Int64 | null;
   ruleOf(id: number): EffectiveRule;
   write(id: number, value: Int64, lsn: number, index: number): void;
   setGrants(id: number, grants: StoredGrants | null): void;
 }
 
 const fieldSpendable = 0;
-/** The end of the last grant that has ended and is still held, or 0. */
-const fieldLastEndedMs = 1;
+/** The {@link Grant.closedAt} of the last closed grant that is still held, or 0. */
+const fieldLastClosed = 1;
 /** Ending a grant takes as long as ending this many keys, and once more for each {@link costBytes} of the list. */
 const endCost = 2;
 const costBytes = 32;
@@ -100,12 +64,14 @@ const freeStepsMax = 64;
 /** The grants of all counters, by id. A counter without any takes no memory here. */
 export class CounterGrants {
   /**
-   * The time at which each counter is due: 0 if its ended grants have more than is held, and otherwise its next end. It
+   * The time at which each counter is due: 0 if its closed grants have more than is held, or one is unfiled, and otherwise its next start or end. It
    * follows from the grants and the holds, so the expiry of a hold changes no counter, and needs no intent on one.
    */
   readonly expiry: ExpiryHeap;
   /** Called when a counter may have become due. */
   onDue: () => void = () => undefined;
+  /** Stores the receipt of an unfiled grant of a counter. Undefined where the list has to carry it to the shard. */
+  file: ((id: number, grant: Grant) => void) | undefined = undefined;
   /** True if any counter has had a grant since this table was loaded. */
   wasUsed = false;
   /** False if {@link CounterGrants.stepsOf} is 0 for all counters with an ended grant. */
@@ -113,7 +79,7 @@ export class CounterGrants {
   readonly #counters: Counters;
   readonly #lists = new ByteColumn();
   readonly #fields = new Float64Column(2);
-  /** By counter and {@link HeldAmount.afterGrantMs}: the sum of the holds that came too late for an ended grant. */
+  /** By counter and {@link HeldAmount.afterGrant}: the sum of the holds that came too late for an ended grant. */
   readonly #lateHolds = new IdMap<Map<number, bigint>>();
 
   constructor(counters: Counters, order: KeyOrder) {
@@ -138,16 +104,17 @@ export class CounterGrants {
 
   /** True if something is left of a grant of the counter. */
   has(id: number): boolean {
-    return this.#fields.get(id, fieldSpendable) > 0 || this.lastEndedMs(id) > 0;
+    if (this.#fields.get(id, fieldSpendable) > 0 || this.lastClosed(id) > 0) return true;
+    return this.bytesOf(id) > 0 && decodeGrants(this.#lists.get(id, fromSlab)).some(isWaiting);
   }
 
-  lastEndedMs(id: number): number {
-    return this.#fields.get(id, fieldLastEndedMs);
+  lastClosed(id: number): number {
+    return this.#fields.get(id, fieldLastClosed);
   }
 
-  /** True if a hold with this {@link HeldAmount.afterGrantMs} was open at the end of a grant that is still held. */
-  keepsEnded(id: number, afterGrantMs: number): boolean {
-    return this.lastEndedMs(id) > afterGrantMs;
+  /** True if a hold with this {@link HeldAmount.afterGrant} was open at the end of a grant that is still held. */
+  keepsClosed(id: number, afterGrant: number): boolean {
+    return this.lastClosed(id) > afterGrant;
   }
 
   /** Only for {@link KeyStore.setGrants}, which tracks the change. */
@@ -157,17 +124,17 @@ export class CounterGrants {
       return this.#fields.set(id, stored.spendable, fieldSpendable);
     if (this.bytesOf(id) > 0) this.#lists.delete(id);
     if (stored !== null) this.#lists.set(id, stored.list);
-    const grants = stored === null ? [] : decode(stored.list);
+    const grants = stored === null ? [] : decodeGrants(stored.list);
     this.wasUsed = true;
     this.#fields.ensure(id);
     this.#fields.set(id, stored?.spendable ?? 0, fieldSpendable);
-    this.#fields.set(id, grants.findLast(({ hasEnded }) => hasEnded)?.endsAtMs ?? 0, fieldLastEndedMs);
+    this.#fields.set(id, grants.findLast((grant) => isClosed(grant) && grant.left > 0)?.closedAt ?? 0, fieldLastClosed);
     this.#noteSteps(id);
     this.#schedule(id, grants);
   }
 
   #noteSteps(id: number): void {
-    this.mayCostSteps ||= this.lastEndedMs(id) > 0 && this.stepsOf(id) > 0;
+    this.mayCostSteps ||= this.lastClosed(id) > 0 && this.stepsOf(id) > 0;
   }
 
   /** Notes that the value of a counter with grants changes. */
@@ -178,26 +145,29 @@ export class CounterGrants {
     this.#fields.set(id, Math.max(0, this.#fields.get(id, fieldSpendable) - taken), fieldSpendable);
   }
 
-  /** Returns the grants after a hold has booked `delta`, of which it has held `held`. Both are negative. */
-  afterSettling(id: number, delta: Int64, held: Int64, afterGrantMs: number): StoredGrants | null {
+  /** Returns the grants after a hold has booked `delta`, of which it has held these portions. All are negative. */
+  afterSettling(id: number, delta: Int64, held: readonly { delta: Int64; afterGrant: number }[]): StoredGrants | null {
     const grants = listGrants(this.get(id));
-    const rest = takeFrom(grants, -Number(held), (grant) => grant.hasEnded && grant.endsAtMs > afterGrantMs);
+    const rest = held.reduce(
+      (each, portion) => takeFrom(each, -Number(portion.delta), ({ closedAt }) => closedAt > portion.afterGrant),
+      grants,
+    );
     return storeGrants(takeFrom(rest, -Number(delta) - (sumLeft(grants) - sumLeft(rest)), isSpendable));
   }
 
   /** Call this after a hold on a live counter was added (`sign` 1) or removed (-1). */
-  changeHeld(id: number, delta: Int64, sign: 1 | -1, afterGrantMs: number): void {
-    if (afterGrantMs > 0) {
+  changeHeld(id: number, delta: Int64, sign: 1 | -1, afterGrant: number): void {
+    if (afterGrant > 0) {
       const sums = this.#lateHolds.get(id) ?? new Map<number, bigint>();
-      const sum = (sums.get(afterGrantMs) ?? 0n) + BigInt(sign) * BigInt(delta);
-      if (sum === 0n) sums.delete(afterGrantMs);
-      else sums.set(afterGrantMs, sum);
+      const sum = (sums.get(afterGrant) ?? 0n) + BigInt(sign) * BigInt(delta);
+      if (sum === 0n) sums.delete(afterGrant);
+      else sums.set(afterGrant, sum);
       if (sums.size === 0) this.#lateHolds.delete(id);
       else this.#lateHolds.set(id, sums);
       this.#noteSteps(id);
     }
     // A new hold frees nothing, and the end of one keeps nothing.
-    if (this.keepsEnded(id, afterGrantMs) && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
+    if (this.keepsClosed(id, afterGrant) && this.isDue(id, 0) === (sign === 1)) this.reschedule(id);
   }
 
   /** Forgets the holds of a counter that is removed. */
@@ -207,13 +177,14 @@ export class CounterGrants {
 
   /** Computes the time at which the counter is due. If it was set aside, it is in the heap again. */
   reschedule(id: number): void {
-    if (this.bytesOf(id) > 0) this.#schedule(id, decode(this.#lists.get(id, fromSlab)));
+    if (this.bytesOf(id) > 0) this.#schedule(id, decodeGrants(this.#lists.get(id, fromSlab)));
   }
 
   #schedule(id: number, grants: readonly Grant[]): void {
-    const hasTooMuch = this.lastEndedMs(id) > 0 && sumLeft(this.#endUntil(id, grants, 0)) < sumLeft(grants);
-    const dueMs = hasTooMuch ? 0 : grants.find(isSpendable)?.endsAtMs;
-    if (dueMs === undefined) return this.expiry.remove(id);
+    const hasTooMuch = this.lastClosed(id) > 0 && sumLeft(this.#trimmed(id, grants)) < sumLeft(grants);
+    const nextMs = (grant: Grant): number => (isClosed(grant) ? Infinity : grant.startsAtMs || grant.endsAtMs);
+    const dueMs = hasTooMuch || grants.some(isUnfiled) ? 0 : Math.min(...grants.map(nextMs));
+    if (dueMs === Infinity) return this.expiry.remove(id);
     this.expiry.set(id, dueMs);
     this.onDue();
   }
@@ -223,8 +194,15 @@ export class CounterGrants {
     return dueMs >= 0 && dueMs <= untilMs;
   }
 
-  /** Ends the grants up to `untilMs`, and cuts each ended one to what its holds need beyond the earlier grants. */
-  #endUntil(id: number, grants: readonly Grant[], untilMs: number): readonly Grant[] {
+  /** Returns the {@link Grant.closedAt} of a grant that is closed next, at about `atMs`. */
+  nextClosedAt(id: number, grants: readonly Grant[], atMs: number): number {
+    let last = grants.findLast(isClosed)?.closedAt ?? 0;
+    for (const afterGrant of this.#lateHolds.get(id)?.keys() ?? []) last = Math.max(last, afterGrant);
+    return Math.max(atMs, last + 1);
+  }
+
+  /** Cuts each closed grant to what the holds from before need beyond the earlier grants. */
+  #trimmed(id: number, grants: readonly Grant[]): readonly Grant[] {
     const late = [...(this.#lateHolds.get(id) ?? [])].sort(([one], [other]) => other - one);
     // Begin with the holds from before all ends. Each later grant has more of them.
     let held = late.reduce<number | bigint>(
@@ -233,12 +211,42 @@ export class CounterGrants {
     );
     let kept = 0;
     return grants.map((grant) => {
-      if (!grant.hasEnded && grant.endsAtMs > untilMs) return grant;
-      while ((late.at(-1)?.[0] ?? Infinity) < grant.endsAtMs) held = BigInt(held) + (late.pop()?.[1] ?? 0n);
-      const left = Math.max(0, Math.min(grant.left, -Number(held) - kept));
+      if (!isClosed(grant)) return grant;
+      while ((late.at(-1)?.[0] ?? Infinity) < grant.closedAt) held = BigInt(held) + (late.pop()?.[1] ?? 0n);
+      const left = Math.max(0, Math.min(grant.left, -Number(held) - kept - grant.ahead));
       kept += left;
-      return { id: grant.id, amount: grant.amount, left, endsAtMs: grant.endsAtMs, hasEnded: true };
+      return cutTo(grant, left);
     });
+  }
+
+  /** Closes the grants that end up to `untilMs`, and takes from the value what no hold needs of the closed ones. */
+  closeUntil(id: number, { value: present, grants: before }: Credit, untilMs: number): Credit {
+    const counters = this.#counters;
+    const ends = (grant: Grant): boolean => isSpendable(grant) && grant.endsAtMs <= untilMs;
+    let next = before.some(ends) ? this.nextClosedAt(id, before, 0) : 0;
+    const closed = before.map((grant) => {
+      if (!ends(grant)) return grant;
+      next = Math.max(next, grant.endsAtMs) + 1;
+      return { ...grant, closedAt: next - 1 };
+    });
+    const grants = this.#trimmed(id, next === 0 ? before : inOrder(closed));
+    const wanted = int64Saturate(BigInt(present) - BigInt(sumLeft(before) - sumLeft(grants)));
+    // A rule that came after the grant may forbid the loss. Bounds hold, but a closed grant pays no debt.
+    const { onlyUp, overdraft } = counters.ruleOf(id);
+    const isFree = overdraft || present < sumStarted(before);
+    const lowest = onlyUp
+      ? present
+      : ((isFree ? counters.room(id, minimumEnd) : counters.limit(id, minimumEnd)) ?? wanted);
+    return { value: wanted >= lowest ? wanted : lowest < present ? lowest : present, grants };
+  }
+
+  /** Adds a waiting grant to the value, as far as the counter has room. */
+  #start(id: number, { value, grants }: Credit, grant: Grant): Credit {
+    const room = Number(BigInt(this.#counters.limit(id, maximumEnd) ?? int64Max) - BigInt(value));
+    const added = cutTo(grant, Math.max(0, Math.min(grant.left, room)));
+    const started = { ...added, left: afterDebt(added.left, grants, Number(value)), startsAtMs: 0 };
+    const next = int64Saturate(BigInt(value) + BigInt(added.left));
+    return { value: next, grants: grants.map((each) => (each.id === grant.id ? started : each)) };
   }
 
   /** Returns the steps (budget.ts) to read and write the grants of a counter. A few grants are free. */
@@ -247,25 +255,25 @@ export class CounterGrants {
     return steps <= freeStepsMax ? 0 : steps;
   }
 
-  /** Returns the value and the grants that a counter has once its grants up to `untilMs` have ended. */
-  afterEnds(id: number, untilMs: number): { readonly value: Int64; readonly grants: StoredGrants | null } {
-    const counters = this.#counters;
-    const before = listGrants(this.get(id));
-    const after = this.#endUntil(id, before, untilMs);
-    const present = counters.value(id) as Int64;
-    const wanted = int64Saturate(BigInt(present) - BigInt(sumLeft(before) - sumLeft(after)));
-    // A rule that came after the grant may forbid the loss. Bounds always hold.
-    const { onlyUp, overdraft } = counters.ruleOf(id);
-    const lowest = onlyUp ? present : overdraft ? wanted : (counters.limit(id, minimumEnd) ?? wanted);
-    const value = wanted >= lowest ? wanted : lowest < present ? lowest : present;
-    return { value, grants: storeGrants(after) };
+  /** Returns the value and the grants that a counter has after all starts and ends up to `untilMs`. */
+  afterEnds(id: number, untilMs: number): Credit {
+    let credit: Credit = { value: this.#counters.value(id) as Int64, grants: listGrants(this.get(id)) };
+    const starting = credit.grants.filter((grant) => isWaiting(grant) && grant.startsAtMs <= untilMs);
+    for (const grant of starting.sort((left, right) => left.startsAtMs - right.startsAtMs))
+      credit = this.#start(id, this.closeUntil(id, credit, grant.startsAtMs), grant);
+    return this.closeUntil(id, credit, untilMs);
   }
 
-  /** Applies {@link CounterGrants.afterEnds}. If the value changes, it gets this position as its version. */
-  applyEnds(id: number, untilMs: number, lsn: number, index: number): void {
-    const { value, grants } = this.afterEnds(id, untilMs);
+  /** Stores the credit of a counter. If the value changes, it gets this position as its version. */
+  put(id: number, { value, grants }: Credit, lsn: number, index: number): void {
+    const { file } = this;
     if (value !== this.#counters.value(id)) this.#counters.write(id, value, lsn, index);
-    this.#counters.setGrants(id, grants);
+    this.#counters.setGrants(id, storeGrants(file === undefined ? grants : grants.filter(({ left }) => left > 0)));
+    for (const grant of grants) if (isUnfiled(grant)) file?.(id, grant);
+  }
+
+  applyEnds(id: number, untilMs: number, lsn: number, index: number): void {
+    this.put(id, this.afterEnds(id, untilMs), lsn, index);
   }
 
   costOf(id: number): number {

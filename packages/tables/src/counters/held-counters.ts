@@ -9,10 +9,12 @@
  * counter has that key. So it creates no counter, and leaves none behind. Only under a rule with windows does a hold
  * create its counter, so that both belong to the same window.
  */
-import { type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
-import { databaseCount } from "../common/codec-fields.ts";
+import { ByteWriter, type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { databaseCount, positionCodec } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName, Position } from "../common/keys.ts";
+import { ByteTable, ownerField } from "../storage/byte-table.ts";
 import { Float64Column, Int32Column } from "../storage/columns.ts";
 
 // Fields of a counter that has a mark.
@@ -176,9 +178,45 @@ export class HeldTotals {
   }
 }
 
+/**
+ * Counts the open holds on counters that are gone, by key and mark. A closed window is final once it has none.
+ *
+ * A flush or a split hides a counter before it is removed. Until then its count may be negative, and nothing reads it.
+ */
+export class OutlivingHolds {
+  readonly #table: ByteTable;
+  readonly #name = new ByteWriter(64);
+
+  constructor(seed: number) {
+    this.#table = new ByteTable(seed, 2, 6);
+  }
+
+  count(name: KeyName, mark: Position): number {
+    const id = this.#table.size === 0 ? -1 : this.#find(name, mark);
+    return id < 0 ? 0 : this.#table.entries.word(id, ownerField);
+  }
+
+  change(name: KeyName, mark: Position, by: number): void {
+    const [table, found] = [this.#table, this.#find(name, mark)];
+    const count = by + (found < 0 ? 0 : table.entries.word(found, ownerField));
+    const id = found < 0 ? table.insert(name.database, this.#name.buffer, 0, this.#name.length) : found;
+    if (count === 0) table.remove(id);
+    else table.entries.setWord(id, ownerField, count);
+  }
+
+  #find({ database, key }: KeyName, mark: Position): number {
+    const name = this.#name;
+    name.reset();
+    positionCodec.write(name, mark);
+    name.raw(key);
+    return this.#table.find(database, name.buffer, 0, name.length);
+  }
+}
+
 /** The methods of the counter table that {@link HeldNames} uses. */
 interface CounterEntries {
   database(id: number): number;
+  key(id: number): Uint8Array;
   lookup(database: number, bytes: Uint8Array, start: number, end: number): number;
   reserve(database: number, key: Uint8Array, delta: Int64, sign: 1 | -1): void;
 }
@@ -203,6 +241,10 @@ export class HeldNames {
   readonly #databases = Array.from({ length: databaseCount }, () => ({ keys: 0, bytes: 0, flushes: 0 }));
   /** By id: the number of flushes that its database had when its amounts were reserved. */
   readonly #flushes = new Int32Column();
+  /** By database and slot: the first id of a doubly linked list of the held names. Links are ids plus one. */
+  readonly #firsts = Array.from({ length: databaseCount }, () => new Map<number, number>());
+  readonly #next = new Int32Column();
+  readonly #previous = new Int32Column();
 
   constructor(counters: CounterEntries) {
     this.#counters = counters;
@@ -217,11 +259,32 @@ export class HeldNames {
     if (sign === 1) this.#counters.reserve(database, key, delta, 1);
     const id = this.#counters.lookup(database, key, 0, key.length);
     this.amounts.change(id, delta, sign, endsAtMs);
+    if (this.amounts.holds(id) === (sign === 1 ? 1 : 0)) this.#link(database, id, sign);
     this.#flushes.ensure(id);
     this.#flushes.set(id, share.flushes);
     this.keys += sign;
     this.bytes += sign * key.length;
     if (sign === -1) this.#counters.reserve(database, key, delta, -1);
+  }
+
+  #link(database: number, id: number, sign: 1 | -1): void {
+    const [firsts, slot] = [this.#firsts[database] as Map<number, number>, keySlot(this.#counters.key(id))];
+    const [previous, next] = sign === 1 ? [0, firsts.get(slot) ?? 0] : [this.#previous.get(id), this.#next.get(id)];
+    this.#next.ensure(id);
+    this.#next.set(id, next);
+    this.#previous.ensure(id);
+    this.#previous.set(id, previous);
+    if (next > 0) this.#previous.set(next - 1, sign === 1 ? id + 1 : previous);
+    if (previous > 0) this.#next.set(previous - 1, next);
+    else firsts.set(slot, sign === 1 ? id + 1 : next);
+  }
+
+  /** Returns the ids of the keys in a slot under whose names something is held, in an order that differs between replicas. */
+  idsIn(database: number, slot: number): readonly number[] {
+    const ids: number[] = [];
+    for (let link = this.#firsts[database]?.get(slot) ?? 0; link > 0; link = this.#next.get(link - 1))
+      ids.push(link - 1);
+    return ids;
   }
 
   #shareOf(database: number): { keys: number; bytes: number; flushes: number } {
@@ -231,6 +294,7 @@ export class HeldNames {
   /** Ends all amounts held under the names of this database. */
   flush(database: number): void {
     const share = this.#shareOf(database);
+    this.#firsts[database]?.clear();
     this.lost += share.keys;
     this.keys -= share.keys;
     this.bytes -= share.bytes;

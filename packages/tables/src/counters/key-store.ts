@@ -24,8 +24,8 @@ import {
   databaseEnd,
   databasesBehind,
   firstFieldDatabase,
-  isLeftoverDatabase,
   isListedBySlot,
+  isPeriodDatabase,
   isRuleDatabase,
 } from "../common/field-name.ts";
 import { ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
@@ -34,10 +34,9 @@ import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { Collections } from "../collections/collections.ts";
 import { HashFields, type HashLink } from "../collections/hash-fields.ts";
-import { keepImported } from "../merge/merge-table.ts";
+import { Periods } from "../rules/periods.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
 import { RuleTable } from "../rules/rule-table.ts";
-import { enterWindow, hasEnded } from "../rules/window-entry.ts";
 import { ByteTable, type EntryChunks, tableKeyBytesMax } from "../storage/byte-table.ts";
 import { ChangeTracker, type TrackedEntries } from "../storage/change-tracker.ts";
 import { IdMap } from "../storage/columns.ts";
@@ -56,7 +55,6 @@ import {
   hasReserved,
   inlineKeyWords,
   isOfHash,
-  keepsWindow,
   kindAbsent,
   kindBig,
   kindBytes,
@@ -73,10 +71,12 @@ import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import type { TableMerge } from "../storage/table-merge.ts";
 import type { SplitChild, TableSplit } from "../storage/table-split.ts";
+import { ClosedWindows } from "./closed-windows.ts";
 import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
+import { endCounter } from "./end-counter.ts";
 import { CounterGrants } from "./grants.ts";
-import { HeldCounters, HeldNames, HeldTotals, ReservedSums } from "./held-counters.ts";
+import { HeldCounters, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
 import { mergeCounters, splitCounters } from "./moved-counters.ts";
 import { Removals } from "./removals.ts";
@@ -124,6 +124,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly collections: Collections;
   readonly fields: HashFields;
   readonly grants: CounterGrants;
+  readonly periods: Periods;
+  readonly windows: ClosedWindows = new ClosedWindows(this);
+  readonly outliving: OutlivingHolds;
   /** Called before a live key gets a new value or version, or is removed alone. */
   onChange: ((id: number) => void) | undefined = undefined;
   departed: CopiedEntries | undefined = undefined;
@@ -147,6 +150,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.collections = new Collections(this.#words);
     this.fields = new HashFields(this, this.#table);
     this.grants = new CounterGrants(this, this.#table);
+    this.periods = new Periods(this, this.#table);
+    this.outliving = new OutlivingHolds(seed);
   }
 
   /** Live keys. */
@@ -283,8 +288,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     return lists;
   }
 
-  /** Removes a live key. Clients that watch the key see this position as its version. */
-  remove(id: number, lsn: number, index: number): void {
+  /** Removes a live key, and keeps its window under KEEP. Clients that watch the key see this position as its version. */
+  remove(id: number, lsn: number, index: number, isErased: boolean = false): void {
+    if (!isErased && this.windows.isKept(id)) this.windows.close(id);
     this.tracker.beforeChange(id);
     this.onChange?.(id);
     const hash = this.fields.beforeRemoval(id);
@@ -345,7 +351,6 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.setCollection(id, content.collection);
     this.fields.setOrdinal(id, content.ordinal);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
-    this.setKeepsWindow(id, content.keepsWindow);
     this.setWarned(id, content.warned);
     this.setGrants(id, content.grants);
     // The mark does not change while holds are open.
@@ -482,17 +487,6 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     if ((this.#words.word(id, fieldFlags) & isOfHash) !== 0) this.fields.written(id, lsn, index);
   }
 
-  /** See {@link CounterContent}. Another expiry ends it. */
-  keepsWindow(id: number): boolean {
-    return (this.#words.word(id, fieldFlags) & keepsWindow) !== 0;
-  }
-
-  setKeepsWindow(id: number, isKept: boolean): void {
-    if (isKept === this.keepsWindow(id)) return;
-    this.tracker.beforeChange(id);
-    this.#words.setWord(id, fieldFlags, this.#words.word(id, fieldFlags) ^ keepsWindow);
-  }
-
   #hasGrants(id: number): boolean {
     return (this.#words.word(id, fieldFlags) & hasGrants) !== 0;
   }
@@ -518,6 +512,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker.beforeChange(id);
     this.#addBytes(this.database(id), (collection?.packed.length ?? 0) - this.collections.bytesOf(id));
     this.collections.set(id, collection);
+    if (isPeriodDatabase(this.database(id))) this.periods.noteEntry(id);
     if (collection?.packed.length === 0) this.fields.open(id);
   }
 
@@ -573,6 +568,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   #dropHolds(id: number): void {
     // Commands refuse to remove a held counter, and expired keys are removed before a journal is opened.
     invariant(!this.tracker.isRecording || this.#held.holds(id) === 0, "a held counter goes under an undo journal");
+    const holds = this.#held.holds(id);
+    if (holds > 0)
+      this.outliving.change({ database: this.database(id), key: this.key(id) }, this.#held.mark(id), holds);
     for (const end of [minimumEnd, maximumEnd] as const) this.#changeReserved(id, this.#held.sum(id, end), -1);
     this.#held.clear(id);
     this.grants.dropHolds(id);
@@ -582,10 +580,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   setExpiry(id: number, timeMs: number): void {
     this.tracker.beforeChange(id);
     const before = this.expiresAt(id);
-    if (before !== timeMs) {
-      this.expiryMeans.moved(this.database(id), before, timeMs);
-      this.setKeepsWindow(id, false);
-    }
+    if (before !== timeMs) this.expiryMeans.moved(this.database(id), before, timeMs);
     const flags = this.#words.word(id, fieldFlags);
     this.#words.setWord(id, fieldFlags, timeMs < 0 ? flags & ~hasExpiry : flags | hasExpiry);
     if (timeMs < 0) this.expiry.remove(id);
@@ -649,7 +644,6 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
       versionLsn: this.versionLsn(id),
       versionIndex: this.versionIndex(id),
       expiresAtMs: this.expiresAt(id),
-      keepsWindow: this.keepsWindow(id),
       heldMark: this.heldMark(id),
       warned: this.warned(id),
       grants: this.#hasGrants(id) ? this.grants.get(id) : null,
@@ -759,7 +753,6 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.setCollection(id, content.collection);
     this.fields.setOrdinal(id, content.ordinal);
     if (content.expiresAtMs >= 0) this.setExpiry(id, content.expiresAtMs);
-    if (content.keepsWindow) this.setKeepsWindow(id, true);
     if (content.heldMark !== null) this.setHeldMark(id, content.heldMark);
     if (content.warned !== 0) this.setWarned(id, content.warned);
     this.setGrants(id, content.grants);
@@ -775,24 +768,14 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     if (!endDeparted(this, id, context)) endCounter(this, id, context);
   }
 
+  costOf(id: number): number {
+    return this.isPresent(id) ? this.windows.costOf(id) : 1;
+  }
+
   /** A tombstone with reservations stays until {@link KeyStore.reserve} removes the last one. */
   forget(id: number): void {
     if (this.isLimitedItself(id)) return;
     this.rules.forgetCounter(id);
     this.#table.remove(id);
   }
-}
-
-/** Ends a due key. A key with an intent stays until its transaction is complete (transactions/finish.ts). */
-function endCounter(counters: KeyStore, id: number, context: EndContext): void {
-  if (isLeftoverDatabase(counters.database(id))) return counters.fields.endNext(id);
-  if (context.isImported(id)) return keepImported(counters.expiry, id, context);
-  if (context.hasIntent(id)) {
-    context.stayed++;
-    return counters.expiry.setAside(id);
-  }
-  const now = { counters, logTimeMs: context.logTimeMs };
-  if (!hasEnded(now, id)) return enterWindow(now, id);
-  counters.remove(id, context.lsn, context.index);
-  context.expiredKeys++;
 }

@@ -4,7 +4,7 @@
  *
  *     name      database + 1 | id
  *     payload   user, if any | state | if expired: varint flushes | varint opened at | varint size of the content | content
- *                                    | if a receipt: varint flushes | varint amount
+ *                                    | if a receipt: varint flushes | receipt
  */
 import { ByteReader, ByteWriter, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -62,9 +62,9 @@ export class ClosedHolds {
     const user = readOwnerPrefix(payload);
     const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
     if (state === grantReceipt && payload.varint() !== this.#shard.flushes[database]) return undefined;
-    const granted = state === grantReceipt ? payload.varint() : 0;
+    const receipt = state === grantReceipt ? payload.source.slice(payload.position, payload.end) : undefined;
     if (state !== holdExpired)
-      return { id: -1, state, user, openedAtMs: 0, granted, endsAtMs, contentBytes: 0, content: noContent };
+      return { id: -1, state, user, openedAtMs: 0, receipt, endsAtMs, contentBytes: 0, content: noContent };
     const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];
     const inline = payload.source.subarray(payload.position, payload.end);
     const content = (): HoldContent => {
@@ -75,7 +75,7 @@ export class ClosedHolds {
       const own = this.#afterSplits(id, holdContentCodec.read(reader), openedAtMs);
       return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
     };
-    return { id: -1, state, user, openedAtMs, granted, endsAtMs, contentBytes, content };
+    return { id: -1, state, user, openedAtMs, receipt, endsAtMs, contentBytes, content };
   }
 
   /** Starts the lookups on disk that {@link ClosedHolds.find} and the content of its result may need. */
@@ -111,9 +111,9 @@ export class ClosedHolds {
   add(database: number, id: Uint8Array, hold: FoundHold): void {
     if (hold.state !== holdExpired) {
       const payload = this.#startPayload(hold);
-      if (hold.state === grantReceipt) {
+      if (hold.receipt !== undefined) {
         payload.varint(this.#shard.flushes[database] as number);
-        payload.varint(hold.granted);
+        payload.raw(hold.receipt);
       }
       return this.#add(database, id, hold, 0);
     }

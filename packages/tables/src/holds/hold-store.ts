@@ -5,7 +5,7 @@
  * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
  * (held-counters.ts), so commands on counters never read holds.
  */
-import { ByteReader, type ByteWriter, DecodeError, invariant } from "@quipu/core";
+import { ByteReader, type ByteWriter, DecodeError, type Int64, int64Add, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount } from "../common/codec-fields.ts";
 import type { ContentHash, HashSum } from "../common/hash.ts";
@@ -37,9 +37,13 @@ import {
   type holdSettled,
   type HoldState,
   holdStateOf,
+  type Portion,
+  portionsOf,
   withoutNames,
 } from "./hold.ts";
+import { HoldSummaries } from "./hold-summaries.ts";
 import { mergeHolds, splitHolds } from "./moved-holds.ts";
+import { type Receipt, receiptCodec } from "./receipt.ts";
 
 /** First byte of its keys in the store. */
 const prefix = 0x68; // h
@@ -47,8 +51,6 @@ const prefix = 0x68; // h
 // The fields of an entry in the table. The fingerprint of the request comes first.
 const fieldLow: number = ownerField;
 const fieldHigh: number = ownerField + 1;
-/** Double. A receipt has its amount instead of a fingerprint. */
-const fieldGranted: number = ownerField;
 /** Double. */
 const fieldOpenedAtMs: number = ownerField + 2;
 /** The state of the hold and, while it is open, the flags for shares; 0 for a tombstone. */
@@ -70,7 +72,7 @@ export interface NewHold extends HoldContent, Pick<FoundHold, "user"> {
   readonly fingerprint: Pick<ContentHash, "low" | "high">;
 }
 
-/** {@link HoldStore.counterOf} of each amount, from a caller that has just looked them up. */
+/** {@link HoldStore.counterOf} of the oldest portion of each amount, from a caller that has just looked them up. */
 export type FoundCounters = readonly number[];
 
 export interface HoldStoreOptions {
@@ -91,6 +93,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #contents = new ByteColumn();
   /** {@link FoundHold.user}, unless it is empty. */
   readonly #users = new ByteColumn();
+  readonly #receipts = new ByteColumn();
   readonly summaries: HoldSummaries = new HoldSummaries();
   readonly lostNames: LostNames = new LostNames(this);
   readonly #writer: ByteWriter;
@@ -163,9 +166,10 @@ export class HoldStore implements EndingTable, TrackedEntries {
   grantStepsOf(id: number): number {
     const { grants } = this.#counters;
     if (!grants.mayCostSteps || !this.isOpen(id)) return 0;
-    return this.content(id).amounts.reduce((steps, { key, afterGrantMs }) => {
-      const counter = this.#counters.find(this.database(id), key);
-      return counter >= 0 && grants.keepsEnded(counter, afterGrantMs) ? steps + grants.stepsOf(counter) : steps;
+    return this.content(id).amounts.reduce((steps, amount) => {
+      const counter = this.#counters.find(this.database(id), amount.key);
+      const kept = counter < 0 ? [] : portionsOf(amount).filter((each) => grants.keepsClosed(counter, each.afterGrant));
+      return kept.length === 0 ? steps : steps + kept.length * grants.stepsOf(counter);
     }, 0);
   }
 
@@ -182,13 +186,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const contentBytes = this.hasContent(id) ? this.contentBytes(id) : 0;
     const content = (): HoldContent => this.content(id);
     const [state, user] = [this.state(id), this.#userOf(id)];
-    const granted = state === grantReceipt ? this.#words.double(id, fieldGranted) : 0;
+    const receipt = state === grantReceipt ? this.#receipts.get(id) : undefined;
     return {
       id,
       state,
       user,
       openedAtMs: this.openedAtMs(id),
-      granted,
+      receipt,
       endsAtMs: this.endsAtMs(id),
       contentBytes,
       content,
@@ -281,7 +285,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Returns the live counter of a held amount; -1 if it is gone, or the amount was reserved under a name. */
-  counterOf(database: number, { key, mark }: HeldAmount): number {
+  counterOf(database: number, key: Uint8Array, { mark }: Portion): number {
     if (mark === null) return -1;
     const counter = this.#counters.find(database, key);
     const present = counter < 0 ? null : this.#counters.heldMark(counter);
@@ -289,8 +293,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** True if the counter from which the hold has taken the amount does not exist any more. */
-  isGone(database: number, amount: HeldAmount): boolean {
-    return amount.mark !== null && this.counterOf(database, amount) < 0;
+  isGone(database: number, key: Uint8Array, portion: Portion): boolean {
+    return portion.mark !== null && this.counterOf(database, key, portion) < 0;
   }
 
   /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
@@ -364,30 +368,46 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1, found?: FoundCounters, tellsGrants = true): number {
-    const counters = this.#counters;
-    const [database, endsAtMs] = [this.database(id), this.endsAtMs(id)];
+    const change = { database: this.database(id), endsAtMs: this.endsAtMs(id), sign, tellsGrants };
     let count = 0;
     for (let at = 0; at < amounts.length; at++) {
       const amount = amounts[at] as HeldAmount;
-      const { key, delta, mark } = amount;
-      const counter = mark === null ? counters.find(database, key) : (found?.[at] ?? this.counterOf(database, amount));
-      if (mark !== null && counter < 0) continue;
-      count++;
-      if (mark === null) counters.heldNames.change({ database, key }, delta, sign, endsAtMs);
-      else counters.changeHeld(counter, delta, sign, endsAtMs);
-      if (tellsGrants && counter >= 0 && delta < 0)
-        counters.grants.changeHeld(counter, delta, sign, amount.afterGrantMs);
+      const portions = amount.stream === null ? undefined : portionsOf(amount).filter(({ delta }) => delta !== 0);
+      if (portions === undefined) count += this.#changePortion(change, amount.key, amount, amount.delta, found?.[at]);
+      else
+        count += Math.max(
+          0,
+          ...portions.map((each) => this.#changePortion(change, amount.key, each, sumAt(portions, each))),
+        );
     }
     return count;
+  }
+
+  /** `sum` is what the hold has of the portion's counter, or 0 if another portion stands for that. Returns 0 if it is gone. */
+  #changePortion(change: Change, key: Uint8Array, portion: Portion, sum: Int64, found?: number): 0 | 1 {
+    const [counters, { database, endsAtMs, sign }, { delta, mark }] = [this.#counters, change, portion];
+    const counter = mark === null ? counters.find(database, key) : (found ?? this.counterOf(database, key, portion));
+    if (mark !== null && counter < 0) {
+      // A name that a flush has lost has no real mark.
+      if (sum !== 0 && mark.lsn > 0) counters.outliving.change({ database, key }, mark, sign);
+      return 0;
+    }
+    if (sum !== 0 && mark === null) counters.heldNames.change({ database, key }, sum, sign, endsAtMs);
+    else if (sum !== 0) counters.changeHeld(counter, sum, sign, endsAtMs);
+    if (change.tellsGrants && counter >= 0 && delta < 0)
+      counters.grants.changeHeld(counter, delta, sign, portion.afterGrant);
+    return 1;
   }
 
   get outdated(): LostNames | undefined {
     return this.lostNames.count === 0 ? undefined : this.lostNames;
   }
 
-  /** Rewrites a hold that a flush has outdated, so that its stored content equals what readers get. */
-  rewrite(id: number): void {
-    const content = this.content(id);
+  /**
+   * Replaces the content of a hold, whose amounts must have been given back if they change. By default, a hold that a
+   * flush has outdated gets the content that readers see.
+   */
+  rewrite(id: number, content: HoldContent = this.content(id)): void {
     this.tracker.beforeChange(id);
     this.#writer.reset();
     holdContentCodec.write(this.#writer, content);
@@ -443,10 +463,21 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#justClosed.push(id);
   }
 
-  /** Remembers the id of a grant until `untilMs`. There must be no entry with this name. */
-  addReceipt({ database, key }: KeyName, amount: number, user: Uint8Array, untilMs: number): void {
+  /** Returns the receipt with this name, the user toward whose limits it counts, and its end. */
+  receipt({ database, key }: KeyName): (Receipt & Pick<FoundHold, "user"> & { readonly untilMs: number }) | undefined {
+    const found = this.lookUp(database, key);
+    if (found?.receipt === undefined) return undefined;
+    this.#reader.reset(found.receipt);
+    return { ...receiptCodec.read(this.#reader), user: found.user, untilMs: found.endsAtMs + this.#retentionMs };
+  }
+
+  /** Stores a receipt until `untilMs`, which must not be before the end of one that it replaces. Reads no file. */
+  putReceipt({ database, key }: KeyName, receipt: Receipt, user: Uint8Array, untilMs: number): void {
+    this.drop(database, key);
     const id = this.#insert(database, key, grantReceipt, { openedAtMs: 0, fingerprint: { low: 0, high: 0 }, user });
-    this.#words.setDouble(id, fieldGranted, amount);
+    this.#writer.reset();
+    receiptCodec.write(this.#writer, receipt);
+    this.#receipts.set(id, this.#writer.copy());
     this.#setEnd(id, endAt(untilMs));
     this.#justClosed.push(id);
   }
@@ -509,6 +540,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #remove(id: number): void {
     this.tracker.beforeChange(id);
     if (this.hasContent(id)) this.#dropContent(id);
+    else if (this.state(id) === grantReceipt) this.#receipts.delete(id);
     this.#words.setWord(id, fieldState, 0);
     this.#overdueParts.delete(id);
     this.#ends.remove(id);
@@ -555,6 +587,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#ends.hash(id, hash);
     if (this.#users.lengthOf(id) > 0) this.#users.hash(id, hash);
     if (this.hasContent(id)) this.#contents.hash(id, hash);
+    else if (this.state(id) === grantReceipt) this.#receipts.hash(id, hash);
   }
 
   storeKey(id: number): Uint8Array {
@@ -567,6 +600,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   storeValue(id: number): Uint8Array {
     const writer = this.#startValue(id);
     if (this.hasContent(id)) writer.raw(this.#contents.get(id));
+    else if (this.state(id) === grantReceipt) writer.bytesWithLength(this.#receipts.get(id));
     return writer.copy();
   }
 
@@ -622,7 +656,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       this.summaries.set(id, content);
       if (state === holdOpen) this.#flagShare(id, content);
       this.#setContent(id, reader.source.subarray(start, reader.position), content);
-    }
+    } else if (state === grantReceipt) this.#receipts.set(id, reader.bytes());
     this.#ends.set(id, end);
     return id;
   }
@@ -647,42 +681,20 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 }
 
-/** FNV-1a. */
-function hashOf(bytes: Uint8Array): number {
-  let hash = 0x811c9dc5 | 0;
-  for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
-  return hash;
+interface Change {
+  readonly database: number;
+  readonly endsAtMs: number;
+  readonly sign: 1 | -1;
+  readonly tellsGrants: boolean;
 }
 
-/** Three bits of a Bloom filter. */
-function bitsOf(key: Uint8Array): number {
-  const hash = Math.imul(hashOf(key), 0x9e3779b1);
-  return (1 << (hash >>> 27)) | (1 << (hash >>> 22)) | (1 << (hash >>> 17));
-}
-
-/**
- * Summarizes the owner and the counters of each hold in two words, so that Q.HOLDS decodes only the holds that may be
- * wanted. The words are not stored. They are the same on every replica, because the steps of a search depend on them.
- */
-class HoldSummaries {
-  readonly #owners = new Int32Column();
-  readonly #counters = new Int32Column();
-
-  set(id: number, { owner, amounts }: HoldContent): void {
-    let bits = 0;
-    for (const { key } of amounts) bits |= bitsOf(key);
-    this.#owners.ensure(id);
-    this.#owners.set(id, owner === null ? 0 : hashOf(owner));
-    this.#counters.ensure(id);
-    this.#counters.set(id, bits);
-  }
-
-  /** Returns a test that all holds with this counter and owner pass, and few others. A null argument matches all. */
-  filter(counter: Uint8Array | null, owner: Uint8Array | null): (id: number) => boolean {
-    const bits = counter === null ? 0 : bitsOf(counter);
-    const hash = owner === null ? undefined : hashOf(owner);
-    return (id) => (this.#counters.get(id) & bits) === bits && (hash === undefined || this.#owners.get(id) === hash);
-  }
+/** Returns the sum of the portions that have the mark of this one, if it is the first of them; otherwise 0. */
+function sumAt(portions: readonly Portion[], portion: Portion): Int64 {
+  const { mark } = portion;
+  const alike = portions.filter((each) =>
+    mark === null ? each.mark === null : each.mark && samePosition(each.mark, mark),
+  );
+  return alike[0] === portion ? alike.reduce<Int64>((sum, { delta }) => int64Add(sum, delta) as Int64, 0) : 0;
 }
 
 /** The methods of the hold table that {@link LostNames} uses. */
@@ -719,7 +731,10 @@ class LostNames {
 
   /** Registers the new content of a hold. */
   add(id: number, { amounts }: HoldContent): void {
-    if (amounts.every(({ mark }) => mark !== null)) return;
+    if (
+      amounts.every(({ mark, stream }) => mark !== null && (stream?.later.every((each) => each.mark !== null) ?? true))
+    )
+      return;
     const database = this.#holds.database(id);
     this.#takenIn.ensure(id);
     this.#takenIn.set(id, this.#generations[database] as number);

@@ -1,5 +1,5 @@
 /** The content of a hold, which reserves amounts of counters for a limited time, and its encoding. */
-import { type Codec, codec, DecodeError, type Int64 } from "@quipu/core";
+import { type Codec, codec, DecodeError, type Int64, int64Add } from "@quipu/core";
 import { keySlot, slot, tagOfSlot } from "@quipu/routing";
 import { bytesList, bytesOrNull, listOf, positionCodec } from "../common/codec-fields.ts";
 import { type Position, samePosition } from "../common/keys.ts";
@@ -15,8 +15,9 @@ export interface PastBooking extends Amount {
   readonly windowEndMs: number;
 }
 
-/** The amount that a hold has reserved of one counter. */
-export interface HeldAmount extends Amount {
+/** An amount that a hold has reserved at one time, or at several between which no window and no grant has ended. */
+export interface Portion {
+  readonly delta: Int64;
   /**
    * The mark of the counter (held-counters.ts). Null if the key did not exist, so that the amount is reserved under the
    * name.
@@ -24,8 +25,40 @@ export interface HeldAmount extends Amount {
   readonly mark: Position | null;
   /** The end of the window that admitted the amount, or 0 if the counter had none. */
   readonly windowEndMs: number;
-  /** The grants up to this end had ended before the hold came, so it cannot spend them. Usually 0. */
-  readonly afterGrantMs: number;
+  /** The grants up to this `closedAt` were closed before the amount was reserved, so it cannot spend them. Usually 0. */
+  readonly afterGrant: number;
+}
+
+/** What a hold has of one counter. Its own fields are the oldest portion, whose `delta` is 0 if parts have booked all. */
+export interface HeldAmount extends Amount, Portion {
+  /** Null until the amount grows, or is settled in part. */
+  readonly stream: Stream | null;
+}
+
+export interface Stream {
+  /** The amount with which the hold was opened. */
+  readonly opened: Int64;
+  /** The total that parts have booked. */
+  readonly booked: Int64;
+  /** The further portions, the oldest first. None is 0. */
+  readonly later: readonly Portion[];
+}
+
+export function portionsOf(amount: HeldAmount): readonly Portion[] {
+  return amount.stream === null ? [amount] : [amount, ...amount.stream.later];
+}
+
+/** Returns what is still reserved of the counter. The total of a hold always fits into 64 bits. */
+export function stillHeld({ delta, stream }: HeldAmount): Int64 {
+  return stream === null ? delta : stream.later.reduce((sum, each) => int64Add(sum, each.delta) as Int64, delta);
+}
+
+export const bookedOf = ({ stream }: HeldAmount): Int64 => stream?.booked ?? 0;
+export const openedWith = ({ delta, stream }: HeldAmount): Int64 => stream?.opened ?? delta;
+
+/** Returns the sum of what is booked and what is still reserved. */
+export function totalOf(amount: HeldAmount): Int64 {
+  return int64Add(bookedOf(amount), stillHeld(amount)) as Int64;
 }
 
 /**
@@ -146,7 +179,7 @@ export interface SharedRequest {
   readonly high: number;
 }
 
-/** The immutable content of a hold. */
+/** The content of a hold. Its counters never change. */
 export interface HoldContent {
   /** The owner that the client named, for Q.HOLDS. */
   readonly owner: Uint8Array | null;
@@ -168,7 +201,7 @@ export const holdSettled = 2;
 export const holdReleased = 3;
 /** The hold has expired and given its amounts back. It can still be settled, if they fit. */
 export const holdExpired = 4;
-/** The entry is not a hold, but the id of a grant: see receipt.ts. */
+/** The entry is not a hold, but the id of a grant or of a new period: see receipt.ts. */
 export const grantReceipt = 5;
 
 export type HoldState =
@@ -187,8 +220,8 @@ export interface FoundHold {
   readonly user: Uint8Array;
   /** The log time at which it was opened. Only open and expired holds have one. */
   readonly openedAtMs: number;
-  /** The amount of the grant, if this is a receipt; otherwise 0. */
-  readonly granted: number;
+  /** The encoded receipt, if it is one. */
+  readonly receipt: Uint8Array | undefined;
   /** The time at which it ends, or has ended. */
   readonly endsAtMs: number;
   /** The size of the encoded content; 0 if it was settled or released, and so has none. */
@@ -227,15 +260,23 @@ export function spreadCodec<More>(more: codec.Fields<More>): Codec<(Spread & Mor
   return codec.unionOr(null, spread) as Codec<(Spread & More) | null>;
 }
 
+const portionFields: codec.Fields<Portion> = {
+  delta: codec.int64,
+  mark: markCodec,
+  windowEndMs: codec.varint,
+  afterGrant: codec.varint,
+};
+
+const streamCodec = codec.struct<Stream>({
+  opened: codec.int64,
+  booked: codec.int64,
+  later: listOf(codec.struct(portionFields)),
+});
+
 /** The amounts come first, because they are read most often. Byte strings are views. */
 export const holdContentCodec: Codec<HoldContent> = codec.struct<HoldContent>({
   amounts: listOf(
-    codec.struct<HeldAmount>({
-      ...amountFields,
-      mark: markCodec,
-      windowEndMs: codec.varint,
-      afterGrantMs: codec.varint,
-    }),
+    codec.struct<HeldAmount>({ key: codec.bytes, ...portionFields, stream: codec.nullable(streamCodec) }),
   ),
   owner: bytesOrNull,
   spread: spreadCodec<unknown>({}),
@@ -249,8 +290,12 @@ const lostMark: Position = { lsn: 0 as Position["lsn"], index: 1 };
 
 /** Returns the content with every amount that was reserved under a name marked as gone. */
 export function withoutNames(content: HoldContent): HoldContent {
+  const lost = <Each extends Portion>(portion: Each): Each => ({ ...portion, mark: portion.mark ?? lostMark });
   return {
     ...content,
-    amounts: content.amounts.map((amount) => ({ ...amount, mark: amount.mark ?? lostMark })),
+    amounts: content.amounts.map(({ stream, ...amount }) => ({
+      ...lost(amount),
+      stream: stream && { ...stream, later: stream.later.map(lost) },
+    })),
   };
 }

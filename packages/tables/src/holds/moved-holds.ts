@@ -5,7 +5,7 @@ import { compareBytes, makeStoreKey, storeKeyHeadBytes } from "../common/store-k
 import type { ChangeTracker, TrackedEntries } from "../storage/change-tracker.ts";
 import { importedSlot, type MergeSource, type TableExport, type TableMerge } from "../storage/table-merge.ts";
 import type { SplitChild, TableSplit } from "../storage/table-split.ts";
-import { type HeldAmount, type HoldContent, idOfPart, spreadHold } from "./hold.ts";
+import { type HoldContent, idOfPart, type Portion, portionsOf, spreadHold } from "./hold.ts";
 
 /** The members of the hold store that this file uses. */
 interface Holds extends TrackedEntries {
@@ -17,7 +17,7 @@ interface Holds extends TrackedEntries {
   database(id: number): number;
   name(id: number): Uint8Array;
   content(id: number): HoldContent;
-  counterOf(database: number, amount: HeldAmount): number;
+  counterOf(database: number, key: Uint8Array, portion: Portion): number;
   isImported(id: number): boolean;
   image(id: number): Uint8Array | null;
   storeValueWith(id: number, content: HoldContent): Uint8Array;
@@ -118,8 +118,10 @@ function exportHolds(holds: Holds, { out, sendCounter }: MergeSource): TableExpo
     const image = holds.image(id);
     if (image === null) return;
     for (const amount of holds.content(id).amounts) {
-      const counter = holds.counterOf(holds.database(id), amount);
-      if (counter >= 0) sendCounter(counter);
+      for (const portion of portionsOf(amount)) {
+        const counter = holds.counterOf(holds.database(id), amount.key, portion);
+        if (counter >= 0) sendCounter(counter);
+      }
     }
     writeEntry(out, holds.storeKey(id), image);
   };

@@ -1,31 +1,55 @@
 /**
- * Receipts: the ids of grants, which are remembered so that a repeated payment grants once. A receipt is stored like a
- * settled hold. So it can be rolled back during its command, and then moves to the disk.
+ * Receipts: the ids of grants and of new periods, which are remembered so that a repeated request takes effect once. A
+ * receipt is stored like a settled hold. So it can be rolled back during its command, and then moves to the disk.
  */
+import { type Codec, codec } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { positionCodec } from "../common/codec-fields.ts";
+import type { Position } from "../common/keys.ts";
 import { grantLimits } from "../common/limits.ts";
-import { idOfPart, partName } from "./hold.ts";
+import { type GrantTotals, totalsFields } from "../counters/grant-list.ts";
+import { idOfPart, partMark, partName } from "./hold.ts";
+
+/** The totals are final once the grant has left the list of its counter. The amount is 0 if there was no grant. */
+export interface Receipt extends GrantTotals {
+  /** The mark of the counter that got the grant (held-counters.ts). A later counter with the same key owes nothing for it. */
+  readonly mark: Position | null;
+}
+
+export const receiptCodec: Codec<Receipt> = codec.struct<Receipt>({
+  ...totalsFields,
+  mark: codec.nullable(positionCodec),
+});
+
+export const emptyReceipt: Receipt = { amount: 0, expired: 0, revoked: 0, revocation: "none", mark: null };
 
 const dayMs = 86_400_000;
-/** A receipt is kept until its grant ends, and at least this long. Without an end, it is kept as for the longest grant. */
-const receiptMsMin = 30 * dayMs;
+/** The time for which a receipt outlasts its grant. Card networks allow chargebacks for 120 days. */
+const afterEndMs = 180 * dayMs;
 
-/** Returns the name of a receipt, which is in the slot of the counter. `id` has less than 256 bytes. */
-export function receiptName(key: Uint8Array, id: Uint8Array): Uint8Array {
+const stamps = { grant: "g", period: "p" } as const;
+
+/** Returns the name of a receipt, which is in the slot of its counter or customer. `id` has less than 256 bytes. */
+export function receiptName(of: keyof typeof stamps, key: Uint8Array, id: Uint8Array): Uint8Array {
   const both = new Uint8Array(1 + id.length + key.length);
   both[0] = id.length;
   both.set(id, 1);
   both.set(key, 1 + id.length);
-  return partName(keySlot(key), both, "g");
+  return partName(keySlot(key), both, stamps[of]);
 }
 
-/** Returns a view of the counter's key in the name of a receipt. */
-export function keyOfReceipt(name: Uint8Array): Uint8Array {
+/** Returns a view of the counter's key if the name is that of a grant's receipt. */
+export function keyOfReceipt(name: Uint8Array): Uint8Array | undefined {
+  if (name[0] !== partMark || name[1] !== stamps.grant.charCodeAt(0)) return undefined;
   const both = idOfPart(name) as Uint8Array;
   return both.subarray(1 + (both[0] as number));
 }
 
-/** Returns the time at which a receipt is forgotten. It is a whole day, because the store counts its entries by their ends. */
-export function receiptEndMs(nowMs: number, grantEndMs: number | null): number {
-  return Math.ceil(Math.max(nowMs + receiptMsMin, grantEndMs ?? nowMs + grantLimits.lifetimeMaxMs) / dayMs) * dayMs;
+/**
+ * Returns the time at which a receipt is forgotten. Without an end, it is kept as for the longest grant. It is a whole day,
+ * because the store counts its entries by their ends, and never falls as log time passes.
+ */
+export function receiptEndMs(logTimeMs: number, grantEndMs: number): number {
+  const endMs = grantEndMs === Infinity ? logTimeMs + grantLimits.lifetimeMaxMs : Math.max(logTimeMs, grantEndMs);
+  return Math.ceil((endMs + afterEndMs) / dayMs) * dayMs;
 }

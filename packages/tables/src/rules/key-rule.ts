@@ -9,8 +9,6 @@ interface Properties {
   readonly maximum: Int64 | null;
   readonly warnBelow: WarningLevel | null;
   readonly warnAbove: WarningLevel | null;
-  /** A day on which a window begins, counted from 1970-01-01. Length, zone and time of day are those of the prefix. */
-  readonly fromDay: number;
 }
 
 /** A missing property comes from the prefixes of the key. Null switches off what they say. */
@@ -19,15 +17,11 @@ export type KeyRule = { readonly [Name in keyof Properties]?: Properties[Name] |
 /** A missing property stays as it is, and "rule" leaves it to the prefixes again. */
 export type KeyRuleChange = { readonly [Name in keyof Properties]?: Properties[Name] | "rule" | undefined };
 
-/** The last `fromDay`: 9999-12-31. */
-export const fromDayMax = 2_932_896;
-
 const codecs: { readonly [Name in keyof Properties]: Codec<Properties[Name]> } = {
   minimum: int64OrNull,
   maximum: int64OrNull,
   warnBelow: codec.nullable(warningLevelCodec),
   warnAbove: codec.nullable(warningLevelCodec),
-  fromDay: codec.varint,
 };
 
 const names = Object.keys(codecs) as (keyof Properties)[];
@@ -72,7 +66,6 @@ export function warns({ warnBelow = null, warnAbove = null }: KeyRule): boolean 
 
 /** Returns what holds for a key with the rule `own`, whose prefixes say `inherited`. */
 export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRule {
-  const times = own.fromDay === undefined ? inherited.times : (inherited.times?.from(own.fromDay) ?? null);
   return {
     minimum: own.minimum === undefined ? inherited.minimum : own.minimum,
     maximum: own.maximum === undefined ? inherited.maximum : own.maximum,
@@ -80,23 +73,19 @@ export function withKeyRule(inherited: EffectiveRule, own: KeyRule): EffectiveRu
     overdraft: inherited.overdraft,
     retentionMs: inherited.retentionMs,
     refusalRetentionMs: inherited.refusalRetentionMs,
-    window: times === null ? null : times.window,
+    window: inherited.window,
+    keep: inherited.keep,
     warnBelow: own.warnBelow === undefined ? inherited.warnBelow : own.warnBelow,
     warnAbove: own.warnAbove === undefined ? inherited.warnAbove : own.warnAbove,
-    times,
+    times: inherited.times,
     namesMaximum: inherited.namesMaximum || own.maximum !== undefined,
     sources: inherited.sources,
   };
 }
 
-// The usual rule is one safe integer, which takes no memory outside its entry. From the highest bit down: 37 bits for
-// the maximum plus one, a bit that says that it counts millions, and 15 bits for a day from 2000 to 2089. A field of 0
-// means that the property is missing. With a minimum of 0, the number is stored as its complement.
-const dayEnd = 2 ** 15;
-const amountEnd = 2 ** 37 - 2;
-const million = 1_000_000;
-/** 1999-12-31. */
-const dayZero = 10_956;
+// The usual rule is one safe integer, which takes no memory outside its entry: the maximum plus one, or 0 if it has none.
+// With a minimum of 0, the number is stored as its complement.
+const amountEnd = Number.MAX_SAFE_INTEGER - 1;
 
 const writer = new ByteWriter(64);
 const reader = new ByteReader();
@@ -109,16 +98,10 @@ export function packKeyRule(rule: KeyRule): number | Uint8Array {
   return writer.copy();
 }
 
-function asNumber({ minimum, maximum, warnBelow, warnAbove, fromDay }: KeyRule): number | undefined {
+function asNumber({ minimum, maximum, warnBelow, warnAbove }: KeyRule): number | undefined {
   if (warnBelow !== undefined || warnAbove !== undefined || (minimum !== undefined && minimum !== 0)) return undefined;
-  if (fromDay !== undefined && (fromDay <= dayZero || fromDay >= dayZero + dayEnd)) return undefined;
-  let packed = fromDay === undefined ? 0 : fromDay - dayZero;
-  if (maximum !== undefined) {
-    if (typeof maximum !== "number" || maximum < 0) return undefined;
-    const isMillions = maximum >= amountEnd;
-    if (isMillions && maximum % million !== 0) return undefined;
-    packed += (isMillions ? 2 * (maximum / million + 1) + 1 : 2 * (maximum + 1)) * dayEnd;
-  }
+  if (maximum !== undefined && (typeof maximum !== "number" || maximum < 0 || maximum >= amountEnd)) return undefined;
+  const packed = maximum === undefined ? 0 : maximum + 1;
   return minimum === undefined ? packed : -1 - packed;
 }
 
@@ -128,12 +111,5 @@ export function unpackKeyRule(stored: Int64 | Uint8Array): KeyRule {
     return keyRuleCodec.read(reader) as KeyRule;
   }
   const packed = stored < 0 ? -1 - Number(stored) : Number(stored);
-  const high = Math.floor(packed / dayEnd);
-  const day = packed - high * dayEnd;
-  const amount = Math.floor(high / 2);
-  return {
-    minimum: stored < 0 ? 0 : undefined,
-    maximum: amount === 0 ? undefined : (amount - 1) * (high === 2 * amount ? 1 : million),
-    fromDay: day === 0 ? undefined : dayZero + day,
-  };
+  return { minimum: stored < 0 ? 0 : undefined, maximum: packed === 0 ? undefined : packed - 1 };
 }

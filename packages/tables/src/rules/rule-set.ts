@@ -27,6 +27,7 @@ export const noRule: EffectiveRule = {
   retentionMs: null,
   refusalRetentionMs: null,
   window: null,
+  keep: null,
   warnBelow: null,
   warnAbove: null,
   times: null,
@@ -51,6 +52,7 @@ export class RuleSet {
   readonly hasOnlyUp: boolean;
   readonly hasRetention: boolean;
   readonly hasWindows: boolean;
+  readonly hasKeep: boolean;
   readonly hasWarnings: boolean;
   /** The entries by database, in the order of prefixes. Undefined for a database without rules. */
   readonly #entries: (readonly Entry[] | undefined)[] = new Array<undefined>(databaseEnd).fill(undefined);
@@ -71,6 +73,7 @@ export class RuleSet {
     this.effective = effective;
     this.hasOnlyUp = effective.some(({ onlyUp }) => onlyUp);
     this.hasWindows = effective.some(({ window }) => window !== null);
+    this.hasKeep = effective.some(keepsWindows);
     this.hasWarnings = effective.some(({ warnBelow, warnAbove }) => warnBelow !== null || warnAbove !== null);
     this.hasRetention = effective.some(
       ({ retentionMs, refusalRetentionMs }) => retentionMs !== null || refusalRetentionMs !== null,
@@ -112,6 +115,11 @@ export class RuleSet {
     }
     return undefined;
   }
+}
+
+/** True if the closed windows of a key with this rule are kept. Then only additions may change it. */
+export function keepsWindows({ keep, window }: EffectiveRule): boolean {
+  return keep !== null && window !== null;
 }
 
 /**
@@ -176,6 +184,7 @@ function resolve(rule: Rule, shorter: EffectiveRule): EffectiveRule {
     retentionMs: rule.retentionMs === undefined ? shorter.retentionMs : rule.retentionMs,
     refusalRetentionMs: rule.refusalRetentionMs === undefined ? shorter.refusalRetentionMs : rule.refusalRetentionMs,
     window: window === undefined ? shorter.window : window,
+    keep: rule.keep === undefined ? shorter.keep : rule.keep,
     warnBelow: rule.warnBelow === undefined ? shorter.warnBelow : rule.warnBelow,
     warnAbove: rule.warnAbove === undefined ? shorter.warnAbove : rule.warnAbove,
     times: window === undefined ? shorter.times : window === null ? null : new WindowTimes(window),

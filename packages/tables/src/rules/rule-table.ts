@@ -25,6 +25,8 @@ import {
   rulesMax,
 } from "./rule.ts";
 import { type EffectiveRule, haveSameEnds, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
+import { type KeptSince, keptSinceAfter, keptSinceCodec, laterOf } from "./kept-since.ts";
+import { bookLimits } from "../common/limits.ts";
 import { isWarningLevel } from "./warning-level.ts";
 import { exportWhenFrozen, type TableMerge, valueOf } from "../storage/table-merge.ts";
 import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-split.ts";
@@ -44,6 +46,7 @@ function isUsable(rule: Rule): boolean {
     warnAbove,
   } = rule;
   if (!isWarningLevel(warnBelow) || !isWarningLevel(warnAbove)) return false;
+  if ((rule.keep ?? 0) > bookLimits.keepMax) return false;
   const longestMs = Math.max(retentionMs ?? 0, refusalRetentionMs ?? 0);
   return database !== systemDatabase && length <= prefixBytesMax && longestMs <= retentionMsMax;
 }
@@ -67,6 +70,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   areWindowsSettled = true;
   /** The position at which the current windows were adopted. */
   windowsSince: Position = { lsn: lsn(0), index: 0 };
+  keptSince: KeptSince = [];
   /** The encoded entry in the store: the list, the earlier retention and the fields of the windows. */
   #encoded: Uint8Array = new Uint8Array(0);
   /**
@@ -113,6 +117,11 @@ export class RuleTable implements StateTable, TrackedEntries {
   /** True if some counters end with a window. */
   get hasWindows(): boolean {
     return this.#set.hasWindows;
+  }
+
+  /** True if the closed windows of some counters are kept. */
+  get hasKeep(): boolean {
+    return this.#set.hasKeep;
   }
 
   /** True if some rules of prefixes warn. */
@@ -190,6 +199,7 @@ export class RuleTable implements StateTable, TrackedEntries {
       // Counters that may only grow must also be visited, to remove their old expiry.
       this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
     }
+    this.keptSince = keptSinceAfter(this.keptSince, this.given, set, logTimeMs);
     this.#take(set, rulesInForce(this.#set, set, logTimeMs));
     return "adopted";
   }
@@ -215,6 +225,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     writer.varint(this.windowsSinceMs);
     positionCodec.write(writer, this.windowsSince);
     codec.flag.write(writer, this.areWindowsSettled);
+    keptSinceCodec.write(writer, this.keptSince);
     rulesCodec.write(writer, this.list);
     const hasChanges = this.#set !== this.given;
     codec.flag.write(writer, hasChanges);
@@ -260,6 +271,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.windowsSinceMs = reader.varint();
     this.windowsSince = positionCodec.read(reader);
     this.areWindowsSettled = codec.flag.read(reader);
+    this.keptSince = keptSinceCodec.read(reader);
     const readSet = (): RuleSet => new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader))));
     const given = readSet();
     this.#take(given, codec.flag.read(reader) ? readSet() : given);
@@ -282,6 +294,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     }
     // No shard settles its windows before the counters of all shards have them.
     if (other.list.version >= this.list.version) this.areWindowsSettled = true;
+    this.keptSince = laterOf(this.keptSince, other.keptSince);
     if (other.list.version > this.list.version) this.#take(other.given, other.#set);
     else this.#encode();
   }

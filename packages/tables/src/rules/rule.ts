@@ -20,6 +20,8 @@ export interface RuleProperties {
   readonly refusalRetentionMs?: number | null;
   /** The counter ends with its window. */
   readonly window?: Window | null;
+  /** The number of full periods for which a closed window stays after it has become final. It needs `window`. */
+  readonly keep?: number | null;
   /** The thresholds of warnings, at either end. */
   readonly warnBelow?: WarningLevel | null;
   readonly warnAbove?: WarningLevel | null;
@@ -50,10 +52,10 @@ export const prefixBytesMax = 1_024;
 export const retentionMsMax: number = 366 * 24 * 3_600_000;
 
 const warning = codec.nullable(warningLevelCodec);
-const duration = codec.mapped(
+const numberOrNull = codec.mapped(
   codec.varint,
-  (ms: number | null) => ms ?? 0,
-  (ms) => (ms === 0 ? null : ms),
+  (number: number | null) => number ?? 0,
+  (number) => (number === 0 ? null : number),
 );
 
 /** The tag of a property in the encoding, which is never reused, and the codec of its value. */
@@ -64,11 +66,12 @@ const properties: { readonly [Name in keyof RuleProperties]-?: Property<Required
   maximum: [2, int64OrNull],
   onlyUp: [3, codec.flag],
   overdraft: [4, codec.flag],
-  retentionMs: [5, duration],
-  refusalRetentionMs: [6, duration],
+  retentionMs: [5, numberOrNull],
+  refusalRetentionMs: [6, numberOrNull],
   window: [7, { bytesMin: 1, write: writeWindow, read: readWindow }],
   warnBelow: [8, warning],
   warnAbove: [9, warning],
+  keep: [10, numberOrNull],
 };
 
 const names = Object.keys(properties) as (keyof RuleProperties)[];

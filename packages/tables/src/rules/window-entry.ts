@@ -1,20 +1,23 @@
 /** Gives counters that are older than a rule its windows: see windows.ts. */
 import type { Position } from "../common/keys.ts";
+import type { Periods } from "./periods.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import type { RuleTable } from "./rule-table.ts";
 
-/** The parts of the state that this module uses. */
+/** The members of the counter table that this module uses. */
+export interface WindowCounters {
+  readonly rules: RuleTable;
+  readonly periods: Periods;
+  ruleOf(id: number): EffectiveRule;
+  versionLsn(id: number): number;
+  versionIndex(id: number): number;
+  heldMark(id: number): Position | null;
+  expiresAt(id: number): number;
+  setExpiry(id: number, timeMs: number): void;
+}
+
 interface Now {
-  readonly counters: {
-    readonly rules: RuleTable;
-    ruleOf(id: number): EffectiveRule;
-    versionLsn(id: number): number;
-    versionIndex(id: number): number;
-    heldMark(id: number): Position | null;
-    expiresAt(id: number): number;
-    keepsWindow(id: number): boolean;
-    setExpiry(id: number, timeMs: number): void;
-  };
+  readonly counters: WindowCounters;
   readonly logTimeMs: number;
 }
 
@@ -29,9 +32,16 @@ export function expiresAt(now: Now, id: number): number {
  * expiring when its rule loses its windows. Otherwise invoice numbers would start again.
  */
 function expiryByRule({ counters, logTimeMs }: Now, id: number): number | undefined {
-  const { times, onlyUp } = counters.ruleOf(id);
-  if (times !== null) return counters.keepsWindow(id) ? undefined : times.at(logTimeMs).endMs;
-  return onlyUp ? -1 : undefined;
+  const times = counters.periods.timesOf(id);
+  if (times !== null) return times.at(logTimeMs).endMs;
+  return counters.ruleOf(id).onlyUp ? -1 : undefined;
+}
+
+/** Returns the end of the window that a live key with windows is in, even if that has passed, or the key lacks it yet. */
+export function windowEndMsOf(counters: WindowCounters, id: number): number {
+  const [ownMs, { areWindowsSettled, windowsSinceMs }] = [counters.expiresAt(id), counters.rules];
+  if (ownMs >= 0 && (areWindowsSettled || ownMs <= windowsSinceMs || wasUsedSinceRule(counters, id))) return ownMs;
+  return counters.periods.timesOf(id)?.at(windowsSinceMs).endMs ?? ownMs;
 }
 
 /**
@@ -44,20 +54,20 @@ export function hasEnded(now: Now, id: number): boolean {
   const isPast = expiresAtMs >= 0 && expiresAtMs <= logTimeMs;
   const { areWindowsSettled, windowsSinceMs } = counters.rules;
   if (areWindowsSettled) return isPast;
-  const { times, onlyUp } = counters.ruleOf(id);
-  if (times === null ? !onlyUp : counters.keepsWindow(id)) return isPast;
+  const times = counters.periods.timesOf(id);
+  if (times === null && !counters.ruleOf(id).onlyUp) return isPast;
   const { startMs, endMs } = times?.at(logTimeMs) ?? { startMs: 0, endMs: -1 };
   if (windowsSinceMs >= startMs) return isPast && expiresAtMs <= windowsSinceMs;
   // An old window may end at the same time as the current one, so an equal end does not prove that the key is in the
   // current one.
-  return expiresAtMs !== endMs || !wasUsedSinceRule(now, id);
+  return expiresAtMs !== endMs || !wasUsedSinceRule(counters, id);
 }
 
 /**
  * True if a command has changed or held the key since the current windows were adopted, which means that it is in the
  * right window.
  */
-function wasUsedSinceRule({ counters }: Now, id: number): boolean {
+function wasUsedSinceRule(counters: WindowCounters, id: number): boolean {
   const since = counters.rules.windowsSince;
   const isLater = (lsn: number, index: number): boolean =>
     lsn > since.lsn || (lsn === since.lsn && index > since.index);

@@ -38,10 +38,18 @@ export interface Window {
    * this time replace them as if they were still in force.
    */
   readonly forgottenAtMs?: number;
+  /** Only for the period of a customer, which has this instead of `previous`. */
+  readonly first?: FirstWindow;
 }
 
-const dayMs = 86_400_000;
-const units = ["ms", "day", "month"] as const;
+/** The window in which a customer's period was last changed, or which a new period began. The regular ones follow it. */
+export interface FirstWindow extends Span {
+  /** The start of the window that it has cut short, if it is a new period. */
+  readonly cutStartMs: number | null;
+}
+
+export const dayMs = 86_400_000;
+export const units = ["ms", "day", "month"] as const;
 /** The longest duration of each unit, ignoring daylight saving time. */
 const unitMs = { ms: 1, day: dayMs, month: 31 * dayMs } as const;
 /** The most changes that a window remembers. Only those within the same window affect each other. */
@@ -50,15 +58,13 @@ const changesMax = 4;
 const rememberedWindows = 3;
 /** Marks the unit of windows that were deleted. */
 const deletedFlag = 0x80;
-const zoneBytesMax = 64;
+export const zoneBytesMax = 64;
 /** The most offsets of a window: two changes a year for a century. */
-const offsetsMax = 200;
+export const offsetsMax = 200;
 /** The latest time for which the arithmetic is exact: some 250,000 years. */
 const timeMsMax = 8e15;
 /** The longest window in ms: a thousand years. */
 const countMax = 366_000 * dayMs;
-/** The most first days whose windows are cached for a prefix: those of 27 years, in a few megabytes. */
-const cachedDaysMax = 10_000;
 
 /**
  * Finds the window that contains a time. The last result is cached, because nearly all calls are about the current
@@ -66,7 +72,6 @@ const cachedDaysMax = 10_000;
  */
 export class WindowTimes {
   readonly window: Window;
-  #byDay: Map<number, WindowTimes> | undefined = undefined;
   startMs = 0;
   /** The first millisecond of the next window. */
   endMs = 0;
@@ -75,38 +80,34 @@ export class WindowTimes {
     this.window = window;
   }
 
-  /** Returns the times of the same windows if one begins on `day`, counted from 1970-01-01, at the same local time. */
-  from(day: number): WindowTimes {
-    const known = this.#byDay?.get(day);
-    if (known !== undefined) return known;
-    const times = new WindowTimes(startingOn(this.window, day));
-    if (this.#byDay === undefined || this.#byDay.size === cachedDaysMax) this.#byDay = new Map();
-    this.#byDay.set(day, times);
-    return times;
-  }
-
   at(timeMs: number): this {
     if (timeMs >= this.startMs && timeMs < this.endMs) return this;
     ({ startMs: this.startMs, endMs: this.endMs } = spanAt(this.window, Math.min(timeMs, timeMsMax)));
     return this;
   }
+
+  /** Returns the end of the `count`-th regular window that begins at or after `timeMs`. */
+  after(timeMs: number, count: number): number {
+    const number = numberAt(this.window, Math.min(timeMs, timeMsMax) - 1);
+    return Math.max(timeMs, Math.min(boundary(this.window, number + 1 + count), timeMsMax));
+  }
+
+  /** Returns the start of the `count`-th regular window before the one that contains `timeMs`. */
+  before(timeMs: number, count: number): number {
+    return boundary(this.window, numberAt(this.window, Math.min(timeMs, timeMsMax)) - count);
+  }
 }
 
-function startingOn(window: Window, day: number): Window {
-  const { unit, anchorMs, offsets, previous } = window;
-  const localMs = unit === "ms" ? anchorMs + (offsets[0] as ZoneOffset).offsetMs : anchorMs;
-  return {
-    ...window,
-    anchorMs: anchorMs + (day - Math.floor(localMs / dayMs)) * dayMs,
-    ...(previous && { previous: { ...previous, window: startingOn(previous.window, day) } }),
-  };
-}
-
-type Span = Readonly<Pick<WindowTimes, "startMs" | "endMs">>;
+export type Span = Readonly<Pick<WindowTimes, "startMs" | "endMs">>;
 
 function spanAt(window: Window, timeMs: number): Span {
   const regular = regularSpanAt(window, timeMs);
-  const { previous } = window;
+  const { previous, first } = window;
+  if (first !== undefined) {
+    if (timeMs >= first.endMs) return { startMs: Math.max(regular.startMs, first.endMs), endMs: regular.endMs };
+    if (timeMs >= first.startMs) return first;
+    return { startMs: first.cutStartMs ?? Math.min(regular.startMs, first.startMs), endMs: first.startMs };
+  }
   if (previous === undefined) return regular;
   const old = spanAt(previous.window, previous.untilMs);
   if (timeMs < old.startMs) return spanAt(previous.window, timeMs);
@@ -120,22 +121,33 @@ function spanAt(window: Window, timeMs: number): Span {
  * boundary, with two exceptions. A boundary soon after the last reset is that same reset, and would give the limit
  * twice. And if the boundary that replaces the old end has already passed, the old end stays, or a reset would be lost.
  */
-function endAfterChange(window: Window, old: Span, changedAtMs: number): number {
+export function endAfterChange(window: Window, old: Span, changedAtMs: number): number {
   const halfMs = Math.floor(Math.min(old.endMs - old.startMs, lengthMsOf(window)) / 2);
   const earliestMs = old.startMs + halfMs;
   const { startMs, endMs } = regularSpanAt(window, Math.max(changedAtMs, earliestMs));
   return startMs > earliestMs && endMs - old.endMs >= halfMs ? old.endMs : endMs;
 }
 
-function lengthMsOf({ unit, count }: Pick<Window, "unit" | "count">): number {
+export function lengthMsOf({ unit, count }: Pick<Window, "unit" | "count">): number {
   return count * unitMs[unit];
 }
 
 function regularSpanAt(window: Window, timeMs: number): Span {
+  const number = numberAt(window, timeMs);
+  return { startMs: boundary(window, number), endMs: boundary(window, number + 1) };
+}
+
+function numberAt(window: Window, timeMs: number): number {
   let number = guess(window, timeMs);
   while (boundary(window, number) > timeMs) number--;
   while (boundary(window, number + 1) <= timeMs) number++;
-  return { startMs: boundary(window, number), endMs: boundary(window, number + 1) };
+  return number;
+}
+
+/** Returns the anchor with which one of these windows begins at `timeMs`. */
+export function anchorAt({ unit, offsets }: Window, timeMs: number): number {
+  if (unit === "ms") return timeMs;
+  return timeMs + (offsets.findLast(({ fromMs }) => fromMs <= timeMs) ?? (offsets[0] as ZoneOffset)).offsetMs;
 }
 
 /** The number of the window, or one close to it. */
@@ -252,21 +264,21 @@ export function readWindow(reader: ByteReader, changes: number = 0): Window | nu
   for (let left = reader.itemCount(offsetsMax, 2); left > 0; left--) {
     offsets.push({ fromMs: reader.safeInteger(), offsetMs: reader.safeInteger() });
   }
-  const lengthMs = lengthMsOf({ unit, count });
-  const isAscending = offsets.every(({ fromMs }, index) => fromMs > (offsets[index - 1]?.fromMs ?? -Infinity));
-  const isNear = offsets.every(({ offsetMs }) => Math.abs(offsetMs) <= dayMs);
-  if (
-    count < 1 ||
-    lengthMs > countMax ||
-    Math.abs(anchorMs) > timeMsMax / 2 ||
-    offsets.length === 0 ||
-    !isAscending ||
-    !isNear
-  )
+  if (!isCountable({ unit, count, anchorMs }) || !areUsableOffsets(offsets))
     throw new DecodeError("a window that cannot be counted");
   const window = readWindow(reader, changes + 1);
   const previous = window && { previous: { window, untilMs: Math.min(reader.varint(), timeMsMax) } };
   return { unit, count, anchorMs, zone, offsets, knownUntilMs, ...previous, ...deleted };
+}
+
+export function isCountable(window: Pick<Window, "unit" | "count" | "anchorMs">): boolean {
+  return window.count >= 1 && lengthMsOf(window) <= countMax && Math.abs(window.anchorMs) <= timeMsMax / 2;
+}
+
+export function areUsableOffsets(offsets: readonly ZoneOffset[]): boolean {
+  const isUsable = ({ fromMs, offsetMs }: ZoneOffset, at: number): boolean =>
+    fromMs > (offsets[at - 1]?.fromMs ?? -Infinity) && Math.abs(fromMs) <= timeMsMax && Math.abs(offsetMs) <= dayMs;
+  return offsets.length > 0 && offsets.every(isUsable);
 }
 
 export function encodeWindow(window: Window): Uint8Array {

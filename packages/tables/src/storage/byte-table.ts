@@ -454,10 +454,11 @@ export class ByteTable implements KeyOrder {
     const offset = this.entries.offset(id);
     const hash = this.#tieHash;
     hash.start(0);
-    // The order of SCAN comes from this hash, so it must not depend on the layout of an entry.
+    // The order of SCAN comes from this hash, so it must not depend on the layout of an entry. A key has the
+    // same hash in its companion databases, so that one cursor serves them all.
     const shape = chunk[offset + shapeField] as number;
     const words = keyWordsOf(shape);
-    hash.word(((shape >>> spaceBits) << 16) | (shape & spaceMax));
+    hash.word(((shape >>> spaceBits) << 16) | (shape & 15));
     if (words > this.#inlineWords) this.hashOutlyingKey(id, hash);
     else hash.words(chunk, offset + this.inlineField, offset + this.inlineField + words);
     hash.finish();

@@ -37,8 +37,6 @@ export const kindAbsent = 0;
 export const kindNumber = 1;
 export const kindBig = 2;
 export const kindBytes = 3;
-/** See {@link CounterContent}. */
-export const keepsWindow = 4;
 /** See {@link CounterGrants}. */
 export const hasGrants = 8;
 export const hasExpiry = 16;

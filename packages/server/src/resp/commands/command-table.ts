@@ -1,4 +1,5 @@
 /** The table of all commands, and how to find one by the words of a client. */
+import { customerCommands } from "./customers.ts";
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import {
   type CommandArguments,
@@ -63,6 +64,7 @@ const byName = new Map<string, CommandEntry>(
     ...quipuCommands,
     ...ruleCommands,
     ...keyRuleCommands,
+    ...customerCommands,
     ...historyCommands,
     ...holdInfoCommands,
     ...eventCommands,

@@ -8,6 +8,7 @@
  * works here at once. An operation takes its command's minimum number of words. With options, a leading `*n` gives the
  * number of words. It is also required where the next operation could be read as more arguments.
  */
+import { customerCommands } from "./customers.ts";
 import { exactFormAt, keyRuleCommands } from "./key-rules.ts";
 import { type Int64, int64Parse, SeededRandom } from "@quipu/core";
 import type { Operation } from "@quipu/state";
@@ -36,7 +37,7 @@ import { type PlannedReply, plannedReplyOf } from "../base/planned-reply.ts";
  * transaction over shards.
  */
 const byName = new Map(
-  [...operationCommands, ...keyRuleCommands]
+  [...operationCommands, ...keyRuleCommands, ...customerCommands]
     .filter(({ keys, group }) => keys !== undefined || group === "pubsub")
     .flatMap((entry) => [entry.name, entry.shortName ?? entry.name].map((name) => [name, entry] as const)),
 );

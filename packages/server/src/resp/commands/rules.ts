@@ -19,7 +19,6 @@ import { fieldsOf, textOf } from "../../common/outcome-values.ts";
 import { formatDuration } from "../../rules/durations.ts";
 import {
   checkPrefix,
-  dayText,
   readRuleWords,
   rulePropertySyntax,
   ruleText,
@@ -141,13 +140,12 @@ const nil: OutcomeValue = { type: "nil" };
 
 function valueText(keyword: string, value: OutcomeValue): string {
   if (value.type === "integer") {
-    if (keyword === "FROM") return dayText(Number(value.value));
     const isDuration = keyword === "RETENTION" || keyword === "REFUSALS";
     return isDuration ? formatDuration(Number(value.value)) : int64Format(value.value);
   }
   if (value.type !== "bytes") return "";
   const text = new TextDecoder().decode(value.value);
-  const window = keyword === "EVERY" && text !== "NONE" ? decodeWindow(value.value) : null;
+  const window = (keyword === "EVERY" || keyword === "PERIOD") && text !== "NONE" ? decodeWindow(value.value) : null;
   return window === null ? text : windowText(window);
 }
 

@@ -1,0 +1,108 @@
+/** The commands on all keys of a customer, which is written as a prefix and a hash tag: `Q.PERIOD use:{acme} EVERY month`. */
+import { namedResult } from "@quipu/core";
+import {
+  bookLimits,
+  bytesOf,
+  decodeWindow,
+  grantLimits,
+  isCustomerName,
+  itemsOf,
+  type OutcomeValue,
+} from "@quipu/state";
+import {
+  type CommandArguments,
+  formatByContext,
+  formatInteger,
+  keyAt,
+  type OperationCommand,
+  operationRows,
+  rangeFrom,
+  rangeSyntax,
+  Refusal,
+  type ShowOutcome,
+  textAt,
+  writeReply,
+} from "@quipu/state/redis";
+import { readPeriodWords, windowText } from "../../rules/rule-words.ts";
+
+function customerAt(args: CommandArguments): Uint8Array {
+  const name = keyAt(args, 1);
+  if (isCustomerName(name)) return name;
+  const { customerPrefixBytesMax, customerBytesMax } = bookLimits;
+  throw new Refusal(
+    `ERR ${textAt(args, 1)} is not a customer; write a hash tag, with a prefix or without, such as {acme} or use:{acme} (at most ${customerPrefixBytesMax} bytes before the tag, and ${customerBytesMax} in all)`,
+  );
+}
+
+function idAt(args: CommandArguments): Uint8Array {
+  const id = args[2] as Uint8Array;
+  if (id.length > 0 && id.length <= grantLimits.idBytesMax) return id;
+  throw new Refusal(`ERR the id of a new period has 1 to ${grantLimits.idBytesMax} bytes`);
+}
+
+/** Returns the words that follow EVERY for the `period` in the outcome of Q.CUSTOMER, or null if there is none. */
+export function periodText(period: OutcomeValue | undefined): string | null {
+  const window = period?.type === "bytes" ? decodeWindow(bytesOf(period)) : null;
+  return window && windowText(window);
+}
+
+const showCustomer: ShowOutcome = (reply, outcome) => {
+  const items = itemsOf(outcome);
+  const { period } = namedResult("customer", items);
+  const text = periodText(period);
+  reply.arrayHeader(items.length);
+  for (const item of items) {
+    if (item === period && text !== null) reply.bulkText(text);
+    else writeReply(reply, item, formatInteger);
+  }
+};
+
+const ofCustomer = { since: "0.1.0", complexity: "O(N) where N is the number of keys in the customer's hash slot" };
+
+export const customerCommands: readonly OperationCommand[] = operationRows("quipu", [
+  {
+    ...ofCustomer,
+    name: "q.period",
+    syntax: "key EVERY window [ZONE zone] [FROM date]",
+    flags: ["write", "denyoom"],
+    summary: "Give all keys of a customer that have windows one billing period",
+    plan: (args, { database }) => ({
+      operation: { type: "setPeriod", database, key: customerAt(args), period: readPeriodWords(args, 2) },
+      format: formatInteger,
+    }),
+  },
+  {
+    ...ofCustomer,
+    name: "q.newperiod",
+    syntax: "key id",
+    flags: ["write", "denyoom"],
+    summary: "Close the windows of a customer and start its next period now, once for each id",
+    plan: (args, { database }) => ({
+      operation: { type: "newPeriod", database, key: customerAt(args), id: idAt(args) },
+      format: formatInteger,
+    }),
+  },
+  {
+    ...ofCustomer,
+    name: "q.customer",
+    syntax: `key ${rangeSyntax}`,
+    flags: ["readonly"],
+    summary: "Show the period of a customer, and all its keys with their limits, grants and windows",
+    plan: (args, { database }) => ({
+      operation: { type: "customer", database, key: customerAt(args), range: rangeFrom(args, 2) },
+      format: formatByContext,
+      show: showCustomer,
+    }),
+  },
+  {
+    ...ofCustomer,
+    name: "q.erase",
+    syntax: "key",
+    flags: ["write"],
+    summary: "Delete all keys of a customer with their grants, rules and windows, and its period",
+    plan: (args, { database }) => ({
+      operation: { type: "erase", database, key: customerAt(args) },
+      format: formatInteger,
+    }),
+  },
+]);

@@ -1,0 +1,147 @@
+/** Lists the windows of keys under KEEP: the closed ones, and the one that is open (docs/design/books.md#closed-windows). */
+import { type Codec, codec, resultItems, stringOfBytes, tableWalkSteps } from "@quipu/core";
+import { type KeyName, type Position, positionText } from "@quipu/tables/common/keys";
+import { array, bytes, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
+import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
+import { portionsOf } from "@quipu/tables/holds/hold";
+import { keptSinceMs } from "@quipu/tables/rules/kept-since";
+import type { State } from "@quipu/tables/state";
+import { idOf } from "../holds/known-hold.ts";
+
+/** Selects the windows that end after `afterMs`, and no later than `untilMs`. So ranges that touch share no window. */
+export interface WindowRange {
+  readonly afterMs: number;
+  readonly untilMs: number;
+}
+
+export const allWindows: WindowRange = { afterMs: 0, untilMs: Number.MAX_SAFE_INTEGER };
+
+export const rangeCodec: Codec<WindowRange> = codec.struct<WindowRange>({
+  afterMs: codec.varint,
+  untilMs: codec.varint,
+});
+
+interface ListedWindow extends ClosedWindow {
+  readonly state: "open" | "closed" | "final";
+  /** The number of open holds in it. */
+  readonly holds: number;
+}
+
+export interface KeyWindows extends KeyName {
+  readonly sinceMs: number | null;
+  readonly windows: readonly ListedWindow[];
+}
+
+const stateWords = { open: textOutcome("open"), closed: textOutcome("closed"), final: textOutcome("final") };
+
+/** Steps to look a key up, and to put a window into a reply. */
+const keySteps = 40;
+const windowSteps = 20;
+
+/** Returns the windows of a key in the range, the oldest first. Throws OutOfSteps. */
+export function windowsOf(state: State, { database, key }: KeyName, range: WindowRange, nowMs: number): KeyWindows {
+  const [{ counters, logTimeMs, budget }, name] = [state, { database, key }];
+  budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
+  const all = counters.windows.of(name).flatMap((window): ListedWindow | [] => {
+    const holds = window.mark === null ? 0 : counters.outliving.count(name, window.mark);
+    const isGone = window.mark === null ? window.untilMs <= logTimeMs : holds === 0 && window.used === 0;
+    return isGone ? [] : { ...window, holds, state: holds > 0 ? "closed" : "final" };
+  });
+  const id = counters.find(database, key);
+  if (id >= 0 && counters.windows.isKept(id)) {
+    const [window, holds] = [counters.windows.windowOf(id), counters.held.holdsByMark(id)];
+    // Its counter may outlast it for a moment, if very many end together, or if a transaction is about to add to it.
+    if (window.used !== 0 || holds > 0)
+      all.push({ ...window, holds, state: window.endMs > logTimeMs ? "open" : "closed" });
+  }
+  const windows = all
+    // If the windows of the key have become longer, the first new one has begun before the last old one ended.
+    .map((window, at) => ({
+      ...window,
+      startMs: Math.min(Math.max(window.startMs, all[at - 1]?.endMs ?? 0), window.endMs),
+    }))
+    .filter(({ endMs }) => endMs > range.afterMs && endMs <= range.untilMs);
+  budget.spend(windows.length * windowSteps);
+  return { database, key, sinceMs: sinceMsOf(state, name, nowMs), windows };
+}
+
+/** Returns the time after which every window of the key that has ended with use is still there. Null without KEEP. */
+function sinceMsOf({ counters: { rules } }: State, { database, key }: KeyName, nowMs: number): number | null {
+  const { keep, times } = rules.inherited(database, key);
+  if (keep === null || times === null) return null;
+  return Math.max(keptSinceMs(rules.keptSince, database, key), times.before(nowMs, keep));
+}
+
+/** The ids of holds, by {@link textOfWindow}. */
+export type HoldIds = ReadonlyMap<string, readonly Uint8Array[]>;
+
+const textOfWindow = (key: Uint8Array, { lsn, index }: Position): string =>
+  `${positionText(lsn, index)} ${stringOfBytes(key)}`;
+
+/** The most ids for one window. */
+const namedHoldsMax = 10;
+/** The most bytes of holds that a read decodes to find them: those of some ten thousand jobs. */
+const searchedBytesMax = 2 * 1024 * 1024;
+
+/**
+ * Finds the holds that keep closed windows from becoming final. Finds none if the shard has too many holds of that age.
+ * Throws OutOfSteps.
+ */
+export function holdsInClosed({ holds, budget }: State, keys: readonly KeyWindows[]): HoldIds {
+  const found = new Map<string, Uint8Array[]>();
+  let [untilMs, filters] = [-1, [] as ((id: number) => boolean)[]];
+  for (const { key, windows } of keys) {
+    const held = windows.filter((window) => window.state === "closed" && window.holds > 0);
+    if (held.length > 0) filters.push(holds.summaries.filter(key, null));
+    for (const { mark, endMs } of held) {
+      found.set(textOfWindow(key, mark as Position), []);
+      untilMs = Math.max(untilMs, endMs);
+    }
+  }
+  if (found.size === 0) return found;
+  // Together, the filters of many keys let nearly every hold pass.
+  if (filters.length > 4) filters = [() => true];
+  budget.spend(tableWalkSteps + (holds.size >> 2));
+  const candidates: number[] = [];
+  for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
+    if (holds.openedAtMs(id) > untilMs || !holds.isOpen(id) || holds.database(id) !== keys[0]?.database) continue;
+    if (filters.some((passes) => passes(id))) candidates.push(id);
+  }
+  const size = candidates.reduce((sum, id) => sum + holds.contentBytes(id), 0);
+  if (size > searchedBytesMax) return found;
+  budget.spend(size >> 3);
+  for (const id of candidates) {
+    for (const amount of holds.content(id).amounts) {
+      const marks = portionsOf(amount).flatMap(({ mark, delta }) => (mark === null || delta === 0 ? [] : mark));
+      for (const text of new Set(marks.map((mark) => textOfWindow(amount.key, mark))))
+        found.get(text)?.push(idOf(holds.name(id)));
+    }
+  }
+  for (const ids of found.values()) ids.sort(compareBytes).splice(namedHoldsMax);
+  return found;
+}
+
+/** Returns the fields `keyWindows` of `resultFields`. */
+export function describeWindows(
+  { key, sinceMs, windows }: KeyWindows,
+  holdIds?: HoldIds,
+): Readonly<Record<"key" | "sinceMs" | "windows", OutcomeValue>> {
+  const describe = ({ startMs, endMs, used, limit, state, holds, mark }: ListedWindow): OutcomeValue => {
+    const items = resultItems("listedWindow", {
+      startMs: integer(startMs),
+      endMs: integer(endMs),
+      used: integer(used),
+      limit: limit === null ? nil : integer(limit),
+      state: stateWords[state],
+      holds: integer(holds),
+    });
+    const ids = mark === null ? undefined : holdIds?.get(textOfWindow(key, mark));
+    return array(ids === undefined ? items : [...items, ...ids.map(bytes)]);
+  };
+  return {
+    key: bytes(key.slice()),
+    sinceMs: sinceMs === null ? nil : integer(sinceMs),
+    windows: array(windows.map(describe)),
+  };
+}

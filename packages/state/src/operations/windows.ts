@@ -1,0 +1,114 @@
+/** The operation that reads the windows of one key, and the part of SCAN that reads those of many. */
+import { resultItems, stringOfBytes } from "@quipu/core";
+import { slotCount } from "@quipu/routing";
+import { keyFields, systemDatabase } from "@quipu/tables/common/codec-fields";
+import { windowDatabaseOf } from "@quipu/tables/common/field-name";
+import type { Database, KeyName } from "@quipu/tables/common/keys";
+import { array, failure, integer, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { pageOf } from "@quipu/tables/counters/key-page";
+import type { State } from "@quipu/tables/state";
+import { positionEnd, positionOfCursor, scanCursor, slotOfCursor } from "@quipu/tables/storage/slot-lists";
+import { describeWindows, holdsInClosed, rangeCodec, type WindowRange, windowsOf } from "../access/window-history.ts";
+import { globMatches } from "../common/glob.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
+import { type Kinds, oneKey, type ReadKind } from "./kind.ts";
+
+export interface Windows extends KeyName {
+  readonly type: "windows";
+  readonly range: WindowRange;
+}
+
+/** Q.WINDOWS: the result `keyWindows` of `resultFields`. */
+export const windows: ReadKind<Windows> = {
+  opcode: 96,
+  level: 1,
+  mode: "read",
+  stepsMax: Infinity,
+  on: "anything",
+  keys: oneKey,
+  encoding: { ...keyFields, range: rangeCodec },
+  evaluate(state, operation, _, nowMs) {
+    if (operation.database >= systemDatabase) return failure("INVALID_ARGUMENT");
+    const found = windowsOf(state, operation, operation.range, nowMs);
+    return array(resultItems("keyWindows", describeWindows(found, holdsInClosed(state, [found]))));
+  },
+};
+
+interface WindowScan {
+  readonly database: Database;
+  readonly cursor: number;
+  readonly count: number;
+  readonly pattern: Uint8Array | null;
+}
+
+/** The steps after which a page ends, whatever its COUNT: about 10 ms. */
+const pageStepsMax = 100_000;
+/** Steps to look into a slot, which may be empty. */
+const slotSteps = 2;
+/** The most keys of one slot that are read at once. Even with the most windows, they fit into a reply. */
+const slicedKeysMax = 64;
+
+/**
+ * Q.WINDOWSCAN: array [next cursor, array of `keyWindows`]. It walks the counters and the lists of closed windows together,
+ * so it finds a key even if its window closes during the scan.
+ */
+export function scanWindows(
+  state: State,
+  scan: WindowScan,
+  range: WindowRange,
+  bytesMax: number,
+  nowMs: number,
+): OutcomeValue {
+  const [{ budget }, { database, cursor, count, pattern }] = [state, scan];
+  if (database >= systemDatabase) return failure("INVALID_ARGUMENT");
+  const [found, stepsBefore] = [[] as OutcomeValue[], budget.left];
+  let [slot, position, seen] = [slotOfCursor(cursor), positionOfCursor(cursor), 0];
+  while (slot < slotCount && seen < Math.max(1, count) && stepsBefore - budget.left < pageStepsMax) {
+    budget.spend(slotSteps);
+    const isEmpty = state.keysInSlot(database, slot) + state.keysInSlot(windowDatabaseOf(database), slot) === 0;
+    const { keys, end } = isEmpty ? noKeys : keysFrom(state, database, slot, position);
+    seen += keys.length;
+    for (const key of keys) {
+      if (pattern !== null && !globMatches(pattern, key, budget)) continue;
+      const own = windowsOf(state, { database, key }, range, nowMs);
+      if (own.windows.length > 0) found.push(array(resultItems("keyWindows", describeWindows(own))));
+    }
+    if (end === positionEnd) slot++;
+    position = end % positionEnd;
+  }
+  const outcome = array([integer(slot >= slotCount ? 0 : scanCursor(slot, position)), array(found)]);
+  return outcomeBytes(outcome) > bytesMax ? failure("VALUE_TOO_LARGE") : outcome;
+}
+
+const noKeys = { keys: [], end: positionEnd };
+
+/** Returns the next keys of a slot that exist or have closed windows, and the position after them. */
+function keysFrom(
+  state: State,
+  database: number,
+  slot: number,
+  start: number,
+): { readonly keys: readonly Uint8Array[]; readonly end: number } {
+  const { counters, budget } = state;
+  const room = { keys: slicedKeysMax, bytes: 64 * 1024, isEmpty: true };
+  const pages = [database, windowDatabaseOf(database)].flatMap((each) => {
+    const lists = counters.slotLists(each);
+    if (lists === undefined || state.keysInSlot(each, slot) === 0) return [];
+    return { lists, ...pageOf(state, lists, slot, start, room) };
+  });
+  const end = Math.min(...pages.map((page) => page.end));
+  const keys = new Map<string, Uint8Array>();
+  for (const { lists, ids } of pages) {
+    for (const id of ids) {
+      if (end < positionEnd && lists.positionOf(id) >= end) continue;
+      budget.spend(20 + (counters.keyLength(id) >> 4));
+      const key = counters.key(id);
+      keys.set(stringOfBytes(key), key);
+    }
+  }
+  return { keys: sortBytes([...keys.values()]), end };
+}
+
+export type WindowKind = typeof windows;
+
+export const windowKinds: Kinds<WindowKind> = { windows };

@@ -1,0 +1,191 @@
+/** A naive model of the commands on all keys of a customer. */
+import { type Period, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
+import {
+  anchorAt,
+  encodeWindow,
+  endAfterChange,
+  lengthMsOf,
+  type Span,
+  type Window,
+  WindowTimes,
+} from "@quipu/tables/rules/window";
+import type { Operation } from "../operations/operations.ts";
+import { endCounter, historyOf, holdsIn, isKept } from "./model-books.ts";
+import { receiptOf } from "./model-grants.ts";
+import { openHoldsOn } from "./model-held.ts";
+import { info } from "./model-holds.ts";
+import { ruled } from "./model-rules.ts";
+import { belongsTo, type ModelState, namesIn, prefixOf, tagOf } from "./model-state.ts";
+import { array, error, type Expected, integer, nil, text } from "./replies.ts";
+import { bytesOf, textOf } from "./text.ts";
+
+type Variant<Type extends Operation["type"]> = Extract<Operation, { readonly type: Type }>;
+
+const isValid = (database: number, name: string): boolean => database < 16 && /^[^{]{0,64}\{[^}]+\}$/.test(name);
+
+/** Returns the customer's keys that exist, or have a rule or a window. */
+function keysOf(state: ModelState, database: number, name: string): readonly string[] {
+  const withWindows = namesIn(state.books, database).filter((key) =>
+    state.booksOf(database, key).windows.some(({ used, born }) => used !== 0n || holdsIn(state, key, born).length > 0),
+  );
+  const all = [...namesIn(state.counters, database), ...namesIn(state.keyRules, database), ...withWindows];
+  return [...new Set(all)].filter((key) => belongsTo(name, key)).sort();
+}
+
+/** Returns the rules with windows that its keys can have, the longest windows first. */
+function rulesOf(state: ModelState, database: number, name: string): readonly { window: Window; keep: number }[] {
+  const prefixes = state.rules.rules.filter((rule) => rule.database === database).map(({ prefix }) => textOf(prefix));
+  const longer = prefixes.filter(
+    (each) => each.startsWith(prefixOf(name)) && (tagOf(each) ?? tagOf(name)) === tagOf(name),
+  );
+  return [prefixOf(name), ...longer]
+    .flatMap((prefix) => {
+      const window = ruled(state.rules, database, prefix, "window");
+      return window ? { window, keep: state.keepOf(database, prefix) ?? 0 } : [];
+    })
+    .sort((left, right) => lengthMsOf(right.window) - lengthMsOf(left.window));
+}
+
+/** True for a key that gets its windows from this customer, once that has a period. */
+function follows(state: ModelState, database: number, name: string, key: string): boolean {
+  const isLonger = state.customerOf(database, key).length > name.length;
+  return belongsTo(name, key) && !isLonger && state.timesOf(database, key) !== undefined;
+}
+
+function spanOf(stored: StoredPeriod, atMs: number): Span {
+  const { startMs, endMs } = new WindowTimes(windowOfPeriod(stored)).at(atMs);
+  return { startMs, endMs };
+}
+
+function currentOf(state: ModelState, database: number, name: string): Span | undefined {
+  const own = state.periods.get(`${database}/${name}`);
+  if (own !== undefined) return spanOf(own, state.logTimeMs);
+  const withWindows = namesIn(state.books, database).filter((key) => state.booksOf(database, key).windows.length > 0);
+  const keys = [...namesIn(state.counters, database), ...withWindows].filter((key) =>
+    follows(state, database, name, key),
+  );
+  const spans = keys.map((key) => state.timesOf(database, key)?.at(state.logTimeMs) as Span);
+  return spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs)[0];
+}
+
+function put(state: ModelState, database: number, name: string, stored: StoredPeriod, endMs: number): void {
+  state.periods.set(`${database}/${name}`, stored);
+  for (const counter of state.in(database).filter(({ key }) => follows(state, database, name, key))) {
+    const moved = { ...counter, expiresAtMs: endMs, version: state.position };
+    state.counters.set(`${database}/${counter.key}`, moved);
+    state.changed.add(`${database}/${counter.key}`);
+    if (endMs <= state.logTimeMs) endCounter(state, moved);
+  }
+}
+
+const replyOf = (isNew: 0 | 1, { startMs, endMs }: Span): Expected => array(...[isNew, startMs, endMs].map(integer));
+
+export function setPeriod(state: ModelState, { database, key, period }: Variant<"setPeriod">): Expected {
+  const name = textOf(key);
+  const rules = isValid(database, name) ? rulesOf(state, database, name) : [];
+  const isTooShort = rules.some(({ window, keep }) => (keep * lengthMsOf(window)) / lengthMsOf(period) > 1_000);
+  if (rules.length === 0 || isTooShort) return error("INVALID_ARGUMENT");
+  const [before, current] = [state.periods.get(`${database}/${name}`), currentOf(state, database, name)];
+  const termsOf = ({ unit, count, anchorMs, zone, zoneRules: { offsets, yearly } }: Period): string =>
+    JSON.stringify([
+      unit,
+      count,
+      anchorMs,
+      zone,
+      ...[...offsets, ...yearly].map((each) => Object.entries(each).sort()),
+    ]);
+  if (before !== undefined && termsOf(before.period) === termsOf(period)) return replyOf(0, current as Span);
+  const regular = { period, first: null };
+  const first = current && {
+    startMs: current.startMs,
+    endMs: endAfterChange(windowOfPeriod(regular), current, state.logTimeMs),
+    cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
+  };
+  const span = first ?? spanOf(regular, state.logTimeMs);
+  put(state, database, name, { period, first: first ?? null }, span.endMs);
+  return replyOf(1, span);
+}
+
+export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): Expected {
+  const [{ database, id }, name, { logTimeMs }] = [operation, textOf(operation.key), state];
+  const [rule] = isValid(database, name) && id.length > 0 && id.length <= 128 ? rulesOf(state, database, name) : [];
+  if (rule === undefined) return error("INVALID_ARGUMENT");
+  const { unit, count, anchorMs, zone, offsets } = rule.window;
+  const ofRule = { unit, count, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
+  const before = {
+    period: state.periods.get(`${database}/${state.customerOf(database, name)}`)?.period ?? ofRule,
+    first: null,
+  };
+  const [current = spanOf(before, logTimeMs), receipt] = [
+    currentOf(state, database, name),
+    receiptOf(state, operation),
+  ];
+  if (receipt.amount !== undefined) return replyOf(0, current);
+  const keys = namesIn(state.counters, database).filter((key) => follows(state, database, name, key));
+  if (keys.some((key) => ruled(state.rules, database, key, "onlyUp") === true)) return error("ONLY_UP");
+  const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
+  const first = {
+    startMs: logTimeMs,
+    endMs: spanOf({ period, first: null }, logTimeMs).endMs,
+    cutStartMs: current.startMs,
+  };
+  put(state, database, name, { period, first }, logTimeMs);
+  receipt.put(0n, 0, null);
+  return replyOf(1, first);
+}
+
+export function erase(state: ModelState, { database, key: customerName }: Variant<"erase">): Expected {
+  const name = textOf(customerName);
+  if (!isValid(database, name)) return error("INVALID_ARGUMENT");
+  const keys = keysOf(state, database, name);
+  const named = [...state.holds.values()].flatMap(({ amounts }) => amounts.map(({ key }) => key));
+  for (const key of [...keys, ...named.filter((each) => belongsTo(name, each)).sort()]) {
+    const closed = state.booksOf(database, key).windows.flatMap(({ born }) => holdsIn(state, key, born));
+    const count = closed.length + openHoldsOn(state, state.get(database, key) ?? { database, key }).length;
+    if (count > 0) return error("HELD", { type: "openHolds", key: bytesOf(key), count });
+  }
+  if (
+    keys.some((key) => state.get(database, key) !== undefined && ruled(state.rules, database, key, "onlyUp") === true)
+  )
+    return error("ONLY_UP");
+  for (const key of [...new Set([...keys, ...namesIn(state.books, database)])].filter((each) =>
+    belongsTo(name, each),
+  )) {
+    const counter = state.get(database, key);
+    if (isKept(state, counter)) state.enter(database, key, "erased", counter.value);
+    for (const { used } of state.booksOf(database, key).windows) state.enter(database, key, "erased", used);
+    state.setWindows(database, key, []);
+    state.remove(database, key);
+    state.keyRules.delete(`${database}/${key}`);
+  }
+  for (const each of namesIn(state.periods, database))
+    if (belongsTo(name, each)) state.periods.delete(`${database}/${each}`);
+  return integer(keys.length);
+}
+
+export function shownPeriod(state: ModelState, database: number, name: string): Expected {
+  const window = windowOfPeriod(state.periods.get(`${database}/${name}`) as StoredPeriod);
+  return { type: "bytes", value: encodeWindow({ ...window, offsets: window.offsets.slice(0, 1) }) };
+}
+
+export function customer(state: ModelState, { database, key: customerName, range }: Variant<"customer">): Expected {
+  const name = textOf(customerName);
+  if (!isValid(database, name)) return error("INVALID_ARGUMENT");
+  const keys = keysOf(state, database, name).flatMap((key) => {
+    const [counter, [shown, sinceMs, windows]] = [state.get(database, key), historyOf(state, database, key, range)];
+    const amounts =
+      typeof counter?.value === "string" ? nil : info(state, { type: "info", database, key: bytesOf(key) });
+    return array(
+      shown,
+      sinceMs,
+      array(...windows),
+      text(counter === undefined ? "none" : (counter.type ?? "string")),
+      amounts,
+    );
+  });
+  const longer = namesIn(state.periods, database).filter((each) => belongsTo(name, each));
+  const owner = state.customerOf(database, name) || longer.sort()[0];
+  if (owner === undefined) return array(nil, nil, nil, nil, array(...keys));
+  const { startMs, endMs } = spanOf(state.periods.get(`${database}/${owner}`) as StoredPeriod, state.logTimeMs);
+  return array(text(owner), shownPeriod(state, database, owner), integer(startMs), integer(endMs), array(...keys));
+}

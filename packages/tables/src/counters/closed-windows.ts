@@ -1,0 +1,233 @@
+/**
+ * The closed windows of counters under KEEP (docs/design/books.md#closed-windows). Those of one key are a packed list in
+ * an entry of the counter table, with the same key in a hidden database. The entry's expiry is the next time at which
+ * the list has to change.
+ */
+import { ByteReader, ByteWriter, type Int64, int64Add } from "@quipu/core";
+import type { Collections } from "../collections/collections.ts";
+import { positionCodec } from "../common/codec-fields.ts";
+import { type Collection, collectionValue, companionContent } from "../common/counter-entry.ts";
+import { clientDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/field-name.ts";
+import { type KeyName, type Position, samePosition } from "../common/keys.ts";
+import { type EffectiveRule, keepsWindows } from "../rules/rule-set.ts";
+import { lengthMsOf, type WindowTimes } from "../rules/window.ts";
+import { type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
+import type { EndContext } from "../storage/state-table.ts";
+import type { HeldTotals, OutlivingHolds } from "./held-counters.ts";
+
+export interface ClosedWindow {
+  readonly startMs: number;
+  readonly endMs: number;
+  readonly used: Int64;
+  /** The maximum of the key when the window closed. */
+  readonly limit: Int64 | null;
+  /** The mark of its counter (held-counters.ts), until a check has found that nothing is held in it any more. */
+  readonly mark: Position | null;
+  /** With a mark, the time of the next check. Without one, the time at which the window is dropped. */
+  readonly untilMs: number;
+}
+
+/** The members of the counter table that this module uses. */
+interface Counters extends WindowCounters {
+  readonly collections: Collections;
+  readonly held: HeldTotals;
+  readonly outliving: OutlivingHolds;
+  find(database: number, key: Uint8Array): number;
+  ensure(database: number, key: Uint8Array): number;
+  database(id: number): number;
+  key(id: number): Uint8Array;
+  value(id: number): Int64 | Uint8Array;
+  write(id: number, value: Uint8Array, lsn: number, index: number): void;
+  setCollection(id: number, collection: Collection): void;
+  drop(id: number): void;
+}
+
+/** Closing a window takes as long as ending this many keys. */
+const closingCost = 4;
+/** Changing a list takes as long again for each of this many bytes. */
+const costBytes = 64;
+
+export class ClosedWindows {
+  readonly #counters: Counters;
+
+  constructor(counters: Counters) {
+    this.#counters = counters;
+  }
+
+  /** Returns the size of a key's list. */
+  bytesOf({ database, key }: KeyName): number {
+    const id = this.#counters.find(windowDatabaseOf(database), key);
+    return id < 0 ? 0 : this.#counters.collections.bytesOf(id);
+  }
+
+  /** Returns the windows of a key, the oldest first. Some may be due to be dropped. */
+  of({ database, key }: KeyName): readonly ClosedWindow[] {
+    return this.#listIn(this.#counters.find(windowDatabaseOf(database), key));
+  }
+
+  #listIn(id: number): readonly ClosedWindow[] {
+    const windows: ClosedWindow[] = [];
+    if (id < 0) return windows;
+    reader.reset((this.#counters.collections.get(id) as Collection).packed);
+    while (reader.remaining > 0) windows.push(readWindow());
+    return windows;
+  }
+
+  /** True if the live entry is a counter whose window will be kept. */
+  isKept(id: number): boolean {
+    const counters = this.#counters;
+    return counters.rules.hasKeep && keepsWindows(counters.ruleOf(id)) && typeof counters.value(id) !== "object";
+  }
+
+  /** Returns the window of a counter that {@link ClosedWindows.isKept}, as if it closed now. */
+  windowOf(id: number): ClosedWindow {
+    const counters = this.#counters;
+    const times = counters.periods.timesOf(id) as WindowTimes;
+    const endMs = windowEndMsOf(counters, id);
+    const { startMs } = times.at(endMs - 1);
+    const mark = counters.held.holdsByMark(id) > 0 ? counters.heldMark(id) : null;
+    const untilMs = mark === null ? keptUntilMs(counters.ruleOf(id), times, endMs) : times.at(endMs).endMs;
+    return { startMs, endMs, used: counters.value(id) as Int64, limit: counters.ruleOf(id).maximum, mark, untilMs };
+  }
+
+  /** Keeps the window of such a counter, which is about to be removed, if it was used or is still held. */
+  close(id: number): void {
+    const counters = this.#counters;
+    const window = this.windowOf(id);
+    if (window.used === 0 && window.mark === null) return;
+    const entry = counters.ensure(windowDatabaseOf(counters.database(id)), counters.key(id));
+    const before = counters.collections.get(entry);
+    // The first command after midnight does this, so it does not decode the list.
+    writer.reset();
+    if (before !== null) writer.raw(before.packed);
+    writeWindow(window);
+    this.#store(entry, before === null ? window.untilMs : Math.min(window.untilMs, counters.expiresAt(entry)));
+  }
+
+  /** Returns the window in which the counter with this mark was held, if that is kept and may still change. */
+  find(name: KeyName, mark: Position): ClosedWindow | undefined {
+    return this.of(name).find((window) => window.mark !== null && samePosition(window.mark, mark));
+  }
+
+  /** Adds an amount that was held to the window with this mark, if it is kept. */
+  book({ database, key }: KeyName, mark: Position, delta: Int64): void {
+    const id = this.#counters.find(windowDatabaseOf(database), key);
+    const windows = this.#listIn(id);
+    const own = windows.find((window) => window.mark !== null && samePosition(window.mark, mark));
+    if (own === undefined) return;
+    // The counter had room for the amount when its window closed.
+    const used = int64Add(own.used, delta) ?? own.used;
+    this.#put(
+      id,
+      windows.map((window) => (window === own ? { ...own, used } : window)),
+    );
+  }
+
+  /**
+   * Handles a list that is due: drops the windows whose time is over, and starts that time for those that are no longer
+   * held. It ignores intents. A transaction that has prepared the list replaces it, and it is then due again.
+   */
+  end(id: number, { logTimeMs }: EndContext): void {
+    const counters = this.#counters;
+    const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
+    const checked = (window: ClosedWindow): ClosedWindow | [] => {
+      const { mark, untilMs } = window;
+      if (mark === null || untilMs > logTimeMs) return window;
+      const isHeld = counters.outliving.count({ database, key }, mark) > 0;
+      if (!isHeld && window.used === 0) return [];
+      const [rule, times] = [counters.rules.inherited(database, key), counters.periods.timesFor(database, key)];
+      const next = isHeld ? window : { ...window, mark: null };
+      // Without a rule, one period is as long as the window was.
+      if (times === null) return { ...next, untilMs: logTimeMs + Math.max(window.endMs - window.startMs, 1_000) };
+      const { startMs, endMs } = times.at(logTimeMs);
+      return { ...next, untilMs: isHeld ? endMs : keptUntilMs(rule, times, Math.max(untilMs, startMs)) };
+    };
+    this.#put(
+      id,
+      this.#listIn(id)
+        .flatMap(checked)
+        .filter(({ untilMs }) => untilMs > logTimeMs),
+    );
+  }
+
+  #put(id: number, windows: readonly ClosedWindow[]): void {
+    if (windows.length === 0) return this.#counters.drop(id);
+    writer.reset();
+    windows.forEach(writeWindow);
+    this.#store(
+      id,
+      windows.reduce((earliest, { untilMs }) => Math.min(earliest, untilMs), Infinity),
+    );
+  }
+
+  /** Stores the list that is in the writer. It has no version, because no client can watch it. */
+  #store(id: number, dueMs: number): void {
+    const counters = this.#counters;
+    counters.write(id, collectionValue, 0, 0);
+    counters.setCollection(id, companionContent(writer.copy()));
+    counters.setExpiry(id, dueMs);
+  }
+
+  /** Returns the work of ending a live entry of the counter table, in keys. */
+  costOf(id: number): number {
+    const counters = this.#counters;
+    if (isWindowDatabase(counters.database(id))) return closingCost + counters.collections.bytesOf(id) / costBytes;
+    return this.isKept(id) ? closingCost : 1;
+  }
+}
+
+/**
+ * Returns the end of the rule's number of full periods after a window became final. If the customer has a period, it is the
+ * later one by that and by the rule. So the rule alone says where a history begins, however the period has changed.
+ */
+function keptUntilMs({ keep, times: ofRule }: EffectiveRule, own: WindowTimes, finalMs: number): number {
+  const periods = keep ?? 1;
+  const untilMs = own.after(finalMs, periods);
+  return ofRule === null || ofRule === own ? untilMs : Math.max(untilMs, ofRule.after(finalMs, periods));
+}
+
+/** Returns about the number of windows that a key with windows of this length has under the rule. */
+export function keptCountOf({ keep, window }: EffectiveRule, lengthMs: number): number {
+  return keep === null || window === null ? 0 : keep * Math.max(1, lengthMsOf(window) / lengthMs);
+}
+
+// A window is `flags | end | length | time kept | use | limit | mark`, and usually has about 20 bytes.
+
+const [writer, reader] = [new ByteWriter(256), new ByteReader()];
+const minuteMs = 60_000;
+const [inMinutes, hasMark, hasLimit, isUsePlain, isLimitPlain] = [1, 2, 4, 8, 16];
+
+const isPlain = (amount: Int64 | null): amount is number => typeof amount === "number" && amount >= 0;
+
+function writeWindow({ startMs, endMs, used, limit, mark, untilMs }: ClosedWindow): void {
+  const unitMs = startMs % minuteMs === 0 && endMs % minuteMs === 0 && untilMs % minuteMs === 0 ? minuteMs : 1;
+  writer.u8(
+    (unitMs === 1 ? 0 : inMinutes) |
+      (mark === null ? 0 : hasMark) |
+      (limit === null ? 0 : hasLimit) |
+      (isPlain(used) ? isUsePlain : 0) |
+      (isPlain(limit) ? isLimitPlain : 0),
+  );
+  writer.varint(endMs / unitMs);
+  writer.varint((endMs - startMs) / unitMs);
+  writer.varint((untilMs - endMs) / unitMs);
+  writeAmount(used);
+  if (limit !== null) writeAmount(limit);
+  if (mark !== null) positionCodec.write(writer, mark);
+}
+
+function writeAmount(amount: Int64): void {
+  if (isPlain(amount)) writer.varint(amount);
+  else writer.int64(amount);
+}
+
+function readWindow(): ClosedWindow {
+  const flags = reader.u8();
+  const unitMs = (flags & inMinutes) === 0 ? 1 : minuteMs;
+  const endMs = reader.varint() * unitMs;
+  const startMs = endMs - reader.varint() * unitMs;
+  const untilMs = endMs + reader.varint() * unitMs;
+  const used = (flags & isUsePlain) === 0 ? reader.int64() : reader.varint();
+  const limit = (flags & hasLimit) === 0 ? null : (flags & isLimitPlain) === 0 ? reader.int64() : reader.varint();
+  return { startMs, endMs, used, limit, mark: (flags & hasMark) === 0 ? null : positionCodec.read(reader), untilMs };
+}
