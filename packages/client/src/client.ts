@@ -16,6 +16,7 @@ import {
   withFence,
 } from "./commands.ts";
 import { Counter } from "./counter.ts";
+import { Customer } from "./customer.ts";
 import { type Address, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
 import { type Amounts, Hold, type HoldOptions, holdOptions, openHold } from "./hold.ts";
@@ -26,7 +27,7 @@ import { type ClientOptions, type ResolvedOptions, resolveOptions } from "./opti
 import { Pool } from "./pool.ts";
 import { makePresence, type Presence, type PresenceOptions } from "./presence.ts";
 import { availableMany, foundInfoOf, type FoundKeys, listHolds, listLocks, readMany, scan } from "./reads.ts";
-import { type CounterInfo, type HoldInfo, type ListedLock, withJson } from "./results.ts";
+import { type CounterInfo, type HoldInfo, type KeyWindows, type ListedLock, withJson } from "./results.ts";
 import {
   deleteRule,
   type KeyRule,
@@ -47,12 +48,15 @@ import {
   transactionResults,
 } from "./transaction.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
+import { type FoundWindows, rangeOptions, rangeWords, scanWindows, type WindowRange } from "./windows.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
 export interface ListOptions {
   /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
 }
+
+export interface WindowListOptions extends ListOptions, WindowRange {}
 
 export interface HoldListOptions {
   /** Lists only holds on this counter, with only their amount of it. Required if the user may not read all keys. */
@@ -166,6 +170,16 @@ export class Client {
   hash(key: string, options?: never): Hash {
     refuseOptions(options);
     return new Hash(key, this.#lanes);
+  }
+
+  /**
+   * Returns the customer with this name: a hash tag such as `{acme}`, or a prefix and a hash tag such as `use:{acme}`.
+   * Sends no request.
+   * @throws as {@link Client.counter}
+   */
+  customer(name: string, options?: never): Customer {
+    refuseOptions(options);
+    return new Customer(name, this.#lanes);
   }
 
   /**
@@ -348,15 +362,28 @@ export class Client {
     return this.#scan(["Q.RULE", "SCAN"], options, (key) => readKeyRule(this.#lanes, key));
   }
 
+  /**
+   * Lists the windows of all counters with a prefix ({@link Counter.windows}), in the same way as {@link list}. Each
+   * counter that has a window in the range appears once, even if that window closes during the iteration.
+   */
+  async *windows(options: WindowListOptions = {}): AsyncGenerator<KeyWindows, void, undefined> {
+    checkOptions(options, { prefix: true, ...rangeOptions });
+    const filter = [...matchWords(options), ...rangeWords(options)];
+    let cursor = "0";
+    do {
+      const page: FoundWindows = await sendAlone(this.#lanes, scanWindows, [], ["Q.WINDOWSCAN", cursor, ...filter]);
+      yield* page.keys;
+      cursor = page.cursor;
+    } while (cursor !== "0");
+  }
+
   async *#scan<Item>(
     command: readonly string[],
     options: ListOptions,
     read: (key: string) => Promise<Item | null>,
   ): AsyncGenerator<Item, void, undefined> {
     checkOptions(options, { prefix: true });
-    const { prefix = "" } = options;
-    checkText(prefix, "a prefix");
-    const match = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
+    const match = matchWords(options);
     let cursor = "0";
     let count = searchedKeysMin;
     do {
@@ -449,6 +476,11 @@ export class Client {
   #names(): string {
     return this.#pool.links.map((link) => formatAddress(link.endpoint)).join(", ");
   }
+}
+
+function matchWords({ prefix = "" }: ListOptions): readonly string[] {
+  checkText(prefix, "a prefix");
+  return prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
 }
 
 /** True for errors that a retry would repeat. */

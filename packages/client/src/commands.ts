@@ -77,14 +77,33 @@ export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readon
 }
 
 export interface GrantOptions {
-  /** The time at which the rest of the grant goes, in milliseconds since the Unix epoch. Default: never. */
+  /** The time from which the grant can be spent, in milliseconds since the Unix epoch. Default: now. */
+  readonly startsAtMs?: number;
+  /** The time at which the unspent part expires, in milliseconds since the Unix epoch. Default: never. */
   readonly expiresAtMs?: number;
 }
+
+export const grantOptions: OptionNames<GrantOptions> = { startsAtMs: true, expiresAtMs: true };
 
 /** Returns the words of Q.GRANT after the key. */
 export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
   checkText(id, "the id of a grant");
-  return [id, digitsOf(amount), ...optionWords("EXPIRES", options.expiresAtMs)];
+  const { startsAtMs, expiresAtMs } = options;
+  return [id, digitsOf(amount), ...optionWords("STARTS", startsAtMs), ...optionWords("EXPIRES", expiresAtMs)];
+}
+
+export interface RevokeOptions {
+  /**
+   * If true, also takes what was spent of the grant, even if that makes the counter negative. The next grant then pays
+   * the debt first. It works once, also after a plain revocation. Credit that has expired is never charged.
+   */
+  readonly chargeback?: boolean;
+}
+
+/** Returns the words of Q.REVOKE after the key. */
+export function revokeWords(id: string, { chargeback }: RevokeOptions): readonly string[] {
+  checkText(id, "the id of a grant");
+  return chargeback === true ? [id, "CHARGEBACK"] : [id];
 }
 
 /** Returns a keyword with its value, or nothing if there is no value. */

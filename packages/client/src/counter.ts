@@ -11,7 +11,10 @@ import {
   expiryOptions,
   expiryWords,
   type GrantOptions,
+  grantOptions,
   grantWords,
+  type RevokeOptions,
+  revokeWords,
   sendAlone,
   sendChange,
 } from "./commands.ts";
@@ -26,6 +29,7 @@ import {
   grant,
   keepExpiry,
   type Operation,
+  revoke,
   set,
   throttle,
   whether,
@@ -37,10 +41,13 @@ import type {
   CounterHistory,
   CounterInfo,
   GrantResult,
+  KeyWindows,
+  RevokeResult,
   RuleResult,
   ThrottleResult,
 } from "./results.ts";
 import type { SlowRequests } from "./slow-requests.ts";
+import { rangeOptions, rangeWords, readWindows, type WindowRange } from "./windows.ts";
 
 /** Sent instead of an expected value: the counter must not exist. */
 const mustBeAbsent = "~";
@@ -165,15 +172,34 @@ export class Counter {
   }
 
   /**
-   * Adds credit, once for each `id`, such as that of a payment. The grant that ends first is spent first.
+   * Adds credit, once for each `id`, such as that of a payment. The grant that expires first is spent first, and
+   * those that never expire are spent last, the oldest first.
    * @throws QuipuError IDEMPOTENCY_MISMATCH (the id was used for another amount), INVALID_ARGUMENT (the amount is not
-   * above 0, the end has passed, or the counter takes no grants), OUT_OF_BOUNDS: nothing changed
+   * above 0, the end has passed or is not after the start, or the counter takes no grants), OUT_OF_BOUNDS: nothing changed
    */
   grant(id: string, amount: bigint | number, options: GrantOptions & ChangeOptions = {}): Promise<GrantResult> {
-    return this.#change(grant, options, { ...changeOptions, expiresAtMs: true }, () => [
+    return this.#change(grant, options, { ...changeOptions, ...grantOptions }, () => [
       "Q.GRANT",
       ...grantWords(id, amount, options),
     ]);
+  }
+
+  /**
+   * Takes back what is left of the grant `id`, once, as for a refunded payment. Other grants are not touched, and open
+   * holds can still spend what they hold of it. If the grant has not arrived yet, it will add nothing when it does.
+   * @throws QuipuError NOT_AN_INTEGER, OVERFLOW: nothing changed
+   */
+  revoke(id: string, options: RevokeOptions & ChangeOptions = {}): Promise<RevokeResult> {
+    return this.#change(revoke, options, { ...changeOptions, chargeback: true }, () => [
+      "Q.REVOKE",
+      ...revokeWords(id, options),
+    ]);
+  }
+
+  /** Reads what was used in each window that the rule has kept ({@link RuleProperties.keep}), and in the open one. */
+  async windows(range: WindowRange = {}): Promise<KeyWindows> {
+    checkOptions(range, rangeOptions);
+    return await sendAlone(this.#lanes, readWindows, this.key, ["Q.WINDOWS", this.key, ...rangeWords(range)]);
   }
 
   /**
@@ -204,7 +230,7 @@ export class Counter {
 
   /**
    * Sets the value. The bounds stay, and so does the expiry, unless the options have a new one.
-   * @throws QuipuError OUT_OF_BOUNDS: nothing changed
+   * @throws QuipuError OUT_OF_BOUNDS, KEPT (the rule has `keep`, so only additions are allowed): nothing changed
    */
   set(value: bigint | number, options: SetOptions = {}): Promise<void> {
     return this.#change(set, options, { ...changeOptions, ...expiryOptions }, () => {
@@ -230,13 +256,16 @@ export class Counter {
     return this.#submit<CompareAndSetResult>(compareAndSet, 2, exact, toInt64(value));
   }
 
-  /** Removes the counter with its expiry; the rule of its key stays. Resolves to true if it existed. */
+  /**
+   * Removes the counter with its expiry; the rule of its key stays. Resolves to true if it existed.
+   * @throws QuipuError HELD, KEPT (the rule has `keep`: use {@link Customer.erase})
+   */
   delete(options: ChangeOptions = {}): Promise<boolean> {
     return this.#change(deleteCounter, options, changeOptions, () => ["DEL"]);
   }
 
   /**
-   * Changes the rule for this one key: its bounds, its warnings, and the day on which its windows begin. The rule
+   * Changes the rule for this one key: its bounds and its warnings, such as the limit of one customer's plan. The rule
    * outlives windows, expiry and `delete`. The value stays, also outside the new bounds, and no counter is created.
    * @throws QuipuError NOT_AN_INTEGER; NOT_PERMITTED without the right `--rules` for the key
    */

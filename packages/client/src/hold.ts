@@ -9,7 +9,6 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import crypto from "node:crypto";
 import { checkOptions, namedResult, type OptionNames, QuipuError } from "@quipu/core";
-import { replyText } from "@quipu/protocol";
 import { checkKey, checkRecord, checkText, isLonger } from "./arguments.ts";
 import {
   type ChangeOptions,
@@ -22,9 +21,9 @@ import {
   withFence,
 } from "./commands.ts";
 import { type Lanes, slotOf } from "./lanes.ts";
-import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger } from "./operations.ts";
+import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
 import { holdInfoOf } from "./reads.ts";
-import { type HoldInfo, type PastWindow, SettleResult } from "./results.ts";
+import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
 
 /** The amount to add to each counter, by key; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -62,20 +61,23 @@ export const holdCommand: Operation = operation("Q.HOLD", (reply) => {
 
 export const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
   const { state, rest } = namedResult("settle", itemsOf(reply));
-  const values: bigint[] = [];
-  const pastWindows: PastWindow[] = [];
+  const [values, pastWindows, unbooked]: [bigint[], PastWindow[], [string, bigint][]] = [[], [], []];
   for (const item of rest) {
     const past = Array.isArray(item) ? namedResult("pastBooking", itemsOf(item)) : undefined;
     const amount = readInteger(past?.amount ?? item);
     if (typeof amount !== "bigint") return invalidReply;
     if (past === undefined) values.push(amount);
-    else pastWindows.push({ key: replyText(past.key ?? null) ?? "", amount, windowEndMs: Number(past.windowEndMs) });
+    else if (past.windowEndMs === null) unbooked.push([textOf(past.key) ?? "", amount]);
+    else pastWindows.push({ key: textOf(past.key) ?? "", amount, windowEndMs: Number(past.windowEndMs) });
   }
-  const word = replyText(state ?? null);
+  const word = textOf(state);
+  if (word === "OPEN") return new PartResult({ values, pastWindows, unbooked: Object.fromEntries(unbooked) });
   return word === "SETTLED" || word === "LATE"
     ? new SettleResult({ isLate: word === "LATE", values, pastWindows })
     : invalidReply;
 });
+
+const growCommand: Operation = operation("Q.GROW", holdCommand.read);
 
 export const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
   typeof reply === "number" ? undefined : invalidReply,
@@ -88,25 +90,33 @@ const extendCommand: Operation = operation("Q.EXTEND", (reply) =>
 /**
  * A reservation of amounts of counters. It is open until it is settled, is released or expires. Use it with `await
  * using` to release it at the end of the scope.
+ *
+ * For a stream, let it {@link Hold.grow} and book it with {@link Hold.settlePart}. All amounts are totals since the hold
+ * was opened, so a repeated or late call never books twice.
  */
 export class Hold implements AsyncDisposable {
   readonly id: string;
-  /** The amount held of each counter, by key. Empty if another call has made the hold ({@link Client.heldAs}). */
+  /**
+   * The total of each counter, by key, as opened or last grown. Empty if another call has made the hold
+   * ({@link Client.heldAs}).
+   */
   readonly amounts: ReadonlyMap<string, bigint>;
+  readonly #amounts: Map<string, bigint>;
   readonly #lanes: Lanes;
   #isOver = false;
 
   /** Use {@link Client.hold} or {@link Client.heldAs}. */
-  constructor(id: string, amounts: ReadonlyMap<string, bigint>, lanes: Lanes) {
+  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes) {
     this.id = id;
-    this.amounts = amounts;
+    this.amounts = this.#amounts = amounts;
     this.#lanes = lanes;
   }
 
   /**
-   * Ends the hold and adds the held amounts, or `amounts` instead, to the counters. The rest is released.
+   * Ends the hold and adds the held amounts, or `amounts` instead, to the counters. The rest is released. After
+   * {@link Hold.settlePart}, `amounts` are the totals, including the parts.
    * @throws QuipuError OUT_OF_BOUNDS (more than was held, or the hold has expired, and the amount is no longer
-   * available), INVALID_ARGUMENT (the opposite sign), GONE (a counter was flushed or has expired): the hold stays.
+   * available), INVALID_ARGUMENT (the opposite sign, or less than a part has booked), GONE (a counter was flushed or has expired): the hold stays.
    * HOLD_ENDED (already settled or released, and not under this `idempotencyKey`), NO_HOLD
    * (it ended more than an hour ago)
    */
@@ -117,7 +127,30 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Ends the hold without changing any value, so that its amounts are available again.
+   * Books what has been used so far, and leaves the hold open. If the process dies, that much stays booked. Only the
+   * increase of `totals` is added, and a lower total changes nothing. What is held is always booked; if there is no room
+   * for an excess, the call still succeeds, and `unbooked` in the result names it.
+   * @throws QuipuError HOLD_ENDED (also if it has expired: {@link Hold.settle} can still book the totals), NO_HOLD, GONE,
+   * INVALID_ARGUMENT (the opposite sign, or a counter that the hold does not have)
+   */
+  async settlePart(totals: Amounts, options: ChangeOptions = {}): Promise<PartResult> {
+    return await this.#step(settleCommand, ["PART"], totals, options);
+  }
+
+  /**
+   * Raises the hold to `totals`, all or nothing. A lower total changes nothing, and the end of the hold stays: see
+   * {@link Hold.extend}. The growth counts for the current window. Resolves to the totals, in the order of the keys.
+   * @throws QuipuError OUT_OF_BOUNDS (not enough is available; the hold stays as it was), and as {@link Hold.settlePart}
+   */
+  async grow(totals: Amounts, options: ChangeOptions = {}): Promise<readonly bigint[]> {
+    const grown = await this.#step<readonly bigint[]>(growCommand, [], totals, options);
+    for (const [at, key] of Object.keys(totals).entries())
+      if (this.#amounts.has(key)) this.#amounts.set(key, grown[at] as bigint);
+    return grown;
+  }
+
+  /**
+   * Ends the hold, so that its amounts are available again. Parts that are settled stay booked.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
   async release(options: ChangeOptions = {}): Promise<void> {
@@ -150,6 +183,21 @@ export class Hold implements AsyncDisposable {
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
     }
+  }
+
+  /** Sends a command that leaves the hold open. Sending it twice is harmless, so it needs no idempotency key. */
+  #step<Result>(
+    command: Operation,
+    flags: readonly string[],
+    totals: Amounts,
+    options: ChangeOptions,
+  ): Promise<Result> {
+    checkOptions(options, changeOptions);
+    const words = [command.name, this.id, ...flags, ...amountWords(totals)] as const;
+    const keys = [...this.amounts.keys(), ...Object.keys(totals)];
+    return needsOwnRequest(options) || (this.amounts.size > 0 && areTogether([this.id, ...keys]))
+      ? sendChange(this.#lanes, command, words, options, keys)
+      : sendAlone(this.#lanes, command, [this.id, ...keys], words);
   }
 
   /** Sends a command that ends the hold. `more` has any other counters that the command changes. */

@@ -2,8 +2,23 @@
 export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
 export type { PolicyName } from "@quipu/routing";
 export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
-export { type Client, connect, type HoldListOptions, type ListOptions, type LockListOptions } from "./client.ts";
-export type { ChangeOptions, CommandWords, ExpiryOptions, Fence, GrantOptions, Word } from "./commands.ts";
+export {
+  type Client,
+  connect,
+  type HoldListOptions,
+  type ListOptions,
+  type LockListOptions,
+  type WindowListOptions,
+} from "./client.ts";
+export type {
+  ChangeOptions,
+  CommandWords,
+  ExpiryOptions,
+  Fence,
+  GrantOptions,
+  RevokeOptions,
+  Word,
+} from "./commands.ts";
 export type {
   AddWithinOptions,
   Counter,
@@ -12,6 +27,7 @@ export type {
   SetOptions,
   ThrottleOptions,
 } from "./counter.ts";
+export type { Customer, CustomerChangeOptions, Period } from "./customer.ts";
 export type { Endpoint } from "./endpoints.ts";
 export {
   commonFailureCodes,
@@ -37,14 +53,24 @@ export type {
   CounterChange,
   CounterHistory,
   CounterInfo,
+  CustomerInfo,
+  CustomerKey,
+  CustomerPeriod,
   Grant,
   GrantResult,
   HoldInfo,
+  KeyWindows,
   ListedLock,
+  PartResult,
+  PastWindow,
+  PeriodResult,
+  RevokeResult,
   SettleResult,
   ThrottleResult,
+  UsageWindow,
 } from "./results.ts";
 export type { CounterChanged, CounterWarning, EventsMissing, WatchEvent, WatchOptions } from "./watch.ts";
+export type { WindowRange } from "./windows.ts";
 export type { KeyRule, KeyRuleOptions, ListedRule, RuleOptions, RuleProperties } from "./rules.ts";
 export type { Requirement, Step, StepResults, TransactionBuilder, TransactionOptions } from "./transaction.ts";
 export type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";

@@ -5,7 +5,14 @@
 import { int64Parse, namedResult, QuipuError, type ResultFields, resultFields } from "@quipu/core";
 import { encodeUtf8, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { replyQuipuError } from "./reply-errors.ts";
-import { AddWithinResult, CompareAndSetResult, GrantResult, ThrottleResult, withJson } from "./results.ts";
+import {
+  AddWithinResult,
+  CompareAndSetResult,
+  GrantResult,
+  RevokeResult,
+  ThrottleResult,
+  withJson,
+} from "./results.ts";
 
 /** The reply to any command: integers as bigint, scores of sorted sets as number, other values as text. */
 export type CommandReply = bigint | number | string | null | readonly CommandReply[];
@@ -86,6 +93,15 @@ export const addWithin: Operation = operation("INCREX", (reply) => {
 export const grant: Operation = operation("Q.GRANT", (reply) => {
   const { isNew, value } = namedResult("grant", integersIn(reply));
   return typeof value === "bigint" ? new GrantResult({ isNew: isNew === 1n, value }) : invalidReply;
+});
+
+export const revoke: Operation = operation("Q.REVOKE", (reply) => {
+  const numbers = integersIn(reply);
+  if (numbers.length < resultFields.revoke.length || !numbers.every((number) => typeof number === "bigint"))
+    return invalidReply;
+  const fields = namedResult("revoke", numbers) as ResultFields<"revoke", bigint>;
+  const { isNew, value, amount, revoked, held, spent, expired, charged } = fields;
+  return new RevokeResult({ isNew: isNew === 1n, value, amount, revoked, held, spent, expired, charged });
 });
 
 export const throttle: Operation = operation("CL.THROTTLE", (reply) => {

@@ -2,10 +2,10 @@
  * Reads that are separate requests, outside the session: the details of a counter, several values at one moment, holds,
  * locks, and a scan for keys.
  */
-import { namedResult } from "@quipu/core";
+import { namedResult, type ResultFields, resultFields } from "@quipu/core";
 import { decodeUtf8, exactText, type ReplyValue } from "@quipu/protocol";
 import { invalidReply, itemsOf, notAnInteger, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
-import { CounterInfo, HoldInfo, type ListedLock, withJson } from "./results.ts";
+import { CounterInfo, type Grant, HoldInfo, type ListedLock, withJson } from "./results.ts";
 
 /** Marks a key whose value is not an integer, so that it is not a counter. */
 const notACounter: unique symbol = Symbol("not a counter");
@@ -30,32 +30,51 @@ function readInfo(key: string, reply: ReplyValue): CounterInfo | null | typeof i
   if (reply === null) return null;
   if (!(reply instanceof Map)) return invalidReply;
   const fields = reply as ReadonlyMap<ReplyValue, ReplyValue>;
-  const value = fields.get("value");
-  if (value instanceof Uint8Array) return notACounter;
-  const integer = (name: string): bigint | null => readInteger(fields.get(name)) ?? null;
-  const [exact, available] = [integer("value"), integer("available")];
-  if (exact === null) return invalidReply;
+  if (fields.get("value") instanceof Uint8Array) return notACounter;
+  const items = resultFields.info.map((name) => fields.get(name === "expiresAtMs" ? "expires-at-ms" : name));
+  return counterInfoOf(key, namedResult("info", items)) ?? invalidReply;
+}
+
+/** Converts the result `info`. Returns undefined if it has no value. */
+export function counterInfoOf(
+  key: string,
+  info: ResultFields<"info", ReplyValue | undefined>,
+): CounterInfo | undefined {
+  const [value, expiresAtMs] = [readInteger(info.value), timeOf(info.expiresAtMs)];
+  if (value === undefined) return undefined;
   return new CounterInfo({
     key,
-    value: exact,
-    min: integer("min"),
-    max: integer("max"),
-    expiresAtMs: timeOf(fields.get("expires-at-ms")),
-    version: textOf(fields.get("version")) ?? "",
-    available,
-    held: integer("held") ?? 0n,
-    adding: integer("adding") ?? 0n,
-    room: integer("room"),
-    holds: Number(integer("holds")),
-    grants: itemsOf(fields.get("grants")).map((item) => {
-      const { id, amount, left, endsAtMs } = namedResult("listedGrant", itemsOf(item));
-      const amounts = { amount: readInteger(amount) ?? 0n, left: readInteger(left) ?? 0n };
-      return { id: textOf(id) ?? "", ...amounts, endsAtMs: Number(endsAtMs) };
-    }),
+    value,
+    min: readInteger(info.min) ?? null,
+    max: readInteger(info.max) ?? null,
+    expiresAtMs: expiresAtMs === -1 ? null : expiresAtMs,
+    version: textOf(info.version) ?? "",
+    available: readInteger(info.available) ?? null,
+    held: readInteger(info.held) ?? 0n,
+    adding: readInteger(info.adding) ?? 0n,
+    room: readInteger(info.room) ?? null,
+    holds: Number(info.holds),
+    grants: withJson(itemsOf(info.grants).map(grantOf)),
   });
 }
 
-const timeOf = (reply: ReplyValue | undefined): number | null => (typeof reply === "number" ? reply : null);
+function grantOf(item: ReplyValue): Grant {
+  const grant = namedResult("listedGrant", itemsOf(item));
+  return withJson({
+    id: textOf(grant.id) ?? "",
+    state: textOf(grant.state) as Grant["state"],
+    amount: readInteger(grant.amount) ?? 0n,
+    left: readInteger(grant.left) ?? 0n,
+    held: readInteger(grant.held) ?? 0n,
+    spent: readInteger(grant.spent) ?? 0n,
+    expired: readInteger(grant.expired) ?? 0n,
+    revoked: readInteger(grant.revoked) ?? 0n,
+    startsAtMs: timeOf(grant.startsAtMs),
+    endsAtMs: timeOf(grant.endsAtMs),
+  });
+}
+
+export const timeOf = (reply: ReplyValue | undefined): number | null => (typeof reply === "number" ? reply : null);
 
 const amountOf = (reply: ReplyValue): bigint | null | typeof invalidReply =>
   reply === null ? null : (readInteger(reply) ?? invalidReply);

@@ -81,6 +81,15 @@ export class SettleResult extends Result<SettleResult> {
   declare readonly pastWindows: readonly PastWindow[];
 }
 
+/** The result of {@link Hold.settlePart}. */
+export class PartResult extends Result<PartResult> {
+  /** See {@link SettleResult}. */
+  declare readonly values: readonly bigint[];
+  declare readonly pastWindows: readonly PastWindow[];
+  /** By key, the amounts beyond the hold for which there was no room. Empty if everything is booked. */
+  declare readonly unbooked: Readonly<Record<string, bigint>>;
+}
+
 /** An amount that was settled after the end of the window in which it was held. */
 export interface PastWindow {
   readonly key: string;
@@ -91,20 +100,115 @@ export interface PastWindow {
 
 /** The result of {@link Counter.grant}. */
 export class GrantResult extends Result<GrantResult> {
-  /** False if the id was used before, so that nothing was added. */
+  /** False if the id was used before, by a grant or a revocation, so that nothing was added. */
   declare readonly isNew: boolean;
   /** The value afterwards. */
   declare readonly value: bigint;
 }
 
-/** Credit that expires. */
+/** The result of {@link Counter.revoke}. The amounts are totals, so a repeated call reports them too. */
+export class RevokeResult extends Result<RevokeResult> {
+  /** False if the grant was revoked, or charged back, before. */
+  declare readonly isNew: boolean;
+  /** The value afterwards. */
+  declare readonly value: bigint;
+  /** The amount of the grant: `revoked + held + spent + expired`. 0n if the grant has not arrived; it then never counts. */
+  declare readonly amount: bigint;
+  /** The part that was unspent, and has been taken back. */
+  declare readonly revoked: bigint;
+  /** The part that open holds can still spend. What they do not spend is revoked when they end. */
+  declare readonly held: bigint;
+  declare readonly spent: bigint;
+  declare readonly expired: bigint;
+  /** What a chargeback has taken from the counter for `spent`. 0n without a chargeback. */
+  declare readonly charged: bigint;
+}
+
+/** Credit with an id. Its `amount` is `left + held + spent + expired + revoked`. */
 export interface Grant {
   readonly id: string;
+  /** A `pending` grant has not started, and is not in the value. An `expired` or `revoked` one is listed while it is held. */
+  readonly state: "pending" | "active" | "expired" | "revoked";
   readonly amount: bigint;
-  /** The part that is not spent. After the end, the part that open holds can still spend. */
+  /** The part that is neither spent nor held. */
   readonly left: bigint;
-  /** In milliseconds since the Unix epoch. */
-  readonly endsAtMs: number;
+  /** The part that the open holds would spend if they were settled now. */
+  readonly held: bigint;
+  readonly spent: bigint;
+  readonly expired: bigint;
+  readonly revoked: bigint;
+  /** In milliseconds since the Unix epoch. Null once the grant has started. */
+  readonly startsAtMs: number | null;
+  /** In milliseconds since the Unix epoch. Null if the grant never expires. */
+  readonly endsAtMs: number | null;
+}
+
+/** What a counter has used in one window. Times are in milliseconds since the Unix epoch. */
+export interface UsageWindow {
+  readonly startMs: number;
+  /** The first moment after the window. */
+  readonly endMs: number;
+  readonly used: bigint;
+  /** The counter's maximum when the window closed, or now if it is open. Null if there is none. */
+  readonly limit: bigint | null;
+  /** A `closed` window has ended, but settlements can still add to it. A `final` one never changes: invoice only those. */
+  readonly state: "open" | "closed" | "final";
+  /** The number of open holds in the window. */
+  readonly holds: number;
+  /** Up to ten of the holds that keep a closed window from being final. Always empty in {@link Client.windows}. */
+  readonly holdIds: readonly string[];
+}
+
+/** The windows of one counter, as {@link Counter.windows} and {@link Client.windows} return them. */
+export class KeyWindows<
+  Self = { key: string; sinceMs: number | null; windows: readonly UsageWindow[] },
+> extends Result<Self> {
+  declare readonly key: string;
+  /**
+   * The history is complete for windows that end after this time, in milliseconds since the Unix epoch. Earlier ones may
+   * have been dropped. Null if the rule of the key has no `keep`.
+   */
+  declare readonly sinceMs: number | null;
+  /** The oldest first. A window in which nothing was used or is held is left out. */
+  declare readonly windows: readonly UsageWindow[];
+}
+
+/** One key in a {@link CustomerInfo}. */
+export class CustomerKey extends KeyWindows<CustomerKey> {
+  /** The type as Redis names it. A counter is a `string`. `none` if the key has only a rule or closed windows. */
+  declare readonly type: "string" | "hash" | "set" | "zset" | "none";
+  /** As from {@link Counter.info}. Null if the key is not a counter. */
+  declare readonly counter: CounterInfo | null;
+}
+
+/** The billing period of a customer. */
+export interface CustomerPeriod {
+  /** The customer that it was set for: `use:{acme}`, even if you have asked about `{acme}`. */
+  readonly of: string;
+  /** See {@link Period}. */
+  readonly every: string;
+  readonly zone: string;
+  readonly from: string | null;
+  /** The current period, in milliseconds since the Unix epoch. */
+  readonly startMs: number;
+  readonly endMs: number;
+}
+
+/** The result of {@link Customer.info}. */
+export class CustomerInfo extends Result<CustomerInfo> {
+  /** Null if the customer has no period of its own, so that its keys have the windows of their rules. */
+  declare readonly period: CustomerPeriod | null;
+  /** Sorted by key. */
+  declare readonly keys: readonly CustomerKey[];
+}
+
+/** The result of {@link Customer.setPeriod} and {@link Customer.newPeriod}. */
+export class PeriodResult extends Result<PeriodResult> {
+  /** False if nothing has changed: the customer had this period already, or the id was used before. */
+  declare readonly isNew: boolean;
+  /** The current period, in milliseconds since the Unix epoch. */
+  declare readonly startMs: number;
+  declare readonly endMs: number;
 }
 
 /**
@@ -145,7 +249,7 @@ export class Bounds<Self = unknown> extends Result<Self> {
 export class RuleResult extends Bounds<RuleResult> {
   /** 0n if the counter does not exist. It may be outside the bounds, and can then only move towards them. */
   declare readonly value: bigint;
-  /** The end of the present window, in milliseconds since 1970. Null if the key has no windows. */
+  /** The end of the current window, in milliseconds since 1970. Null if the key has no windows. */
   declare readonly windowEndsAtMs: number | null;
 }
 
@@ -170,7 +274,7 @@ export class CounterInfo extends Result<CounterInfo> {
   declare readonly room: bigint | null;
   /** The number of open holds. */
   declare readonly holds: number;
-  /** The grants that expire, in the order in which they are spent. */
+  /** The grants that are not used up, in the order in which they are spent. */
   declare readonly grants: readonly Grant[];
 
   /** Returns the same names and values as the HTTP API. */

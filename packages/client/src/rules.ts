@@ -25,7 +25,7 @@ export interface RuleProperties {
   readonly min?: bigint | number | null;
   readonly max?: bigint | number | null;
   /**
-   * Resets the counter at the start of each window: `day`, `month`, `90s` and others. `zone` and `from` position the
+   * Resets the counter at the start of each window: `day`, `month`, `quarter`, `90s` and others. `zone` and `from` position the
    * windows.
    */
   readonly every?: string | null;
@@ -33,6 +33,11 @@ export interface RuleProperties {
   readonly zone?: string;
   /** A date on which a window begins, such as `2027-01-17`. */
   readonly from?: string;
+  /**
+   * Keeps what was used in each window for this many periods (1 to 1,000) after it has become final: see
+   * {@link Counter.windows}. Needs `every`. Calls that would overwrite or delete usage then fail with KEPT.
+   */
+  readonly keep?: number | null;
   /**
    * Warns when the value falls below this threshold: an integer, or a share of the maximum such as `10%`. See
    * `watch()`.
@@ -71,14 +76,11 @@ export interface ListedRule {
 export interface KeyRuleOptions extends ChangeOptions, Pick<RuleProperties, "warnBelow" | "warnAbove"> {
   readonly min?: bigint | number | "rule" | null;
   readonly max?: bigint | number | "rule" | null;
-  /** A day on which a window begins, such as `2027-01-17`. The counter's present window ends as before. */
-  readonly from?: string;
 }
 
 export const keyRuleOptions: OptionNames<Omit<KeyRuleOptions, keyof ChangeOptions>> = {
   min: true,
   max: true,
-  from: true,
   warnBelow: true,
   warnAbove: true,
 };
@@ -87,6 +89,8 @@ const ruleProperties: OptionNames<RuleProperties> = {
   ...keyRuleOptions,
   every: true,
   zone: true,
+  from: true,
+  keep: true,
   onlyUp: true,
   overdraft: true,
   retention: true,
@@ -100,7 +104,6 @@ export interface KeyRule {
   readonly max?: bigint | null;
   readonly warnBelow?: string | null;
   readonly warnAbove?: string | null;
-  readonly from?: string;
 }
 
 const none = "NONE";
@@ -140,6 +143,7 @@ export function wordsOf(
     ...value("EVERY", rule.every),
     ...value("ZONE", rule.zone),
     ...value("FROM", rule.from),
+    ...value("KEEP", rule.keep),
     ...flag("ONLYUP", rule.onlyUp),
     ...flag("OVERDRAFT", rule.overdraft),
     ...value("WARN BELOW", rule.warnBelow),
@@ -175,7 +179,6 @@ const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
   MAX: "max",
   "WARN BELOW": "warnBelow",
   "WARN ABOVE": "warnAbove",
-  FROM: "from",
 };
 
 export async function readKeyRule(lanes: Lanes, key: string): Promise<KeyRule | null> {

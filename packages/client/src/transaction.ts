@@ -10,7 +10,17 @@ import { Buffer } from "node:buffer";
 import { checkOptions, type Int64, QuipuError } from "@quipu/core";
 import { type ReplyValue, RespWriter } from "@quipu/protocol";
 import { checkKey, checkRecord, exactInt64, refuseOptions, wordText } from "./arguments.ts";
-import { type ChangeOptions, digitsOf, type GrantOptions, grantWords, optionWords, refuseScript } from "./commands.ts";
+import {
+  type ChangeOptions,
+  digitsOf,
+  type GrantOptions,
+  grantOptions,
+  grantWords,
+  optionWords,
+  refuseScript,
+  type RevokeOptions,
+  revokeWords,
+} from "./commands.ts";
 import {
   type Amounts,
   amountWords,
@@ -31,12 +41,13 @@ import {
   type Operation,
   type OperationResult,
   readResult,
+  revoke,
   set,
   type TransactionWords,
 } from "./operations.ts";
 import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 import { available } from "./reads.ts";
-import type { GrantResult, RuleResult, SettleResult } from "./results.ts";
+import type { GrantResult, RevokeResult, RuleResult, SettleResult } from "./results.ts";
 import { type KeyRuleOptions, keyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
 
 export interface TransactionOptions extends ChangeOptions {
@@ -126,8 +137,14 @@ export class TransactionBuilder {
 
   /** See {@link Counter.grant}. */
   grant(key: string, id: string, amount: bigint | number, options: GrantOptions = {}): Step<GrantResult> {
-    checkOptions(options, { expiresAtMs: true });
+    checkOptions(options, grantOptions);
     return this.#command(grant, ["Q.GRANT", key, ...grantWords(id, amount, options)]);
+  }
+
+  /** See {@link Counter.revoke}. */
+  revoke(key: string, id: string, options: RevokeOptions = {}): Step<RevokeResult> {
+    checkOptions(options, { chargeback: true });
+    return this.#command(revoke, ["Q.REVOKE", key, ...revokeWords(id, options)]);
   }
 
   /** See {@link Counter.setRule}. */

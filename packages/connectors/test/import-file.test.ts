@@ -78,7 +78,7 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
       const from = await openQuipu(shards);
       await fill(from.client);
       if (format === "jsonl") {
-        await from.client.counter("day:idle").setRule({ max: 5n, from: "2027-01-17", warnAbove: "90%" });
+        await from.client.counter("day:idle").setRule({ max: 5n, warnAbove: "90%" });
         const credit = from.client.counter("stock:credit");
         await credit.add(7);
         for (const days of [1, 2]) {
@@ -100,8 +100,7 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
         for (const { prefix, properties } of await from.client.rules()) await to.client.setRule(prefix, properties);
       const count = format === "jsonl" ? 27 : 21;
       expect(await load(to, file, format)).toMatchObject({ created: count, problems: [], badLines: [] });
-      if (format === "jsonl")
-        expect(await to.client.counter("day:idle").rule()).toMatchObject({ max: 5n, from: "2027-01-17" });
+      if (format === "jsonl") expect(await to.client.counter("day:idle").rule()).toMatchObject({ max: 5n });
       if (format === "jsonl")
         expect((await to.client.counter("stock:credit").info())?.grants).toMatchObject([{ left: 30n }, { left: 50n }]);
       expect(sorted(await textOf(to.reader, format))).toEqual(sorted(text));

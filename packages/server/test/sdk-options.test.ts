@@ -4,6 +4,7 @@ import {
   type Client,
   connect,
   type Counter,
+  type Customer,
   type Hash,
   type Hold,
   QuipuError,
@@ -25,6 +26,8 @@ const holdTerms = { id: "h2", forMs: 1_000, ...bad };
 const ofClient: Calls<Client> = {
   counter: ["a", bad],
   hash: ["a", bad],
+  customer: ["{a}", bad],
+  windows: [bad],
   heldAs: ["h", bad],
   transaction: [(t: TransactionBuilder) => [t.add("a")], bad],
   run: [["INCR", "a"], bad],
@@ -50,6 +53,8 @@ const ofCounter: Calls<Counter> = {
   addWithin: [1, bad],
   throttle: [{ count: 1, periodSeconds: 1, ...bad }],
   grant: ["g", 1, bad],
+  revoke: ["g", bad],
+  windows: [bad],
   history: [bad],
   set: [1, bad],
   compareAndSet: [null, 1, bad],
@@ -72,7 +77,20 @@ const ofHash: Calls<Hash> = {
   getAll: null,
   size: null,
 };
-const ofHold: Calls<Hold> = { settle: [undefined, bad], release: [bad], extend: [1, bad], info: null };
+const ofCustomer: Calls<Customer> = {
+  setPeriod: [{ every: "month" }, bad],
+  newPeriod: ["n", bad],
+  info: [bad],
+  erase: [bad],
+};
+const ofHold: Calls<Hold> = {
+  settlePart: [{ a: 1 }, bad],
+  grow: [{ a: 1 }, bad],
+  settle: [undefined, bad],
+  release: [bad],
+  extend: [1, bad],
+  info: null,
+};
 const ofBulk: Calls<Bulk> = {
   runAll: [[["INCR", "a"]], bad],
   runIdempotent: [["SET", "a", "1"], bad],
@@ -85,6 +103,7 @@ const ofBuilder: Calls<Omit<TransactionBuilder, "require" | "run">> = {
   set: ["a", 1, bad],
   delete: ["a", bad],
   grant: ["a", "g", 1, bad],
+  revoke: ["a", "g", bad],
   setRule: ["a", bad],
   hold: [{ a: 1 }, holdTerms],
   settle: ["h", {}, bad],
@@ -130,6 +149,8 @@ test("every method refuses an unknown option, and changes nothing", async () => 
     ...(await accepting(client.counter("a"), ofCounter)),
     ...(await accepting(client.hash("hash"), ofHash)),
     ...(await accepting(client.heldAs("h"), ofHold)),
+    ...(await accepting(client.customer("{a}"), ofCustomer)),
+    ...(await accepting(client.customer("{a}"), { setPeriod: [{ every: "month", ...bad }] })),
     ...(await accepting(client.bulk, ofBulk)),
     ...(await accepting(builder, ofBuilder)),
   ]).toEqual([]);

@@ -128,7 +128,10 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(
       await client.transaction((t) => [t.grant("credit", "q", 1), t.hold(amounts, terms), t.available("credit")]),
     ).toEqual([{ isNew: true, value: 501n }, Object.values(amounts), 301n]);
-    const grants = [{ id: "p", amount: "500", left: "500", endsAtMs: expiresAtMs }];
+    const grants = [
+      { id: "p", amount: "500", left: "300", held: "200", endsAtMs: expiresAtMs },
+      { id: "q", amount: "1", left: "1", held: "0", endsAtMs: null },
+    ];
     expect(JSON.parse(JSON.stringify(await credit.info()))).toMatchObject({ held: "200", holds: 1, grants });
     const job = client.heldAs("job");
     expect(await job.info()).toMatchObject({ state: "open", owner: "web", amounts });
@@ -360,6 +363,12 @@ describe("each method fails with the codes that its type names", () => {
   };
   /** A rule lets it only grow. */
   const grown: Attempt = (client) => client.counter("up:a").add(5n);
+  /** A rule keeps its usage. */
+  const kept: Attempt = (client) => client.counter("kept:a").add(5n);
+  const numbered: Attempt = async (client) => {
+    await client.setRule("up:{", { every: "year" });
+    await client.counter("up:{a}").add();
+  };
   const perMinute = { count: 5, periodSeconds: 60 };
   const full: Attempt = (client) => client.counter("a").set(max);
 
@@ -387,19 +396,23 @@ describe("each method fails with the codes that its type names", () => {
       OUT_OF_BOUNDS: [bounded, (client) => client.counter("a").throttle(perMinute)],
       NOT_AN_INTEGER: [words, (client) => client.counter("a").throttle(perMinute)],
       ONLY_UP: [grown, (client) => client.counter("up:a").throttle(perMinute)],
+      KEPT: [kept, (client) => client.counter("kept:a").throttle(perMinute)],
     },
     set: {
       OUT_OF_BOUNDS: [bounded, (client) => client.counter("a").set(11n)],
       ONLY_UP: [grown, (client) => client.counter("up:a").set(9n)],
+      KEPT: [kept, (client) => client.counter("kept:a").set(9n)],
     },
     compareAndSet: {
       OUT_OF_BOUNDS: [bounded, (client) => client.counter("a").compareAndSet(0n, 11n)],
       NOT_AN_INTEGER: [words, (client) => client.counter("a").compareAndSet(0n, 1n)],
       ONLY_UP: [grown, (client) => client.counter("up:a").compareAndSet(5n, 4n)],
+      KEPT: [kept, (client) => client.counter("kept:a").compareAndSet(5n, 4n)],
     },
     delete: {
       HELD: [held, (client) => client.counter("b").delete()],
       ONLY_UP: [grown, (client) => client.counter("up:a").delete()],
+      KEPT: [kept, (client) => client.counter("kept:a").delete()],
     },
     rule: {},
     keyRules: {},
@@ -419,6 +432,7 @@ describe("each method fails with the codes that its type names", () => {
         (client) => client.counter("a").renameTo("low:a"),
       ],
       ONLY_UP: [grown, (client) => client.counter("up:a").renameTo("a")],
+      KEPT: [kept, (client) => client.counter("kept:a").renameTo("a")],
     },
     getMany: { NOT_AN_INTEGER: [words, (client) => client.getMany(["b", "a"])] },
     list: {},
@@ -429,12 +443,30 @@ describe("each method fails with the codes that its type names", () => {
       OVERFLOW: [full, (client) => client.counter("a").grant("p", 1)],
       NOT_AN_INTEGER: [words, (client) => client.counter("a").grant("p", 1)],
     },
+    revoke: {
+      OVERFLOW: [
+        async (client) => {
+          await client.counter("a").grant("r", 5);
+          await client.counter("a").set(-max);
+        },
+        (client) => client.counter("a").revoke("r", { chargeback: true }),
+      ],
+      NOT_AN_INTEGER: [words, (client) => client.counter("a").revoke("p")],
+    },
+    windows: {},
+    setPeriod: {},
+    newPeriod: { ONLY_UP: [numbered, (client) => client.customer("up:{a}").newPeriod("n")] },
+    erase: {
+      HELD: [(client) => client.hold({ "{h}": 1n }, { forMs: 60_000 }), (client) => client.customer("{h}").erase()],
+      ONLY_UP: [numbered, (client) => client.customer("{a}").erase()],
+    },
     holds: {},
     locks: {},
     lock: {},
     presence: {
       OUT_OF_BOUNDS: [bounded, (client) => client.presence("a", { value: 11n })],
       ONLY_UP: [grown, (client) => client.presence("up:a")],
+      KEPT: [kept, (client) => client.presence("kept:a")],
     },
     lead: {},
     hold: {
@@ -452,6 +484,24 @@ describe("each method fails with the codes that its type names", () => {
       ONLY_UP: [grown, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ "up:a": -1n })],
       HOLD_ENDED: [ended, (client) => client.heldAs("ended").settle()],
       NO_HOLD: [nothing, (client) => client.heldAs("none").settle()],
+    },
+    settlePart: {
+      GONE: [gone, (client) => client.heldAs("gone").settlePart({ g: 1n })],
+      HOLD_ENDED: [ended, (client) => client.heldAs("ended").settlePart({ b: 1n })],
+      NO_HOLD: [nothing, (client) => client.heldAs("none").settlePart({ b: 1n })],
+    },
+    grow: {
+      OUT_OF_BOUNDS: [
+        bounded,
+        async (client) => {
+          await using hold = await client.hold({ a: 1n }, { forMs: 60_000 });
+          await hold.grow({ a: 11n });
+        },
+      ],
+      OVERFLOW: [held, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).grow({ b: max })],
+      GONE: [gone, (client) => client.heldAs("gone").grow({ g: 2n })],
+      HOLD_ENDED: [ended, (client) => client.heldAs("ended").grow({ b: 2n })],
+      NO_HOLD: [nothing, (client) => client.heldAs("none").grow({ b: 2n })],
     },
     release: {
       HOLD_ENDED: [ended, (client) => client.heldAs("ended").release()],
@@ -477,6 +527,7 @@ describe("each method fails with the codes that its type names", () => {
       OVERFLOW: [full, (client) => client.transaction((t) => [t.add("a")])],
       HELD: [held, (client) => client.transaction((t) => [t.delete("b")])],
       ONLY_UP: [grown, (client) => client.transaction((t) => [t.set("up:a", 1n)])],
+      KEPT: [kept, (client) => client.transaction((t) => [t.set("kept:a", 1n)])],
       NOT_AN_INTEGER: [words, (client) => client.transaction((t) => [t.add("a")])],
     },
     setRule: {
@@ -501,6 +552,7 @@ describe("each method fails with the codes that its type names", () => {
     await (await server.client()).ask("Q.RULE SET up: ONLYUP");
     const client = await connect(`quipu://127.0.0.1:${server.port}`);
     afterTest(() => client.close());
+    await client.setRule("kept:", { every: "year", keep: 1 });
     const expected = failureCodes[method].filter((code) => code !== "CONFLICT");
     expect(Object.keys(attempts[method]).toSorted()).toEqual(expected.toSorted());
     for (const [code, [before, call]] of Object.entries(attempts[method])) {

@@ -36,7 +36,11 @@ const situations = {
 const afterMs = fc.oneof({ weight: 9, arbitrary: fc.nat(30) }, fc.constantFrom(0, 50, 130, 700));
 
 /** Returns the situations that have occurred. `aheadMs`: how far the clock of a record is ahead of log time. */
-function compareWithModel(command: fc.Arbitrary<Command>, count: number, aheadMs = fc.constant<number>(0)): readonly string[] {
+function compareWithModel(
+  command: fc.Arbitrary<Command>,
+  count: number,
+  aheadMs = fc.constant<number>(0),
+): readonly string[] {
   const seen = new Set<string>();
   const step = fc.record({ afterMs, aheadMs, commands: fc.array(command, { maxLength: 5 }), restarts: fc.nat(5) });
   fc.assert(

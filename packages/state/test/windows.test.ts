@@ -146,7 +146,6 @@ const adopt = (version: number, prefix: string, rule: Omit<Rule, "database" | "p
   list: { version, rules: [{ database: 0, prefix: bytes(prefix), ...rule }] },
 });
 
-
 describe("a change of windows neither skips a reset nor gives the limit twice", () => {
   const zoned = (unit: "day" | "month", hours: number, anchorMs = 0): Window => {
     const offsets = [{ fromMs: 0, offsetMs: hours * hourMs }];
