@@ -56,6 +56,8 @@ export type CheckName =
   | "messages"
   | "scan"
   | "history"
+  /** A final window has changed, or the parts of a grant do not add up. */
+  | "books"
   /** A sick node holds up the others, although they can do without it. */
   | "sick-minority"
   | "false-status"

@@ -185,3 +185,4 @@ export { refusedAt } from "@quipu/tables/common/outcome";
 export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
 export type { Lookups } from "@quipu/tables/retained/lookups";
+export { allWindows } from "./access/window-history.ts";

@@ -6,7 +6,7 @@ import type { Random } from "@quipu/core";
 import type { Effect, Effects } from "../effects.ts";
 import type { ClusterSwarm, Features, WorkloadName } from "./swarm.ts";
 
-/** All workloads except "budgets", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
+/** All workloads except "budgets", "books", "sets", "users", "pipelines", "scans" and "sdk", which are drawn later (draw-settings.ts). */
 export const workloadNames: readonly WorkloadName[] = [
   "bank",
   "sale",
@@ -157,6 +157,18 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "hold settled": runs("sale"),
   "hold outlived its grant": runs("budgets"),
   "hold outlived its window": runs("budgets"),
+  "closed window settled": runs("books"),
+  "final window read again": runs("books"),
+  "window dropped": runs("books"),
+  "windows scanned": runs("books"),
+  "new period started": runs("books"),
+  "customer erased": runs("books"),
+  "grant waited for its start": runs("books"),
+  "grant revoked before it came": runs("books"),
+  "held grant revoked": runs("books"),
+  "grant charged back": runs("books"),
+  "hold streamed over shards": (swarm) => runs("books")(swarm) && hasShards(swarm),
+  "books compared with the model": ({ changesRules }) => changesRules,
   "register written": runs("registers"),
   "plain read beside transactions": runs("registers"),
   "pipelined addition": runs("pipelines"),

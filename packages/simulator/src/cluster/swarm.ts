@@ -222,6 +222,8 @@ export type WorkloadName =
   | "sale"
   /** Needs "quotas", which sends its rules. */
   | "budgets"
+  /** Needs "quotas" too. */
+  | "books"
   | "registers"
   | "tallies"
   | "locks"

@@ -194,8 +194,8 @@ export class SimulatedClient {
   #sendOrdered(server: Server): void {
     const { random, workload, trace } = this.#options;
     const { handler } = server;
-    if (workload.rules !== undefined && random.chance(30, 100)) {
-      return this.#write(handler, workload.rules.next(), undefined, undefined, undefined);
+    if (workload.rules !== undefined && random.chance(45, 100)) {
+      return this.#write(handler, workload.rules.next(handler.stampNowMs()), undefined, undefined, undefined);
     }
     const draw = random.below(100);
     if (draw < 6) {

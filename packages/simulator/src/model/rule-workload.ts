@@ -1,13 +1,15 @@
 /**
  * Rules that change while clients write. Keys of the family `q` are quotas: they begin anew in every window, and
- * clients only add to them, set and read them, and give them limits and first days of their own.
+ * clients only add to them, set and read them, and give them limits of their own. Others keep books.
  */
 import type { Random } from "@quipu/core";
 import type { Command, Operation, Rule, WriteOperation } from "@quipu/state";
 import { bytesOf } from "../text.ts";
+import { BookCommands, usageKeys } from "./book-commands.ts";
+import { millisecondWindow } from "./windows.ts";
 
 const quotaKeys = ["q0", "q1", "q2"] as const;
-/** The length of a quota's window: short, so that many end during a run. It does not divide a day, so FROM moves it. */
+/** The length of a quota's window: short, so that many end during a run. */
 const windowMs = 210;
 const quota = 12;
 /**
@@ -20,21 +22,24 @@ export class RuleWorkload {
   readonly #random: Random;
   /** All keys that may have a rule. */
   readonly #keys: readonly Uint8Array[];
+  readonly #books: BookCommands;
   #version = 0;
 
   /** `otherKeys` are the keys of other workloads in database 0, whose rules change too. */
   constructor(random: Random, otherKeys: readonly string[]) {
     this.#random = random;
-    this.#keys = [...quotaKeys, ...otherKeys].map(bytesOf);
+    this.#keys = [...quotaKeys, ...usageKeys, ...otherKeys].map(bytesOf);
+    this.#books = new BookCommands(random);
   }
 
-  /** One command: a new list of rules, or a write under a quota. */
-  next(): Command {
+  /** One command: a new list of rules, a write under a quota, or a change of the books. */
+  next(nowMs: number): Command {
     const random = this.#random;
     const kind = random.below(10);
     if (kind === 0) return this.#change();
     // A node sends this command after a change of the rules.
     if (kind === 1) return this.#settling();
+    if (random.chance(1, 2)) return this.#books.next(nowMs);
     const on = { database: 0, key: bytesOf(quotaKeys[random.below(quotaKeys.length)] as string) } as const;
     if (kind === 3) {
       if (random.chance(1, 3)) return { type: "deleteKeyRule", ...on };
@@ -55,10 +60,12 @@ export class RuleWorkload {
    */
   #change(): WriteOperation {
     const random = this.#random;
-    const offsets = [{ fromMs: 0, offsetMs: 0 }];
-    const window = { unit: "ms", count: windowMs, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 0 } as const;
+    const window = millisecondWindow(windowMs);
     const warnAbove = { isPercent: true, amount: 50 };
-    const rules: Rule[] = [{ database: 0, prefix: bytesOf("q"), maximum: quota, window, warnAbove }];
+    const rules: Rule[] = [
+      { database: 0, prefix: bytesOf("q"), maximum: quota, window, warnAbove },
+      ...this.#books.rules(),
+    ];
     for (const prefix of ["m", "m1", "c", "c1"]) {
       if (random.chance(1, 2)) continue;
       const minimum = random.chance(1, 3) ? null : -random.below(40);

@@ -11,6 +11,7 @@ import { check } from "../failure.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { Asker } from "../workloads/asker.ts";
 import { BankWorkload } from "../workloads/bank.ts";
+import { bookRules, BookWorkload } from "../workloads/books.ts";
 import { budgetRules, BudgetWorkload } from "../workloads/budgets.ts";
 import { CollectionWorkload } from "../workloads/collections.ts";
 import { ChannelWorkload } from "../workloads/channels.ts";
@@ -48,7 +49,15 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
   scripts: (options, load) => new ScriptWorkload(options, load),
   hashes: (options, { swarm }) => new CollectionWorkload(options, swarm, "hash"),
   sets: (options, { swarm }) => new CollectionWorkload(options, swarm, "set"),
-  quotas: (options, { swarm }) => new QuotaWorkload(options, swarm.workloads.includes("budgets") ? budgetRules : []),
+  quotas: (options, { swarm }) =>
+    new QuotaWorkload(options, (change) => [
+      ...(swarm.workloads.includes("budgets") ? budgetRules : []),
+      ...(swarm.workloads.includes("books") ? bookRules(change) : []),
+    ]),
+  books: (options, { histories }) =>
+    new BookWorkload(options, () =>
+      histories.filter((each) => each.lastLsn > 0 && !each.isMerged).map(({ logTimeMs }) => logTimeMs),
+    ),
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),
   renames: (options) => new RenameWorkload(options),

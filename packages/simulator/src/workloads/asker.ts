@@ -10,6 +10,7 @@ import {
   defaultLimits,
   eachKey,
   type OnceCommand,
+  type Operation,
   operationsOf,
   isTimeInDoubt,
   type OutcomeValue,
@@ -26,7 +27,7 @@ import type { ClusterSwarm } from "../cluster/swarm.ts";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import type { ProcessIncarnation, Scheduler } from "../scheduler.ts";
-import { bytesOf, outcomeText } from "../text.ts";
+import { bytesOf, commandText, outcomeText } from "../text.ts";
 
 export type Answer = OutcomeValue | QuipuError;
 
@@ -152,6 +153,17 @@ export class Asker {
       }
       this.#unknown.set(name, answer instanceof QuipuError ? answer.message : outcomeText(answer));
       await this.pause(retryUsMax);
+    }
+  }
+
+  /** Sends an operation that needs no idempotency key until it succeeds, or fails with one of the `allowed` codes. */
+  async insist(operation: Operation, ...allowed: readonly string[]): Promise<OutcomeValue> {
+    for (; ; await this.pause(retryUsMax)) {
+      const answer = await this.ask(operation);
+      if (answer instanceof QuipuError) continue;
+      if (answer.type !== "error" || allowed.includes(answer.code)) return answer;
+      const isTemporary = answer.code === "CONFLICT" || answer.code === "OVERLOADED";
+      check(isTemporary, "reply-differs", () => `${commandText(operation)} answered ${outcomeText(answer)}`);
     }
   }
 

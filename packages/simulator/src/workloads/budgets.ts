@@ -2,9 +2,10 @@
  * Budgets: each turn is a new customer, who buys credit that lasts and credit that ends soon, and runs two jobs around
  * that end and the end of a window. What the customer has seen says which credit must have paid for each job.
  */
-import { namedResult, QuipuError } from "@quipu/core";
-import type { Operation, OutcomeValue, Rule } from "@quipu/state";
+import { namedResult } from "@quipu/core";
+import type { OutcomeValue, Rule } from "@quipu/state";
 import { check } from "../failure.ts";
+import { millisecondWindow } from "../model/windows.ts";
 import { bytesOf, outcomeText } from "../text.ts";
 import {
   itemsOf,
@@ -29,18 +30,7 @@ const payFee = "redis.call('DECRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY
 /** The workload "quotas" sends these with its own rules. */
 export const budgetRules: readonly Rule[] = [
   { database: 0, prefix: bytesOf("credit "), minimum: 0 },
-  {
-    database: 0,
-    prefix: bytesOf("use "),
-    window: {
-      unit: "ms",
-      count: windowMs,
-      anchorMs: 0,
-      zone: "UTC",
-      offsets: [{ fromMs: 0, offsetMs: 0 }],
-      knownUntilMs: 2 ** 46,
-    },
-  },
+  { database: 0, prefix: bytesOf("use "), window: millisecondWindow(windowMs) },
 ];
 
 interface Customer {
@@ -82,38 +72,26 @@ export class BudgetWorkload implements MixedWorkload {
     this.#customers.push(customer);
     const grant = { type: "grant", ...named(customer.credit) } as const;
     const payment = { ...grant, id: bytesOf("paid"), amount: lasting, endsAtMs: null };
-    await this.#repeat(payment);
+    await asker.insist(payment);
     const lifetimeMs = random.chance(1, 2) ? 200 : 800;
     const gift = { ...grant, id: bytesOf("gift"), amount: ending, endsAtMs: this.#logTimeMs() + lifetimeMs };
     // A slow request may come after the end.
-    await this.#repeat(gift, "INVALID_ARGUMENT");
+    await asker.insist(gift, "INVALID_ARGUMENT");
     const first = await this.#admit(`job ${name}a`, customer);
     await asker.pause(2_000 * lifetimeMs);
-    const { granted } = creditOf(await this.#repeat({ type: "info", ...named(customer.credit) }));
+    const { granted } = creditOf(await asker.insist({ type: "info", ...named(customer.credit) }));
     if (granted === estimate) effects.count("hold outlived its grant");
     const later = granted < ending ? "lasting" : "either";
     const [second] = await Promise.all([this.#admit(`job ${name}b`, customer), this.#payFee(customer, later)]);
     await this.#settle(first, granted > 0 ? "grant" : "lasting");
     await this.#settle(second, later);
-    const again = await this.#repeat(payment);
+    const again = await asker.insist(payment);
     check(numberOf(itemsOf(again)[0]) === 0, "applied-too-often", () => `${customer.credit} got a payment twice`);
-  }
-
-  /** Sends an operation that needs no idempotency key until it succeeds, or fails with `allowed`. */
-  async #repeat(operation: Operation, allowed?: string): Promise<OutcomeValue> {
-    const { asker } = this.#options;
-    for (; ; await asker.pause(retryUsMax)) {
-      const answer = await asker.ask(operation);
-      if (answer instanceof QuipuError) continue;
-      if (answer.type !== "error" || answer.code === allowed) return answer;
-      const isTemporary = answer.code === "CONFLICT" || answer.code === "OVERLOADED";
-      check(isTemporary, "reply-differs", () => `${operation.type} answered ${outcomeText(answer)}`);
-    }
   }
 
   async #admit(id: string, customer: Customer): Promise<Job> {
     const how = { lifetimeMs: this.#options.random.chance(1, 5) ? 300 : 5_000, owner: null, upTo: false, spread: null };
-    await this.#repeat(
+    await this.#options.asker.insist(
       { type: "hold", ...named(id), ...how, amounts: amountsOf(id, customer, estimate) },
       "HOLD_ENDED",
     );
@@ -159,7 +137,7 @@ export class BudgetWorkload implements MixedWorkload {
     if (past !== undefined) effects.count("hold outlived its window");
     if (isLate) return;
     const endMs = numberOf(
-      await this.#repeat({ type: "timeToLive", ...named(`use ${id}`), unit: "ms", absolute: true }),
+      await asker.insist({ type: "timeToLive", ...named(`use ${id}`), unit: "ms", absolute: true }),
     );
     check(
       endMs <= windowEndMs,

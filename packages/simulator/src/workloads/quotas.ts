@@ -17,7 +17,7 @@ const quotasCount = 3;
 
 export class QuotaWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
-  readonly #otherRules: readonly Rule[];
+  readonly #otherRules: (change: number) => readonly Rule[];
   readonly #quotas = Array.from({ length: quotasCount }, (_, number) => new Tally(`${prefix}${number}`));
   /** Counters that exist before the rule that gives them a window. */
   readonly #olderKeys: readonly string[];
@@ -26,10 +26,11 @@ export class QuotaWorkload implements MixedWorkload {
   #adoptedMaximum = 0;
   #requests = 0;
 
-  constructor(options: WorkloadOptions, otherRules: readonly Rule[]) {
+  /** `otherRules` returns the rules of other workloads, for the change with this number. */
+  constructor(options: WorkloadOptions, otherRules: (change: number) => readonly Rule[]) {
     this.#otherRules = otherRules;
     this.#options = options;
-    this.#olderKeys = otherRules
+    this.#olderKeys = otherRules(0)
       .filter(({ window }) => window !== undefined)
       .flatMap((rule) => [0, 1, 2].map((number) => `${decodeUtf8(rule.prefix)}older ${number}`));
   }
@@ -73,7 +74,7 @@ export class QuotaWorkload implements MixedWorkload {
   }
 
   #rulesWith(maximum: number): readonly Rule[] {
-    return [{ database: 0, prefix: bytesOf(prefix), maximum }, ...this.#otherRules];
+    return [{ database: 0, prefix: bytesOf(prefix), maximum }, ...this.#otherRules(maximum)];
   }
 
   /** Tries a change at one node after another, until it is complete. Returns the error if counters would break it. */

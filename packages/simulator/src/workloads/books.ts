@@ -1,0 +1,365 @@
+/**
+ * The books: each turn is a new customer, who pays, streams a job over the ends of windows, and meanwhile changes its
+ * period and gets a refund. Every read must show all acknowledged usage, and each final window as it was seen before.
+ */
+import { namedResult, QuipuError } from "@quipu/core";
+import {
+  allWindows,
+  type CounterMachine,
+  type Operation,
+  type OutcomeValue,
+  type ReadOperation,
+  type Rule,
+} from "@quipu/state";
+import { check } from "../failure.ts";
+import { millisecondPeriod, millisecondWindow } from "../model/windows.ts";
+import { bytesOf, outcomeText, textOf } from "../text.ts";
+import {
+  itemsOf,
+  type MixedWorkload,
+  named,
+  numberOf,
+  type ReadState,
+  scriptCall,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
+
+const paid = 100;
+const promised = 40;
+const estimate = 10;
+const pauseUsMax = 250_000;
+/** No window under the prefix `bill ` is dropped sooner. Those under `bill brief ` go after two periods. */
+const keptMsMin = 400 * 200;
+const addToBoth = "redis.call('INCRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])";
+
+/** The workload "quotas" sends these with its own rules. The windows or their number differ from one change to the next. */
+export function bookRules(change: number): readonly Rule[] {
+  const [window, keep] = [millisecondWindow(change % 4 < 2 ? 200 : 300), change % 2 === 0 ? 400 : 500];
+  return [
+    { database: 0, prefix: bytesOf("fund "), minimum: 0, overdraft: true },
+    { database: 0, prefix: bytesOf("bill "), window, keep },
+    { database: 0, prefix: bytesOf("bill brief "), keep: 2 },
+  ];
+}
+
+/** What the clients know of a key under KEEP. */
+interface Usage {
+  readonly key: string;
+  /** No shard had an earlier log time when the key was first used. */
+  readonly sinceMs: number;
+  acknowledged: number;
+  sent: number;
+  /** The ends of the windows that were seen as final, by their text. */
+  readonly finals: Map<string, number>;
+  isErased: boolean;
+}
+
+interface Customer {
+  readonly tag: string;
+  /** The prefix of its usage, with the tag. */
+  readonly name: string;
+  readonly credit: string;
+  /** The second one may be in another slot, and is then not a key of the customer. */
+  readonly usage: readonly [Usage, Usage];
+  /** The credit that must be left at the end, with what has not started. */
+  left: number;
+}
+
+type Settle = Extract<Operation, { readonly type: "settle" }>;
+
+export class BookWorkload implements MixedWorkload {
+  readonly #options: WorkloadOptions;
+  readonly #logTimesMs: () => readonly number[];
+  readonly #customers: Customer[] = [];
+
+  /** `logTimesMs` returns the log time of each shard. */
+  constructor(options: WorkloadOptions, logTimesMs: () => readonly number[]) {
+    this.#options = options;
+    this.#logTimesMs = logTimesMs;
+  }
+
+  get #nowMs(): number {
+    return Math.max(...this.#logTimesMs());
+  }
+
+  async open(): Promise<void> {
+    const { asker, effects } = this.#options;
+    while (effects.get("rules changed") === 0) await asker.pause(pauseUsMax);
+  }
+
+  async step(): Promise<void> {
+    const { asker, random } = this.#options;
+    const customer = this.#newCustomer();
+    await Promise.all([this.#pay(customer), this.#meter(customer, "first")]);
+    const job = random.chance(1, 2) ? `stream ${customer.tag}` : `stream ${customer.tag.slice(1, -1)}`;
+    const how = { lifetimeMs: random.chance(1, 5) ? 300 : 5_000, owner: null, upTo: false, spread: null };
+    await asker.insist({ type: "hold", ...named(job), ...how, amounts: amountsOf(customer, estimate) }, "HOLD_ENDED");
+    const later = <Result>(action: () => Promise<Result>): Promise<Result> => asker.pause(2 * pauseUsMax).then(action);
+    const revocation = { type: "revoke", ...grantOf(customer, "paid"), isChargeback: random.chance(1, 3) } as const;
+    const [used, first] = await Promise.all([
+      this.#stream(customer, job),
+      later(() => asker.insist(revocation)),
+      later(() => this.#meter(customer, "second")),
+      later(() => this.#changePeriod(customer)),
+      later(() => this.#read(customer)),
+    ]);
+    await this.#checkRefund(customer, revocation, first, used);
+    await (random.chance(1, 3) ? this.#scan() : this.#read(customer));
+    if (random.chance(1, 4)) await this.#erase(customer);
+  }
+
+  async finish(): Promise<void> {
+    await this.#scan();
+  }
+
+  #newCustomer(): Customer {
+    const { random } = this.#options;
+    const bare = `payer ${this.#customers.length}`;
+    const [tag, prefix] = [`{${bare}}`, random.chance(1, 4) ? "bill brief " : "bill "];
+    const anywhere = (): string => (random.chance(1, 2) ? tag : bare);
+    const sinceMs = Math.min(...this.#logTimesMs());
+    const usageOf = (key: string): Usage => {
+      return { key, sinceMs, acknowledged: 0, sent: 0, finals: new Map(), isErased: false };
+    };
+    const usage = [usageOf(`${prefix}${tag}`), usageOf(`${prefix}${anywhere()} team`)] as const;
+    const customer = { tag, name: `${prefix}${tag}`, credit: `fund ${anywhere()}`, usage, left: 0 };
+    this.#customers.push(customer);
+    return customer;
+  }
+
+  /** One payment, credit that starts later, and a payment whose refund may overtake it. */
+  async #pay(customer: Customer): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const payment = (id: string, amount: number): Operation => {
+      return { type: "grant", ...grantOf(customer, id), amount, endsAtMs: null };
+    };
+    await asker.insist(payment("paid", paid));
+    const startsAtMs = this.#nowMs + (random.chance(1, 2) ? 300 : 3_000);
+    const [revoked] = await Promise.all([
+      asker.insist({ type: "revoke", ...grantOf(customer, "mistake"), isChargeback: false }),
+      asker.insist(payment("mistake", 1_000)),
+      asker.insist({ type: "grant", ...grantOf(customer, "promised"), amount: promised, endsAtMs: null, startsAtMs }),
+    ]);
+    if (revokedOf(revoked).amount === 0) effects.count("grant revoked before it came");
+    customer.left = paid + promised;
+  }
+
+  /** Adds to both keys without a hold. */
+  async #meter({ tag, usage }: Customer, id: string): Promise<void> {
+    const { asker, random } = this.#options;
+    const [delta, keys] = [1 + random.below(5), usage.map(({ key }) => key)];
+    const additions = keys.map((key) => ({ type: "add", ...named(key), delta }) as const);
+    const command = random.chance(1, 2) ? scriptCall(addToBoth, keys, [`${delta}`]) : transaction("all", additions);
+    for (const each of usage) each.sent += delta;
+    const outcome = await asker.askUntilKnown(`${id} use of ${tag}`, command);
+    if (asker.mayBeShortage(outcome)) for (const each of usage) each.sent -= delta;
+    else for (const each of usage) each.acknowledged += delta;
+  }
+
+  /** Lets the hold grow, books parts, and ends it. Returns the total that is booked. */
+  async #stream(customer: Customer, job: string): Promise<number> {
+    const { asker, random, effects } = this.#options;
+    const settle = (total: number, step?: Settle["step"]): Settle => {
+      const amounts = amountsOf(customer, total);
+      return { type: "settle", ...named(job), step, amounts, counters: [], indexes: [], parts: 0 };
+    };
+    let booked = 0;
+    // Only a release depends on exactly which parts were booked. Totals need no idempotency key otherwise.
+    const isReleased = random.chance(1, 4);
+    let sent = 0;
+    const book = async (total: number, step?: "part"): Promise<void> => {
+      for (const each of customer.usage) each.sent += total - sent;
+      sent = total;
+      const command = settle(total, step);
+      const needsKey = isReleased || step === undefined;
+      const outcome = await (needsKey
+        ? asker.askUntilKnown(`${job} ${step ?? "end"} ${total}`, command)
+        : asker.insist(command, "HOLD_ENDED"));
+      if (step !== undefined && outcomeText(outcome) === "e:HOLD_ENDED") return;
+      check(outcome.type === "array", "reply-differs", () => `a total of ${job} got ${outcomeText(outcome)}`);
+      for (const each of customer.usage) each.acknowledged += total - booked;
+      booked = total;
+      if (itemsOf(outcome).at(-1)?.type === "array") effects.count("closed window settled");
+      if (step !== undefined && asker.isOverShards(command)) effects.count("hold streamed over shards");
+    };
+    for (let round = 1; round <= 2; round++) {
+      await Promise.all([
+        book(sent + 1 + random.below(estimate), "part"),
+        asker.insist(settle((round + 1) * estimate, "grow"), "HOLD_ENDED", "OUT_OF_BOUNDS"),
+      ]);
+      await asker.pause(pauseUsMax);
+    }
+    if (!isReleased) await book(sent + random.below(2 * estimate));
+    else await asker.insist({ type: "release", ...named(job), parts: 0 }, "HOLD_ENDED");
+    for (const each of customer.usage) each.sent -= sent - booked;
+    return booked;
+  }
+
+  async #changePeriod({ name }: Customer): Promise<void> {
+    const { asker, random, effects } = this.#options;
+    const period = millisecondPeriod(150 + random.below(300), random.below(150));
+    if (random.chance(2, 3)) await asker.insist({ type: "setPeriod", ...named(name), period });
+    if (random.chance(1, 3)) return;
+    const renewal = { type: "newPeriod", ...named(name), id: bytesOf("upgrade") } as const;
+    const replies = await Promise.all([asker.insist(renewal), asker.insist(renewal)]);
+    const count = replies.filter((reply) => numberOf(namedResult("period", itemsOf(reply)).isNew) === 1).length;
+    check(count <= 1, "applied-too-often", () => `${name} got a new period twice for one id`);
+    effects.count("new period started");
+  }
+
+  /** Repeats the revocation until nothing of the grant is held. The rest of the credit must then add up. */
+  async #checkRefund(customer: Customer, revocation: Operation, first: OutcomeValue, used: number): Promise<void> {
+    const { asker, effects } = this.#options;
+    const before = revokedOf(first);
+    let last = revokedOf(await asker.insist(revocation));
+    for (; last.held > 0; last = revokedOf(await asker.insist(revocation))) await asker.pause(pauseUsMax);
+    const { revoked, spent, charged } = last;
+    const isRight = revoked + spent === paid && spent >= before.spent && spent <= before.spent + before.held;
+    const text = (): string => `${customer.credit} was refunded as ${JSON.stringify([before, last])}, and used ${used}`;
+    check(isRight && spent <= used, "books", text);
+    customer.left -= used + revoked + charged;
+    if (before.held > 0) effects.count("held grant revoked");
+    if (charged > 0) effects.count("grant charged back");
+    this.#checkCredit(customer, await asker.insist({ type: "info", ...named(customer.credit) }));
+  }
+
+  #checkCredit({ credit, left }: Customer, info: OutcomeValue): void {
+    const { value, grants } = namedResult("info", itemsOf(info));
+    const listed = (grants === undefined ? [] : itemsOf(grants)).map((each) =>
+      namedResult("listedGrant", itemsOf(each)),
+    );
+    const waiting = listed.filter(({ startsAtMs }) => startsAtMs?.type === "integer");
+    const all = waiting.reduce((sum, grant) => sum + numberOf(grant.left), numberOf(value));
+    check(all === left, "books", () => `${credit} must have ${left}, and has ${outcomeText(info)}`);
+    if (waiting.length > 0) this.#options.effects.count("grant waited for its start");
+  }
+
+  /** Reads one key, or the whole customer. */
+  async #read({ name, tag, usage }: Customer): Promise<void> {
+    const { random } = this.#options;
+    if (random.chance(1, 2)) {
+      const verify = this.#expect(usage[1]);
+      return verify(await this.#ask({ type: "windows", ...named(usage[1].key), range: allWindows }));
+    }
+    const verifiers = usage.filter(({ key }) => key.includes(tag)).map((each) => this.#expectAmong(each));
+    const reply = await this.#ask({ type: "customer", ...named(random.chance(1, 2) ? name : tag), range: allWindows });
+    for (const verify of verifiers) verify(itemsOf(namedResult("customer", itemsOf(reply)).keys ?? reply));
+  }
+
+  /** Reads the windows of all customers, each page at another node. */
+  async #scan(): Promise<void> {
+    const { random, effects } = this.#options;
+    const verifiers = this.#customers.flatMap(({ usage }) => usage.map((each) => this.#expectAmong(each)));
+    const scan = { type: "scan", database: 0, pattern: bytesOf("bill *"), range: allWindows } as const;
+    const found: OutcomeValue[] = [];
+    let cursor = 0;
+    do {
+      const [next, page] = itemsOf(await this.#ask({ ...scan, cursor, count: 10 + random.below(100) }));
+      found.push(...(page === undefined ? [] : itemsOf(page)));
+      cursor = numberOf(next);
+    } while (cursor !== 0);
+    for (const verify of verifiers) verify(found);
+    if (found.length > 0) effects.count("windows scanned");
+  }
+
+  async #erase(customer: Customer): Promise<void> {
+    const { asker, effects } = this.#options;
+    const { tag, credit, usage } = customer;
+    const erased = usage.filter(({ key }) => key.includes(tag));
+    for (const each of erased) each.isErased = true;
+    // The parts of an expired hold end a moment after it.
+    while ((await asker.insist({ type: "erase", ...named(tag) }, "HELD")).type === "error")
+      await asker.pause(pauseUsMax);
+    if (credit.includes(tag)) customer.left = 0;
+    // The id has outlived the customer, or the credit would be wrong at the end.
+    await asker.insist({ type: "grant", ...grantOf(customer, "paid"), amount: paid, endsAtMs: null });
+    effects.count("customer erased");
+  }
+
+  async #ask(read: ReadOperation): Promise<OutcomeValue> {
+    const { asker } = this.#options;
+    for (; ; await asker.pause(pauseUsMax)) {
+      const answer = await asker.read(read);
+      if (answer instanceof QuipuError) continue;
+      check(answer.type === "array", "reply-differs", () => `${read.type} answered ${outcomeText(answer)}`);
+      return answer;
+    }
+  }
+
+  /** Like `#expect`, for a list of keys. It leaves out those without windows. */
+  #expectAmong(usage: Usage): (keys: readonly OutcomeValue[]) => void {
+    const verify = this.#expect(usage);
+    return (keys) => {
+      const own = keys.filter((each) => wordOf(itemsOf(each)[0]) === usage.key);
+      check(own.length <= 1, "scan", () => `${usage.key} is listed ${own.length} times`);
+      verify(own[0]);
+    };
+  }
+
+  /** Notes what is known before a read is sent. Returns the function that checks its result `keyWindows`. */
+  #expect(usage: Usage): (result: OutcomeValue | undefined, nowMs?: number) => void {
+    const [{ key, acknowledged }, finals] = [usage, [...usage.finals]];
+    return (result, nowMs = this.#nowMs) => {
+      if (usage.isErased) return;
+      const { sinceMs, windows } = namedResult("keyWindows", result === undefined ? [] : itemsOf(result));
+      const isYoung = !key.startsWith("bill brief ") && nowMs < usage.sinceMs + keptMsMin;
+      const completeAfterMs = isYoung ? 0 : sinceMs === undefined ? Infinity : numberOf(sinceMs);
+      const listed = windows === undefined ? [] : itemsOf(windows);
+      const text = (problem: string) => () => `${key} ${problem}: ${listed.map(outcomeText).join(" ")}`;
+      const texts = new Set(listed.map(outcomeText));
+      let dropped = 0;
+      for (const [final, endMs] of finals.filter(([each]) => !texts.has(each))) {
+        check(endMs <= completeAfterMs, "books", text(`had the final window ${final}, and now has`));
+        dropped += 1;
+      }
+      let sum = 0;
+      for (const window of listed) {
+        const { endMs, used, state } = namedResult("listedWindow", itemsOf(window));
+        sum += numberOf(used);
+        if (wordOf(state) === "final") usage.finals.set(outcomeText(window), numberOf(endMs));
+      }
+      check(sum <= usage.sent, "applied-too-often", text(`has used at most ${usage.sent}, and has`));
+      if (completeAfterMs < usage.sinceMs)
+        check(sum >= acknowledged, "acknowledged-lost", text(`has used ${acknowledged}, and has only`));
+      if (finals.length > dropped) this.#options.effects.count("final window read again");
+      if (dropped > 0) this.#options.effects.count("window dropped");
+    };
+  }
+
+  checkState(read: ReadState, machines: readonly CounterMachine[]): void {
+    const nowMs = Math.max(...machines.map(({ logTimeMs }) => logTimeMs));
+    for (const customer of this.#customers) {
+      this.#checkCredit(customer, read({ type: "info", ...named(customer.credit) }));
+      for (const usage of customer.usage) {
+        const result = read({ type: "windows", ...named(usage.key), range: allWindows });
+        this.#expect(usage)(result, nowMs);
+        const isEmpty = outcomeText(result).endsWith("[]]");
+        check(isEmpty || !usage.isErased, "books", () => `${usage.key} was erased, and has ${outcomeText(result)}`);
+      }
+    }
+  }
+}
+
+function grantOf({ credit }: Customer, id: string): ReturnType<typeof named> & { readonly id: Uint8Array } {
+  return { ...named(credit), id: bytesOf(id) };
+}
+
+function amountsOf({ credit, usage }: Customer, total: number): { key: Uint8Array; delta: number }[] {
+  return [{ key: bytesOf(credit), delta: -total }, ...usage.map(({ key }) => ({ key: bytesOf(key), delta: total }))];
+}
+
+function revokedOf(outcome: OutcomeValue): Record<"amount" | "revoked" | "held" | "spent" | "charged", number> {
+  const {
+    amount = 0,
+    revoked = 0,
+    held = 0,
+    spent = 0,
+    charged = 0,
+  } = namedResult("revoke", itemsOf(outcome).map(numberOf));
+  return { amount, revoked, held, spent, charged };
+}
+
+function wordOf(outcome: OutcomeValue | undefined): string {
+  return outcome?.type === "bytes" ? textOf(outcome.value) : "";
+}
