@@ -7,6 +7,7 @@ import { QuipuError } from "@quipu/core";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { printedBy } from "@quipu/testkit/fixtures/written-cluster";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import type { QuipuServer } from "quipudb/node/node";
 import { ServerArchive } from "quipudb/node/outlets";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
@@ -44,6 +45,33 @@ test("a failed export leaves the file as it was, and a complete one replaces it"
   await run();
   expect(readFileSync(file, "utf8")).toMatch(/^key,/);
   expect(readdirSync(directory)).toEqual(["counters.csv"]);
+});
+
+test("export --windows saves the windows of a key, a customer or a prefix, and never a download that broke off", async () => {
+  for (const command of [
+    "Q.RULE SET use: EVERY year KEEP 2",
+    "INCRBY use:{a} 5",
+    "INCRBY use:{a}:x 6",
+    "INCRBY use:{b} 7",
+  ])
+    await RawConnection.askOnce(node.endpoints.resp.port, ...command.split(" "));
+  const file = path.join(root, "windows.csv");
+  const run = async (...words: readonly string[]): Promise<readonly string[]> => {
+    await exportCommand().parseAsync([file, ...endpoint, ...words], { from: "user" });
+    return (readFileSync(file, "utf8").match(/^"[^"]*"/gm) ?? []).toSorted();
+  };
+  expect(await run("--windows", "--key", "use:{a}")).toEqual(['"use:{a}"']);
+  expect(await run("--windows", "--customer", "{a}")).toEqual(['"use:{a}"', '"use:{a}:x"']);
+  expect(await run("--windows", "--until", "2020-01-01")).toEqual([]);
+  expect(await run("--windows", "--prefix", "use:")).toHaveLength(3);
+  await expect(run("--customer", "{a}")).rejects.toThrow("--customer needs --windows");
+  await expect(run("--windows", "--customer", "")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+  await expect(run("--windows", "--after", "soon")).rejects.toThrow("AFTER takes");
+  // A proxy may end its reply in good order although the node has died.
+  const whole = readFileSync(file, "utf8");
+  vi.spyOn(globalThis, "fetch").mockResolvedValue(new Response(whole.replace(/.*\n$/, "")));
+  await expect(run("--windows")).rejects.toThrow("ended before its last row");
+  expect(readFileSync(file, "utf8")).toBe(whole);
 });
 
 test("status names a lag of the archive of more than a minute", async () => {

@@ -79,6 +79,14 @@ test("a file says where rules warn", async () => {
   expect((await put({ rules: [], prune: "w:" })).status).toBe(200);
 });
 
+test("a file keeps the windows of quarters", async () => {
+  const rules = readRules('rules: [{ prefix: "use:", every: quarter, keep: 8 }]', "rules.yaml");
+  expect((await put({ rules })).body).toEqual({
+    changes: [{ prefix: "use:", before: null, after: "KEEP 8 EVERY quarter" }],
+  });
+  expect((await http.send("GET", "/v1/rules?prefix=use:")).body).toEqual({ rules });
+});
+
 test("a dry run tells what would change, and pruning deletes what is not named", async () => {
   await put({ rules: [{ prefix: "a", min: "0" }], prune: "" });
   const request = { rules: [{ prefix: "b", min: "1" }], prune: "" };
@@ -130,10 +138,8 @@ test("the command line sets, shows, lists and deletes the rules of single keys",
     await rulesCommand().parseAsync([...line.split(" "), "--endpoint", endpoint], { from: "user" });
     return write.mock.calls.map(([text]) => String(text)).join("");
   };
-  expect(await run("set plan/1 --min none --max 5 --warn-above 90% --from 2027-01-17")).toBe(
-    "min: none, max: 5, value: 0\n",
-  );
-  expect(await run("get plan/1")).toBe('"plan/1" min: none, max: 5, warnAbove: 90%, from: 2027-01-17\n');
+  expect(await run("set plan/1 --min none --max 5 --warn-above 90%")).toBe("min: none, max: 5, value: 0\n");
+  expect(await run("get plan/1")).toBe('"plan/1" min: none, max: 5, warnAbove: 90%\n');
   expect([await run("delete plan/1"), await run("keys plan/")]).toEqual(["deleted\n", ""]);
   const change = { maximum: 1 };
   const keys = Array.from({ length: 1_500 }, (_, number) => new TextEncoder().encode(`plan/${number}`));

@@ -101,7 +101,7 @@ function idOf({ operationId }: Operation): string {
   return escaped(operationId ?? "");
 }
 
-/** Returns the schema of a body. Each has one media type: JSON, or that of problem documents. */
+/** Returns the schema of a body. Each has one media type: JSON, text, or that of problem documents. */
 function schemaOf({ content = {} }: Content = {}): Schema | undefined {
   return Object.values(content)[0]?.schema;
 }
@@ -126,7 +126,7 @@ ${exampleOf(method, path, operation, body, origin)}</section>`;
 }
 
 /** Example values for the path parameters that are not keys. */
-const samplesOfPaths: Readonly<Record<string, string>> = { id: "basket-17", name: "shop" };
+const samplesOfPaths: Readonly<Record<string, string>> = { id: "basket-17", name: "shop", customer: "use:%7Bacme%7D" };
 
 /** Returns an example for `curl`. Requests that would change the cluster get none, so that nobody tries them out. */
 function exampleOf(

@@ -32,13 +32,19 @@ describe("/docs", () => {
       ),
     ];
     expect(examples.length).toBeGreaterThan(5);
+    // A customer's period needs keys with windows.
+    await application.inject({
+      method: "PUT",
+      url: "/v1/rules",
+      payload: { rules: [{ prefix: "use:", every: "month" }] },
+    });
     // The counter must exist while it is read.
     const turn = (method = "GET"): number => (method === "POST" ? 0 : method === "DELETE" ? 2 : 1);
     for (const [, method = "GET", shownUrl = "", shownPayload = ""] of examples.toSorted(
       ([, left], [, right]) => turn(left) - turn(right),
     )) {
       let [url, payload] = [shownUrl, shownPayload];
-      if (!url.startsWith("/v1/counters") && method === "GET") continue;
+      if (!/^\/v1\/(?:counters|customers|windows)/.test(url) && method === "GET") continue;
       // They need an admin's token: users.slow.test.ts.
       if (url.startsWith("/v1/users")) continue;
       // It needs an archive: history.deep.test.ts.
@@ -58,7 +64,7 @@ describe("/docs", () => {
         payload = payload.replace(/(token&quot;:&quot;|"token":")\d+/, `$1${taken.json<{ token: string }>().token}`);
       }
       // A counter with open holds cannot be deleted, as another example does.
-      if (url === "/v1/holds") payload = payload.replace("visits", "held");
+      if (url === "/v1/holds" || step === ":grow") payload = payload.replace("visits", "held");
       const headers = payload === "" ? {} : { "content-type": "application/json" };
       const reply = await application.inject({
         ...{ method: method as "POST", url, headers },

@@ -70,7 +70,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
 
     const longer = await http.send("POST", "/v1/holds/cart%2F17:extend", { forMs: "900000" });
     expect(Number(longer.body?.["endsAtMs"])).toBeGreaterThan(Date.now() + 800_000);
-    const settle = { id: "cart/17", isLate: false, pastWindows: [], values: ["3"] };
+    const settle = { id: "cart/17", isLate: false, pastWindows: [], unbooked: [], values: ["3"] };
     for (let attempt = 0; attempt < 2; attempt++) {
       const key = { "idempotency-key": "payment-1" };
       expect((await http.send("POST", "/v1/holds/cart%2F17:settle", undefined, key)).body).toEqual(settle);

@@ -39,6 +39,7 @@ interface Example {
 }
 
 const key = { path: { key: "visits/Köln" } };
+const customer = { path: { customer: "use:{acme}" } };
 const once = { "idempotency-key": "k", "if-match": "*" };
 
 /** In the order in which they are called. The last ones of each operation are refused. */
@@ -82,7 +83,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   ],
   setKeyRule: [
     { ...key, body: { min: "0", max: null } },
-    { ...key, body: { from: "soon" }, status: 400 },
+    { ...key, body: { max: "soon" }, status: 400 },
   ],
   getKeyRule: [key, { path: { key: "absent" }, status: 404 }],
   listKeyRules: [{ query: { prefix: "visits" } }],
@@ -121,6 +122,14 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { path: { key: "credit" }, body: { id: "p", amount: "5" } },
     { path: { key: "credit" }, body: { id: "q", amount: "0" }, status: 400 },
   ],
+  revokeGrant: [
+    { path: { key: "credit" }, body: { id: "p", chargeback: true } },
+    { path: { key: "credit" }, body: {}, status: 400 },
+  ],
+  growHold: [
+    { path: { id: "cart/1" }, body: { amounts: [{ key: "visits/Köln", delta: "-2" }] } },
+    { path: { id: "cart/1" }, body: { amounts: [{ key: "visits/Köln", delta: "-100" }] }, status: 409 },
+  ],
   extendHold: [
     { path: { id: "cart/1" }, body: { forMs: "90000" } },
     { path: { id: "absent" }, body: { forMs: "90000" }, status: 404 },
@@ -150,11 +159,21 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { ...key, body: { to: "new" }, status: 404 },
   ],
   putRules: [
+    { body: { rules: [{ prefix: "use:", every: "quarter", keep: "4" }] } },
     { body: { rules: [{ prefix: "api:", max: "9", every: "day", zone: "Europe/Berlin" }], dryRun: true } },
     { body: { rules: [{ prefix: "new", max: "0" }] }, status: 409 },
     { body: { rules: [{ prefix: "api:", min: "x" }] }, status: 400 },
   ],
   listRules: [{ query: { prefix: "api:" } }],
+  setPeriod: [
+    { ...customer, body: { every: "month", zone: "Europe/Berlin", from: "2027-01-17T09:30" } },
+    { ...customer, body: { every: "month", zone: "Nowhere" }, status: 400 },
+  ],
+  startNewPeriod: [{ ...customer, body: { id: "upgrade" } }],
+  getCustomer: [customer, { path: { customer: "acme" }, status: 400 }],
+  listWindows: [{ query: { key: "use:{acme}" } }, { query: { after: "soon" }, status: 400 }],
+  downloadWindows: [{ query: { prefix: "use:" } }, { query: { key: "a", prefix: "b" }, status: 400 }],
+  eraseCustomer: [{ ...customer, headers: { "idempotency-key": "e" } }],
   deleteCounter: [{ path: { key: "new" }, headers: { "idempotency-key": "d" } }],
   cluster: [{}],
   changeCluster: [{ body: { type: "transfer", to: "absent" }, status: 400 }],
@@ -276,6 +295,7 @@ test("each operation accepts what the document allows, and replies what it says"
     expect(described, `${what} is not described`).toBeDefined();
     const type = reply.headers.get("content-type")?.split(";")[0];
     expect(Object.keys(described?.content ?? {}), what).toEqual(type === undefined ? [] : [type]);
-    if (type !== undefined) check(described?.content?.[type]?.schema ?? {}, JSON.parse(text), what);
+    if (type !== undefined)
+      check(described?.content?.[type]?.schema ?? {}, type === "text/csv" ? text : JSON.parse(text), what);
   }
 });

@@ -1,4 +1,4 @@
-/** `quipu export`: writes counters, strings, hashes, sets, sorted sets and rules to standard output or a file. */
+/** `quipu export`: writes counters, strings, hashes, sets, sorted sets and rules, or the windows of counters, to standard output or a file. */
 import { once } from "node:events";
 import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
@@ -10,8 +10,9 @@ import { fileProblem } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
-import { respAddressOf } from "quipudb/admin/endpoint";
+import { openStream, respAddressOf } from "quipudb/admin/endpoint";
 import { databaseCount } from "quipudb/common/limits";
+import { csvEnd } from "quipudb/http/windows-csv";
 import { databaseIn, databaseOption, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { endpointOption } from "./output.ts";
 
@@ -20,16 +21,30 @@ interface ExportCommandOptions {
   readonly prefix: string;
   readonly database?: number;
   readonly format?: ExportFormat;
+  readonly windows?: boolean;
+  readonly key?: string;
+  readonly customer?: string;
+  readonly after?: string;
+  readonly until?: string;
 }
 
 export function exportCommand(): Command {
   return new Command("export")
-    .description("write counters, strings, hashes, sets, sorted sets and rules to a file")
+    .description("write counters, strings, hashes, sets, sorted sets and rules to a file, or the usage of each window")
     .argument("[FILE]", "file to write; - for standard output", "-")
     .option("--prefix <TEXT>", "only keys that begin with this, and rules for such prefixes", "")
     .addOption(
       new Option("--format <FORMAT>", "default: by the name of the file, otherwise jsonl").choices(exportFormats),
     )
+    .addOption(
+      new Option("--windows", "write what was used in each window that KEEP has kept, as CSV").conflicts("format"),
+    )
+    .addOption(new Option("--key <KEY>", "with --windows: only this counter").conflicts(["prefix", "customer"]))
+    .addOption(
+      new Option("--customer <NAME>", "with --windows: only this customer, such as {acme}").conflicts("prefix"),
+    )
+    .option("--after <TIME>", "with --windows: only those that end after this, such as 2027-02-01 (UTC)")
+    .option("--until <TIME>", "with --windows: only those that end no later, such as 2027-03-01T00:00:00+01:00")
     .addOption(databaseOption("the database to export; needed if others than 0 have keys"))
     .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
     .addHelpText(
@@ -41,16 +56,54 @@ has commands for redis-cli --pipe.
 Clients can write during the export. Up to 512 counters with the same {hash tag} are exported as they were at one moment; others can be
 from different moments.
 
+--windows writes a row for each window with use, and needs an HTTP endpoint. Invoice only the rows whose state is final. The last row has
+the state end; without it, the output is incomplete.
+
 Examples:
   quipu export counters.jsonl
   quipu export --prefix stock: stock.csv
   quipu export | gzip > counters.jsonl.gz
-  quipu export --format redis | redis-cli -p 6379 --pipe`,
+  quipu export --format redis | redis-cli -p 6379 --pipe
+  quipu export --windows --prefix use: --after 2027-02-01 --until 2027-03-01 february.csv
+  quipu export --windows --customer 'use:{acme}'`,
     )
-    .action(runExport);
+    .action((file: string, options: ExportCommandOptions) =>
+      options.windows === true ? exportWindows(file, options) : runExport(file, options),
+    );
+}
+
+const windowOptions = ["key", "customer", "after", "until"] as const;
+
+/** Saves the server's download. */
+async function exportWindows(file: string, options: ExportCommandOptions): Promise<void> {
+  const query = new URLSearchParams();
+  for (const name of ["database", "prefix", ...windowOptions] as const) {
+    const value = options[name];
+    // The default prefix is empty. Any other empty value is a mistake, which the server refuses.
+    if (value !== undefined && (value !== "" || name !== "prefix")) query.set(name, String(value));
+  }
+  const pieces = await openStream(options.endpoint, `/v1/windows.csv?${query.toString()}`, process.env);
+  const output = await openOutput(file);
+  try {
+    const end = Buffer.from(`\n${csvEnd}`);
+    let tail = Buffer.alloc(0);
+    for await (const piece of pieces) {
+      await output.write(piece);
+      tail = Buffer.concat([tail, piece.subarray(-end.length)]).subarray(-end.length);
+    }
+    if (!tail.equals(end)) {
+      const text = "the download ended before its last row; run the export again";
+      throw new QuipuError("CONNECTION_LOST", text, { outcome: "definite" });
+    }
+    await output.end();
+  } finally {
+    output.discard();
+  }
 }
 
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
+  const misplaced = windowOptions.find((name) => options[name] !== undefined);
+  if (misplaced !== undefined) throw new QuipuError("INVALID_CONFIGURATION", `--${misplaced} needs --windows`);
   const format = options.format ?? formatOf(file) ?? "jsonl";
   const address = await respAddressOf(options.endpoint, process.env);
   const database = options.database ?? databaseIn(address);

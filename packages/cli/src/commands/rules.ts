@@ -32,8 +32,11 @@ A file of rules:
       min: 0                       # no client takes stock below 0
     - prefix: "api:"
       max: 1000
-      every: day                   # a quota that begins anew at midnight
+      every: day                   # a quota that resets at midnight
       zone: Europe/Berlin
+    - prefix: "use:"
+      every: month                 # or quarter, or year
+      keep: 12                     # for invoices: quipu export --windows
     - prefix: "invoice:"
       onlyUp: true
 

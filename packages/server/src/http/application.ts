@@ -226,7 +226,7 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     transform: (route) => {
       const transformed = jsonSchemaTransform(route);
       // Convert the router's notation for a key that is followed by a colon and a verb.
-      return { ...transformed, url: transformed.url.replace(/:(key|id)\(\.\+\)::/, "{$1}::") };
+      return { ...transformed, url: transformed.url.replace(/:(key|id|customer)\(\.\+\)::/, "{$1}::") };
     },
     transformObject: jsonSchemaTransformObject,
   });

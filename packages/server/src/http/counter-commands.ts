@@ -87,12 +87,18 @@ export const planDelete = ({ database, key }: CounterName): Plan => planCommand(
 
 /** Plans a command of the Redis protocol that names its keys (`resp/commands/operation-words.ts`). */
 export function planCommand(database: number, words: Words, size?: RequestSize): Plan {
+  return withWords(words, (encoded) => planOperation(encoded, database, size));
+}
+
+/** Returns the keyword and the value of each option that has one. */
+export function optionWords(options: Readonly<Record<string, string | undefined>>): readonly string[] {
+  return Object.entries(options).flatMap(([keyword, value]) => (value === undefined ? [] : [keyword, value]));
+}
+
+/** Calls a parser of the Redis protocol. Throws INVALID_ARGUMENT if it refuses the words. */
+export function withWords<Result>(words: Words, parse: (encoded: Uint8Array[]) => Result): Result {
   try {
-    return planOperation(
-      words.map((word) => (typeof word === "string" ? encodeText(word) : word)),
-      database,
-      size,
-    );
+    return parse(words.map((word) => (typeof word === "string" ? encodeText(word) : word)));
   } catch (error) {
     if (!(error instanceof Refusal)) throw error;
     throw new QuipuError("INVALID_ARGUMENT", error.text.replace(/^ERR /, ""));
@@ -175,13 +181,15 @@ interface InDatabase {
 }
 
 interface CommandRoute<Params, Body, Reply> extends Omit<RouteSchema<Params, InDatabase, Body, Reply>, "method"> {
+  /** The default is POST. */
+  readonly method?: "PUT" | "DELETE";
   /** Returns the words of the Redis command that the request stands for. */
   readonly words: (call: Call<Params, InDatabase, Body>) => Words;
   /** Converts the outcome of the command to the body of the reply. */
   readonly answer: (answer: Answer, call: Call<Params, InDatabase, Body>) => Frozen<NoInfer<Reply>>;
 }
 
-/** Returns a POST route that runs one Redis command with {@link runCommand}. */
+/** Returns a route that runs one Redis command with {@link runCommand}. */
 export function commandRoute<Params, Body, Reply>({
   words,
   answer,

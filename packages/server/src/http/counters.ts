@@ -29,6 +29,7 @@ import {
   planDelete,
   planSet,
 } from "./counter-commands.ts";
+import { grantRoutes, grantSchema, listedGrant } from "./grants.ts";
 import { requireReading, userOf } from "./request-user.ts";
 import {
   type Call,
@@ -40,7 +41,6 @@ import {
   type Route,
   route,
   type RouteSchema,
-  timeText,
 } from "./route.ts";
 
 export const positionText: z.ZodString = z.string().describe("The record in the log that this reply reflects");
@@ -131,13 +131,13 @@ export const listQuery = z.strictObject({
 
 const keyAndValue = { key: z.string(), value: int64Text };
 
-const circumstances = {
+export const limitFields = {
   min: int64Text.nullable().describe("Lower bound"),
   max: int64Text.nullable().describe("Upper bound"),
   expiresAtMs: z.string().nullable().describe("Milliseconds since the Unix epoch, or null"),
-  shard,
-  position: positionText,
 };
+
+const circumstances = { ...limitFields, shard, position: positionText };
 
 const counterReply = z.object({ ...keyAndValue, version: versionText, ...circumstances }).meta({ id: "Counter" });
 
@@ -195,21 +195,25 @@ const deleteReply = z
 
 const amount = z.string().describe("An integer in decimal");
 
+export const amountFields = {
+  held: amount.describe("What open holds have taken; the value still has it"),
+  available: amount
+    .nullable()
+    .describe(
+      "What is left of a stock above its minimum (or 0), or of a quota below its maximum; null if the quota has no limit",
+    ),
+  adding: amount.describe("What open holds will add"),
+  room: amount.nullable().describe("How much can be added; null: there is no maximum"),
+  holds: z.number().int().describe("Open holds"),
+  grants: z
+    .array(grantSchema)
+    .describe("Those of which something is left or held, in the order in which they are spent"),
+};
+
 const amountsReply = z
   .object({
     counter: counterReply.describe("A quota that is not used yet has the value 0 and an empty version"),
-    held: amount.describe("What open holds have taken; the value still has it"),
-    available: amount
-      .nullable()
-      .describe(
-        "What is left of a stock above its minimum (or 0), or of a quota below its maximum; null if the quota has no limit",
-      ),
-    adding: amount.describe("What open holds will add"),
-    room: amount.nullable().describe("How much can be added; null: there is no maximum"),
-    holds: z.number().int().describe("Open holds"),
-    grants: z
-      .array(z.object({ id: z.string(), amount, left: amount, endsAtMs: timeText }))
-      .describe("Credit that expires, in the order in which it is spent"),
+    ...amountFields,
     rules: z.array(
       z.object({
         property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
@@ -219,23 +223,6 @@ const amountsReply = z
     ),
   })
   .meta({ id: "CounterAmounts" });
-
-const grantBody = z.strictObject({
-  id: z
-    .string()
-    .min(1)
-    .meta({ description: "Such as that of the payment. Each id grants once", examples: ["topup-7"] }),
-  amount: int64Text.meta({ description: "Above 0", examples: ["500"] }),
-  expiresAtMs: timeText.optional().describe("When the rest of it goes, in ms since 1970. Default: never"),
-});
-
-const grantedReply = z
-  .object({
-    key: z.string(),
-    isNew: z.boolean().describe("False: the id was used before, and nothing was added"),
-    value: int64Text,
-  })
-  .meta({ id: "Granted" });
 
 const throttleBody = z.strictObject({
   count: int64Text.meta({ description: "How many tokens come back in each period", examples: ["100"] }),
@@ -320,22 +307,7 @@ export const counterRoutes: readonly Route[] = [
     plan: (name, { delta }) => planAdd(name, delta),
     answer: (change) => counterAfter(change, integerText(change.outcome)),
   }),
-  commandRoute({
-    url: "/v1/counters/:key(.+)::grant",
-    operationId: "grantCredit",
-    summary: "Add credit that expires, once for each id",
-    params: keyParameters,
-    body: grantBody,
-    reply: grantedReply,
-    words: ({ params, query, body }) => [
-      ...["Q.GRANT", counterName(query.database, params.key).key, body.id, body.amount],
-      ...(body.expiresAtMs === undefined ? [] : ["EXPIRES", body.expiresAtMs]),
-    ],
-    answer({ outcome }, { params: { key } }) {
-      const { isNew, value } = fieldsOf("grant", outcome);
-      return { key, isNew: integerText(isNew) === "1", value: integerText(value) ?? "0" };
-    },
-  }),
+  ...grantRoutes,
   changeRoute({
     method: "PUT",
     url: "/v1/counters/:key",
@@ -587,15 +559,18 @@ export async function readCounter(
 /** Converts an outcome of `describe`, or of `info`, which begins with the same fields. */
 function counterOf(subject: Subject, description: OutcomeValue): CounterReply {
   if (description.type === "nil") throw new QuipuError("NOT_FOUND", `there is no counter ${subject.key}`);
-  const { value, version, min, max, expiresAtMs } = fieldsOf("describe", description);
+  const { value, version } = fieldsOf("describe", description);
   return {
     ...subject,
     value: valueText(subject.key, value) ?? "",
     version: textOf(version) ?? "",
-    min: integerText(min),
-    max: integerText(max),
-    expiresAtMs: unlessMinusOne(expiresAtMs),
+    ...limitsOf(description),
   };
+}
+
+export function limitsOf(description: OutcomeValue): z.infer<z.ZodObject<typeof limitFields>> {
+  const { min, max, expiresAtMs } = fieldsOf("describe", description);
+  return { min: integerText(min), max: integerText(max), expiresAtMs: unlessMinusOne(expiresAtMs) };
 }
 
 function valueText(key: string, outcome: OutcomeValue | undefined): string | null {
@@ -617,21 +592,21 @@ async function readAmounts(
 ): Promise<z.infer<typeof amountsReply>> {
   const answer = await readNow(handler, { type: "info", database, key });
   const counter = counterOf(subjectOf(text, answer), answer.outcome);
-  const { held, available, adding, room, holds, grants } = fieldsOf("info", answer.outcome);
   const { outcome } = await readNow(handler, { type: "ruleOf", database, key });
+  const rules = ruleLines(outcome).map(({ property, value, prefix }) => ({ property, value, prefix: textOf(prefix) }));
+  return { counter, ...amountsOf(answer.outcome), rules };
+}
+
+/** Converts the fields that an outcome of `info` has beyond those of `describe`. */
+export function amountsOf(info: OutcomeValue): z.infer<z.ZodObject<typeof amountFields>> {
+  const { held, available, adding, room, holds, grants } = fieldsOf("info", info);
   return {
-    counter,
     held: integerText(held) ?? "0",
     available: integerText(available),
     adding: integerText(adding) ?? "0",
     room: integerText(room),
     holds: Number(integerText(holds)),
-    grants: (grants === undefined ? [] : itemsOf(grants)).map((item) => {
-      const grant = fieldsOf("listedGrant", item);
-      const amounts = { amount: integerText(grant.amount) ?? "0", left: integerText(grant.left) ?? "0" };
-      return { id: textOf(grant.id) ?? "", ...amounts, endsAtMs: integerText(grant.endsAtMs) ?? "0" };
-    }),
-    rules: ruleLines(outcome).map(({ property, value, prefix }) => ({ property, value, prefix: textOf(prefix) })),
+    grants: grants === undefined ? [] : itemsOf(grants).map(listedGrant),
   };
 }
 

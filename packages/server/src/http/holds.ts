@@ -1,7 +1,7 @@
 /** /v1/holds: reserves amounts of counters for a limited time. Each request maps to one Redis command. */
 import { QuipuError } from "@quipu/core";
 import { readNow } from "@quipu/shard";
-import { defaultLimits } from "@quipu/state";
+import { defaultLimits, type OutcomeValue } from "@quipu/state";
 import { z } from "zod";
 import { findHold } from "../common/find-hold.ts";
 import { fieldsOf, integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
@@ -43,7 +43,12 @@ const settleBody = z.strictObject({
   amounts: amounts
     .min(1)
     .optional()
-    .describe("What to book instead of what is held; the rest comes back. More is taken if it is available"),
+    .describe("The totals to book since the hold opened; the rest comes back. More is taken if it is available"),
+  isPart: z.boolean().default(false).describe("Book the totals so far, and leave the hold open. Needs amounts"),
+});
+
+const growBody = z.strictObject({
+  amounts: amounts.min(1).describe("The new totals since the hold opened. All of them are raised, or none"),
 });
 
 const extendBody = z.strictObject({ forMs });
@@ -60,8 +65,11 @@ const settledReply = z
     pastWindows: z
       .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
       .describe("The amounts that count for the window that admitted the hold, which has ended; they changed no value"),
+    unbooked: heldAmounts.describe("What a part has used beyond the hold, and found no room for; stop the job"),
   })
   .meta({ id: "SettledHold" });
+
+type Settled = z.infer<typeof settledReply>;
 
 const releasedReply = z
   .object({ id: z.string(), counters: z.number().int().describe("How many counters got something back") })
@@ -117,32 +125,42 @@ export const holdRoutes: readonly Route[] = [
       ...(body.upTo ? ["UPTO"] : []),
       ...amountWords(query.database, body.amounts),
     ],
-    answer({ outcome }, { body }) {
-      const held = itemsOf(outcome).map(integerText);
-      return { id: body.id, amounts: body.amounts.map(({ key }, index) => ({ key, delta: held[index] ?? "0" })) };
-    },
+    answer: ({ outcome }, { body }) => heldOf(body.id, body.amounts, itemsOf(outcome)),
   }),
   commandRoute({
     url: "/v1/holds/:id(.+)::settle",
     operationId: "settleHold",
-    summary: "Book what is held, or other amounts instead",
+    summary: "Book what is held, or other totals instead; a part leaves the hold open",
     params: holdParameters,
     body: settleBody.nullish(),
     reply: settledReply,
-    words: ({ params, query, body }) => ["Q.SETTLE", params.id, ...amountWords(query.database, body?.amounts ?? [])],
+    words: ({ params, query, body }) => [
+      ...["Q.SETTLE", params.id, ...(body?.isPart === true ? ["PART"] : [])],
+      ...amountWords(query.database, body?.amounts ?? []),
+    ],
     answer({ outcome }, { params: { id } }) {
       const { state, rest } = fieldsOf("settle", outcome);
       const values = rest.flatMap((item) => integerText(item) ?? []);
-      const pastWindows = rest.slice(values.length).map((item) => {
-        const { key, amount, windowEndMs } = fieldsOf("pastBooking", item);
-        return {
-          key: textOf(key) ?? "",
-          amount: integerText(amount) ?? "0",
-          windowEndMs: integerText(windowEndMs) ?? "0",
-        };
-      });
-      return { id, isLate: textOf(state) === "LATE", values, pastWindows };
+      const [pastWindows, unbooked] = [[], []] as [Settled["pastWindows"], Settled["unbooked"]];
+      for (const item of rest.slice(values.length)) {
+        const booking = fieldsOf("pastBooking", item);
+        const [key, amount] = [textOf(booking.key) ?? "", integerText(booking.amount) ?? "0"];
+        const windowEndMs = integerText(booking.windowEndMs);
+        if (windowEndMs === null) unbooked.push({ key, delta: amount });
+        else pastWindows.push({ key, amount, windowEndMs });
+      }
+      return { id, isLate: textOf(state) === "LATE", values, pastWindows, unbooked };
     },
+  }),
+  commandRoute({
+    url: "/v1/holds/:id(.+)::grow",
+    operationId: "growHold",
+    summary: "Raise the totals of an open hold; a lower total changes nothing",
+    params: holdParameters,
+    body: growBody,
+    reply: holdReply,
+    words: ({ params, query, body }) => ["Q.GROW", params.id, ...amountWords(query.database, body.amounts)],
+    answer: ({ outcome }, { params, body }) => heldOf(params.id, body.amounts, fieldsOf("settle", outcome).rest),
   }),
   commandRoute({
     url: "/v1/holds/:id(.+)::release",
@@ -205,6 +223,10 @@ export const holdRoutes: readonly Route[] = [
     },
   }),
 ];
+
+function heldOf(id: string, given: z.infer<typeof amounts>, held: readonly OutcomeValue[]): z.infer<typeof holdReply> {
+  return { id, amounts: given.map(({ key }, index) => ({ key, delta: integerText(held[index]) ?? "0" })) };
+}
 
 function amountWords(database: number, given: z.infer<typeof amounts>): readonly (string | Uint8Array)[] {
   return given.flatMap(({ key, delta }) => ["ADD", counterName(database, key).key, delta]);

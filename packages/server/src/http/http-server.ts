@@ -14,6 +14,7 @@ import { createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
 import { clusterRoutes, openTransactionRoutes } from "./cluster.ts";
 import { counterRoutes } from "./counters.ts";
+import { customerRoutes } from "./customers.ts";
 import { registerEvents } from "./events.ts";
 import { holdRoutes } from "./holds.ts";
 import { lockRoutes } from "./locks.ts";
@@ -28,6 +29,7 @@ import { beginTrace, endTrace } from "./traces.ts";
 import { transactionRoutes } from "./transactions.ts";
 import { registerUpstash } from "./upstash.ts";
 import { userRoutes } from "./users.ts";
+import { windowRoutes } from "./windows.ts";
 
 export interface HttpServerOptions extends RouteServices {
   readonly probes?: Probes;
@@ -70,6 +72,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
     done();
   });
   addRoutes(application, options, "counters", [...counterRoutes, summaryRoute()]);
+  addRoutes(application, options, "customers", [...customerRoutes, ...windowRoutes]);
   addRoutes(application, options, "holds", holdRoutes);
   addRoutes(application, options, "locks", lockRoutes);
   addRoutes(application, options, "transactions", transactionRoutes);

@@ -24,7 +24,7 @@ export const openPaths: ReadonlySet<string> = new Set(["/healthz", "/readyz", "/
 export const pagePaths: ReadonlySet<string> = new Set(["/", "/page.js", "/page.css"]);
 
 /** Matches the routes whose commands the user's request handler checks key by key. */
-const onKeys = / \/v1\/(?:counters|key-rules|holds|locks)\b/;
+const onKeys = / \/v1\/(?:counters|key-rules|customers|windows|holds|locks)\b/;
 
 /**
  * The routes for Redis commands written as a path, such as `/incr/visits`. No command has a digit in its name, so `/v1`
@@ -132,7 +132,7 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
   const user = presentUser(request, users);
   if (user.mayRead(prefix)) return;
   const prefixes = user.readable.length === 0 ? "none" : user.readable.join(" ");
-  throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only watch keys with a prefix of its own (${prefixes})`);
+  throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only read keys with a prefix of its own (${prefixes})`);
 }
 
 function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError {

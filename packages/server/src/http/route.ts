@@ -2,6 +2,7 @@
  * The form of a route with JSON documents, and the schemas that several routes share. Each subject has a table of such
  * routes, which `http-server.ts` lists. OpenAPI is generated from their schemas. Integers are decimal strings.
  */
+import { Readable } from "node:stream";
 import type { NodeBackupSource } from "@quipu/backup";
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import type { Clock, Frozen } from "@quipu/core";
@@ -70,6 +71,8 @@ export interface RouteSchema<Params, Query, Body, Reply> {
   readonly bodyLimit?: number;
   /** The body of the reply with status 200. */
   readonly reply?: z.ZodType<Reply>;
+  /** Instead of `reply`: the media type of a text that the handler returns as a stream. */
+  readonly textReply?: string;
   /** Other replies, by status. Every route may also answer with a problem document. */
   readonly otherReplies?: Readonly<Record<number, z.ZodType>>;
 }
@@ -101,7 +104,8 @@ export function addRoutes(
 ): void {
   const clock = new NodeClock();
   const inTurn = requestTurns(node.clients?.turns, clock);
-  for (const { method, url, bodyLimit, reply: success, otherReplies, handle, ...schema } of routes) {
+  for (const { method, url, bodyLimit, reply: document, textReply, otherReplies, handle, ...schema } of routes) {
+    const success = textReply === undefined ? document : { content: { [textReply]: { schema: z.string() } } };
     const response = { ...(success === undefined ? {} : { 200: success }), ...otherReplies, ...problems };
     application.route({
       ...{ method, url, schema: { ...schema, tags: [tag], response } },
@@ -111,7 +115,7 @@ export function addRoutes(
         const [headers, handler] = [request.headers as ChangeHeaders, handlerOf(request, node.replica)];
         const nextTurn = (): Promise<void> => new Promise((resolve) => inTurn(request, resolve));
         const result = await handle({ params, query, body, headers, handler, node, clock, nextTurn, request, reply });
-        measureReply(result);
+        if (!(result instanceof Readable)) measureReply(result);
         return reply.send(result);
       },
     });

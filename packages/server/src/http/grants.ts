@@ -1,0 +1,113 @@
+/** The routes that grant credit to a counter and take it back, and the form in which grants are listed. */
+import type { OutcomeValue } from "@quipu/state";
+import { z } from "zod";
+import { fieldsOf, integerText, textOf } from "../common/outcome-values.ts";
+import { commandRoute, counterName, optionWords } from "./counter-commands.ts";
+import { int64Text, keyParameters, type Route, timeText } from "./route.ts";
+
+const id = z.string().min(1);
+
+const grantBody = z.strictObject({
+  id: id.meta({ description: "Such as that of the payment. Each id grants once", examples: ["topup-7"] }),
+  amount: int64Text.meta({ description: "Above 0", examples: ["500"] }),
+  startsAtMs: timeText.optional().describe("When it can first be spent, in ms since 1970. Default: now"),
+  expiresAtMs: timeText.optional().describe("When the rest of it expires, in ms since 1970. Default: never"),
+});
+
+const grantedReply = z
+  .object({
+    key: z.string(),
+    isNew: z.boolean().describe("False: the id was granted or revoked before, and nothing was added"),
+    value: int64Text,
+  })
+  .meta({ id: "Granted" });
+
+const revokeBody = z.strictObject({
+  id: id.meta({ description: "The id of the grant. If it has not come yet, it never will", examples: ["topup-7"] }),
+  chargeback: z.boolean().default(false).describe("Also take what was spent of it, even below the minimum"),
+});
+
+const revokedReply = z
+  .object({
+    key: z.string(),
+    isNew: z.boolean().describe("False: this was done before. The amounts are totals in either case"),
+    value: int64Text,
+    amount: int64Text.describe("The sum of revoked, held, spent and expired; 0 if the grant has not come yet"),
+    revoked: int64Text.describe("What was left, and was taken back"),
+    held: int64Text.describe("What open holds can still spend of it"),
+    spent: int64Text,
+    expired: int64Text,
+    charged: int64Text.describe("What a chargeback has taken for the spent part"),
+  })
+  .meta({ id: "Revoked" });
+
+export const grantSchema = z
+  .object({
+    id: z.string(),
+    state: z.enum(["pending", "active", "expired", "revoked"]).describe("The last two are listed only while held"),
+    startsAtMs: timeText.nullable().describe("null: it has started"),
+    endsAtMs: timeText.nullable().describe("null: it never expires"),
+    amount: int64Text.describe("The sum of left, held, spent, expired and revoked"),
+    left: int64Text,
+    held: int64Text,
+    spent: int64Text,
+    expired: int64Text,
+    revoked: int64Text,
+  })
+  .meta({ id: "Grant" });
+
+type Grant = z.infer<typeof grantSchema>;
+
+function amountsOf<Name extends string>(
+  fields: Readonly<Partial<Record<NoInfer<Name>, OutcomeValue | undefined>>>,
+  names: readonly Name[],
+): Record<Name, string> {
+  return Object.fromEntries(names.map((name) => [name, integerText(fields[name]) ?? "0"])) as Record<Name, string>;
+}
+
+export function listedGrant(item: OutcomeValue): Grant {
+  const grant = fieldsOf("listedGrant", item);
+  return {
+    id: textOf(grant.id) ?? "",
+    state: textOf(grant.state) as Grant["state"],
+    startsAtMs: integerText(grant.startsAtMs),
+    endsAtMs: integerText(grant.endsAtMs),
+    ...amountsOf(grant, ["amount", "left", "held", "spent", "expired", "revoked"]),
+  };
+}
+
+export const grantRoutes: readonly Route[] = [
+  commandRoute({
+    url: "/v1/counters/:key(.+)::grant",
+    operationId: "grantCredit",
+    summary: "Add credit, once for each id; it may start later, and may expire",
+    params: keyParameters,
+    body: grantBody,
+    reply: grantedReply,
+    words: ({ params, query, body }) => [
+      ...["Q.GRANT", counterName(query.database, params.key).key, body.id, body.amount],
+      ...optionWords({ STARTS: body.startsAtMs, EXPIRES: body.expiresAtMs }),
+    ],
+    answer({ outcome }, { params: { key } }) {
+      const { isNew, value } = fieldsOf("grant", outcome);
+      return { key, isNew: integerText(isNew) === "1", value: integerText(value) ?? "0" };
+    },
+  }),
+  commandRoute({
+    url: "/v1/counters/:key(.+)::revoke",
+    operationId: "revokeGrant",
+    summary: "Take back what is left of one grant, once; a chargeback also takes what was spent",
+    params: keyParameters,
+    body: revokeBody,
+    reply: revokedReply,
+    words: ({ params, query, body }) => [
+      ...["Q.REVOKE", counterName(query.database, params.key).key, body.id],
+      ...(body.chargeback ? ["CHARGEBACK"] : []),
+    ],
+    answer({ outcome }, { params: { key } }) {
+      const result = fieldsOf("revoke", outcome);
+      const amounts = amountsOf(result, ["value", "amount", "revoked", "held", "spent", "expired", "charged"]);
+      return { key, isNew: integerText(result.isNew) === "1", ...amounts };
+    },
+  }),
+];

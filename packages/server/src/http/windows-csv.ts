@@ -1,0 +1,27 @@
+/** Formats windows as CSV (RFC 4180), for the download and so also for `quipu export --windows`. */
+import type { KeyWindows } from "./windows.ts";
+
+export const csvHeader = "key,start,end,used,limit,state,holds,since\n";
+
+/** The last row. Only the file itself can tell that it is complete once it is saved, or has passed a proxy over HTTP/1.0. */
+export const csvEnd = ",,,,,end,,\n";
+
+/** Returns a row for each window. */
+export function csvRows({ key, sinceMs, windows }: KeyWindows): string {
+  const [name, since] = [keyField(key), sinceMs === null ? "" : isoTime(sinceMs)];
+  let rows = "";
+  for (const { startMs, endMs, used, limit, state, holds } of windows)
+    rows += `${name},${isoTime(startMs)},${isoTime(endMs)},${used},${limit ?? ""},${state},${holds},${since}\n`;
+  return rows;
+}
+
+const isoTime = (ms: string): string => new Date(Number(ms)).toISOString();
+
+/**
+ * Customers choose parts of their keys, and a spreadsheet would run one that begins like a formula. Such a key gets an
+ * apostrophe, and so does one that begins with an apostrophe, so that a program can undo it. Every key is quoted, because
+ * some spreadsheets also split at semicolons and tabs.
+ */
+function keyField(key: string): string {
+  return `"${/^[\s\p{Cc}'=+\-@＝＋－＠]/u.test(key) ? "'" : ""}${key.replaceAll('"', '""')}"`;
+}

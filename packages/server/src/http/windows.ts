@@ -1,0 +1,194 @@
+/** /v1/windows: what a key, a customer or a prefix has used in each window that KEEP has kept, as JSON or as CSV. */
+import { Readable } from "node:stream";
+import { QuipuError } from "@quipu/core";
+import { prefixPattern } from "@quipu/protocol";
+import { readNow, type RequestHandler } from "@quipu/shard";
+import type { OutcomeValue, ReadOperation } from "@quipu/state";
+import { rangeFrom } from "@quipu/state/redis";
+import { z } from "zod";
+import { fieldsOf, integerText, itemsOf, numberOf, textOf, unexpected } from "../common/outcome-values.ts";
+import { holdForRequest } from "./client-connections.ts";
+import { counterName, encodeText, optionWords, planCommand, withWords } from "./counter-commands.ts";
+import { requireReading } from "./request-user.ts";
+import { type Call, database, int64Text, type Route, route, timeText } from "./route.ts";
+import { csvEnd, csvHeader, csvRows } from "./windows-csv.ts";
+
+const times = "in ms since 1970, or such as 2027-03-01 (UTC) or 2027-03-01T00:00:00+01:00";
+
+export const rangeQuery = z.strictObject({
+  database,
+  after: z.string().optional().describe(`Only windows that end after this time: ${times}`),
+  until: z.string().optional().describe("Only windows that end at this time or before"),
+});
+
+const csvQuery = rangeQuery.extend({
+  key: z.string().min(1).optional().describe("One counter"),
+  customer: z.string().min(1).optional().describe("All keys of a customer, such as use:{acme}"),
+  prefix: z.string().optional().describe("All keys that begin with this, on all shards. The default is all keys"),
+});
+
+/** A scan also ends after a few milliseconds. */
+const scanKeysMax = 1_000;
+
+const pageQuery = csvQuery.extend({
+  cursor: z
+    .string()
+    .regex(/^\d{1,16}$/)
+    .optional()
+    .describe("From the reply with the previous page of a prefix"),
+  count: z.coerce.number().int().min(1).max(scanKeysMax).optional().describe("About how many keys to look at"),
+});
+
+const windowSchema = z
+  .object({
+    startMs: timeText,
+    endMs: timeText,
+    used: int64Text.describe("With what holds have booked to it after its end"),
+    limit: int64Text.nullable(),
+    state: z
+      .enum(["open", "closed", "final"])
+      .describe("closed: it has ended, but open holds can still add to it. final: it never changes again"),
+    holds: z.int().describe("The number of open holds in it"),
+    holdIds: z.array(z.string()).describe("Up to ten of those in a closed window; none in the list of a prefix"),
+  })
+  .meta({ id: "Window" });
+
+export const keyWindowsSchema = z.object({
+  key: z.string(),
+  sinceMs: timeText.nullable().describe("Every window with use that has ended after this is kept; null without KEEP"),
+  windows: z.array(windowSchema).describe("The oldest first. Windows without use are left out"),
+});
+
+export type KeyWindows = z.infer<typeof keyWindowsSchema>;
+
+const pageReply = z
+  .object({
+    keys: z.array(keyWindowsSchema).describe("Those of a prefix are in no order"),
+    cursor: z.string().nullable().describe("Send it to get the next page, even after an empty one. null: the end"),
+  })
+  .meta({ id: "WindowList" });
+
+/** An invoice must not lack a key that is not UTF-8, so that gets replacement characters. */
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** Converts the result `keyWindows`, or `customerKey`, which begins with the same fields. */
+export function keyWindowsOf(item: OutcomeValue): KeyWindows {
+  const { key, sinceMs, windows } = fieldsOf("keyWindows", item);
+  if (key?.type !== "bytes" || windows === undefined) throw unexpected(item);
+  return { key: decoder.decode(key.value), sinceMs: integerText(sinceMs), windows: itemsOf(windows).map(windowOf) };
+}
+
+function windowOf(item: OutcomeValue): z.infer<typeof windowSchema> {
+  const { startMs, endMs, used, limit, state, holds, rest } = fieldsOf("listedWindow", item);
+  return {
+    startMs: integerText(startMs) ?? "0",
+    endMs: integerText(endMs) ?? "0",
+    used: integerText(used) ?? "0",
+    limit: integerText(limit),
+    state: textOf(state) as z.infer<typeof windowSchema>["state"],
+    holds: Number(integerText(holds)),
+    holdIds: rest.map((id) => textOf(id) ?? ""),
+  };
+}
+
+/** Runs Q.WINDOWS or Q.CUSTOMER. */
+export async function readInRange(
+  handler: RequestHandler,
+  command: "Q.WINDOWS" | "Q.CUSTOMER",
+  name: string,
+  { database, after, until }: z.infer<typeof rangeQuery>,
+): Promise<OutcomeValue> {
+  const words = [command, counterName(database, name).key, ...optionWords({ AFTER: after, UNTIL: until })];
+  return (await readNow(handler, planCommand(database, words).operation as ReadOperation)).outcome;
+}
+
+interface Page {
+  /** Arguments for {@link keyWindowsOf}. */
+  readonly items: readonly OutcomeValue[];
+  readonly cursor: string | null;
+}
+
+async function readPage(handler: RequestHandler, query: z.infer<typeof pageQuery>): Promise<Page> {
+  const { database, key, customer, prefix, after, until, count = scanKeysMax } = query;
+  if ([key, customer, prefix].filter((each) => each !== undefined).length > 1)
+    throw new QuipuError("INVALID_ARGUMENT", "send only one of key, customer and prefix");
+  if (key !== undefined) return { items: [await readInRange(handler, "Q.WINDOWS", key, query)], cursor: null };
+  if (customer !== undefined) {
+    const { keys } = fieldsOf("customer", await readInRange(handler, "Q.CUSTOMER", customer, query));
+    return { items: keys === undefined ? [] : itemsOf(keys), cursor: null };
+  }
+  const range = withWords(optionWords({ AFTER: after, UNTIL: until }), (words) => rangeFrom(words, 0));
+  const scan = { type: "scan", database, count, range, pattern: encodeText(prefixPattern(prefix ?? "")) } as const;
+  const { outcome } = await readNow(handler, { ...scan, cursor: Number(query.cursor ?? 0) });
+  const { cursor, keys } = fieldsOf("scan", outcome);
+  if (cursor === undefined || keys === undefined) throw unexpected(outcome);
+  return { items: itemsOf(keys), cursor: numberOf(cursor) === 0 ? null : integerText(cursor) };
+}
+
+/** The characters of CSV that one turn formats: about 500 windows. */
+const chunkLength = 64 * 1024;
+/** About the memory of a window in an outcome. */
+const windowBytes = 400;
+
+/** Yields the file. It reads the next page only when the client has taken the last one. */
+async function* csvChunks(call: Call<unknown, z.infer<typeof csvQuery>>, first: Page): AsyncGenerator<string, void> {
+  const { handler, query, request, node, nextTurn } = call;
+  let text = csvHeader;
+  for (let page = first; ;) {
+    const counts = page.items.map((item) => itemsOf(fieldsOf("keyWindows", item).windows ?? item).length);
+    holdForRequest(request.raw, windowBytes * counts.reduce((sum, count) => sum + count, 0));
+    for (const item of page.items) {
+      text += csvRows(keyWindowsOf(item));
+      if (text.length < chunkLength) continue;
+      yield text;
+      text = "";
+      await nextTurn();
+    }
+    if (page.cursor === null) return yield text + csvEnd;
+    // Even an empty text ends the generator if the client has left.
+    yield text;
+    text = "";
+    await nextTurn();
+    // A download may take long, and rights can change.
+    requireReading(request, node.users, encodeText(query.prefix ?? ""));
+    page = await readPage(handler, { ...query, cursor: page.cursor });
+  }
+}
+
+export const windowRoutes: readonly Route[] = [
+  route({
+    method: "GET",
+    url: "/v1/windows",
+    operationId: "listWindows",
+    summary: "List what a key, a customer or a prefix has used in each kept window, and which windows are final",
+    querystring: pageQuery,
+    reply: pageReply,
+    async handle({ handler, query, nextTurn }) {
+      const { items, cursor } = await readPage(handler, query);
+      await nextTurn();
+      // For a key that was named, sinceMs says whether it has used nothing or keeps nothing.
+      const keys = items.map(keyWindowsOf).filter(({ windows }) => windows.length > 0 || query.key !== undefined);
+      return { keys, cursor };
+    },
+  }),
+  route({
+    method: "GET",
+    url: "/v1/windows.csv",
+    operationId: "downloadWindows",
+    summary: "Download the same as one CSV file of any size. It is complete only if its last row has the state end",
+    querystring: csvQuery,
+    textReply: "text/csv",
+    async handle(call) {
+      // Read the first page before replying, so that an error can still set the status. A later one aborts the connection.
+      const first = await readPage(call.handler, call.query);
+      const body = Readable.from(csvChunks(call, first), { highWaterMark: 1 });
+      // Otherwise a HEAD request would read all pages.
+      call.reply.raw.once("close", () => body.destroy());
+      void call.reply.type("text/csv; charset=utf-8").headers({
+        "content-disposition": 'attachment; filename="windows.csv"',
+        "cache-control": "no-store",
+      });
+      return body;
+    },
+  }),
+];
