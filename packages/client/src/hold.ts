@@ -134,7 +134,7 @@ export class Hold implements AsyncDisposable {
    * INVALID_ARGUMENT (the opposite sign, or a counter that the hold does not have)
    */
   async settlePart(totals: Amounts, options: ChangeOptions = {}): Promise<PartResult> {
-    return await this.#step(settleCommand, ["PART"], totals, options);
+    return await this.#change(settleCommand, ["PART", ...amountWords(totals)], options, totals);
   }
 
   /**
@@ -143,7 +143,7 @@ export class Hold implements AsyncDisposable {
    * @throws QuipuError OUT_OF_BOUNDS (not enough is available; the hold stays as it was), and as {@link Hold.settlePart}
    */
   async grow(totals: Amounts, options: ChangeOptions = {}): Promise<readonly bigint[]> {
-    const grown = await this.#step<readonly bigint[]>(growCommand, [], totals, options);
+    const grown = await this.#change<readonly bigint[]>(growCommand, amountWords(totals), options, totals);
     for (const [at, key] of Object.keys(totals).entries())
       if (this.#amounts.has(key)) this.#amounts.set(key, grown[at] as bigint);
     return grown;
@@ -185,22 +185,7 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  /** Sends a command that leaves the hold open. Sending it twice is harmless, so it needs no idempotency key. */
-  #step<Result>(
-    command: Operation,
-    flags: readonly string[],
-    totals: Amounts,
-    options: ChangeOptions,
-  ): Promise<Result> {
-    checkOptions(options, changeOptions);
-    const words = [command.name, this.id, ...flags, ...amountWords(totals)] as const;
-    const keys = [...this.amounts.keys(), ...Object.keys(totals)];
-    return needsOwnRequest(options) || (this.amounts.size > 0 && areTogether([this.id, ...keys]))
-      ? sendChange(this.#lanes, command, words, options, keys)
-      : sendAlone(this.#lanes, command, [this.id, ...keys], words);
-  }
-
-  /** Sends a command that ends the hold. `more` has any other counters that the command changes. */
+  /** Sends a change of the hold, exactly once. `more` has any other counters that the command changes. */
   #change<Result>(
     command: Operation,
     words: readonly string[],

@@ -122,7 +122,11 @@ describe("on five shards", () => {
   }
 
   /** Returns a client that loses a third of its replies. */
-  async function withLostReplies(): Promise<{ readonly client: Client; readonly proxy: FaultyProxy }> {
+  async function withLostReplies(): Promise<{
+    readonly client: Client;
+    readonly proxy: FaultyProxy;
+    readonly port: number;
+  }> {
     const { port } = await openShardedServer(new JanuaryClock());
     const proxy = new FaultyProxy(port, new SeededRandom(1), "replies");
     await proxy.start();
@@ -131,7 +135,7 @@ describe("on five shards", () => {
     await client.setRule("use:", { max: 1_000, every: "month", keep: 3 });
     await client.setRule("credit:", { min: 0 });
     proxy.faults = { chance: 1, of: 3 };
-    return { client, proxy };
+    return { client, proxy, port };
   }
 
   test.each(["{acme}", "acme"])("a stream on the keys of %s grows and is booked once", async (name) => {
@@ -156,6 +160,18 @@ describe("on five shards", () => {
     expect(await hold.settlePart({ [credit]: -251 })).toMatchObject({ values: [150n], unbooked: { [credit]: -151n } });
     expect(await hold.settle({ [credit]: -120 })).toMatchObject({ values: [130n] });
     expect(proxy.repliesLost).toBeGreaterThan(0);
+  });
+
+  test("a part over shards whose reply is lost does not fail because the hold has ended since", async () => {
+    const { client, proxy, port } = await withLostReplies();
+    const other = await connected(`quipu://127.0.0.1:${port}`);
+    const hold = await client.hold({ "use:a": 100, "use:b": 100 }, { forMs: hourMs });
+    proxy.faults = { chance: 1, of: 1 };
+    const part = hold.settlePart({ "use:a": 60 });
+    await expect.poll(() => other.counter("use:a").get(), { timeout: 10_000 }).toBe(60n);
+    await other.heldAs(hold.id).release();
+    proxy.faults = { chance: 0, of: 1 };
+    expect(await part).toMatchObject({ values: [60n] });
   });
 
   test("each change of a customer is made once, and reports its first result", async () => {
