@@ -139,6 +139,73 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
   });
 });
 
+describe.each(["one shard", "five shards"])("the books on %s", (shards) => {
+  const dayMs = 86_400_000;
+
+  async function copied(from: TestQuipu): Promise<TestQuipu & { readonly file: string }> {
+    const [file, to] = [fileWith(await textOf(from.reader, "jsonl"), "books.jsonl"), await openQuipu(shards)];
+    expect(await load(to, file, "jsonl")).toMatchObject({ problems: [], badLines: [] });
+    return { ...to, file };
+  }
+
+  test("credit is copied as if its holds were released, whatever the state of its grants", async () => {
+    const from = await openQuipu(shards);
+    const credit = from.client.counter("credit");
+    await from.client.setRule("credit", { min: 0 });
+    await credit.grant("refunded", 100);
+    const holds = [await from.client.hold({ credit: -30 }, { forMs: dayMs })];
+    await credit.revoke("refunded");
+    await credit.add(7);
+    await credit.grant("first", 200);
+    await credit.grant("second", 400);
+    await credit.add(-20);
+    await credit.grant("trial", 50, { expiresAtMs: Date.now() + dayMs });
+    await credit.grant("later", 800, { startsAtMs: Date.now() + dayMs, expiresAtMs: Date.now() + 2 * dayMs });
+    holds.push(await from.client.hold({ credit: -60 }, { forMs: dayMs }));
+    const copy = (await copied(from)).client.counter("credit");
+    for (const hold of holds) await hold.release();
+    expect(await copy.get()).toBe(637n);
+    expect((await copy.info())?.grants).toEqual((await credit.info())?.grants);
+    expect(await copy.grant("first", 200)).toEqual({ isNew: false, value: 637n });
+  });
+
+  test("a grant whose start has passed since the export is added once", async () => {
+    const quipu = await openQuipu(shards);
+    const grants = [{ id: "later", amount: 9, left: 9, startsAtMs: 1 }];
+    const file = fileWith(JSON.stringify({ key: "a", value: "5", grants }), "started.jsonl");
+    for (let run = 0; run < 2; run++) await load(quipu, file, "jsonl");
+    expect(await quipu.client.counter("a").get()).toBe(14n);
+  });
+
+  test("CSV has the value of a counter whose grants have no times", async () => {
+    const { client, reader } = await openQuipu(shards);
+    await client.counter("endless").grant("p", 5);
+    await client.counter("pending").grant("p", 5, { startsAtMs: Date.now() + dayMs });
+    expect((await textOf(reader, "csv")).split("\n").slice(1)).toEqual(["endless,5,,,,,,", ""]);
+  });
+
+  test("periods and the open windows under KEEP are copied, and usage is never overwritten", async () => {
+    const from = await openQuipu(shards);
+    await from.client.setRule("use:", { every: "year", keep: 2 });
+    const yesterday = new Date(Date.now() - dayMs).toISOString().slice(0, 16);
+    const names = ["use:{acme}", "use:{idle}", "{whole}"];
+    for (const name of names)
+      await from.client.customer(name).setPeriod({ every: "quarter", zone: "Asia/Tokyo", from: yesterday });
+    for (const key of ["use:{acme}:red", "use:{whole}"]) await from.client.counter(key).add(30);
+    const to = await copied(from);
+    for (const name of names) {
+      const { period, keys } = await from.client.customer(name).info();
+      const windows = keys.map(({ key, windows }) => ({ key, windows }));
+      expect(await to.client.customer(name).info()).toMatchObject({ period, keys: windows });
+    }
+    await to.client.counter("use:{whole}").add(1);
+    expect(await load(to, to.file, "jsonl", true)).toMatchObject({
+      unchanged: 1,
+      problems: [{ key: "use:{whole}", why: "30 in the source, 31 in Quipu" }],
+    });
+  });
+});
+
 test("bad JSON lines are named with their number, and the others imported", async () => {
   const quipu = await openQuipu();
   const lines = [

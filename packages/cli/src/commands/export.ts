@@ -148,7 +148,7 @@ function describe({ omitted }: ExportResult, changedSets: readonly string[]): vo
     const why = `The sorted set ${key} changed while it was read in parts, so members may be missing or repeated`;
     process.stderr.write(`${why}. Export it again while nobody changes it, or from a restored backup.\n`);
   }
-  const text = `${formatCount(omitted)} entries were omitted: they have grants, bytes that are not text, or a field or member without a name`;
+  const text = `${formatCount(omitted)} entries were omitted: they have grants that start later or end, bytes that are not text, or a field or member without a name`;
   if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl for them.\n`);
   if (omitted + changedSets.length > 0) throw new AlreadyReported();
 }

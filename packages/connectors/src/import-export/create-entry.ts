@@ -33,8 +33,8 @@ export function create(target: Target, entry: Entry, overwrites: boolean): Promi
     },
     (error: unknown) => {
       if (overwrites && isWrongType(error)) return overwrite(target, entry, false);
-      return error instanceof QuipuError && error.code === "ONLY_UP"
-        ? createByAdding(target, entry)
+      return error instanceof QuipuError && (error.code === "ONLY_UP" || error.code === "KEPT")
+        ? createByAdding(target, entry, error)
         : refused(entry, error);
     },
   );
@@ -55,11 +55,13 @@ local present = redis.call('GET', KEYS[1])
 if not present then redis.call('INCRBY', KEYS[1], ARGV[1]) end
 return present`;
 
-/** Creates a counter under the rule ONLYUP, which allows only additions to create one. Such counters never expire. */
-async function createByAdding(target: Target, entry: Entry): Promise<Result> {
+/**
+ * Creates a counter under ONLYUP or KEEP, which allow only additions to create one. Its rule decides when it ends. An
+ * existing counter is never replaced.
+ */
+async function createByAdding(target: Target, entry: Entry, refusal: QuipuError): Promise<Result> {
   try {
-    if (integerOf(entry.value) === undefined)
-      throw new QuipuError("ONLY_UP", "its rule allows only counters that grow");
+    if (integerOf(entry.value) === undefined) throw refusal;
     const present = await target.bulk.runIdempotent(["EVAL", addingScript, "1", entry.key, entry.value]);
     if (!(present instanceof Uint8Array)) return "created";
     return isEqual(present, entry.value) ? "unchanged" : different(entry, present);
@@ -71,18 +73,21 @@ async function createByAdding(target: Target, entry: Entry): Promise<Result> {
 /** Creates a counter together with those of its grants that have not ended. An existing counter keeps its own grants. */
 async function createWithGrants(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {
   const { key, grants: all = [], expiresAtMs } = entry;
-  const grants = all.filter(({ endsAtMs }) => endsAtMs > Date.now());
-  const lasting = all.reduce((rest, { left }) => rest - BigInt(left), integerOf(entry.value) ?? 0n);
+  const grants = all.filter((grant) => endOf(grant) > Date.now());
+  const started = grants.filter(hasStarted);
+  const lasting = all.filter(hasStarted).reduce((rest, { left }) => rest - BigInt(left), integerOf(entry.value) ?? 0n);
   let value = 0n;
-  const addGrant = ({ id, amount, left, endsAtMs }: GrantRecord): readonly Words[] => [
-    ["Q.GRANT", key, id, `${amount}`, "EXPIRES", `${endsAtMs}`],
-    ["SET", key, `${(value += BigInt(left))}`],
+  const addGrant = (grant: GrantRecord): readonly Words[] => [
+    grantWords(key, grant),
+    ["SET", key, `${(value += BigInt(grant.left))}`],
   ];
   // Grants that are partly spent come first, while their full amount fits under the maximum. Among them the latest is
   // first, so that each SET spends the grant before it.
-  const used = grants.filter(({ amount, left }) => left < amount).sort((one, other) => other.endsAtMs - one.endsAtMs);
-  const operations = [...used, ...grants.filter((grant) => !used.includes(grant))].flatMap(addGrant);
+  const used = started.filter(({ amount, left }) => left < amount).sort((one, other) => endOf(other) - endOf(one));
+  const operations = [...used, ...started.filter((grant) => !used.includes(grant))].flatMap(addGrant);
   operations.push(["SET", key, `${(value += lasting)}`]);
+  // These come after the last SET, because their start may have passed since the export.
+  operations.push(...grants.filter((grant) => !hasStarted(grant)).map((grant) => grantWords(key, grant)));
   if (expiresAtMs !== null) operations.push(expiryWords(entry));
   const words = ["Q.TRANSACTION", "IF", key, "ABSENT", ...operations.flatMap((each) => [`*${each.length}`, ...each])];
   try {
@@ -90,7 +95,7 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
     if (!replies.some((reply) => Array.isArray(reply) && reply[0] === 0)) return "created";
     return problem(
       entry,
-      "it was created, but Quipu has had the id of one of its grants before, so that part never ends",
+      "it was created, but Quipu has had the id of one of its grants before, so that part cannot end, start or be revoked",
       "left alone",
     );
   } catch (error) {
@@ -102,6 +107,14 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
 }
 
 type Words = readonly (string | Uint8Array)[];
+
+const hasStarted = ({ startsAtMs }: GrantRecord): boolean => startsAtMs === undefined;
+const endOf = ({ endsAtMs = Number.MAX_SAFE_INTEGER }: GrantRecord): number => endsAtMs;
+
+function grantWords(key: Uint8Array, { id, amount, startsAtMs, endsAtMs }: GrantRecord): Words {
+  const starts = startsAtMs === undefined ? [] : ["STARTS", `${startsAtMs}`];
+  return ["Q.GRANT", key, id, `${amount}`, ...starts, ...(endsAtMs === undefined ? [] : ["EXPIRES", `${endsAtMs}`])];
+}
 
 /** Creates an entry together with the bounds of its key's own rule. */
 export async function createBounded(target: Target, entry: BoundedEntry, overwrites: boolean): Promise<Result> {

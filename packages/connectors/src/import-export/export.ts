@@ -3,7 +3,7 @@
  * commands for Redis, which `redis-cli --pipe` reads.
  */
 import { appendCommand, encodeCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
-import { csvHeader, writeCsvRow, writeJsonLine, writeKeyRuleLine } from "./file-formats.ts";
+import { csvHeader, writeCsvRow, writeJsonLine, writeKeyRuleLine, writePeriodLine } from "./file-formats.ts";
 import type { BoundedEntry, QuipuReader } from "./quipu-reader.ts";
 
 export const exportFormats = ["jsonl", "csv", "redis"] as const;
@@ -38,6 +38,10 @@ export async function exportAll(options: ExportOptions): Promise<ExportResult> {
     for (const [rule, properties] of await reader.rules(prefix)) {
       await write(encodeUtf8(`${JSON.stringify({ rule, properties })}\n`));
       result.rules += 1;
+    }
+    for await (const page of reader.periods(prefix)) {
+      await write(encodeUtf8(page.map(writePeriodLine).join("")));
+      result.rules += page.length;
     }
     for await (const page of reader.keyRules(prefix)) {
       await write(encodeUtf8(page.map(writeKeyRuleLine).join("")));

@@ -6,7 +6,7 @@ import { decodeUtf8, encodeUtf8, utf8Length } from "@quipu/protocol";
 import { z } from "zod";
 import { noValue, scoreValue } from "./entry.ts";
 import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
-import type { BoundedEntry, KeyRuleRecord } from "./quipu-reader.ts";
+import type { BoundedEntry, KeyRuleRecord, PeriodRecord } from "./quipu-reader.ts";
 
 // The content of one line of a file: a counter, a string, a field, a member, or a rule. Both formats have the same
 // fields, and `quipu export` writes them as `quipu import` reads them.
@@ -17,7 +17,7 @@ export interface RuleRecord {
   readonly properties: string;
 }
 
-export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord;
+export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord | PeriodRecord;
 
 const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field", "member", "score"] as const;
 type FieldName = (typeof fieldNames)[number];
@@ -212,11 +212,12 @@ function cellsOf(row: string): readonly string[] | undefined {
 export const csvHeader: string = `${fieldNames.join(",")}\n`;
 
 /**
- * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has grants or bytes that are not text, or its field
+ * Formats an entry as a row. Returns undefined if CSV cannot represent it: it has grants that start later or end, bytes that are not text, or its field
  * or member has an empty name.
  */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
-  if (!isUtf8(entry.key) || !isUtf8(entry.value) || entry.grants !== undefined) return undefined;
+  if (!isUtf8(entry.key) || !isUtf8(entry.value)) return undefined;
+  if (entry.grants?.some(({ startsAtMs, endsAtMs }) => (startsAtMs ?? endsAtMs) !== undefined)) return undefined;
   const { field, memberOf, expiresAtMs, min, max } = entry;
   if (field !== undefined && (field.length === 0 || !isUtf8(field))) return undefined;
   const fields: Fields = {
@@ -247,7 +248,17 @@ const keyRuleSchema = z.union([
   z.strictObject({ key: z.string(), properties: z.string() }),
   z.strictObject({ keyBase64: bytes, properties: z.string() }),
 ]);
-const grantFields = { amount: z.int().positive(), left: z.int().positive(), endsAtMs: z.int().positive() };
+const periodSchema = z.union([
+  z.strictObject({ customer: z.string(), properties: z.string() }),
+  z.strictObject({ customerBase64: bytes, properties: z.string() }),
+]);
+const positive = z.int().positive();
+const grantFields = {
+  amount: positive,
+  left: positive,
+  startsAtMs: positive.optional(),
+  endsAtMs: positive.optional(),
+};
 const entrySchema = z.object({
   key: z.string().optional(),
   field: z.string().optional(),
@@ -274,12 +285,8 @@ export function readJsonLine(line: string): FileRecord {
   } catch (error) {
     throw new LineProblem(`not JSON: ${(error as Error).message}`);
   }
-  if (typeof document === "object" && document !== null && "rule" in document) return checked(ruleSchema, document);
-  if (typeof document === "object" && document !== null && "properties" in document && !("value" in document)) {
-    const rule = checked(keyRuleSchema, document);
-    const key = "key" in rule ? bytesOf(rule.key, keyBytesMax, "key") : Buffer.from(rule.keyBase64, "base64");
-    return { key, properties: rule.properties };
-  }
+  const rule = typeof document === "object" && document !== null ? ruleFrom(document) : undefined;
+  if (rule !== undefined) return rule;
   const {
     keyBase64,
     fieldBase64,
@@ -303,19 +310,36 @@ export function readJsonLine(line: string): FileRecord {
     min: min ?? undefined,
     max: max ?? undefined,
   });
-  const granted = grants.map(({ amount, left, endsAtMs, ...name }) => {
+  const granted = grants.map(({ amount, left, startsAtMs, endsAtMs, ...name }) => {
     if (left > amount || entry.field !== undefined || int64Parse(entry.value) === undefined)
       throw new LineProblem("a grant belongs to a counter, and has no more left than its amount");
-    return { id: "id" in name ? encodeUtf8(name.id) : Buffer.from(name.idBase64, "base64"), amount, left, endsAtMs };
+    if (startsAtMs !== undefined && left < amount)
+      throw new LineProblem("a grant that has not started has its whole amount left");
+    const id = "id" in name ? encodeUtf8(name.id) : Buffer.from(name.idBase64, "base64");
+    return { id, amount, left, startsAtMs, endsAtMs };
   });
   return {
     ...entry,
-    ...(granted.length === 0 ? {} : { grants: granted.sort((one, other) => one.endsAtMs - other.endsAtMs) }),
+    ...(granted.length === 0 ? {} : { grants: granted }),
     ...(keyBase64 === undefined ? {} : { key: Buffer.from(keyBase64, "base64") }),
     ...(fieldBase64 === undefined ? {} : { field: Buffer.from(fieldBase64, "base64") }),
     ...(memberBase64 === undefined ? {} : { field: Buffer.from(memberBase64, "base64") }),
     ...(valueBase64 === undefined ? {} : { value: Buffer.from(valueBase64, "base64") }),
   };
+}
+
+/** Reads a rule or a period. Returns undefined if the line is neither. */
+function ruleFrom(document: object): Exclude<FileRecord, BoundedEntry> | undefined {
+  if ("rule" in document) return checked(ruleSchema, document);
+  if (("customer" in document && "properties" in document) || "customerBase64" in document) {
+    const period = checked(periodSchema, document);
+    const customer = "customer" in period ? encodeUtf8(period.customer) : Buffer.from(period.customerBase64, "base64");
+    return { customer, properties: period.properties };
+  }
+  if (!("properties" in document) || "value" in document) return undefined;
+  const rule = checked(keyRuleSchema, document);
+  const key = "key" in rule ? bytesOf(rule.key, keyBytesMax, "key") : Buffer.from(rule.keyBase64, "base64");
+  return { key, properties: rule.properties };
 }
 
 function checked<Schema extends z.ZodType>(schema: Schema, document: unknown): z.infer<Schema> {
@@ -343,6 +367,10 @@ export function writeJsonLine({ key, field, memberOf, value, expiresAtMs, min, m
 
 export function writeKeyRuleLine({ key, properties }: KeyRuleRecord): string {
   return `${JSON.stringify({ ...property("key", key), properties })}\n`;
+}
+
+export function writePeriodLine({ customer, properties }: PeriodRecord): string {
+  return `${JSON.stringify({ ...property("customer", customer), properties })}\n`;
 }
 
 function property(name: string, value: Uint8Array): Readonly<Record<string, string>> {

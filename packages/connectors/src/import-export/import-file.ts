@@ -7,7 +7,7 @@ import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { CsvReader, type FileRecord, LineProblem, readJsonLine, readLines } from "./file-formats.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
-import type { BoundedEntry, KeyRuleRecord } from "./quipu-reader.ts";
+import type { BoundedEntry } from "./quipu-reader.ts";
 import { Report } from "./report.ts";
 
 /** The reason reported for expired entries. They may mean that the file has seconds instead of milliseconds. */
@@ -77,15 +77,16 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
     const counted = creating.then((result) => report.count(result));
     window.add(counted, weightOf(entry));
   };
-  // The SDK keeps the order of the changes of a key, so a counter that follows gets the window of its rule.
-  const setKeyRule = async ({ key, properties }: KeyRuleRecord): Promise<void> => {
+  // The SDK keeps the order of calls on a key or a hash tag, so a counter that follows gets its bounds and its period.
+  const setOwn = async (command: string, name: Uint8Array, properties: string): Promise<void> => {
     if (!window.hasRoom) await window.room();
-    const bounded = target.run(["Q.BOUND", key, ...properties.split(" ")]);
-    window.add(bounded.catch((error: unknown) => Promise.reject(errorOfRule(decodeUtf8(key), error) as Error)));
+    const done = target.run([command, name, ...properties.split(" ")]);
+    window.add(done.catch((error: unknown) => Promise.reject(errorOfRule(decodeUtf8(name), error) as Error)));
   };
   for await (const record of readRecords(options, report)) {
     if ("properties" in record) {
-      if ("key" in record) await setKeyRule(record);
+      if ("key" in record) await setOwn("Q.BOUND", record.key, record.properties);
+      else if ("customer" in record) await setOwn("Q.PERIOD", record.customer, record.properties);
       else {
         await target.setRule(record.rule, record.properties).catch((error: unknown) => {
           throw errorOfRule(record.rule, error);

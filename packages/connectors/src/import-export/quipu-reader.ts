@@ -25,15 +25,25 @@ const membersPerPageMax = 20_000;
 export interface BoundedEntry extends Entry {
   readonly min: string | null;
   readonly max: string | null;
-  /** The parts of the value that end, the earliest first. Undefined if there are none. */
+  /** The grants, in the order in which they are spent. Undefined if there are none. */
   readonly grants?: readonly GrantRecord[];
 }
 
 export interface GrantRecord {
   readonly id: Uint8Array;
   readonly amount: number;
+  /** Includes what is held, because a file has no holds. */
   readonly left: number;
-  readonly endsAtMs: number;
+  /** Undefined once it has started. Until then, `left` is no part of the counter's value. */
+  readonly startsAtMs?: number | undefined;
+  /** Undefined if it never ends. */
+  readonly endsAtMs?: number | undefined;
+}
+
+/** The period of a customer. `properties` are words of `Q.PERIOD customer`. */
+export interface PeriodRecord {
+  readonly customer: Uint8Array;
+  readonly properties: string;
 }
 
 /** The rule for one key. `properties` are words of `Q.RULE SET key EXACT`. */
@@ -151,13 +161,34 @@ export class QuipuReader {
     }
   }
 
-  async *#scan(command: readonly string[], prefix: string): AsyncGenerator<readonly Uint8Array[], void, undefined> {
+  /** Reads the periods of the customers whose name begins with `prefix`, whether they have keys or not. */
+  async *periods(prefix: string): AsyncGenerator<readonly PeriodRecord[], void, undefined> {
+    for await (const names of this.#scan(["Q.RULE", "SCAN"], prefix, ["PERIODS"])) {
+      const [, ...replies] = await this.#ask(names, [["Q.RULE", "SHOW"]]);
+      const periods = names.map(async (customer, index) => {
+        const lines = itemsOf(replies[index]).map((line) => namedResult("ruleLine", itemsOf(line)));
+        // The rules show a period only if the name itself, taken as a key, has windows. Q.CUSTOMER reads all its keys.
+        const period =
+          lines.find(({ property = null }) => replyText(property) === "PERIOD")?.value ??
+          namedResult("customer", itemsOf((await this.#ask([customer], [["Q.CUSTOMER"]]))[1])).period;
+        const text = replyText(period ?? null);
+        return text === undefined ? [] : { customer, properties: `EVERY ${text}` };
+      });
+      yield (await Promise.all(periods)).flat();
+    }
+  }
+
+  async *#scan(
+    command: readonly string[],
+    prefix: string,
+    flags: readonly string[] = [],
+  ): AsyncGenerator<readonly Uint8Array[], void, undefined> {
     let cursor = "0";
     let count = keysPerPage;
     do {
       const pattern = prefix === "" ? [] : ["MATCH", prefixPattern(prefix)];
       const [next = null, keys = null] = itemsOf(
-        await this.#link.run(...command, cursor, ...pattern, "COUNT", String(count)),
+        await this.#link.run(...command, cursor, ...pattern, "COUNT", String(count), ...flags),
       );
       const found = itemsOf(keys).filter((key) => key instanceof Uint8Array);
       if (found.length > 0) yield found;
@@ -229,11 +260,19 @@ export class QuipuReader {
         "info",
         (infos.get(entry) ?? []).filter((_, index) => index % 2 === 1),
       );
-      const grants = itemsOf(info.grants ?? null).map((grant): GrantRecord => {
-        const { id, amount, left, endsAtMs } = namedResult("listedGrant", itemsOf(grant));
-        return { id: id as Uint8Array, amount: Number(amount), left: Number(left), endsAtMs: Number(endsAtMs) };
-      });
-      return grants.length === 0 ? entry : { ...entry, value: encodeUtf8(`${info.value as number | bigint}`), grants };
+      const listed = itemsOf(info.grants ?? null).map((grant) => namedResult("listedGrant", itemsOf(grant)));
+      if (listed.length === 0) return entry;
+      let value = BigInt(info.value as number | bigint);
+      const grants: GrantRecord[] = [];
+      for (const { id, state = null, amount, left, held, startsAtMs, endsAtMs } of listed) {
+        // Such a grant is in the value only for its holds, and goes with them.
+        if (replyText(state) === "expired" || replyText(state) === "revoked") value -= BigInt(held as number);
+        else {
+          const times = { startsAtMs: timeOf(startsAtMs), endsAtMs: timeOf(endsAtMs) };
+          grants.push({ id: id as Uint8Array, amount: Number(amount), left: Number(left) + Number(held), ...times });
+        }
+      }
+      return { ...entry, value: encodeUtf8(`${value}`), ...(grants.length === 0 ? {} : { grants }) };
     });
   }
 
@@ -259,4 +298,8 @@ function entryOf(key: Uint8Array, replies: readonly ReplyValue[], index: number)
   const expiry = replies[1 + index];
   if (!(value instanceof Uint8Array) || typeof expiry !== "number" || expiry === -2) return undefined;
   return { key, value, expiresAtMs: expiry === -1 ? null : expiry };
+}
+
+function timeOf(reply: ReplyValue | undefined): number | undefined {
+  return typeof reply === "number" ? reply : undefined;
 }

@@ -34,7 +34,9 @@ export class Scanners {
     if (pattern?.includes(openingBrace) === true) return;
     const listing = crc32(
       pattern ?? "",
-      crc32("of" in operation && operation.of === "rule" ? "rules" : operation.type),
+      crc32(
+        "of" in operation && (operation.of === "rule" || operation.of === "period") ? operation.of : operation.type,
+      ),
     );
     scanner.hasRepeated ||= scanner.listings.has(listing);
     if (scanner.listings.size < listingsMax) scanner.listings.add(listing);

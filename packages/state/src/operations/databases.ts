@@ -1,6 +1,6 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
 import type { KeyType } from "@quipu/tables/common/counter-entry";
-import { ruleDatabaseOf } from "@quipu/tables/common/field-name";
+import { periodDatabaseOf, ruleDatabaseOf } from "@quipu/tables/common/field-name";
 import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import {
@@ -81,15 +81,16 @@ export interface Scan {
   readonly pattern: Uint8Array | null;
   /**
    * If set, lists only the keys of this type, or the keys that have rules, whether they exist or not.
+   * `period` lists the names of the customers that have a period.
    * `balance` lists every key as a `listedBalance`; only nodes ask for that.
    */
-  readonly of?: KeyType | "rule" | "balance";
+  readonly of?: KeyType | "rule" | "period" | "balance";
   /** If set, lists a `keyWindows` for each key that has windows in this range. */
   readonly range?: WindowRange;
 }
 
-/** The values of `of`, by their tag in the encoding. 0 means all types, and the next tag a `range`. */
-const types: readonly Scan["of"][] = [undefined, "hash", "string", "rule", "balance", "set", "zset"];
+/** The values of `of`, by their tag in the encoding. 0 means all types. */
+const types = [undefined, "hash", "string", "rule", "balance", "set", "zset", "range", "period"] as const;
 
 /**
  * Total size of keys after which a SCAN stops, whatever its COUNT, so that long keys do not make its reply too long.
@@ -120,18 +121,17 @@ export const scan: ReadKind<Scan> = {
       writer.varint(cursor);
       writer.varint(count);
       // The first bit says whether there is a pattern.
-      writer.u8(((range === undefined ? types.indexOf(of) : types.length) << 1) | (pattern === null ? 0 : 1));
+      writer.u8((types.indexOf(range === undefined ? of : "range") << 1) | (pattern === null ? 0 : 1));
       if (pattern !== null) writer.bytesWithLength(pattern);
       if (range !== undefined) rangeCodec.write(writer, range);
     },
     read(reader) {
       const database = databaseCodec.read(reader);
       const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
-      if (flags >> 1 > types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
+      if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
       const of = types[flags >> 1];
       const pattern = (flags & 1) === 0 ? null : reader.bytes();
-      if (flags >> 1 === types.length)
-        return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
+      if (of === "range") return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
       return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
     },
   },
@@ -145,12 +145,15 @@ const noPage = { ids: [], end: positionEnd };
 
 function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue {
   const { cursor, pattern, of } = operation;
-  const database = of === "rule" ? ruleDatabaseOf(operation.database) : operation.database;
+  const isCompanion = of === "rule" || of === "period";
+  const database = isCompanion
+    ? (of === "rule" ? ruleDatabaseOf : periodDatabaseOf)(operation.database)
+    : operation.database;
   const lists = state.counters.slotLists(database);
   if (lists === undefined) return array([integer(0), array([])]);
   const count = Math.max(1, operation.count);
   const pageBytes = Math.min(bytesMax, pageBytesMax);
-  const search = new Search(state, pattern, bytesMax, of === "rule" || of === "balance" ? undefined : of);
+  const search = new Search(state, pattern, bytesMax, isCompanion || of === "balance" ? undefined : of);
   let slot = slotOfCursor(cursor);
   let position = positionOfCursor(cursor);
   while (slot < slotCount && search.keys < count) {

@@ -187,10 +187,10 @@ function scan(state: ModelState, operation: Extract<ReadOperation, { readonly ty
   const bySlot = new Map<number, string[]>();
   const isOf = (key: string): boolean => {
     const type = state.get(operation.database, key)?.type ?? "string";
-    return operation.of === undefined || operation.of === "rule" || operation.of === type;
+    return operation.of === undefined || operation.of === "rule" || operation.of === "period" || operation.of === type;
   };
   const { database, of } = operation;
-  for (const key of of === "rule" ? state.keysWithRules(database) : matching(state, database, null))
+  for (const key of of === "rule" || of === "period" ? state.namesWith(of, database) : matching(state, database, null))
     bySlot.set(slotOf(key), [...(bySlot.get(slotOf(key)) ?? []), key]);
   const seen: string[] = [];
   let slot = operation.cursor;

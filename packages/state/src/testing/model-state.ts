@@ -222,6 +222,10 @@ export class ModelState {
   }
 
   /** Returns the keys of a database that have rules of their own. */
+  namesWith(what: "rule" | "period", database: number): string[] {
+    return what === "rule" ? this.keysWithRules(database) : namesIn(this.periods, database);
+  }
+
   keysWithRules(database: number): string[] {
     return namesIn(this.keyRules, database);
   }

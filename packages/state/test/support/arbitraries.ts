@@ -307,7 +307,7 @@ function reads(fields: Fields): fc.Arbitrary<Operation> {
         cursor: fields.cursor,
         count: fields.count,
         pattern: orNull(fields.pattern),
-        of: fc.constant("rule" as const),
+        of: fc.constantFrom("rule" as const, "period" as const),
       },
       { requiredKeys: ["type", "database", "cursor", "count", "pattern"] },
     ),

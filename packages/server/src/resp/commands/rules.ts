@@ -208,15 +208,18 @@ export const ruleCommands: readonly CommandEntry[] = [
         },
         {
           name: "q.rule|scan",
-          syntax: "cursor [MATCH pattern] [COUNT count]",
+          syntax: "cursor [MATCH pattern] [COUNT count] [PERIODS]",
           flags: ["readonly"],
           since: "0.1.0",
-          summary: "Iterate, as SCAN does, over the keys that have rules of their own",
+          summary:
+            "Iterate, as SCAN does, over the keys that have rules of their own, or the customers that have periods",
           complexity: "O(1) for every call, O(N) for a complete iteration",
           plan(args, context) {
-            const { operation, format } = planScan(args.slice(1), context);
+            // The other options come in pairs.
+            const isPeriods = args.length % 2 === 0 && isWord(args.at(-1) as Uint8Array, "periods");
+            const { operation, format } = planScan(args.slice(1, isPeriods ? -1 : undefined), context);
             if (operation.type !== "scan" || operation.of !== undefined || format !== formatBulk) throw syntaxError();
-            return { operation: { ...operation, of: "rule" }, format };
+            return { operation: { ...operation, of: isPeriods ? "period" : "rule" }, format };
           },
         },
         {
