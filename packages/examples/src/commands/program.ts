@@ -3,11 +3,13 @@ import { describeError, exitCodeOf, exitUsage } from "@quipu/platform/process/ex
 import { Command, CommanderError } from "commander";
 import { benchCommand } from "./bench.ts";
 import { replayCommand } from "./replay.ts";
+import { resellerCommand } from "./reseller.ts";
 
 /** Runs one command line, and resolves to its exit code: 0 success, 1 failure, 2 wrong usage. */
 export async function runExample(words: readonly string[]): Promise<number> {
   const program = new Command("npm run example --").description("Example programs that use a running Quipu server.");
-  for (const command of [replayCommand(), benchCommand()]) program.addCommand(command.exitOverride());
+  for (const command of [replayCommand(), benchCommand(), resellerCommand()])
+    program.addCommand(command.exitOverride());
   try {
     await program.exitOverride().parseAsync(words, { from: "user" });
     return 0;
