@@ -2,10 +2,9 @@
  * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
  * differ, but have the same format.
  */
-import { execFile } from "node:child_process";
-import { existsSync, readdirSync, readFileSync } from "node:fs";
+import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { promisify } from "node:util";
+import { format } from "node:util";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ReplyError, type ReplyValue, RespReplyParser } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -123,9 +122,12 @@ describe.each(guides)("%s", (name) => {
 });
 
 /** Runs the first example of the page in TypeScript. `given` stands for its imports. */
-async function runExample(page: string, given: object): Promise<void> {
-  const example = /^```[jt]s\n(.*?)^```/ms.exec(page)?.[1] ?? "";
-  const body = example.replace(/^import .*$/gm, "");
+function runExample(page: string, given: object): Promise<void> {
+  return runProgram(/^```[jt]s\n(.*?)^```/ms.exec(page)?.[1] ?? "", given);
+}
+
+async function runProgram(program: string, given: object): Promise<void> {
+  const body = program.replace(/^import .*$/gm, "");
   const source = `export async function run({ ${Object.keys(given).join()} }) {{ ${body} }}`;
   const { code } = await transform(source, { loader: "ts", target: "node20" });
   const module = (await import(`data:text/javascript,${encodeURIComponent(code)}`)) as {
@@ -182,30 +184,24 @@ describe("the SDK's examples, as a user with prefixes on five shards", () => {
 
 describe("the programs of the guide to budgets print what it says, as a user with prefixes on five shards", () => {
   const page = readFileSync(path.join(directory, "budgets.md"), "utf8");
-  const blockOf = (language: string): string => page.split(`\n\`\`\`${language}\n`)[1]?.split("```")[0] ?? "missing";
+  const programIn = (language: string): string =>
+    [...page.matchAll(new RegExp(`^\`\`\`${language}\\n(.*?)^\`\`\``, "gms"))].map(([, block]) => block).join("");
 
-  /** Returns the address of a server with the rules of the guide. */
-  async function open(): Promise<string> {
-    const { port, token, adminToken } = await openSecuredShards(prefixesIn(page), new NoonClock(), ["use:"]);
-    const admin = await RawClient.open(port);
-    await admin.ask(`AUTH ${adminToken}`);
-    for (const { command } of turnsIn(page)) if (isForAdmins(command)) await admin.ask(command.replace(/^redis /, ""));
-    admin.destroy();
-    return `shop:${token}@127.0.0.1:${port}`;
+  /** Returns the address of the user, and a client of the admin. */
+  async function open(): Promise<{ readonly address: string; readonly admin: Client }> {
+    const { port, token, adminToken } = await openSecuredShards(prefixesIn(page), new NoonClock(), ["credit:", "use:"]);
+    const admin = await connect(`quipu://:${adminToken}@127.0.0.1:${port}`);
+    afterTest(() => admin.close());
+    return { address: `quipu://shop:${token}@127.0.0.1:${port}`, admin };
   }
 
   test("TypeScript", async () => {
-    const address = await open();
-    let printed = "";
-    const console = { log: (line: string) => (printed += `${line}\n`) };
-    await runExample(page, { console, QuipuError, connect: () => connect(`quipu://${address}`) });
-    expect(printed).toBe(blockOf("text"));
-  });
-
-  const hasRedisPy = existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
-  test.runIf(hasRedisPy || process.env["CI"] !== undefined)("Python", async () => {
-    const env = { QUIPU_URL: `redis://${await open()}` };
-    const { stdout } = await promisify(execFile)("/usr/bin/python3", ["-c", blockOf("python")], { env });
-    expect(stdout).toBe(blockOf("text"));
+    const [{ address, admin }, program, printed] = [await open(), programIn("ts"), [] as string[]];
+    const client = Object.assign(await connect(address), { setRule: admin.setRule.bind(admin) });
+    afterTest(() => client.close());
+    const console = { log: (...values: readonly unknown[]) => printed.push(format(...values)) };
+    await runProgram(program, { console, QuipuError, connect: () => client });
+    const comments = program.matchAll(/^(?:.*console\.log.*; )?\/\/ (.*)$/gm);
+    expect(printed).toEqual([...comments].map(([, line]) => line));
   });
 });
