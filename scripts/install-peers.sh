@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
-# PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); and Chromium, for the page of a node.
+# PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
+# and the tools that build and check the Python package.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
@@ -21,6 +22,10 @@ declare -A program_of=(
   [swift-object]=/usr/bin/swift-object-server
   [chromium]=/usr/bin/chromium
   [python3-redis]=/usr/lib/python3/dist-packages/redis/__init__.py
+  [python3-pip]=/usr/lib/python3/dist-packages/pip
+  [python3-setuptools]=/usr/lib/python3/dist-packages/setuptools
+  [python3-wheel]=/usr/lib/python3/dist-packages/wheel
+  [python3-mypy]=/usr/lib/python3/dist-packages/mypy
 )
 if [ "${1:-}" = --all ]; then
   program_of+=(

@@ -1,0 +1,42 @@
+"""The Python client of Quipu. Use `Quipu` in blocking code, and `AsyncQuipu` with asyncio."""
+
+from ._blocking import Hold, Quipu
+from ._client import AsyncHold, AsyncQuipu
+from ._errors import HoldEnded, OutcomeUnknown, OutOfBounds, QuipuError, Unavailable, WrongCluster
+from ._results import (
+    CounterInfo,
+    Customer,
+    CustomerKey,
+    Grant,
+    Granted,
+    KeyWindows,
+    PastBooking,
+    Period,
+    Revoked,
+    Settlement,
+    Window,
+)
+
+__all__ = [
+    "AsyncHold",
+    "AsyncQuipu",
+    "CounterInfo",
+    "Customer",
+    "CustomerKey",
+    "Grant",
+    "Granted",
+    "Hold",
+    "HoldEnded",
+    "KeyWindows",
+    "OutOfBounds",
+    "OutcomeUnknown",
+    "PastBooking",
+    "Period",
+    "Quipu",
+    "QuipuError",
+    "Revoked",
+    "Settlement",
+    "Unavailable",
+    "Window",
+    "WrongCluster",
+]

@@ -1,0 +1,140 @@
+"""The blocking client. It runs the coroutines of `_client.py` on connections that block, without an event loop."""
+
+import functools
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+
+from ._client import AsyncHold, AsyncQuipu
+from ._io import Io
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def finish(call: Awaitable[T]) -> T:
+    try:
+        next(call.__await__())
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("a blocking call has suspended")
+
+
+def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return finish(method(self._inner, *args, **kwargs))
+
+    return described(call, method)
+
+
+def iterating(method: Callable[Concatenate[Any, P], AsyncIterator[T]]) -> Callable[Concatenate[Any, P], Iterator[T]]:
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+        items = method(self._inner, *args, **kwargs)
+        while True:
+            try:
+                item = finish(anext(items))
+            except StopAsyncIteration:
+                return
+            yield item
+
+    return described(call, method)
+
+
+def opening(method: Callable[Concatenate[Any, P], Awaitable[AsyncHold]]) -> Callable[Concatenate[Any, P], "Hold"]:
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Hold:
+        return Hold(finish(method(self._inner, *args, **kwargs)))
+
+    return described(call, method)
+
+
+def scoped(
+    method: Callable[Concatenate[Any, P], Awaitable[AsyncHold]],
+) -> Callable[Concatenate[Any, P], AbstractContextManager["Hold"]]:
+    @contextmanager
+    def call(self: Any, /, *args: Any, **kwargs: Any) -> Iterator[Hold]:
+        hold = finish(method(self._inner, *args, **kwargs))
+        try:
+            yield Hold(hold)
+        finally:
+            finish(hold._leave())
+
+    return described(call, AsyncQuipu.hold)
+
+
+def described(call: T, method: Any) -> T:
+    """Gives `call` the name, signature and docstring of `method`, for `help()` and editors."""
+    functools.update_wrapper(cast(Any, call), method)
+    return call
+
+
+class Hold:
+    """Reserved amounts of counters. All amounts are totals since the hold was opened, with the sign that it has."""
+
+    def __init__(self, inner: AsyncHold) -> None:
+        self._inner = inner
+        self.id = inner.id
+        self.amounts = inner.amounts
+        """The total that was reserved of each counter."""
+
+    grow = blocking(AsyncHold.grow)
+    settle_part = blocking(AsyncHold.settle_part)
+    settle = blocking(AsyncHold.settle)
+    release = blocking(AsyncHold.release)
+    extend = blocking(AsyncHold.extend)
+
+
+class Unsuspended(AsyncQuipu):
+    _io = Io
+
+
+class Quipu:
+    """A blocking client with the arguments and calls of `AsyncQuipu`. Threads and forks can share one."""
+
+    def __init__(
+        self,
+        address: str,
+        *,
+        timeout: float = 30,
+        attempt_timeout: float = 4,
+        ca: str | None = None,
+        certificate: str | None = None,
+        key: str | None = None,
+    ) -> None:
+        self._inner = Unsuspended(
+            address, timeout=timeout, attempt_timeout=attempt_timeout, ca=ca, certificate=certificate, key=key
+        )
+
+    @property
+    def node(self) -> str:
+        """The node that gets the next call, as the address names it."""
+        return self._inner.node
+
+    def __enter__(self) -> "Quipu":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def held_as(self, id: str) -> Hold:
+        """Returns a hold that another call or process has opened. It does not know its `amounts`."""
+        return Hold(self._inner.held_as(id))
+
+    close = blocking(AsyncQuipu.close)
+    run = blocking(AsyncQuipu.run)
+    run_idempotent = blocking(AsyncQuipu.run_idempotent)
+    add = blocking(AsyncQuipu.add)
+    get = blocking(AsyncQuipu.get)
+    available = blocking(AsyncQuipu.available)
+    info = blocking(AsyncQuipu.info)
+    set_rule = blocking(AsyncQuipu.set_rule)
+    set_key_rule = blocking(AsyncQuipu.set_key_rule)
+    grant = blocking(AsyncQuipu.grant)
+    revoke = blocking(AsyncQuipu.revoke)
+    hold = scoped(AsyncQuipu.open_hold)
+    open_hold = opening(AsyncQuipu.open_hold)
+    set_period = blocking(AsyncQuipu.set_period)
+    new_period = blocking(AsyncQuipu.new_period)
+    customer = blocking(AsyncQuipu.customer)
+    erase = blocking(AsyncQuipu.erase)
+    windows = blocking(AsyncQuipu.windows)
+    scan_windows = iterating(AsyncQuipu.scan_windows)

@@ -1,0 +1,301 @@
+"""Tests the installed package against the cluster at QUIPU_ADDRESS, which python.deep.test.ts starts."""
+
+import asyncio
+import os
+import pickle
+import re
+import socket
+import socketserver
+import threading
+import unittest
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from quipudb import (
+    AsyncQuipu,
+    HoldEnded,
+    OutcomeUnknown,
+    OutOfBounds,
+    PastBooking,
+    Quipu,
+    QuipuError,
+    Revoked,
+    Unavailable,
+    WrongCluster,
+)
+
+ADDRESS = os.environ["QUIPU_ADDRESS"]
+LOGIN, NODES = ADDRESS.split("@")
+HOST, PORT = NODES.split(",")[0].split(":")
+admin = Quipu(ADDRESS)
+
+# Gets a request and a function that asks the real node. Returns the reply, or None to close the connection.
+Fault = Callable[[bytes, Callable[[], bytes]], bytes | None]
+
+
+def setUpModule() -> None:
+    admin.set_rule("t:use:", max=100, every="year", keep=3)
+    admin.set_rule("t:credit:", min=0)
+
+
+def tearDownModule() -> None:
+    admin.close()
+
+
+class Proxy(socketserver.ThreadingTCPServer):
+    """Stands before a real node. Each request that contains `word` meets the next of `faults`."""
+
+    daemon_threads = True
+
+    def __init__(self, test: unittest.TestCase, word: bytes, *faults: Fault) -> None:
+        super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
+        self.word, self.faults = word, list(faults)
+        self.requests: list[bytes] = []
+        self.node = f"127.0.0.1:{self.server_address[1]}"
+        self.address = f"{LOGIN}@{self.node}"
+        threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
+        test.addCleanup(self.server_close)
+        test.addCleanup(self.shutdown)
+
+    def finish_request(self, client: Any, _: Any) -> None:
+        with socket.create_connection((HOST, int(PORT))) as node, suppress(OSError):
+
+            def ask() -> bytes:
+                node.sendall(request)
+                return node.recv(65536)
+
+            # The requests and replies of these tests are so short that each arrives in one piece.
+            while request := client.recv(65536):
+                self.requests.append(request)
+                reply = self.faults.pop(0)(request, ask) if self.word in request and self.faults else ask()
+                if reply is None:
+                    return
+                client.sendall(reply)
+
+
+def after(reply: bytes | None) -> Fault:
+    """The node runs the command, but the client gets this instead of its reply."""
+    return lambda _, ask: (ask(), reply)[1]
+
+
+def instead(reply: bytes) -> Fault:
+    return lambda *_: reply
+
+
+def lineage(id: str, complete: str = "", partial: str = "", replaced: int = 0) -> Fault:
+    return instead(f"+id={id} complete={complete} partial={partial} replaced={replaced}\r\n".encode())
+
+
+LOST, SILENT, INDOUBT, NOPERM = after(None), after(b""), after(b"-INDOUBT x\r\n"), instead(b"-NOPERM x\r\n")
+REFUSED = [instead(b"-%s x\r\n" % code) for code in (b"OVERLOADED", b"NOQUORUM", b"TRYAGAIN", b"READONLY")]
+
+
+class Calls(unittest.TestCase):
+    def test_both_clients_have_the_same_calls(self) -> None:
+        blocking, other = ([name for name in dir(each) if name[0] != "_"] for each in (Quipu, AsyncQuipu))
+        self.assertEqual(blocking, other)
+
+    def test_a_refusal_has_fields(self) -> None:
+        key = "t:use:{ä &=; b}"
+        with admin.hold({key: 30}, seconds=600) as job, self.assertRaises(OutOfBounds) as caught:
+            end = job.extend(900)
+            admin.add(key, 71)
+        refusal = pickle.loads(pickle.dumps(caught.exception))
+        self.assertEqual((refusal.key, refusal.bound, refusal.available, refusal.hold_end), (key, "max", 70, end))
+        self.assertGreater(refusal.window_end, end - timedelta(seconds=900))
+
+    def test_errors_keep_their_code(self) -> None:
+        admin.add("t:use:{codes}")
+        commands = {"KEPT": ["DEL", "t:use:{codes}"], "ERR": ["Q.ERASE", "GONE"], "NOHOLD": ["Q.RELEASE", "t:none"]}
+        for code, words in commands.items():
+            with self.assertRaises(QuipuError) as caught:
+                admin.run(*words)
+            self.assertEqual(caught.exception.code, code)
+
+    def test_wrong_arguments_are_not_sent(self) -> None:
+        self.assertRaises(ValueError, admin.run_idempotent, "multi")
+        self.assertRaises(ValueError, admin.grant, "t:credit:naive", "a", 1, expires=datetime(2100, 1, 1))
+        self.assertRaises(ValueError, admin.held_as("t:any").settle, {})
+        self.assertRaises(ValueError, Quipu, f"{ADDRESS}?clutser=a")
+        with self.assertRaises(TypeError):
+            admin.add("t:none", None)  # type: ignore[arg-type]
+
+    def test_an_exception_releases_the_rest_of_a_hold(self) -> None:
+        key = "t:use:{stream}"
+        with self.assertRaises(OutOfBounds), admin.hold({key: 10}, seconds=600) as job:
+            job.grow({key: 40})
+            self.assertEqual(job.amounts, {key: 40})
+            job.settle_part({key: 25})
+            job.settle({key: 101})
+        self.assertEqual((admin.get(key), admin.available(key)), (25, 75))
+        with self.assertRaises(HoldEnded) as caught:
+            admin.held_as(job.id).settle()
+        self.assertEqual(caught.exception.state, "released")
+
+    def test_a_part_names_what_is_unbooked(self) -> None:
+        key = "t:use:{excess}"
+        with admin.hold({key: 500}, seconds=600, up_to=True) as job:
+            part = job.settle_part({key: 130})
+        self.assertEqual((job.amounts, part.values, part.unbooked), ({key: 100}, {key: 100}, {key: 30}))
+
+    def test_grants(self) -> None:
+        key, start = "t:credit:{grants}", datetime.now(timezone.utc).replace(microsecond=0) + timedelta(days=9)
+        admin.grant(key, "now", 100)
+        admin.grant(key, "later", 7, starts=start, expires=start + timedelta(days=1))
+        admin.add(key, -20)
+        with admin.hold({key: -30}, seconds=600):
+            info = admin.info(key)
+            assert info is not None
+            self.assertEqual((info.value, info.min, info.max, info.held, info.available), (80, 0, None, 30, 50))
+            grants = {each.id: (each.state, each.starts, each.left, each.held, each.spent) for each in info.grants}
+            self.assertEqual(grants, {"now": ("active", None, 50, 30, 20), "later": ("pending", start, 7, 0, 0)})
+            self.assertEqual(admin.revoke(key, "now"), Revoked(True, 30, 100, 50, 30, 20, 0, 0))
+        self.assertEqual(admin.revoke(key, "now", chargeback=True), Revoked(True, -20, 100, 80, 0, 20, 0, 20))
+
+    def test_the_books_of_a_customer(self) -> None:
+        key = "t:use:{books}"
+        admin.set_period(key, "quarter", zone="Asia/Tokyo", anchor=datetime(2027, 1, 17, 6, 30))
+        with admin.hold({key: 9}, seconds=600) as job:
+            period = admin.new_period(key, "upgrade")
+            [closed] = admin.windows(key).windows
+            self.assertEqual((closed.state, closed.end, closed.hold_ids), ("closed", period.start, [job.id]))
+            self.assertEqual(job.settle({key: 8}).past_windows, [PastBooking(key, 8, period.start)])
+        admin.set_key_rule(key, max=None)
+        admin.add(key, 300)
+        customer = admin.customer("{books}", until=period.start)
+        self.assertRegex(customer.period or "", "^quarter ZONE Asia/Tokyo FROM ")
+        self.assertEqual(
+            [(each.used, each.limit, each.state) for each in customer.keys[key].windows], [(8, 100, "final")]
+        )
+        self.assertEqual([each.used for each in admin.windows(key, after=period.start).windows], [300])
+        self.assertEqual((admin.erase("{books}"), admin.customer("{books}").keys), (1, {}))
+
+    def test_a_scan_reads_all_pages_of_its_prefix(self) -> None:
+        keys = [f"t:use:[*]:{number}" for number in range(1200)]
+        admin.run("Q.TRANSACTION", *(word for key in [*keys, "t:use:*:other"] for word in ("ADD", key, "1")))
+        self.assertCountEqual([each.key for each in admin.scan_windows("t:use:[*]:")], keys)
+
+    def test_a_forked_child_has_its_own_connections(self) -> None:
+        with Quipu(f"{LOGIN}@{HOST}:{PORT}") as quipu:
+            before = quipu.run_idempotent("INFO", "stats")
+            if (child := os.fork()) == 0:
+                os._exit(int(connections(quipu.run_idempotent("INFO", "stats")) == connections(before)))
+            self.assertEqual(os.waitpid(child, 0)[1], 0)
+            self.assertEqual(quipu.add("t:forked"), 1)
+
+
+def connections(info: str) -> str:
+    return str(re.findall(r"total_connections_received:(\d+)", info)[0])
+
+
+class Retries(unittest.TestCase):
+    def test_a_change_is_applied_once(self) -> None:
+        proxy = Proxy(self, b"INCRBY", LOST, SILENT, INDOUBT, *REFUSED)
+        with Quipu(proxy.address, attempt_timeout=0.5) as quipu:
+            self.assertEqual((quipu.add("t:once", 5), admin.get("t:once"), proxy.faults), (5, 5, []))
+
+    def test_a_retried_grant_is_new(self) -> None:
+        with Quipu(Proxy(self, b"Q.GRANT", LOST).address) as quipu:
+            self.assertTrue(quipu.grant("t:credit:retried", "a", 5).is_new)
+
+    def test_a_later_refusal_does_not_hide_a_doubt(self) -> None:
+        for key, faults, timeout in [("t:denied", [NOPERM], 30), ("t:late", REFUSED * 99, 1)]:
+            with Quipu(Proxy(self, b"INCRBY", LOST, *faults).address, timeout=timeout) as quipu:
+                quipu.get(key)
+                with self.assertRaises(OutcomeUnknown) as caught:
+                    quipu.add(key)
+            self.assertEqual(admin.add(key, idempotency_key=caught.exception.idempotency_key), 1)
+
+    def test_refusals_and_reads_leave_no_doubt(self) -> None:
+        with Quipu(Proxy(self, b"INCRBY", *REFUSED * 99).address, timeout=0.1) as quipu:
+            self.assertRaises(Unavailable, quipu.add, "t:refused")
+        with Quipu(Proxy(self, b"GET", *[LOST] * 99).address, timeout=0.1) as quipu:
+            self.assertRaises(Unavailable, quipu.get, "t:refused")
+
+    def test_a_settlement_in_doubt_can_be_repeated(self) -> None:
+        key = "t:use:{doubt}"
+        with Quipu(Proxy(self, b"Q.SETTLE", instead(b"-INDOUBT x\r\n"), NOPERM).address) as quipu:
+            with self.assertRaises(OutcomeUnknown) as caught, quipu.hold({key: 9}, seconds=600) as job:
+                job.settle({key: 4})
+            self.assertEqual(job.settle({key: 4}, idempotency_key=caught.exception.idempotency_key).values, {key: 4})
+
+    def test_a_part_stays_in_doubt_if_its_hold_has_ended(self) -> None:
+        proxy = Proxy(self, b"Q.SETTLE", LOST, instead(b"-HOLDENDED x; key=x&state=expired\r\n"))
+        with Quipu(proxy.address) as quipu, quipu.hold({"t:part": 9}, seconds=600) as job:
+            self.assertRaises(OutcomeUnknown, job.settle_part, {"t:part": 4})
+
+    def test_a_wrong_token_is_not_retried(self) -> None:
+        with Quipu(f"quipu://nobody:wrong@{NODES}") as quipu, self.assertRaises(QuipuError) as caught:
+            quipu.get("t:any")
+        self.assertEqual(caught.exception.code, "WRONGPASS")
+
+
+class ClusterId(unittest.TestCase):
+    def test_a_wrong_id_changes_nothing(self) -> None:
+        with Quipu(f"{ADDRESS}?cluster=0123456789ab") as quipu:
+            self.assertRaisesRegex(WrongCluster, "uses cluster 0123456789ab", quipu.add, "t:stranger")
+        self.assertEqual(admin.get("t:stranger"), 0)
+
+    def test_a_stranger_gets_neither_token_nor_command(self) -> None:
+        stranger, own = Proxy(self, b"LINEAGE", lineage("b")), Proxy(self, b"LINEAGE", lineage("a"))
+        address = f"{stranger.address},{own.node}?cluster=a"
+        with next(each for each in iter(lambda: Quipu(address), None) if each.node == stranger.node) as quipu:
+            self.assertEqual((quipu.add("t:own"), quipu.node), (1, own.node))
+        self.assertEqual([each for each in stranger.requests if b"AUTH" in each or b"INCRBY" in each], [])
+
+    def test_only_successors_are_followed(self) -> None:
+        for second, query, is_followed in [
+            (lineage("b"), "", False),
+            (lineage("a", replaced=1), "", False),
+            (lineage("b", complete="x,a"), "", True),
+            (lineage("b", partial="a"), "", False),
+            (lineage("b", partial="a"), "?acceptDataLoss=true", True),
+            (lineage("b", partial="x"), "?acceptDataLoss=true", False),
+        ]:
+            with Quipu(Proxy(self, b"LINEAGE", lineage("a"), second).address + query) as quipu:
+                quipu.get("t:any")
+                quipu.close()
+                if is_followed:
+                    quipu.get("t:any")
+                else:
+                    self.assertRaises(WrongCluster, quipu.get, "t:any")
+
+
+class Asyncio(unittest.IsolatedAsyncioTestCase):
+    async def test_a_change_is_applied_once(self) -> None:
+        proxy = Proxy(self, b"INCRBY", LOST, SILENT, INDOUBT, *REFUSED)
+        async with AsyncQuipu(proxy.address, attempt_timeout=0.5) as quipu:
+            self.assertEqual((await quipu.add("t:async", 5), admin.get("t:async"), proxy.faults), (5, 5, []))
+
+    async def test_a_wrong_id_changes_nothing(self) -> None:
+        async with AsyncQuipu(f"{ADDRESS}?cluster=0123456789ab") as quipu:
+            with self.assertRaises(WrongCluster):
+                await quipu.add("t:stranger")
+        self.assertEqual(admin.get("t:stranger"), 0)
+
+    async def test_more_tasks_than_connections(self) -> None:
+        async with AsyncQuipu(ADDRESS) as quipu:
+            values = await asyncio.gather(*(quipu.add("t:many") for _ in range(300)))
+        self.assertCountEqual(values, range(1, 301))
+
+    async def test_a_cancelled_task_books_its_use_and_releases_the_rest(self) -> None:
+        for call in ("settle", "settle_part"):
+            await self.cancel_during(call)
+
+    async def cancel_during(self, call: str) -> None:
+        key, loop = f"t:use:{{{call}}}", asyncio.get_running_loop()
+
+        def cancel(*_: object) -> bytes:
+            loop.call_soon_threadsafe(task.cancel)
+            return b"-OVERLOADED x\r\n"
+
+        async def stream() -> None:
+            async with quipu.hold({key: 50}, seconds=600) as job:
+                await getattr(job, call)({key: 20})
+
+        async with AsyncQuipu(Proxy(self, b"Q.SETTLE", cancel, *REFUSED).address) as quipu:
+            task = asyncio.create_task(stream())
+            await asyncio.wait([task])
+        self.assertEqual((task.cancelled(), admin.get(key), admin.available(key)), (True, 20, 80))
