@@ -194,7 +194,7 @@ describe.each(servers)("%s", (_, open) => {
       ["Q.UNLOCK job:7 -1", "ERR a fencing token is the positive integer that Q.LOCK has returned"],
       ["Q.FENCE job:7 1 PING", "ERR Q.FENCE cannot run 'ping'"],
       ["Q.FENCE job:7 1 Q.LOCK a 9", "ERR Q.FENCE cannot run 'q.lock'"],
-      ["Q.TRANSACTION Q.UNLOCK job:7 1", "ERR Q.UNLOCK cannot be undone, so it is not possible in a transaction"],
+      ["Q.TRANSACTION Q.UNLOCK job:7 1", "ERR Q.UNLOCK is not possible in a transaction; send it alone"],
     ];
     for (const [command, text] of refusals) expect(await caller.ask(command), command).toBe(`-${text}\r\n`);
   });

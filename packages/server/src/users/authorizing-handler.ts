@@ -329,7 +329,8 @@ function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): strin
   if (forbidden?.isCustomer === true) {
     const [{ need, key }, prefix] = [forbidden, keyText(prefixOfCustomer(forbidden.key))];
     const keys = prefix === "" ? "all keys" : `all keys that begin with ${prefix}`;
-    return `user ${name} may not ${need} ${keys}, which the customer ${keyText(key)} needs; name a customer with a prefix of its own`;
+    const advice = prefix === "" ? `; write the customer with a prefix, as in use:${keyText(key)}` : "";
+    return `user ${name} may not ${need} ${keys}, which the customer ${keyText(key)} needs${advice}`;
   }
   const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;
   return `user ${name} may not ${what}`;

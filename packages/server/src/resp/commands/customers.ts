@@ -57,6 +57,7 @@ const showCustomer: ShowOutcome = (reply, outcome) => {
   }
 };
 
+/** They name no keys, so no transaction over shards can have them. `no_multi` makes one shard refuse the same. */
 const ofCustomer = { since: "0.1.0", complexity: "O(N) where N is the number of keys in the customer's hash slot" };
 
 export const customerCommands: readonly OperationCommand[] = operationRows("quipu", [
@@ -64,7 +65,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     ...ofCustomer,
     name: "q.period",
     syntax: "key EVERY window [ZONE zone] [FROM date]",
-    flags: ["write", "denyoom"],
+    flags: ["write", "denyoom", "no_multi"],
     summary: "Give all keys of a customer that have windows one billing period",
     plan: (args, { database }) => ({
       operation: { type: "setPeriod", database, key: customerAt(args), period: readPeriodWords(args, 2) },
@@ -75,7 +76,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     ...ofCustomer,
     name: "q.newperiod",
     syntax: "key id",
-    flags: ["write", "denyoom"],
+    flags: ["write", "denyoom", "no_multi"],
     summary: "Close the windows of a customer and start its next period now, once for each id",
     plan: (args, { database }) => ({
       operation: { type: "newPeriod", database, key: customerAt(args), id: idAt(args) },
@@ -86,7 +87,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     ...ofCustomer,
     name: "q.customer",
     syntax: `key ${rangeSyntax}`,
-    flags: ["readonly"],
+    flags: ["readonly", "no_multi"],
     summary: "Show the period of a customer, and all its keys with their limits, grants and windows",
     plan: (args, { database }) => ({
       operation: { type: "customer", database, key: customerAt(args), range: rangeFrom(args, 2) },
@@ -98,7 +99,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     ...ofCustomer,
     name: "q.erase",
     syntax: "key",
-    flags: ["write"],
+    flags: ["write", "no_multi"],
     summary: "Delete all keys of a customer with their grants, rules and windows, and its period",
     plan: (args, { database }) => ({
       operation: { type: "erase", database, key: customerAt(args) },

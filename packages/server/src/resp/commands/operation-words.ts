@@ -159,13 +159,19 @@ export interface NamedWords {
 /** Commands on named keys only use the database of the context. */
 const random = new SeededRandom(0);
 
-/** Plans a single operation. Throws a Refusal that says what is wrong. */
+function refuseIfOnlyAlone(entry: OperationCommand): void {
+  if (hasFlag(entry, "no_multi"))
+    throw new Refusal(`ERR ${entry.name.toUpperCase()} is not possible in a transaction; send it alone`);
+}
+
+/** Plans a single operation, with `size` as a part of a transaction. Throws a Refusal that says what is wrong. */
 export function planOperation(words: CommandArguments, database: number, size?: RequestSize): Plan {
   const entry = entryAt(words, 0);
   if (entry === undefined || !hasArity(entry, words.length)) {
     throw new Refusal("ERR this is not a command on keys, or some of its arguments are missing");
   }
   if (size !== undefined) {
+    refuseIfOnlyAlone(entry);
     refuseTooManyKeys((size.keys += keyIndexes(entry, words).length));
     refuseTooManyFields((size.repeatedKeyBytes += repeatedKeyBytes(entry.name, words)));
   }
@@ -219,11 +225,7 @@ export class OperationList {
     this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
     refuseTooManyFields(this.#repeatedKeyBytes);
     const plan = found.entry.action.plan(found.words, this.#context);
-    if (this.#owner === "transaction" && hasFlag(found.entry, "no_multi")) {
-      throw new Refusal(
-        `ERR ${found.entry.name.toUpperCase()} cannot be undone, so it is not possible in a transaction`,
-      );
-    }
+    if (this.#owner === "transaction") refuseIfOnlyAlone(found.entry);
     this.push(plan.operation, plannedReplyOf(plan));
     return found.end;
   }
