@@ -289,7 +289,7 @@ async function showBudgets(): Promise<boolean> {
   console.log(
     `${customers} customers run jobs against their credit and the limits of key, team and organisation (seed ${seed})`,
   );
-  const { counts, tokens, counters, faults } = await runBudgets(
+  const { counts, changes, invoices, tokens, counters, faults } = await runBudgets(
     { ...budgets, seed, output: process.stdout },
     resources,
   );
@@ -300,9 +300,19 @@ async function showBudgets(): Promise<boolean> {
   console.log(
     `${formatCount(refused)} were refused, ${formatCount(failed)} failed, ${formatCount(vanished)} were never heard of again`,
   );
+  const { growths, refunds, chargebacks, upgrades } = changes;
+  console.log(
+    `streams grew ${formatCount(growths)} times; ${refunds} payments were refunded, ${chargebacks} charged back, and ${upgrades} plans upgraded\n`,
+  );
+  const columns = ["invoice for", "closed window", "ledger"].map(
+    (title, at) => ({ title, align: at === 0 ? "left" : "right" }) as const,
+  );
+  const largest = invoices.toSorted((left, right) => right.tokens - left.tokens).slice(0, 5);
+  const rows = largest.map(({ key, tokens: used, ledger }) => [key, formatCount(used), formatCount(ledger)]);
+  console.log(`${formatTable(columns, rows)}\n`);
   if (faults.length === 0)
     console.log(
-      `${formatCount(counters)} counters agree with an independent ledger: nothing overspent, leaked or charged twice`,
+      `all ${formatCount(invoices.length)} invoices and ${formatCount(counters)} counters equal an independent ledger: nothing overspent, leaked or charged twice`,
     );
   for (const fault of faults.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${fault}`);
   return faults.length === 0;

@@ -1,13 +1,13 @@
 /**
  * Budgets: thousands of customers stream jobs over the end of a period, at which their free credit ends too, while nodes
- * are killed. An independent ledger, which knows only what each job used and when it was admitted, says what every
- * counter must have.
+ * are killed, payments are refunded and plans change. An independent ledger, which knows only what each job used and when
+ * it reserved that, says what every credit and every invoice must be.
  */
 import { LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { type Random, SeededRandom } from "@quipu/core";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { delay } from "@quipu/testkit/delay";
-import { type Client, connect, isFailureOf } from "quipudb-client";
+import { type Amounts, type Client, connect, type Hold, isFailureOf, type UsageWindow } from "quipudb-client";
 import { type ActEvent, Acts } from "./acts.ts";
 import type { DemoResources } from "./demo.ts";
 import { dramaActs } from "./drama.ts";
@@ -21,10 +21,20 @@ export interface BudgetOptions {
 }
 
 type Fate = "settled" | "settledAfterEnd" | "failed" | "vanished" | "refused";
+type Change = "growths" | "refunds" | "chargebacks" | "upgrades";
+
+/** The tokens in the closed window of a key, as Quipu and the ledger have them. */
+interface Invoice {
+  readonly key: string;
+  readonly tokens: number;
+  readonly ledger: number;
+}
 
 export interface BudgetResult {
   /** The number of jobs with each outcome. */
   readonly counts: Readonly<Record<Fate, number>>;
+  readonly changes: Readonly<Record<Change, number>>;
+  readonly invoices: readonly Invoice[];
   readonly tokens: number;
   readonly counters: number;
   readonly events: readonly ActEvent[];
@@ -33,7 +43,9 @@ export interface BudgetResult {
 }
 
 const callers = 400;
-const [paid, free, estimate] = [1_500, 400, 200];
+const [free, paid, topUp] = [400, 500, 1_000];
+/** The tokens that a job reserves at a time, and those that an upgrade adds to a limit. */
+const [step, upgrade] = [150, 400];
 const [perTeam, perOrganisation] = [5, 20];
 /** The time from the first rule to the end of the period, and the time for which jobs come after it. */
 const [beforeEndMs, afterEndMs] = [20_000, 12_000];
@@ -46,12 +58,27 @@ const requestTimeoutMs = 60_000;
 /** The clocks of the processes differ by less. */
 const clockErrorMs = 20;
 
-/** What jobs have used of one counter, by the time of their admission. It is unsure if the call lasted over the end. */
-interface Account {
+/** The period before the end, or the one after it. */
+type Period = "before" | "after";
+
+/** The ledger's account of a limit: what jobs have used, by the period in which they reserved it. */
+interface Quota {
   readonly key: string;
-  /** The limit for each period. Undefined for credit. */
-  readonly limit: number | undefined;
-  readonly used: Record<"before" | "unsure" | "after", number>;
+  limit: number;
+  isUpgraded: boolean;
+  readonly used: Record<Period, number>;
+}
+
+interface Customer {
+  /** The key of its credit. */
+  readonly credit: string;
+  /** The limits of its key, team and organisation. */
+  readonly quotas: readonly [Quota, Quota, Quota];
+  /** The number of its jobs in progress. */
+  running: number;
+  topUp: "paid" | "refunding" | "refunded" | "chargedBack";
+  /** The part of the top-up that was not taken back. */
+  topUpKept: number;
 }
 
 export async function runBudgets(options: BudgetOptions, resources: DemoResources): Promise<BudgetResult> {
@@ -85,10 +112,11 @@ class Gateway {
   readonly endMs: number = Math.ceil((Date.now() + beforeEndMs) / 1_000) * 1_000;
   readonly #client: Client;
   readonly #random: Random;
-  readonly #ledger = new Map<string, Account>();
-  /** For each customer: its credit, and the limits of key, team and organisation. */
-  readonly #customers: readonly (readonly [Account, ...Account[]])[];
+  readonly #quotas = new Map<string, Quota>();
+  readonly #customers: readonly Customer[];
   readonly #counts: Record<Fate, number> = { settled: 0, settledAfterEnd: 0, failed: 0, vanished: 0, refused: 0 };
+  readonly #changes: Record<Change, number> = { growths: 0, refunds: 0, chargebacks: 0, upgrades: 0 };
+  readonly #faults: string[] = [];
   #jobs = 0;
   #tokens = 0;
 
@@ -99,99 +127,172 @@ class Gateway {
       const number = Math.floor(customer / perOrganisation);
       // Every tenth organisation has no hash tag, so that its jobs are transactions over shards.
       const of = number % 10 === 0 ? `${number}` : `{${number}}`;
-      return [
-        this.#account(`credit:${of}:${customer}`, undefined),
-        this.#account(`use:${of}:key${customer}`, 600 + 400 * (customer % 4)),
-        this.#account(`use:${of}:team${Math.floor(customer / perTeam)}`, 4_000),
-        this.#account(`use:${of}`, 14_000),
-      ];
+      const quotas = [
+        this.#quota(`use:${of}:key${customer}`, 600 + 400 * (customer % 4)),
+        this.#quota(`use:${of}:team${Math.floor(customer / perTeam)}`, 4_000),
+        this.#quota(`use:${of}`, 14_000),
+      ] as const;
+      return { credit: `credit:${of}:${customer}`, quotas, running: 0, topUp: "paid", topUpKept: topUp };
     });
   }
 
-  #account(key: string, limit: number | undefined): Account {
-    const account = this.#ledger.get(key) ?? { key, limit, used: { before: 0, unsure: 0, after: 0 } };
-    this.#ledger.set(key, account);
-    return account;
+  #quota(key: string, limit: number): Quota {
+    const quota = this.#quotas.get(key) ?? { key, limit, isUpgraded: false, used: { before: 0, after: 0 } };
+    this.#quotas.set(key, quota);
+    return quota;
   }
 
   async open(): Promise<void> {
     const client = this.#client;
     await client.setRule("credit:", { min: 0 });
-    await client.setRule("use:", { every: "day", from: new Date(this.endMs).toISOString().slice(0, 19) });
-    await Promise.all(
-      [...this.#ledger.values()].map(({ key, limit }) =>
-        limit === undefined ? this.#pay(key) : client.counter(key).setRule({ max: limit }),
-      ),
-    );
+    await client.setRule("use:", { every: "day", from: new Date(this.endMs).toISOString().slice(0, 19), keep: 3 });
+    await Promise.all([
+      ...[...this.#quotas.values()].map(({ key, limit }) => client.counter(key).setRule({ max: limit })),
+      ...this.#customers.map((customer) => this.#pay(customer)),
+    ]);
   }
 
-  async #pay(key: string): Promise<void> {
-    const credit = this.#client.counter(key);
-    await Promise.all([credit.grant("payment", paid), credit.grant("welcome", free, { expiresAtMs: this.endMs })]);
+  async #pay(customer: Customer): Promise<void> {
+    const credit = this.#client.counter(customer.credit);
+    const welcome = credit.grant("welcome", free, { expiresAtMs: this.endMs });
+    await Promise.all([welcome, credit.grant("payment", paid).then(() => credit.grant("top-up", topUp))]);
   }
 
   async run(acts: Acts): Promise<void> {
+    const random = this.#random;
     const caller = async (): Promise<void> => {
       while (Date.now() < this.endMs + afterEndMs || acts.isUnfinished) {
-        const fate = await this.#job();
+        // Customers with low numbers are the busy ones, and reach their limits.
+        const customer = this.#customers[random.below(1 + random.below(this.#customers.length))] as Customer;
+        await this.#webhooks(customer);
+        customer.running += 1;
+        const fate = customer.topUp === "refunding" ? "refused" : await this.#job(customer);
+        customer.running -= 1;
         this.#counts[fate] += 1;
         this.#jobs += 1;
         if (Date.now() >= this.endMs - streamMsMax) acts.reached(this.#jobs);
-        if (fate === "refused") await delay(this.#random.below(streamMsMax));
+        if (fate === "refused") await delay(random.below(streamMsMax));
       }
     };
     await Promise.all(Array.from({ length: callers }, caller));
   }
 
-  async #job(): Promise<Fate> {
-    const random = this.#random;
-    // Customers with low numbers are the busy ones, and reach their limits.
-    const accounts = this.#customers[random.below(1 + random.below(this.#customers.length))] as readonly [Account];
-    const amountsOf = (tokens: number): Record<string, number> =>
-      Object.fromEntries(accounts.map(({ key, limit }) => [key, limit === undefined ? -tokens : tokens]));
-    // The payment provider reports a payment again.
-    if (random.chance(1, 20)) await this.#pay(accounts[0].key);
-    const vanishes = random.chance(1, 30);
+  /** Now and then, the payment provider repeats a payment, takes one back, or reports an upgrade. */
+  async #webhooks(customer: Customer): Promise<void> {
+    const [random, credit, [own]] = [this.#random, this.#client.counter(customer.credit), customer.quotas];
+    if (random.chance(1, 20)) await this.#pay(customer);
+    if (random.chance(1, 40) && !own.isUpgraded) {
+      [own.isUpgraded, own.limit] = [true, own.limit + upgrade];
+      await despiteConflicts(() => this.#client.counter(own.key).setRule({ max: own.limit }));
+      this.#changes.upgrades += 1;
+    }
+    if (!random.chance(1, 30) || customer.topUp !== "paid") return;
+    // The ledger knows what a refund leaves only if no job runs. A chargeback leaves nothing in any case.
+    const chargeback = customer.running > 0;
+    customer.topUp = chargeback ? "chargedBack" : "refunding";
+    const { before, after } = own.used;
+    customer.topUpKept = chargeback ? 0 : Math.max(0, before + after - Math.min(free, before) - paid);
+    const { spent } = await despiteConflicts(() => credit.revoke("top-up", { chargeback }));
+    this.#changes[chargeback ? "chargebacks" : "refunds"] += 1;
+    if (chargeback) return;
+    customer.topUp = "refunded";
+    if (Number(spent) !== customer.topUpKept)
+      this.#faults.push(`${credit.key} had spent ${spent} of its top-up; the ledger says ${customer.topUpKept}`);
+  }
+
+  /** Makes a reservation. Returns its period, or undefined if the call lasted over the end, so that the ledger cannot tell. */
+  async #reserve(call: () => Promise<unknown>): Promise<Period | "refused" | undefined> {
     const isAfter = Date.now() > this.endMs + clockErrorMs;
-    const hold = await this.#client
-      .hold(amountsOf(estimate), { forMs: vanishes ? shortHoldMs : holdMs })
-      .catch((error: unknown) => {
-        if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "CONFLICT", "HOLD_ENDED"].includes(error.code))
-          return undefined;
-        throw error;
-      });
-    if (hold === undefined) return "refused";
-    const period = isAfter ? "after" : Date.now() < this.endMs - clockErrorMs ? "before" : "unsure";
-    await delay(random.below(streamMsMax));
+    try {
+      await call();
+    } catch (error) {
+      if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "CONFLICT", "HOLD_ENDED"].includes(error.code))
+        return "refused";
+      throw error;
+    }
+    return isAfter ? "after" : Date.now() < this.endMs - clockErrorMs ? "before" : undefined;
+  }
+
+  /** A job holds one step, and may grow by more. It uses each step completely, except for the last. */
+  async #job({ credit, quotas }: Customer): Promise<Fate> {
+    const random = this.#random;
+    const totals = (tokens: number): Amounts => ({
+      [credit]: -tokens,
+      ...Object.fromEntries(quotas.map(({ key }) => [key, tokens])),
+    });
+    let used = 0;
+    const note = (period: Period, tokens: number): void => {
+      for (const quota of quotas) quota.used[period] += tokens;
+      this.#tokens += tokens;
+      used += tokens;
+    };
+    const vanishes = random.chance(1, 30);
+    let hold!: Hold;
+    let period = await this.#reserve(async () => {
+      hold = await this.#client.hold(totals(step), { forMs: vanishes ? shortHoldMs : holdMs });
+    });
+    if (period === "refused") return "refused";
+    if (period !== undefined && vanishes) {
+      // Its part stays booked, unless the hold has expired first.
+      const tokens = 1 + random.below(step);
+      if ((await this.#reserve(() => hold.settlePart(totals(tokens)))) !== "refused") note(period, tokens);
+    }
     if (vanishes) return "vanished";
-    if (random.chance(1, 20)) return await despiteConflicts(() => hold.release()).then(() => "failed");
-    const tokens = 1 + random.below(estimate);
-    const { pastWindows } = await despiteConflicts(() => hold.settle(amountsOf(tokens)));
-    for (const { used } of accounts) used[period] += tokens;
-    this.#tokens += tokens;
+    if (period === undefined || random.chance(1, 20))
+      return await despiteConflicts(() => hold.release()).then(() => "failed");
+    while (period === "before" || period === "after") {
+      await delay(random.below(streamMsMax));
+      const isLast = random.chance(2, 3);
+      note(period, isLast ? 1 + random.below(step) : step);
+      if (isLast) break;
+      await despiteConflicts(() => hold.settlePart(totals(used)));
+      period = await this.#reserve(() => hold.grow(totals(used + step)));
+      if (period !== "refused") this.#changes.growths += 1;
+    }
+    const { pastWindows } = await despiteConflicts(() => hold.settle(totals(used)));
     return pastWindows.length > 0 ? "settledAfterEnd" : "settled";
   }
 
   async compare(): Promise<Omit<BudgetResult, "events">> {
     // The parts of an expired hold on other shards follow within a second.
     await delay(shortHoldMs + 3_000);
-    const faults = await Promise.all([...this.#ledger.values()].map((account) => this.#faultsOf(account)));
-    return { counts: this.#counts, tokens: this.#tokens, counters: this.#ledger.size, faults: faults.flat() };
+    await Promise.all(this.#customers.map((customer) => this.#checkCredit(customer)));
+    const found = new Map<string, readonly UsageWindow[]>();
+    for await (const { key, windows } of this.#client.windows({ prefix: "use:" })) {
+      if (found.has(key) || !this.#quotas.has(key)) this.#faults.push(`${key} is listed once too often`);
+      found.set(key, windows);
+    }
+    const invoices = [...this.#quotas.values()].flatMap((quota) => this.#invoiceOf(quota, found.get(quota.key) ?? []));
+    const counters = this.#quotas.size + this.#customers.length;
+    return {
+      counts: this.#counts,
+      changes: this.#changes,
+      tokens: this.#tokens,
+      counters,
+      invoices,
+      faults: this.#faults,
+    };
   }
 
-  async #faultsOf({ key, limit, used: { before, unsure, after } }: Account): Promise<readonly string[]> {
-    const info = await this.#client.counter(key).info();
-    const value = Number(info?.value ?? 0);
-    // The free credit pays for the jobs that were admitted before its end.
-    const creditWith = (early: number): number => paid + Math.min(free, early) - before - unsure - after;
-    const [least, most] =
-      limit === undefined ? [creditWith(before), creditWith(before + unsure)] : [after, after + unsure];
-    const faults: string[] = [];
-    if (value < least || value > most) faults.push(`${key} is ${value}; the ledger says ${least} to ${most}`);
-    const isOver = limit === undefined ? value < 0 : value > limit || before + unsure + after - value > limit;
-    if (isOver) faults.push(`${key} was overspent`);
-    if ((info?.holds ?? 0) > 0) faults.push(`${key} is still held`);
-    return faults;
+  async #checkCredit({ credit: key, quotas, topUp: state, topUpKept }: Customer): Promise<void> {
+    const [info, { before, after }] = [await this.#client.counter(key).info(), quotas[0].used];
+    // The free credit pays for what was reserved before its end.
+    const [value, expected] = [Number(info?.value), paid + topUpKept + Math.min(free, before) - before - after];
+    if (value !== expected) this.#faults.push(`${key} is ${value}; the ledger says ${expected}`);
+    if (value < (state === "chargedBack" ? -topUp : 0)) this.#faults.push(`${key} was overspent`);
+    if (info?.holds !== 0) this.#faults.push(`${key} is still held`);
+  }
+
+  /** Compares both windows of a quota with the ledger, and returns the invoice for the closed one, if it was used. */
+  #invoiceOf({ key, limit, used: { before, after } }: Quota, windows: readonly UsageWindow[]): readonly Invoice[] {
+    const listed = windows
+      .map(({ used, state, holds }) => `${used} ${state}${holds > 0 ? " and held" : ""}`)
+      .join(", ");
+    const expected = [...(before > 0 ? [`${before} final`] : []), ...(after > 0 ? [`${after} open`] : [])].join(", ");
+    if (listed !== expected) this.#faults.push(`${key} has the windows [${listed}]; the ledger says [${expected}]`);
+    if (Math.max(before, after) > limit) this.#faults.push(`${key} was overspent`);
+    const closed = windows.filter(({ endMs }) => endMs === this.endMs);
+    return closed.map(({ used }) => ({ key, tokens: Number(used), ledger: before }));
   }
 }
 

@@ -94,12 +94,12 @@ test.skipIf(postgresMissing() !== undefined)(
 test("jobs over the end of a period and of their grants: the ledger agrees", async () => {
   const resources = new DemoResources();
   opened.push(resources);
-  const { tokens, faults } = await runBudgets(
+  const { invoices, changes, faults } = await runBudgets(
     { customers: 1_000, shards: 3, seed: 1, output: { write: () => true } },
     resources,
   );
   expect(faults).toEqual([]);
-  expect(tokens).toBeGreaterThan(0);
+  expect(Math.min(invoices.length, ...Object.values(changes))).toBeGreaterThan(0);
 });
 
 test("a user's file with invalid lines", async () => {
