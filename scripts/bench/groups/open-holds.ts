@@ -48,16 +48,16 @@ export function benchmarkOpenHolds(): void {
  * Creates a state machine. Returns a function that applies one record to it and returns the milliseconds that this
  * took.
  */
-export function measuredMachine(): (operations: Iterable<Operation>) => number {
+export function measuredMachine(): (operations: Iterable<Operation>, timeMs?: number) => number {
   const machine = new CounterMachine();
   let number = 0;
-  return (operations) => {
+  return (operations, timeMs = 1_000) => {
     const builder = new RecordBuilder();
     for (const operation of operations) {
       if (operation.type === "add") builder.add(0, operation.key, 0, operation.key.length, operation.delta);
       else builder.command(operation);
     }
-    const record = builder.finish({ node: 1, incarnation: 1, number: ++number }, 1_000);
+    const record = builder.finish({ node: 1, incarnation: 1, number: ++number }, timeMs);
     const startMs = performance.now();
     machine.apply(lsn(number), record);
     return performance.now() - startMs;
@@ -79,7 +79,10 @@ function holdOf(number: number, encoder: InstanceType<typeof TextEncoder>): Oper
 
 export function usedBytes(): number {
   setFlagsFromString("--expose-gc");
-  (runInNewContext("gc") as () => void)();
+  const collect = runInNewContext("gc") as () => void;
+  collect();
+  // The buffers that one collection has found dead are counted until the next.
+  collect();
   const { heapUsed, external } = process.memoryUsage();
   return heapUsed + external;
 }

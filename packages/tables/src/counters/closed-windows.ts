@@ -10,7 +10,7 @@ import { type Collection, collectionValue, companionContent } from "../common/co
 import { clientDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/field-name.ts";
 import { type KeyName, type Position, samePosition } from "../common/keys.ts";
 import { type EffectiveRule, keepsWindows } from "../rules/rule-set.ts";
-import { lengthMsOf, type WindowTimes } from "../rules/window.ts";
+import { dayMs, lengthMsOf, type WindowTimes } from "../rules/window.ts";
 import { type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
 import type { EndContext } from "../storage/state-table.ts";
 import type { HeldTotals, OutlivingHolds } from "./held-counters.ts";
@@ -191,43 +191,63 @@ export function keptCountOf({ keep, window }: EffectiveRule, lengthMs: number): 
   return keep === null || window === null ? 0 : keep * Math.max(1, lengthMsOf(window) / lengthMs);
 }
 
-// A window is `flags | end | length | time kept | use | limit | mark`, and usually has about 20 bytes.
+// A window is `flags | end | length | time kept | use | limit | mark`, and usually has about 14 bytes, because its durations
+// and its limit are round numbers.
 
 const [writer, reader] = [new ByteWriter(256), new ByteReader()];
 const minuteMs = 60_000;
-const [inMinutes, hasMark, hasLimit, isUsePlain, isLimitPlain] = [1, 2, 4, 8, 16];
+/** The units of the two durations. The lowest two bits of the flags say which one it is. */
+const unitsMs = [dayMs, 60 * minuteMs, minuteMs, 1] as const;
+const [endsOnMinute, hasMark, hasLimit, isUsePlain, isLimitPlain] = [4, 8, 16, 32, 64];
+/** The last digit of a plain limit, in this base, is its number of trailing decimal zeros. */
+const zerosEnd = 8;
+const plainEnd = 2 ** 50;
 
-const isPlain = (amount: Int64 | null): amount is number => typeof amount === "number" && amount >= 0;
+const isPlain = (amount: Int64 | null): amount is number =>
+  typeof amount === "number" && amount >= 0 && amount < plainEnd;
 
 function writeWindow({ startMs, endMs, used, limit, mark, untilMs }: ClosedWindow): void {
-  const unitMs = startMs % minuteMs === 0 && endMs % minuteMs === 0 && untilMs % minuteMs === 0 ? minuteMs : 1;
+  const [lengthMs, keptMs, isOnMinute] = [endMs - startMs, untilMs - endMs, endMs % minuteMs === 0];
+  const unit = unitsMs.findIndex((ms) => lengthMs % ms === 0 && keptMs % ms === 0);
+  const unitMs = unitsMs[unit] as number;
   writer.u8(
-    (unitMs === 1 ? 0 : inMinutes) |
+    unit |
+      (isOnMinute ? endsOnMinute : 0) |
       (mark === null ? 0 : hasMark) |
       (limit === null ? 0 : hasLimit) |
       (isPlain(used) ? isUsePlain : 0) |
       (isPlain(limit) ? isLimitPlain : 0),
   );
-  writer.varint(endMs / unitMs);
-  writer.varint((endMs - startMs) / unitMs);
-  writer.varint((untilMs - endMs) / unitMs);
-  writeAmount(used);
-  if (limit !== null) writeAmount(limit);
+  writer.varint(isOnMinute ? endMs / minuteMs : endMs);
+  writer.varint(lengthMs / unitMs);
+  writer.varint(keptMs / unitMs);
+  if (isPlain(used)) writer.varint(used);
+  else writer.int64(used);
+  if (isPlain(limit)) writer.varint(withoutZeros(limit));
+  else if (limit !== null) writer.int64(limit);
   if (mark !== null) positionCodec.write(writer, mark);
 }
 
-function writeAmount(amount: Int64): void {
-  if (isPlain(amount)) writer.varint(amount);
-  else writer.int64(amount);
+function withoutZeros(limit: number): number {
+  let [digits, zeros] = [limit, 0];
+  for (; zeros < zerosEnd - 1 && digits % 10 === 0; zeros++) digits /= 10;
+  return digits * zerosEnd + zeros;
+}
+
+function withZeros(stored: number): number {
+  let limit = Math.floor(stored / zerosEnd);
+  for (let zeros = stored % zerosEnd; zeros > 0; zeros--) limit *= 10;
+  return limit;
 }
 
 function readWindow(): ClosedWindow {
   const flags = reader.u8();
-  const unitMs = (flags & inMinutes) === 0 ? 1 : minuteMs;
-  const endMs = reader.varint() * unitMs;
+  const unitMs = unitsMs[flags % unitsMs.length] as number;
+  const endMs = reader.varint() * ((flags & endsOnMinute) === 0 ? 1 : minuteMs);
   const startMs = endMs - reader.varint() * unitMs;
   const untilMs = endMs + reader.varint() * unitMs;
   const used = (flags & isUsePlain) === 0 ? reader.int64() : reader.varint();
-  const limit = (flags & hasLimit) === 0 ? null : (flags & isLimitPlain) === 0 ? reader.int64() : reader.varint();
+  const limit =
+    (flags & hasLimit) === 0 ? null : (flags & isLimitPlain) === 0 ? reader.int64() : withZeros(reader.varint());
   return { startMs, endMs, used, limit, mark: (flags & hasMark) === 0 ? null : positionCodec.read(reader), untilMs };
 }
