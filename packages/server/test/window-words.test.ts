@@ -1,8 +1,8 @@
 /** Tests the parsing and formatting of windows, and the offsets read from the time zones of Node.js. */
-import { type Window, WindowTimes } from "@quipu/state";
+import { type Window, windowOfPeriod, WindowTimes } from "@quipu/state";
 import { describe, expect, test } from "vitest";
 import { formatDuration, parseDuration } from "../src/rules/durations.ts";
-import { parseWindow, renewedWindow, windowText } from "../src/rules/rule-words.ts";
+import { parseWindow, readPeriodWords, renewedWindow, windowText } from "../src/rules/rule-words.ts";
 
 const nowMs = Date.parse("2026-12-20T12:00Z");
 const dayMs = 86_400_000;
@@ -60,6 +60,13 @@ describe.each([
       expect(before.slice(0, 10) < after.slice(0, 10)).toBe(true);
       expect(after.slice(11)).toMatch(/^0[01]:00:00$/);
     }
+  });
+
+  test("the period of a customer follows its clocks for decades, without being renewed", () => {
+    const words = ["EVERY", "month", "ZONE", zone, "FROM", "2026-01-29T09:30"].map((word) => Buffer.from(word));
+    const times = new WindowTimes(windowOfPeriod({ period: readPeriodWords(words, 0), first: null }));
+    for (let timeMs = nowMs; timeMs < Date.UTC(2059, 0); timeMs = times.endMs)
+      expect(show.format(times.at(timeMs).endMs)).toMatch(/-(29|02-28) 09:30:00$/);
   });
 });
 

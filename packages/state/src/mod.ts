@@ -111,7 +111,7 @@ export { counterName, type GivenNumbers, onlyUpCounters, skipAhead, type Skipped
 export { RestoreWriter } from "./restore/restore-writer.ts";
 export { WindowSearch } from "./searches/window-search.ts";
 export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";
-export { isCustomerName, type Period, prefixOfCustomer } from "@quipu/tables/rules/period";
+export { isCustomerName, type Period, prefixOfCustomer, windowOfPeriod } from "@quipu/tables/rules/period";
 export { type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { RuleSet } from "@quipu/tables/rules/rule-set";

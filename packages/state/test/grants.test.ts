@@ -1,8 +1,9 @@
 /** Credit that expires, and holds that outlive their windows. */
+import { namedResult } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import { type Bench, bytes, type Plain } from "./bench.ts";
-import { grant, hold, release, settle, settleWith, windowRule } from "./support/hold-commands.ts";
+import { grant, hold, release, revoke, settle, settleWith, windowRule } from "./support/hold-commands.ts";
 import { add, bound, finish, get, prepare, remove, set, ShardBench } from "./transactions/shard-bench.ts";
 
 const dayMs = 86_400_000;
@@ -93,6 +94,64 @@ test("grants that wait for their turn to end can be neither seen nor spent", () 
   bench.tick(1_000);
   expect(new Set(keys.map((key) => bench.get(key)))).toEqual(new Set(["0"]));
   expect(new Set(keys.map((key) => bench.run(add(key, -1))))).toEqual(new Set(["OUT_OF_BOUNDS"]));
+});
+
+test("a grant that starts later cannot be spent before, and must start before its end", () => {
+  const first = withCredit();
+  expect(first.run(grant("c", "bad", 50, 3_000, 3_000))).toBe("INVALID_ARGUMENT");
+  expect(first.run(grant("c", "next", 50, 3_000, 2_000))).toEqual(["1", "200"]);
+  expect(first.run(add("c", -201))).toBe("OUT_OF_BOUNDS");
+  for (const bench of [first.restored(), first]) {
+    bench.tick(1_000);
+    expect(bench.run(add("c", -10))).toBe("140");
+    bench.tick(1_000);
+    expect(bench.get("c")).toBe("100");
+  }
+});
+
+describe("a revocation", () => {
+  const revoked = (bench: Bench, id: string, isChargeback: boolean = false): object =>
+    namedResult("revoke", bench.run(revoke("c", id, isChargeback)) as Plain[]);
+
+  test("takes what is left of its own grant, once", () => {
+    const bench = withCredit();
+    for (const each of [grant("c", "paid", 50, null), add("c", -110)]) bench.run(each);
+    const parts = { value: "100", amount: "50", revoked: "40", spent: "10", charged: "0" };
+    expect(revoked(bench, "paid")).toMatchObject({ isNew: "1", ...parts });
+    expect(revoked(bench.restored(), "paid")).toMatchObject({ isNew: "0", ...parts });
+    expect(bench.run(grant("c", "paid", 50, null))).toEqual(["0", "100"]);
+  });
+
+  test.each([false, true])("that comes first keeps the grant away; chargeback: %s", (isChargeback) => {
+    const bench = withCredit();
+    expect(revoked(bench, "paid", isChargeback)).toMatchObject({ isNew: "1", value: "200", amount: "0" });
+    expect(bench.restored().run(grant("c", "paid", 50, null))).toEqual(["0", "200"]);
+  });
+
+  test("leaves what is held to its hold, and takes what that gives back", () => {
+    const bench = withCredit();
+    bench.run(hold("job", 9_000, { c: -30 }));
+    expect(revoked(bench, "g")).toMatchObject({ value: "130", revoked: "70", held: "30" });
+    expect(bench.run(settleWith("job", { c: -10 }))).toEqual(["SETTLED", "100"]);
+    expect(revoked(bench, "g")).toMatchObject({ revoked: "90", held: "0", spent: "10" });
+  });
+
+  test("as a chargeback takes what was spent, once, and nothing that has expired", () => {
+    const bench = withCredit();
+    bench.run(add("c", -60));
+    bench.tick(1_000);
+    bench.run(add("c", -90));
+    const parts = { value: "-50", spent: "60", expired: "40", charged: "60" };
+    expect(revoked(bench, "g", true)).toMatchObject({ isNew: "1", ...parts });
+    expect(revoked(bench, "g", true)).toMatchObject({ isNew: "0", ...parts });
+    expect(bench.run(grant("c", "next", 80, null))).toEqual(["1", "30"]);
+  });
+
+  test("as a chargeback also takes what a hold settles later", () => {
+    const bench = withCredit();
+    for (const each of [hold("job", 9_000, { c: -30 }), revoke("c", "g"), revoke("c", "g", true)]) bench.run(each);
+    expect(bench.run(settleWith("job", { c: -10 }))).toEqual(["SETTLED", "90"]);
+  });
 });
 
 describe("over shards", () => {

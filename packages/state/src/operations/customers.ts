@@ -241,7 +241,7 @@ export const setPeriod: WriteKind<SetPeriod> = {
       return refusal("CONFLICT", key, "busy");
     const first: FirstWindow | undefined = current && {
       startMs: current.startMs,
-      endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs),
+      endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
       cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
     };
     const span = first ?? spanOf(regular, logTimeMs);

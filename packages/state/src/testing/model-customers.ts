@@ -98,7 +98,7 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   const regular = { period, first: null };
   const first = current && {
     startMs: current.startMs,
-    endMs: endAfterChange(windowOfPeriod(regular), current, state.logTimeMs),
+    endMs: endAfterChange(windowOfPeriod(regular), current, state.logTimeMs, before?.period),
     cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
   };
   const span = first ?? spanOf(regular, state.logTimeMs);

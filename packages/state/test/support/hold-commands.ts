@@ -42,8 +42,28 @@ export const settleWith = (id: string, amounts: Record<string, Int64>): Settle =
   amounts: hold(id, 1, amounts).amounts,
 });
 
-export function grant(key: string, id: string, amount: number, endsAtMs: number | null): Operation {
-  return { type: "grant", database: 0, key: bytes(key), id: bytes(id), amount, endsAtMs };
+export const partOf = (id: string, totals: Record<string, Int64>): Settle => ({
+  ...settleWith(id, totals),
+  step: "part",
+});
+
+export const growth = (id: string, totals: Record<string, Int64>): Settle => ({
+  ...settleWith(id, totals),
+  step: "grow",
+});
+
+export function grant(
+  key: string,
+  id: string,
+  amount: number,
+  endsAtMs: number | null,
+  startsAtMs?: number,
+): Operation {
+  return { type: "grant", database: 0, key: bytes(key), id: bytes(id), amount, endsAtMs, startsAtMs };
+}
+
+export function revoke(key: string, id: string, isChargeback: boolean = false): Operation {
+  return { type: "revoke", database: 0, key: bytes(key), id: bytes(id), isChargeback };
 }
 
 /** Replaces all rules by one with windows of `count` ms. */

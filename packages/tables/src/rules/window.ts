@@ -111,7 +111,7 @@ function spanAt(window: Window, timeMs: number): Span {
   if (previous === undefined) return regular;
   const old = spanAt(previous.window, previous.untilMs);
   if (timeMs < old.startMs) return spanAt(previous.window, timeMs);
-  const endMs = endAfterChange(window, old, previous.untilMs);
+  const endMs = endAfterChange(window, old, previous.untilMs, previous.window);
   if (timeMs < endMs) return { startMs: old.startMs, endMs };
   return { startMs: Math.max(regular.startMs, endMs), endMs: regular.endMs };
 }
@@ -120,15 +120,19 @@ function spanAt(window: Window, timeMs: number): Span {
  * Returns the new end of the window `old`, during which its rule was changed to `window`. That is the next new
  * boundary, with two exceptions. A boundary soon after the last reset is that same reset, and would give the limit
  * twice. And if the boundary that replaces the old end has already passed, the old end stays, or a reset would be lost.
+ * "Soon" depends on the length of the `replaced` windows, so that a series of changes cannot halve one again and again.
  */
-export function endAfterChange(window: Window, old: Span, changedAtMs: number): number {
-  const halfMs = Math.floor(Math.min(old.endMs - old.startMs, lengthMsOf(window)) / 2);
+export function endAfterChange(window: Window, old: Span, changedAtMs: number, replaced?: WindowLength): number {
+  const oldMs = replaced === undefined ? old.endMs - old.startMs : lengthMsOf(replaced);
+  const halfMs = Math.floor(Math.min(oldMs, lengthMsOf(window)) / 2);
   const earliestMs = old.startMs + halfMs;
   const { startMs, endMs } = regularSpanAt(window, Math.max(changedAtMs, earliestMs));
   return startMs > earliestMs && endMs - old.endMs >= halfMs ? old.endMs : endMs;
 }
 
-export function lengthMsOf({ unit, count }: Pick<Window, "unit" | "count">): number {
+type WindowLength = Pick<Window, "unit" | "count">;
+
+export function lengthMsOf({ unit, count }: WindowLength): number {
   return count * unitMs[unit];
 }
 

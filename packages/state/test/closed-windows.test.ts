@@ -1,0 +1,139 @@
+/** The windows that a rule with KEEP leaves behind. */
+import { expect, test } from "vitest";
+import { allWindows } from "../src/access/window-history.ts";
+import type { Operation } from "../src/operations/operations.ts";
+import { Bench, bytes } from "./bench.ts";
+import { windowsOf, withUsage } from "./support/book-bench.ts";
+import { hold, release, settleWith, windowRule } from "./support/hold-commands.ts";
+import { add, finish, prepare, remove, set } from "./transactions/shard-bench.ts";
+
+const sinceOf = (bench: Bench, key: string): unknown =>
+  bench.read({ type: "windows", database: 0, key: bytes(key), range: allWindows })?.[1];
+
+test("a window with use stays for two more periods, and one without leaves nothing", () => {
+  const first = withUsage();
+  first.run(add("u", 7));
+  expect(windowsOf(first, "u")).toEqual(["1000-2000 7 open"]);
+  first.tick(2_000);
+  first.run(add("u", 3));
+  for (const bench of [first.restored(), first]) {
+    bench.tick(999);
+    expect([bench.get("u"), windowsOf(bench, "u")]).toEqual(["3", ["1000-2000 7 final", "3000-4000 3 open"]]);
+    bench.tick(1);
+    expect([bench.get("u"), windowsOf(bench, "u"), sinceOf(bench, "u")]).toEqual([null, ["3000-4000 3 final"], "2000"]);
+    bench.tick(2_000);
+    expect(windowsOf(bench, "u")).toEqual([]);
+  }
+});
+
+test.each([
+  [86_400_000, 50_000_000, 49_999_999],
+  [3_600_000, 10 ** 15, 10 ** 15],
+  [60_000, 2 ** 50 - 1, -3],
+  [1_001, 2n ** 62n, 2n ** 61n],
+  [1_000, 0, -1],
+])("a window of %d ms keeps its limit of %d and its use of %d", (lengthMs, maximum, used) => {
+  const bench = new Bench();
+  bench.timeMs = 5 * lengthMs;
+  for (const each of [windowRule("u", lengthMs, { maximum, keep: 1 }), add("u", used)]) bench.run(each);
+  bench.tick(2 * lengthMs - 1);
+  const read = (): unknown => bench.read({ type: "windows", database: 0, key: bytes("u"), range: allWindows })?.[2];
+  expect(read()).toEqual([[5 * lengthMs, 6 * lengthMs, used, maximum, "final", 0].map(String)]);
+  bench.tick(1);
+  expect(read()).toEqual([]);
+});
+
+test("ranges that touch share no window", () => {
+  const bench = withUsage();
+  for (const used of [1, 2]) {
+    bench.run(add("u", used));
+    bench.tick(1_000);
+  }
+  expect(windowsOf(bench, "u", { afterMs: 0, untilMs: 2_000 })).toEqual(["1000-2000 1 final"]);
+  expect(windowsOf(bench, "u", { afterMs: 2_000, untilMs: 3_000 })).toEqual(["2000-3000 2 final"]);
+});
+
+test("a closed window names its holds, takes what they have held, and is then final", () => {
+  const first = withUsage();
+  for (const id of ["a", "b"]) first.run(hold(id, 9_000, { u: 10 }));
+  first.tick(1_000);
+  for (const bench of [first.restored(), first]) {
+    expect(windowsOf(bench, "u")).toEqual(["1000-2000 0 closed a b"]);
+    expect(bench.run(settleWith("a", { u: 14 }))).toEqual(["SETTLED", "4", ["u", "10", "2000"]]);
+    expect(windowsOf(bench, "u")).toEqual(["1000-2000 10 closed b", "2000-3000 4 open"]);
+    bench.run(release("b"));
+    expect(windowsOf(bench, "u")).toEqual(["1000-2000 10 final", "2000-3000 4 open"]);
+  }
+});
+
+test("a late settlement does not change a final window", () => {
+  const bench = withUsage();
+  for (const each of [add("u", 1), hold("a", 1_200, { u: 10 })]) bench.run(each);
+  bench.tick(1_500);
+  expect(bench.run(settleWith("a", { u: 10 }))).toEqual(["LATE", "10"]);
+  expect(windowsOf(bench, "u")).toEqual(["1000-2000 1 final", "2000-3000 10 open"]);
+});
+
+test("a window that is held for long stays for two full periods after it became final", () => {
+  const bench = withUsage();
+  bench.run(hold("a", 60_000, { u: 10 }));
+  for (let second = 0; second < 9; second++) bench.tick(1_000);
+  bench.tick(500);
+  bench.run(settleWith("a", { u: 6 }));
+  for (const ms of [500, 1_000, 999]) bench.tick(ms);
+  expect(windowsOf(bench, "u")).toEqual(["1000-2000 6 final"]);
+  bench.tick(1);
+  expect(windowsOf(bench, "u")).toEqual([]);
+});
+
+test.each<[string, Operation]>([
+  ["DEL", remove("other", "u")],
+  ["SET", set("u", "0")],
+])("%s cannot drop usage", (_, command) => {
+  const bench = withUsage();
+  for (const key of ["u", "other"]) bench.run(add(key, 7));
+  expect([bench.run(command), bench.get("u"), bench.get("other")]).toEqual(["KEPT", "7", "7"]);
+});
+
+test("windows that wait for their turn to close lose nothing", () => {
+  const bench = withUsage({}, { expiriesPerRecordMax: 1 });
+  const keys = Array.from({ length: 50 }, (_, number) => `u${number}`);
+  for (const key of keys) bench.run(add(key, 5));
+  bench.tick(1_000);
+  expect(new Set(keys.flatMap((key) => windowsOf(bench, key)))).toContain("1000-2000 5 closed");
+  for (const key of keys) expect(bench.run(add(key, 1))).toBe("1");
+  expect(new Set(keys.map((key) => windowsOf(bench, key).join()))).toEqual(
+    new Set(["1000-2000 5 final,2000-3000 1 open"]),
+  );
+});
+
+test.each([true, false])("a window is not final while a transaction may add to it; commit: %s", (commit) => {
+  const first = withUsage();
+  first.run(add("u", 5));
+  first.step(prepare(1, [add("u", 2)]));
+  first.tick(1_000);
+  for (const bench of [first.restored(), first]) {
+    expect(windowsOf(bench, "u")).toEqual(["1000-2000 5 closed"]);
+    bench.step(finish(1, commit));
+    bench.tick(1);
+    expect(windowsOf(bench, "u")).toEqual([`1000-2000 ${commit ? 7 : 5} final`]);
+  }
+});
+
+test.each(["u{one}", "u"])("a scan finds each key under %s once, although windows close meanwhile", (prefix) => {
+  const bench = withUsage({}, { expiriesPerRecordMax: 40 });
+  const keys = Array.from({ length: 300 }, (_, number) => `${prefix}${number}`);
+  for (const key of keys) bench.builder.command(add(key, 5));
+  bench.applyAll();
+  const found: string[] = [];
+  let [cursor, pages] = [0, 0];
+  do {
+    const scan = { type: "scan", database: 0, cursor, count: 20, pattern: null, range: allWindows } as const;
+    const [next, page] = bench.read(scan) as [string, string[][]];
+    found.push(...page.map(([key]) => key as string));
+    cursor = Number(next);
+    bench.tick(++pages === 1 ? 1_000 : 1);
+  } while (cursor !== 0);
+  expect(pages).toBeGreaterThan(3);
+  expect(found.sort()).toEqual(keys.sort());
+});

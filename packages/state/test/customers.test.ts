@@ -1,0 +1,146 @@
+/** One period for all keys of a customer, new periods, and erasing. */
+import fc from "fast-check";
+import { describe, expect, test } from "vitest";
+import { allWindows } from "../src/access/window-history.ts";
+import { type Bench, bytes } from "./bench.ts";
+import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
+import { periodOf } from "./support/book-operations.ts";
+import { grant, hold, release, settleWith } from "./support/hold-commands.ts";
+import { add, bound, finish, prepare } from "./transactions/shard-bench.ts";
+
+function keysOf(bench: Bench, customer: string): readonly string[] {
+  const found = bench.read({ type: "customer", database: 0, key: bytes(customer), range: allWindows });
+  return (found?.at(-1) as string[][]).map(([key]) => key as string);
+}
+
+describe("a period", () => {
+  test("holds for all keys of the customer, also new ones, and for no others", () => {
+    const first = withUsage();
+    expect(first.run(setPeriod("u:{a}", periodOf(1_000, 300)))).toEqual(["1", "300", "1300"]);
+    for (const bench of [first.restored(), first]) {
+      const keys = ["u:{a}", "u:{a}:team", "u:model:{a}", "u:{b}", "user:{a}"];
+      for (const key of keys) bench.run(add(key, 1));
+      const [own, usual] = ["300-1300 1 open", "1000-2000 1 open"];
+      expect(keys.flatMap((key) => windowsOf(bench, key))).toEqual([own, own, own, usual, usual]);
+      expect(bench.run(setPeriod("u:{a}", periodOf(1_000, 300)))).toEqual(["0", "300", "1300"]);
+    }
+  });
+
+  test("needs a rule with windows", () => {
+    expect(withUsage().run(setPeriod("credit:{a}", periodOf(1_000)))).toBe("INVALID_ARGUMENT");
+  });
+
+  test("can be changed any number of times, and neither gives a limit twice nor skips a reset", () => {
+    const change = fc.record({ afterMs: fc.nat(400), anchorMs: fc.nat(999) });
+    fc.assert(
+      fc.property(fc.array(change, { minLength: 20, maxLength: 20 }), (changes) => {
+        const bench = withUsage({ keep: 50 });
+        bench.run(add("u{a}", 100));
+        for (const { afterMs, anchorMs } of changes) {
+          bench.tick(afterMs);
+          bench.run(add("u{a}", 100));
+          const endOf = (): number => Number(windowsOf(bench, "u{a}").at(-1)?.split(/[- ]/)[1]);
+          const beforeMs = endOf();
+          bench.run(setPeriod("u{a}", periodOf(1_000, anchorMs)));
+          expect(endOf() - beforeMs).toBeLessThan(1_000);
+          bench.run(add("u{a}", 100));
+        }
+        let lastEndMs = 1_000;
+        for (const window of windowsOf(bench, "u{a}")) {
+          const [startMs, endMs, used] = window.split(/[- ]/).map(Number) as [number, number, number];
+          expect([startMs, used]).toEqual([lastEndMs, 100]);
+          expect(endMs - startMs).toBeGreaterThanOrEqual(500);
+          lastEndMs = endMs;
+        }
+      }),
+      { numRuns: 50 },
+    );
+  });
+});
+
+describe("a new period", () => {
+  test("closes all windows together, once for each id, and leaves holds in the old one", () => {
+    const first = withUsage();
+    for (const each of [add("u{a}", 90), add("u{a}:team", 4), add("u{b}", 1), hold("job", 9_000, { "u{a}": 10 })])
+      first.run(each);
+    first.tick(400);
+    expect(first.run(newPeriod("u{a}", "upgrade"))).toEqual(["1", "1400", "2400"]);
+    for (const bench of [first.restored(), first]) {
+      bench.tick(100);
+      expect(bench.run(add("u{a}", 100))).toBe("100");
+      expect(bench.run(newPeriod("u{a}", "upgrade"))).toEqual(["0", "1400", "2400"]);
+      bench.run(settleWith("job", { "u{a}": 8 }));
+      expect(["u{a}", "u{a}:team", "u{b}"].map((key) => windowsOf(bench, key))).toEqual([
+        ["1000-1400 98 final", "1400-2400 100 open"],
+        ["1000-1400 4 final"],
+        ["1000-2000 1 open"],
+      ]);
+    }
+  });
+
+  test("loses nothing if two start in one millisecond", () => {
+    const bench = withUsage();
+    bench.tick(400);
+    for (const each of [add("u{a}", 1), newPeriod("u{a}", "x"), add("u{a}", 2), newPeriod("u{a}", "y"), add("u{a}", 4)])
+      bench.run(each);
+    expect(windowsOf(bench, "u{a}")).toEqual(["1000-1400 1 final", "1400-1400 2 final", "1400-2400 4 open"]);
+  });
+
+  test("holds at once for more keys than one record closes", () => {
+    const bench = withUsage({}, { expiriesPerRecordMax: 1 });
+    const keys = Array.from({ length: 600 }, (_, number) => `u{a}${number}`);
+    for (const key of keys) bench.builder.command(add(key, 100));
+    bench.applyAll();
+    bench.tick(400);
+    bench.run(newPeriod("u{a}", "x"));
+    for (const key of keys) bench.builder.command(add(key, 1));
+    expect(new Set(bench.applyAll())).toEqual(new Set(["1"]));
+    expect(new Set(keys.map((key) => windowsOf(bench, key).join()))).toEqual(
+      new Set(["1000-1400 100 final,1400-2400 1 open"]),
+    );
+  });
+
+  test("waits for a transaction over shards, which counts for the old one", () => {
+    const bench = withUsage();
+    bench.step(prepare(1, [add("u{a}", 5)]));
+    bench.tick(400);
+    bench.run(newPeriod("u{a}", "x"));
+    bench.step(finish(1, true));
+    bench.tick(1);
+    expect(windowsOf(bench, "u{a}")).toEqual(["1000-1400 5 final"]);
+  });
+
+  test("is refused for numbers that may only grow", () => {
+    const bench = withUsage({ onlyUp: true });
+    bench.run(add("u{a}", 5));
+    expect([bench.run(newPeriod("u{a}", "x")), bench.get("u{a}")]).toEqual(["ONLY_UP", "5"]);
+  });
+});
+
+describe("erasing", () => {
+  test("removes keys, rules, windows and the period, but not the ids of grants", () => {
+    const first = withUsage();
+    first.run(setPeriod("u{a}", periodOf(1_000, 300)));
+    for (const each of [add("u{a}", 5), grant("c{a}", "g", 9, null), bound("r{a}", 0, 1), add("u{b}", 1)])
+      first.run(each);
+    first.tick(500);
+    expect(keysOf(first, "{a}")).toEqual(["c{a}", "r{a}", "u{a}"]);
+    expect(first.run(erase("{a}"))).toBe("3");
+    for (const bench of [first.restored(), first]) {
+      expect([keysOf(bench, "{a}"), keysOf(bench, "{b}")]).toEqual([[], ["u{b}"]]);
+      expect(bench.run(grant("c{a}", "g", 9, null))).toEqual(["0", "0"]);
+      for (const key of ["u{a}", "r{a}"]) expect(bench.run(add(key, 2))).toBe("2");
+      expect(windowsOf(bench, "u{a}")).toEqual(["1000-2000 2 open"]);
+    }
+  });
+
+  test.each([0, 1_000])("changes nothing while a hold is open, %d ms later", (ms) => {
+    const bench = withUsage();
+    for (const each of [add("c{a}", 5), hold("job", 9_000, { "u{a}": 1 })]) bench.run(each);
+    bench.tick(ms);
+    expect([bench.run(erase("{a}")), bench.get("c{a}")]).toEqual(["HELD", "5"]);
+    bench.run(release("job"));
+    expect(bench.run(erase("{a}"))).not.toBe("HELD");
+    expect(keysOf(bench, "{a}")).toEqual([]);
+  });
+});
