@@ -15,7 +15,7 @@ import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
-import { grant, hold, settleWith, windowRule } from "./support/hold-commands.ts";
+import { grant, growth, hold, partOf, settleWith, windowRule } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { stamped } from "./support/views.ts";
 import * as steps from "./transactions/shard-bench.ts";
@@ -149,6 +149,40 @@ test.each([
   ]);
   expect(quota.filter(({ cause }) => cause.past !== undefined)).toMatchObject([
     { position: feed.position, after: null, cause: { type: "settle", past: { delta: 4, windowEndMs: 1_500 } } },
+  ]);
+});
+
+test.each([false, true])("shows a stream that crosses the end of a window; over shards: %s", (isSpread) => {
+  const feed = new Feed();
+  const [part, grow] = [partOf("job", { q: 5 }), growth("job", { q: 9 })];
+  const parts = [1, 2].flatMap((number) => [steps.prepare(number, [part]), steps.finish(number, number === 2)]);
+  const log = [
+    logged(feed, [windowRule("q", 500, { keep: 3 }), hold("job", 2_000, { q: 4 })], 1_000),
+    logged(feed, [grow], 1_600),
+    ...(isSpread ? parts : [part]).map((command) => logged(feed, [command], 2_100)),
+    logged(feed, [growth("job", { q: 11 })], 2_900),
+    logged(feed, [], 3_000),
+  ];
+  const changes: KeyChange[] = [];
+  const history = historyOf("q", true, changes);
+  for (const { position, record } of log) history.apply(position, record);
+  expect(changes.flatMap(({ cause }) => cause.past ?? [])).toEqual([
+    { delta: 4, windowEndMs: 1_500 },
+    { delta: 1, windowEndMs: 2_000 },
+  ]);
+});
+
+test("names a stream that expires after it has grown and booked a part", () => {
+  const feed = new Feed();
+  const commands = [add("c", 20), hold("job", 500, { c: -4 }), growth("job", { c: -9 }), partOf("job", { c: -5 })];
+  const log = [...commands.map((command) => logged(feed, [command], 1_000)), logged(feed, [], 1_500)];
+  const changes: KeyChange[] = [];
+  const history = historyOf("c", true, changes);
+  for (const { position, record } of log) history.apply(position, record);
+  expect(told(changes).slice(2)).toEqual([
+    "grow 20 -> 20, held 9, 1, hold job of -",
+    "settle 20 -> 15, held 4, 1, hold job of -",
+    "end 15 -> 15, held 0, 1, hold job of -",
   ]);
 });
 

@@ -10,8 +10,8 @@ export interface HoldStatus {
   readonly endsAtMs: number;
   readonly openedAtMs: number | null;
   readonly owner: Uint8Array | null;
-  /** In the order of their keys. */
-  readonly amounts: readonly { readonly key: Uint8Array; readonly delta: Int64 }[];
+  /** In the order of their keys: what is still held, and what parts have booked. */
+  readonly amounts: readonly { readonly key: Uint8Array; readonly delta: Int64; readonly booked: Int64 }[];
 }
 
 /**
@@ -30,13 +30,15 @@ export async function findHold(
   let head = idOfPart(id) === undefined ? await read(id) : undefined;
   const names = head?.parts === undefined ? [] : itemsOf(head.parts);
   const parts = await Promise.all(names.flatMap((name) => (name.type === "bytes" ? [read(name.value)] : [])));
-  // Amounts never change, so the reads need not be of one moment. But the hold may have ended between them.
+  // The reads are not of one moment: the hold may have grown between them, or ended.
   if (parts.some((part) => part?.parts === undefined)) head = await read(id);
   if (head?.endsAtMs === undefined) return null;
   const amounts = (head.parts === undefined ? [] : [head, ...parts])
     .flatMap((entry) => entry?.rest.map(itemsOf) ?? [])
-    .flatMap(([key, delta]) =>
-      key?.type === "bytes" && delta?.type === "integer" ? [{ key: key.value, delta: delta.value }] : [],
+    .flatMap(([key, delta, booked]) =>
+      key?.type === "bytes" && delta?.type === "integer" && booked?.type === "integer"
+        ? [{ key: key.value, delta: delta.value, booked: booked.value }]
+        : [],
     )
     .sort((left, right) => Buffer.compare(left.key, right.key));
   if (!amounts.every(({ key }) => user.mayRead(key))) {

@@ -28,7 +28,7 @@ const listedChange = z.object({
   session: z.object({ id: text, batch: z.number().int() }).nullable().describe("Of an SDK"),
   transaction: text.nullable().describe("Its id, if it was over several shards"),
   holds: z.array(z.object({ id: text, owner: text.nullable() })),
-  grant: text.optional().describe("The id of the grant that was added"),
+  grant: text.optional().describe("The id of the grant that was added or revoked"),
   pastWindow: z
     .object({ amount: text, endedAt: time })
     .optional()

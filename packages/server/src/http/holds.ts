@@ -108,7 +108,8 @@ const statusReply = z
     owner: z.string().nullable(),
     openedAtMs: timeText.nullable(),
     endsAtMs: timeText.describe("When it ends, or has ended"),
-    amounts: heldAmounts.describe("Empty once it is settled or released"),
+    amounts: heldAmounts.describe("What it still holds. Empty once it is settled or released"),
+    booked: heldAmounts.describe("The totals that its parts have booked so far"),
   })
   .meta({ id: "HoldStatus" });
 
@@ -219,6 +220,9 @@ export const holdRoutes: readonly Route[] = [
         openedAtMs: hold.openedAtMs?.toString() ?? null,
         endsAtMs: String(hold.endsAtMs),
         amounts: hold.amounts.map(({ key, delta }) => ({ key: decoder.decode(key), delta: String(delta) })),
+        booked: hold.amounts
+          .filter(({ booked }) => booked !== 0)
+          .map(({ key, booked }) => ({ key: decoder.decode(key), delta: String(booked) })),
       };
     },
   }),

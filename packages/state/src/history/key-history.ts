@@ -15,7 +15,7 @@ import { RecordHeader } from "@quipu/tables/common/record-header";
 import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-layout";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
-import { holdOpen, holdSettled, type PastBooking } from "@quipu/tables/holds/hold";
+import { holdOpen, holdSettled, type HoldState, type PastBooking } from "@quipu/tables/holds/hold";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -71,8 +71,8 @@ export class KeyHistory {
   readonly #waitingPrepares = new Set<string>();
   /** The holds that have reserved amounts of the key, by id. */
   readonly #holds = new Map<string, HoldName>();
-  /** By hold: a settlement for a past window of the key, until it is committed. */
-  readonly #pastBookings = new Map<string, PastChange & { readonly id: Uint8Array }>();
+  /** By hold: a settlement for past windows of the key, until it is committed. */
+  readonly #pastBookings = new Map<string, PastSettlement>();
 
   /** `machine` must be empty. */
   constructor(machine: CounterMachine, options: KeyHistoryOptions) {
@@ -87,9 +87,15 @@ export class KeyHistory {
     this.#machine = machine;
     if (!this.#options.isWhole) machine.keepOnly(this.#slot);
     machine.listenToSettlements(({ database, key: id }, past) => {
-      const own = past.find(({ key }) => this.#isKey(database, key, 0, key.length));
-      if (own !== undefined)
-        this.#pastBookings.set(textOf(id), { id: id.slice(), delta: own.delta, windowEndMs: own.windowEndMs });
+      const changes = past
+        .filter(({ key }) => this.#isKey(database, key, 0, key.length))
+        .map(({ delta, windowEndMs }) => ({ delta, windowEndMs }));
+      if (changes.length > 0)
+        this.#pastBookings.set(textOf(id), {
+          id: id.slice(),
+          changes,
+          booked: machine.bookedBy(id, this.#options.name),
+        });
       else if (database === this.#options.name.database) this.#pastBookings.delete(textOf(id));
     });
   }
@@ -350,12 +356,19 @@ export class KeyHistory {
   }
 
   #reportPastBookings(cause: ChangeCause): void {
-    for (const [text, { id, ...past }] of this.#pastBookings) {
-      const state = this.#machine.stateOfHold({ database: this.#options.name.database, key: id });
-      if (state !== holdOpen) this.#pastBookings.delete(text);
-      const holds = [{ id, owner: null }];
-      if (state === holdSettled) this.#report({ ...cause, type: "settle", holds, past }, 1, this.#value);
+    for (const [text, { id, changes, booked }] of this.#pastBookings) {
+      const state = this.#stateOfHold(id);
+      // A prepare runs the settlement and takes it back.
+      const isDone =
+        booked === undefined ? state === holdSettled : this.#machine.bookedBy(id, this.#options.name) === booked;
+      if (isDone || state !== holdOpen) this.#pastBookings.delete(text);
+      for (const past of isDone ? changes : [])
+        this.#report({ ...cause, type: "settle", holds: [{ id, owner: null }], past }, 1, this.#value);
     }
+  }
+
+  #stateOfHold(id: Uint8Array): HoldState | undefined {
+    return this.#machine.stateOfHold({ database: this.#options.name.database, key: id });
   }
 
   #report(cause: ChangeCause, requests: number, found: Int64 | Uint8Array | null): void {
@@ -394,7 +407,7 @@ export class KeyHistory {
       const id = textOf(hold.id);
       const known = this.#holds.get(id);
       if (type === "hold") this.#holds.set(id, hold);
-      else this.#holds.delete(id);
+      else if (this.#stateOfHold(hold.id) !== holdOpen) this.#holds.delete(id);
       return hold.owner === null && known !== undefined ? known : hold;
     });
   }
@@ -608,12 +621,19 @@ export interface HoldName {
 
 type PastChange = Omit<PastBooking, "key">;
 
+interface PastSettlement {
+  readonly id: Uint8Array;
+  readonly changes: readonly PastChange[];
+  /** For a part: the total that the hold has booked of the key afterwards. */
+  readonly booked: Int64 | undefined;
+}
+
 export interface ChangeCause {
   /**
    * The operation on the key. "end" means that an expiry or a deadline was reached; "unknown" means that records are
    * missing.
    */
-  readonly type: Operation["type"] | "transaction" | "end" | "unknown";
+  readonly type: Operation["type"] | "grow" | "transaction" | "end" | "unknown";
   /** The user who sent the request. Null if no user did, or the log does not say. */
   readonly user: string | null;
   /** The idempotency key of the request. */
@@ -624,7 +644,7 @@ export interface ChangeCause {
   readonly holds: readonly HoldName[];
   /** Set if the amount was settled for a window that has ended, so that the value stays as it is. */
   readonly past?: PastChange;
-  /** The id of the grant that was added. */
+  /** The id of the grant that was added or revoked. */
   readonly grant?: Uint8Array;
   /** Until the change is reported: the amounts that a transaction adds to the key. */
   readonly additions?: readonly Int64[];
@@ -714,7 +734,8 @@ function causeOfAll(operations: readonly Operation[], name: KeyName): ChangeCaus
     return { type: found.type, ...nobody, grant: found.id.slice() };
   // A batch may have several jobs on one counter.
   const alike = operations.filter((each) => each === found || (each.type === found.type && doesName(each, name)));
-  return { type: found.type, ...nobody, holds: alike.flatMap(holdOf) };
+  const type = found.type === "settle" && found.step === "grow" ? "grow" : found.type;
+  return { type, ...nobody, holds: alike.flatMap(holdOf) };
 }
 
 function holdOf(operation: Operation): readonly HoldName[] {

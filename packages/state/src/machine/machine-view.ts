@@ -9,10 +9,11 @@ import type { MachineLimits } from "@quipu/tables/common/limits";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { CommandId } from "@quipu/tables/common/resumed";
 import type { EntryCursor } from "@quipu/tables/common/store-entry";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { type DatabaseStatistics, sizeOf } from "@quipu/tables/counters/counter-sizes";
 import type { Removal, UnnamedRemovals } from "@quipu/tables/counters/removals";
 import { sampleSlots } from "@quipu/tables/counters/slot-sample";
-import type { HoldState } from "@quipu/tables/holds/hold";
+import { bookedOf, type HoldState } from "@quipu/tables/holds/hold";
 import { Lookups } from "@quipu/tables/retained/lookups";
 import type { RuleTable } from "@quipu/tables/rules/rule-table";
 import type { State } from "@quipu/tables/state";
@@ -271,6 +272,14 @@ export abstract class MachineView {
   /** Returns the state of a hold, or undefined if there is none with this name. */
   stateOfHold({ database, key }: KeyName): HoldState | undefined {
     return this.state.holds.lookUp(database, key)?.state;
+  }
+
+  /** Returns the total that the parts of a hold have booked of a counter. Undefined once the hold is settled or released. */
+  bookedBy(id: Uint8Array, { database, key }: KeyName): Int64 | undefined {
+    const found = this.state.holds.lookUp(database, id);
+    if (found === undefined || found.contentBytes === 0) return undefined;
+    const amount = found.content().amounts.find((each) => compareBytes(each.key, key) === 0);
+    return amount && bookedOf(amount);
   }
 
   /** See {@link State.onSettle}. */

@@ -20,7 +20,9 @@ function holdInfo(connection: RespConnection, args: CommandArguments): void {
 
 function replyOf({ state, owner, openedAtMs, endsAtMs, amounts }: HoldStatus): ReplyTree {
   const times = { "opened-at-ms": openedAtMs, "ends-at-ms": endsAtMs };
-  return { state, owner, ...times, amounts: amounts.flatMap(({ key, delta }) => [key, delta]) };
+  const held = amounts.flatMap(({ key, delta }) => [key, delta]);
+  const booked = amounts.flatMap(({ key, booked: total }) => (total === 0 ? [] : [key, total]));
+  return { state, owner, ...times, amounts: held, booked };
 }
 
 export const holdInfoCommands: readonly CommandEntry[] = commandRows(ownCommand, [
