@@ -1,6 +1,6 @@
 /** Groups `budgets` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect } from "quipudb-client";
+import { type Client, connect } from "quipudb-client";
 import { type JobClient, openQuipuJobs, openRedisJobs, usedByJob } from "../clients/jobs.ts";
 import { fill } from "../fill.ts";
 import { interleaved } from "../pairs.ts";
@@ -70,16 +70,26 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
   const count = 1_000_000 * scale;
   print(`\n### ${count} that end in the same millisecond, on one server\n`);
   print("| what | longest wait of an addition in the next 15 s, ms (goal: 100) | in the 5 s before |\n|---|--:|--:|");
-  await measureEnds("windows", async (port, endMs) => {
-    await fill(port, 1, () => `Q.RULE SET c: EVERY day FROM ${new Date(endMs).toISOString().slice(0, 16)}\r\n`);
+  const windows = (more: string) => async (port: number, endMs: number) => {
+    await fill(port, 1, () => `Q.RULE SET c: EVERY day FROM ${new Date(endMs).toISOString().slice(0, 16)}${more}\r\n`);
     await fill(port, count, (at) => `INCR c:${at}\r\n`);
+  };
+  await measureEnds("windows", windows(""));
+  await measureEnds("windows under KEEP", windows(" KEEP 12"), async (client) => {
+    let used = 0n;
+    for await (const { windows: all } of client.windows({ prefix: "c:" })) used += all[0]?.state === "final" ? all[0].used : 0n;
+    if (used !== BigInt(count)) throw new Error(`the final windows have ${used} of ${count}`);
   });
   await measureEnds("grants", (port, endMs) =>
     fill(port, count, (at) => `Q.GRANT c:${at} pay-${at} 1 EXPIRES ${endMs}\r\n`, 3),
   );
 }
 
-async function measureEnds(name: string, prepare: (port: number, endMs: number) => Promise<void>): Promise<void> {
+async function measureEnds(
+  name: string,
+  prepare: (port: number, endMs: number) => Promise<void>,
+  readAll?: (client: Client) => Promise<void>,
+): Promise<void> {
   const cluster = await startCluster(1);
   try {
     const endMs = Math.ceil((Date.now() + 40_000) / 60_000) * 60_000;
@@ -93,6 +103,13 @@ async function measureEnds(name: string, prepare: (port: number, endMs: number) 
     const [before, value] = [load.take(), await client.counter("c:0").get()];
     await sleep(15_000);
     print(`| ${name} | ${load.take().longestMs.toFixed(0)} | ${before.longestMs.toFixed(0)} |`);
+    if (readAll !== undefined) {
+      const [reader, startMs] = [await connect(quipuAddress(cluster.ports)), performance.now()];
+      await readAll(reader);
+      const seconds = ((performance.now() - startMs) / 1_000).toFixed(1);
+      print(`| reading them all, in ${seconds} s | ${load.take().longestMs.toFixed(0)} | |`);
+      await reader.close();
+    }
     await load.stop();
     if (value !== 1n || (await client.counter("c:0").get()) !== 0n) throw new Error(`the ${name} did not end on time`);
     await client.close();
