@@ -2,9 +2,10 @@
  * The example sessions in docs/guides run as they are written, also for a user with prefixes on several shards. Times
  * differ, but have the same format.
  */
-import { readdirSync, readFileSync } from "node:fs";
+import { execFile } from "node:child_process";
+import { existsSync, readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
-import { format } from "node:util";
+import { format, promisify } from "node:util";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { ReplyError, type ReplyValue, RespReplyParser } from "@quipu/protocol";
 import type { RequestHandler } from "@quipu/shard";
@@ -203,5 +204,16 @@ describe("the programs of the guide to budgets print what it says, as a user wit
     await runProgram(program, { console, QuipuError, connect: () => client });
     const comments = program.matchAll(/^(?:.*console\.log.*; )?\/\/ (.*)$/gm);
     expect(printed).toEqual([...comments].map(([, line]) => line));
+  });
+
+  const hasRedisPy = existsSync("/usr/lib/python3/dist-packages/redis/__init__.py");
+  test.runIf(hasRedisPy || process.env["CI"] !== undefined)("Python", async () => {
+    const { address, admin } = await open();
+    await admin.setRule("credit:", { min: 0 });
+    await admin.setRule("use:", { every: "month", keep: 13 });
+    const program = programIn("python").replace("quipu://127.0.0.1:7379", address);
+    const env = { PYTHONPATH: path.resolve(directory, "../../python/src") };
+    const { stdout } = await promisify(execFile)("/usr/bin/python3", ["-B", "-c", program], { env });
+    expect(stdout).toBe([...program.matchAll(/ # (.*\n)/g)].map(([, line]) => line).join(""));
   });
 });

@@ -130,7 +130,7 @@ test("the invoice waits for a stream that runs over the end of the month", async
 
 test("over HTTP, from the first payment to the invoice", async () => {
   const server = resellerServer(quipu, (prompt) => answerOf(Number(prompt), 100)).listen(0, "127.0.0.1");
-  onTestFinished(() => void server.close().closeAllConnections());
+  onTestFinished(() => server.close().closeAllConnections());
   await once(server, "listening");
   const call = async (path: string, body?: object | number): Promise<readonly [number, string]> => {
     const request = body === undefined ? {} : { method: "POST", body: JSON.stringify(body) };

@@ -187,7 +187,7 @@ describe("on five shards", () => {
     }
     const found = await all(client.windows({ prefix: "use:" }));
     const summary = ({ key, windows }: KeyWindows): string =>
-      `${key} ${windows.map((each) => [each.used, each.state])}`;
+      `${key} ${windows.flatMap((each) => [each.used, each.state]).join()}`;
     expect(found.map(summary).toSorted()).toEqual(names.map((name) => `use:${name} 5,final`).toSorted());
     for (const name of names) expect(await client.customer(name).erase()).toBe(2);
     expect(await all(client.windows())).toEqual([]);
