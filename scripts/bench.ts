@@ -117,7 +117,10 @@ const groups = {
   "transaction-costs": [benchmarkTransactionCosts, "the commit protocols, one shard, and a hot counter"],
   raft: [benchmarkCores, "the consensus cores alone, in memory"],
   groups: [benchmarkGroups, "1,000 idle consensus groups; twelve busy ones beside one"],
-  "budgets-memory": [benchmarkBudgetsMemory, "memory of the limit, the period and the closed windows of each of a million customers"],
+  "budgets-memory": [
+    benchmarkBudgetsMemory,
+    "memory of the limit, the period and the closed windows of each of a million customers",
+  ],
   "open-holds": [benchmarkOpenHolds, "memory of a million holds, and additions beside them"],
   steps: [
     benchmarkSteps,

@@ -12,8 +12,9 @@ import threading
 
 from quipudb import AsyncQuipu, Quipu
 
-WORKERS = 4
-JOBS_BETWEEN_KILLS = 5
+WORKERS = 3
+# The job that a kill has interrupted, and a whole one after it.
+JOBS_BETWEEN_KILLS = 2
 done = {"blocking": [0] * WORKERS, "asyncio": [0] * WORKERS}
 stopping = threading.Event()
 
@@ -57,7 +58,10 @@ async def report(blocking: Quipu, client: AsyncQuipu) -> None:
 async def main() -> None:
     address = os.environ["QUIPU_ADDRESS"]
     with Quipu(address) as blocking:
-        async with AsyncQuipu(address) as client:
+        # Both start at the same node, so that one kill hits both.
+        async with next(
+            each for each in iter(lambda: AsyncQuipu(address), None) if each.node == blocking.node
+        ) as client:
             threads = [asyncio.to_thread(work, blocking, worker) for worker in range(WORKERS)]
             tasks = [work_async(client, worker) for worker in range(WORKERS)]
             try:

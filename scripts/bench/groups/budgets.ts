@@ -77,7 +77,8 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
   await measureEnds("windows", windows(""));
   await measureEnds("windows under KEEP", windows(" KEEP 12"), async (client) => {
     let used = 0n;
-    for await (const { windows: all } of client.windows({ prefix: "c:" })) used += all[0]?.state === "final" ? all[0].used : 0n;
+    for await (const { windows: all } of client.windows({ prefix: "c:" }))
+      used += all[0]?.state === "final" ? all[0].used : 0n;
     if (used !== BigInt(count)) throw new Error(`the final windows have ${used} of ${count}`);
   });
   await measureEnds("grants", (port, endMs) =>

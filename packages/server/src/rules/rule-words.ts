@@ -316,7 +316,8 @@ function parseWords({ every, zone = "UTC", from }: WindowWords): ParsedWords | s
   if (!isZone(zone)) return `${zone} is not a time zone; write it like Europe/Berlin`;
   const localMs =
     from === undefined ? (length.count === 7 && length.unit === "day" ? firstMondayMs : 0) : parseDate(from);
-  if (localMs === undefined) return `${from} is not a date; write it like 2027-01-17 or 2027-01-17T06:00, in local time and without an offset`;
+  if (localMs === undefined)
+    return `${from} is not a date; write it like 2027-01-17 or 2027-01-17T06:00, in local time and without an offset`;
   return { length, zone, localMs };
 }
 
