@@ -1,6 +1,7 @@
 /** Lists the transactions in progress that a shard knows, for nodes that complete them and for operators. */
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { CommitProtocol, TransactionId } from "@quipu/tables/common/transaction-id";
+import { keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import type { KeyIntents } from "@quipu/tables/storage/intents";
 import { coveredIntents, eachKey, type ReadOperation } from "../operations/operations.ts";
@@ -65,7 +66,7 @@ export function* transactionsInProgress({ branches, decisions }: State): Generat
  *
  * True if one of the first `count` transactions that this replica has prepared is not finished, and reserves a change
  * of a key of the read, or of a field of such a key. A read of single fields ignores additions to other fields. Reads
- * of whole databases name no keys.
+ * of whole databases name no keys, but a scan of windows waits for all keys under KEEP, or an invoice could miss their usage.
  */
 export function hasPreparedChange(state: State, operation: ReadOperation, count: number): boolean {
   const { intents } = state;
@@ -75,6 +76,11 @@ export function hasPreparedChange(state: State, operation: ReadOperation, count:
     if (intent === undefined || intent.mode === "read" || (intent.mode === "fields" && isOfFields)) return false;
     return intent.firstOwner !== undefined && intent.firstOwner.ordinal <= count;
   };
+  if (operation.type === "scan" && operation.range !== undefined) {
+    const isKept = ({ database, key }: KeyIntents): boolean =>
+      database === operation.database && keepsWindows(state.counters.rules.inherited(database, key));
+    return [...intents.all()].some((intent) => changes(intent) && isKept(intent));
+  }
   let isFound = coveredIntents(state, operation).some(changes);
   eachKey(operation, (database, key) => void (isFound ||= changes(intents.find(database, key))));
   return isFound;

@@ -3,8 +3,24 @@
  * does not wait.
  */
 import { describe, expect, test } from "vitest";
+import { allWindows } from "../../src/access/window-history.ts";
 import { bytes } from "../bench.ts";
+import { bookRules } from "../support/book-operations.ts";
 import { add, bound, decide, finish, get, prepare, remove, set, ShardBench } from "./shard-bench.ts";
+
+test("a scan of windows waits for prepared usage under KEEP, which another shard may have acknowledged", () => {
+  const shard = new ShardBench();
+  const scan = { type: "scan", database: 0, cursor: 0, count: 10, pattern: null } as const;
+  const waits = (): boolean[] =>
+    [scan, { ...scan, range: allWindows }].map((read) => shard.machine.hasPreparedChange(read));
+  shard.run(bookRules(1, 50, 2));
+  shard.step(prepare(1, [add("other", 1)]));
+  expect(waits()).toEqual([false, false]);
+  shard.step(prepare(2, [add("u:{a}", 1)]));
+  expect(waits()).toEqual([false, true]);
+  shard.step(finish(2, true));
+  expect(waits()).toEqual([false, false]);
+});
 
 describe("plain commands", () => {
   test("wait for a reserved key, each in its turn, and hear their outcomes from the record that frees it", () => {
