@@ -36,6 +36,25 @@ const fencedOnce: Request = {
 
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
+  ...["Q.ERASE a{t}", "Q.NEWPERIOD a{t} p1", "Q.PERIOD a{t} EVERY day", "Q.CUSTOMER a{t}"].map((line) => ({
+    name: `${line} is in transactions and pipelines with keys on other shards`,
+    steps: [
+      send("Q.RULE SET a EVERY month KEEP 2", "Q.LOCK b 60000", "Q.HOLD {t}job 60000 ADD b 1 ADD c 1"),
+      multi(line, "INCR b", "INCR c"),
+      multi(line, "Q.SETTLE {t}job"),
+      multi("INCR a{t}x", line, "INCR a{t}y"),
+      ...["b", "c"].map((key) =>
+        sendRequests({ type: "wrapper", words: ["Q.FENCE", key, "1"], inner: plain(...line.split(" ")) }),
+      ),
+      send("MGET b c", "MGET a{t}x d", line, "MGET b a{t}x"),
+      send("Q.HOLD e 60000 ADD a{t}z 2 ADD c 1", "Q.SETTLE e", line, "Q.WINDOWS a{t}z"),
+      sendRequests(
+        plain("EVAL", "redis.call('INCR', KEYS[1]) redis.call('INCR', KEYS[2])", "2", "c", "a{t}w"),
+        plain(...line.split(" ")),
+        plain("INCR", "a{t}v"),
+      ),
+    ],
+  })),
   ...["5", "9223372036854775807"].map((amount) => ({
     name: `an addition of ${amount} follows the release of a hold that has kept an ended grant`,
     steps: [

@@ -10,6 +10,7 @@ import { type Command, operationsOf } from "../src/record/command.ts";
 import { HoldSearch } from "../src/searches/hold-search.ts";
 import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
 import { bytesOf, epochMs, keyNames, tameCommand, tameFlush, tameHashes, tameOnce } from "./support/arbitraries.ts";
+import { bookReads, bookSchedule } from "./support/book-operations.ts";
 import { everyRead, Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { restoreFrom } from "./support/memory-store.ts";
@@ -174,6 +175,35 @@ test.each([
       }
     }),
     runs(15),
+  );
+});
+
+test("clients see what they would see without the merge: the books", () => {
+  const [ofKeys, listings] = [bookReads.filter((read) => "key" in read), bookReads.filter((read) => !("key" in read))];
+  const textsOf = (feed: Feed, reads: typeof bookReads): string[] =>
+    withoutPositions(reads.map((read) => replyText(feed.machine.read(read))));
+  fc.assert(
+    fc.property(bookSchedule, plan, ([rules, ...steps], { bytes, restartAt }) => {
+      const slot = keySlot(bytesOf("a"));
+      const shards = new Merging(SlotSet.of([[slot, slot]]));
+      const { source, target, twins, merge } = shards;
+      for (const feed of [source, target, ...twins]) feed.apply(rules?.commands ?? [], shards.nowMs);
+      for (const [at, step] of steps.entries()) {
+        shards.apply(step);
+        if (at === restartAt) shards.restart();
+        shards.copy(bytes);
+        expect(textsOf(target, listings)).toEqual(textsOf(twins[1], listings));
+      }
+      shards.freeze();
+      while (!shards.isDone) shards.copy(4 * bytes);
+      for (const step of [{ afterMs: 0, commands: [] }, ...steps]) {
+        shards.apply(step);
+        shards.apply({ afterMs: 0, commands: [] });
+        const expected = ofKeys.flatMap((read) => textsOf(twins[isOn(read, merge.sourceSlots) ? 0 : 1], [read]));
+        expect(textsOf(target, ofKeys)).toEqual(expected);
+      }
+    }),
+    runs(12),
   );
 });
 

@@ -10,6 +10,7 @@ import { recordHeaderBytes } from "@quipu/tables/common/record-header";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { epochMs } from "./support/arbitraries.ts";
+import { bookSchedule } from "./support/book-operations.ts";
 import { applyRecord, buildRecord, Feed, runs, schedule } from "./support/harness.ts";
 import { type Action, MemoryStore, restoreFrom } from "./support/memory-store.ts";
 import { showAll, shown, showReads, stamped, view } from "./support/views.ts";
@@ -48,7 +49,7 @@ describe("snapshot and checkpoint", () => {
     const action = fc.constantFrom<Action>("freeze", "slice", "slice", "finish", "give up", "fail", "crash", "nothing");
     const turns = fc.array(fc.tuple(action, action, fc.integer({ min: 1, max: 3 })), { minLength: 1, maxLength: 12 });
     fc.assert(
-      fc.property(schedule(), turns, (steps, actions) => {
+      fc.property(fc.oneof(schedule(), bookSchedule), turns, (steps, actions) => {
         const whole = new Feed();
         const store = new MemoryStore();
         const log: { readonly position: Lsn; readonly record: Uint8Array }[] = [];
@@ -102,27 +103,32 @@ describe("snapshot and checkpoint", () => {
   test("entries that do not decode are refused as STORE_CORRUPT, and nothing else is thrown", () => {
     const change = fc.record({ at: fc.nat(), to: fc.nat(255), inKey: fc.boolean(), cut: fc.boolean() });
     fc.assert(
-      fc.property(schedule(), fc.array(change, { minLength: 1, maxLength: 3 }), fc.nat(), (steps, changes, which) => {
-        const feed = new Feed();
-        for (const { stampMs, commands } of stamped(steps)) feed.apply(commands, stampMs);
-        const entries = [...feed.machine.snapshot()];
-        const chosen = entries[which % entries.length] as (typeof entries)[number];
-        for (const { at, to, inKey, cut } of changes) {
-          const bytes = inKey ? chosen.key : chosen.value;
-          if (cut)
-            entries[which % entries.length] = {
-              key: chosen.key,
-              value: chosen.value.slice(0, at % (chosen.value.length + 1)),
-            };
-          else if (bytes.length > 0) bytes[at % bytes.length] = to;
-        }
-        try {
-          restoreFrom(entries).stateHash();
-        } catch (error) {
-          if (!(error instanceof QuipuError)) throw error;
-          expect(error.code).toBe("STORE_CORRUPT");
-        }
-      }),
+      fc.property(
+        fc.oneof(schedule(), bookSchedule),
+        fc.array(change, { minLength: 1, maxLength: 3 }),
+        fc.nat(),
+        (steps, changes, which) => {
+          const feed = new Feed();
+          for (const { stampMs, commands } of stamped(steps)) feed.apply(commands, stampMs);
+          const entries = [...feed.machine.snapshot()];
+          const chosen = entries[which % entries.length] as (typeof entries)[number];
+          for (const { at, to, inKey, cut } of changes) {
+            const bytes = inKey ? chosen.key : chosen.value;
+            if (cut)
+              entries[which % entries.length] = {
+                key: chosen.key,
+                value: chosen.value.slice(0, at % (chosen.value.length + 1)),
+              };
+            else if (bytes.length > 0) bytes[at % bytes.length] = to;
+          }
+          try {
+            restoreFrom(entries).stateHash();
+          } catch (error) {
+            if (!(error instanceof QuipuError)) throw error;
+            expect(error.code).toBe("STORE_CORRUPT");
+          }
+        },
+      ),
       runs(50),
     );
   });
@@ -198,33 +204,37 @@ describe("the log's faults", () => {
   test("hostile bytes never throw, and give two machines the same outcomes and hash", () => {
     const damage = fc.array(fc.record({ at: fc.nat(), to: fc.nat(255), cut: fc.boolean() }), { maxLength: 6 });
     fc.assert(
-      fc.property(schedule(), fc.array(damage, { minLength: 1, maxLength: 8 }), (steps, damages) => {
-        const left = new CounterMachine();
-        const right = new CounterMachine();
-        let number = 1;
-        for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
-          let { record } = buildRecord(commands, { number, stampMs });
-          for (const { at: where, to, cut } of damages[at % damages.length] ?? []) {
-            // The command count, and the commands. A record of another epoch is void.
-            const drawn = 28 + (where % (record.length - 32));
-            const index = drawn < 32 ? drawn : drawn + 4;
-            if (!cut) record[index] = to;
-            else if (where % 7 === 0) record = record.slice(0, Math.max(index, recordHeaderBytes));
+      fc.property(
+        fc.oneof(schedule(), bookSchedule),
+        fc.array(damage, { minLength: 1, maxLength: 8 }),
+        (steps, damages) => {
+          const left = new CounterMachine();
+          const right = new CounterMachine();
+          let number = 1;
+          for (const [at, { stampMs, commands }] of stamped(steps).entries()) {
+            let { record } = buildRecord(commands, { number, stampMs });
+            for (const { at: where, to, cut } of damages[at % damages.length] ?? []) {
+              // The command count, and the commands. A record of another epoch is void.
+              const drawn = 28 + (where % (record.length - 32));
+              const index = drawn < 32 ? drawn : drawn + 4;
+              if (!cut) record[index] = to;
+              else if (where % 7 === 0) record = record.slice(0, Math.max(index, recordHeaderBytes));
+            }
+            const position = lsn(at + 1);
+            const before = record.slice();
+            const outcomes = applyRecord(left, position, record);
+            if (typeof outcomes !== "string") number++;
+            expect(record).toEqual(before);
+            const again = applyRecord(right, position, record.slice());
+            expect(typeof again === "string" ? again : showAll(again)).toEqual(
+              typeof outcomes === "string" ? outcomes : showAll(outcomes),
+            );
+            expect(right.stateHash()).toBe(left.stateHash());
           }
-          const position = lsn(at + 1);
-          const before = record.slice();
-          const outcomes = applyRecord(left, position, record);
-          if (typeof outcomes !== "string") number++;
-          expect(record).toEqual(before);
-          const again = applyRecord(right, position, record.slice());
-          expect(typeof again === "string" ? again : showAll(again)).toEqual(
-            typeof outcomes === "string" ? outcomes : showAll(outcomes),
-          );
-          expect(right.stateHash()).toBe(left.stateHash());
-        }
-        expect(view(right)).toEqual(view(left));
-        expect(restoreFrom(left.snapshot()).stateHash()).toBe(left.stateHash());
-      }),
+          expect(view(right)).toEqual(view(left));
+          expect(restoreFrom(left.snapshot()).stateHash()).toBe(left.stateHash());
+        },
+      ),
       runs(60),
     );
   });

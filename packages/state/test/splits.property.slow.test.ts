@@ -10,10 +10,12 @@ import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
+import type { ReadOperation } from "../src/operations/operations.ts";
 import { type Command, operationsOf } from "../src/record/command.ts";
 import { RecordBuilder } from "../src/record/record.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameOperation, tameRetries } from "./support/arbitraries.ts";
-import { buildRecord, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
+import { bookReads, bookSchedule } from "./support/book-operations.ts";
+import { buildRecord, everyRead, Feed, refusalRetentionMs, runs, schedule, type Step } from "./support/harness.ts";
 import { hold } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { MemoryStore, restoreFrom } from "./support/memory-store.ts";
@@ -84,7 +86,11 @@ const cut: fc.Arbitrary<Cut> = fc.record({
 });
 
 /** Checks that both halves behave like a model that was split at the same place. */
-function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ahead }: Cut): void {
+function compareHalves(
+  steps: readonly Step[],
+  { at: splitAt, slice, leaving, ahead }: Cut,
+  reads: readonly ReadOperation[] = everyRead,
+): void {
   const feed = new Feed();
   const model = new Model(refusalRetentionMs);
   let child: { readonly feed: Feed; readonly model: Model } | undefined;
@@ -93,8 +99,8 @@ function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ah
       const other = split(feed, leaving, stampMs, slice);
       model.beginRecord({ lsn: feed.position, stampMs });
       child = { feed: other, model: model.split((slot) => leaving.has(slot)) };
-      compareReads(model, feed.machine);
-      compareReads(child.model, other.machine);
+      compareReads(model, feed.machine, reads);
+      compareReads(child.model, other.machine, reads);
     }
     if (child === undefined) {
       feed.machine.prepareSplit(leaving, ahead);
@@ -115,8 +121,8 @@ function compareHalves(steps: readonly Step[], { at: splitAt, slice, leaving, ah
     );
   }
   if (child === undefined) throw new Error("never split");
-  compareReads(model, feed.machine);
-  compareReads(child.model, child.feed.machine);
+  compareReads(model, feed.machine, reads);
+  compareReads(child.model, child.feed.machine, reads);
   for (const { machine } of [feed, child.feed]) {
     const restored = restoreFrom(machine.snapshot());
     expect(restored.stateHash()).toBe(machine.stateHash());
@@ -131,7 +137,18 @@ describe("both halves go on as the model's", () => {
     ["holds, which get parts", holdOperation, 40],
     ["budgets", budgetOperation, 40],
   ])("%s", (_, command, count) => {
-    fc.assert(fc.property(schedule(command), cut, compareHalves), runs(count));
+    fc.assert(
+      fc.property(schedule(command), cut, (steps, drawn) => compareHalves(steps, drawn)),
+      runs(count),
+    );
+  });
+
+  test("the books", () => {
+    // Both halves know a hold that had ended, but only one is ever asked.
+    const reads = bookReads.filter(({ type }) => type !== "holdInfo");
+    const afterRules = (steps: readonly Step[], drawn: Cut): void =>
+      compareHalves(steps, { ...drawn, at: Math.max(1, steps.length - 1 - drawn.at) }, reads);
+    fc.assert(fc.property(bookSchedule, cut, afterRules), runs(40));
   });
 });
 

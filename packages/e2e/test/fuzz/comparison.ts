@@ -69,7 +69,7 @@ export function differingKey(
   const byName = (keys: readonly StoredKey[]): Map<string, StoredKey> =>
     new Map(
       keys.map((each) => [
-        `${each.database} ${each.isRule} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`,
+        `${each.database} ${each.companion} ${each.key.length} ${each.key} ${each.field?.length} ${each.field}`,
         each,
       ]),
     );

@@ -3,7 +3,7 @@ import { innermost, isFailedScript } from "./comparison.ts";
 import { allCommands } from "./generator.ts";
 import type { KnownDifference } from "./known-differences.ts";
 import type { MemoryNode } from "./memory-node.ts";
-import { isError, type Reply } from "./reply.ts";
+import { isError, type Reply, shown } from "./reply.ts";
 import { headOf, keysOf, linesOf, type Request } from "./request.ts";
 
 /** Commands that cannot succeed here, and why. */
@@ -39,6 +39,8 @@ const events = [
   "sets of several pages in transactions over shards",
   "renames of collections over shards",
   "settlements after the end of a window",
+  "final windows",
+  "parts in transactions over shards",
   "requests that meet a backlog",
   "overflows in transactions over shards",
   "refusals for lack of room",
@@ -71,6 +73,8 @@ export class Coverage {
     for (const { request: inner, reply: own, around } of done) {
       if (headOf(inner) === "q.settle" && own.items.at(-1)?.type === "*")
         this.count("settlements after the end of a window");
+      if (/^q\.(windows|windowscan|customer)$/.test(headOf(inner)) && shown(own).includes("final"))
+        this.count("final windows");
       const heads = [...around, inner].map(headOf);
       const isHold = /^q\.(hold|settle|release)$/.test(headOf(inner));
       const names = inner.type === "plain" ? heads.with(-1, isHold ? "a hold" : "a command") : heads;
@@ -92,6 +96,7 @@ export class Coverage {
     if (stored.length > 0 && headOf(request) === "rename") this.count("renames of collections over shards");
     if (stored.some(({ value }) => (value?.length ?? 0) > 4_400))
       this.count("sets of several pages in transactions over shards");
+    if (lines.some((words) => words.includes("PART"))) this.count("parts in transactions over shards");
     if (headOf(request) === "q.hold") this.count("holds over shards");
     if (done.some(({ around }) => around.some(({ type }) => type === "script")))
       this.count("scripts in transactions over shards");

@@ -97,6 +97,19 @@ interface Round {
   readonly id: string;
 }
 
+/** A hold that grows and is settled in parts, and its counters. */
+interface Stream {
+  readonly id: string;
+  readonly keys: Words;
+}
+
+/** The keys of the books. Those without the tag are in other slots. */
+const usageKeys = ["a{t}", "a{t}x", "a"];
+const creditKeys = ["h{t}", "hc"];
+
+const amountsOf = (keys: Words, total: number): Words =>
+  keys.flatMap((key) => ["ADD", key, `${creditKeys.includes(key) ? -total : total}`]);
+
 class Generator {
   readonly #random: Random;
   readonly #values: Values;
@@ -122,7 +135,7 @@ class Generator {
     this.#onKeys = this.#all.filter(
       (entry) => entry.action.type === "state" && (entry.keys !== undefined || entry.group === "pubsub"),
     );
-    const holds = /^q\.(hold|settle|release|extend|bound)$/;
+    const holds = /^q\.(hold|settle|grow|release|extend|bound)$/;
     const writes = this.#onKeys.filter(({ flags }) => flags.includes("write"));
     const family = this.#pick([
       /^h|^del$/,
@@ -313,7 +326,7 @@ class Generator {
     const hold = this.#plain(this.#named("q.hold"));
     const [, id = ""] = hold.words;
     const requests = this.#several(2, (): readonly Request[] => {
-      const { words } = this.#plain(this.#named(this.#pick(["q.extend", "q.settle", "q.release"])));
+      const { words } = this.#plain(this.#named(this.#pick(["q.extend", "q.settle", "q.grow", "q.release"])));
       const inner = plain(...words.toSpliced(1, 1, id));
       const once = { type: "wrapper", words: this.#words(this.#named("q.once")), inner } as const;
       return [this.#onKey(), this.#random.chance(1, 2) ? once : inner, this.#onKey()];
@@ -388,6 +401,85 @@ class Generator {
       ...(this.#random.chance(1, 2) ? this.#steps() : this.#scriptsAmongOthers([credit, quota], id)),
       this.#send([this.#pick<Request>([settle, { type: "multi", parts: [this.#onKey(), settle, this.#onKey()] }])]),
     ];
+  }
+
+  /** Returns a command on the books of the customers with the tag `{t}`, or on the hold of the round. */
+  #bookCommand({ id, keys }: Stream): PlainCommand {
+    const totals = (): Words => amountsOf(keys, 1 + this.#random.below(12));
+    const [usage, credit, customer] = [usageKeys, creditKeys, ["{t}", "a{t}", "a{t}"]].map((all) => this.#pick(all));
+    const [grant, other] = [this.#pick(["p1", "p2", "p3", "p4"]), this.#pick(usageKeys)];
+    // DBSIZE also counts the keys of a backlog, which differs between the nodes.
+    const [soon, listing] = [this.#values.soon(), this.#values.isTight ? "KEYS *" : "DBSIZE"];
+    const line = this.#pick([
+      ...[` PART ${totals().join(" ")}`, ` PART ${totals().join(" ")}`].map((rest) => `Q.SETTLE ${id}${rest}`),
+      ...[totals(), totals()].map((each) => `Q.GROW ${id} ${each.join(" ")}`),
+      this.#pick([`Q.SETTLE ${id} ${totals().join(" ")}`, `Q.SETTLE ${id}`, `Q.RELEASE ${id}`, `Q.HOLDINFO ${id}`]),
+      ...[1, 2].map(() => `INCRBY ${usage} ${this.#random.below(6) - 1}`),
+      `Q.GRANT ${credit} ${grant} 10${this.#pick(["", ` STARTS ${soon}`, ` EXPIRES ${soon}`])}`,
+      `Q.REVOKE ${credit} ${grant}${this.#pick(["", "", " CHARGEBACK"])}`,
+      this.#pick([`Q.PERIOD ${customer} EVERY ${this.#pick(["20s", "minute"])}`, `Q.NEWPERIOD ${customer} ${grant}`]),
+      this.#pick([`Q.WINDOWS ${usage}`, `Q.CUSTOMER ${customer}`, "Q.WINDOWSCAN 0", `Q.INFO ${credit}`]),
+      this.#pick([`Q.ERASE ${customer}`, `DEL ${usage} ${credit}`, `RENAME ${usage} ${other}`, `RENAME b ${usage}`]),
+      this.#pick([`MSET b 1 ${usage} 1`, `HINCRBY ${usage} f 1`, `DECRBY ${credit} 3`, listing]),
+    ]);
+    return plain(...line.split(" "));
+  }
+
+  #bookRequest(stream: Stream): Request {
+    const commands = (): PlainCommand[] =>
+      this.#several(4, () => this.#bookCommand(stream)).filter(({ words }) => !isFlagged(words, "no_multi"));
+    const dice = this.#random.below(12);
+    if (dice < 5) return this.#bookCommand(stream);
+    if (dice < 7) return { type: "multi", parts: [...commands(), plain("INCR", "f")] };
+    if (dice === 7) {
+      const parts = commands().filter(({ words }) => /^(INCRBY|DECRBY|DEL|MSET|RENAME|HINCRBY)$/.test(words[0] ?? ""));
+      return { type: "script", name: "EVAL", call: "pcall", parts: [plain("INCR", "f"), ...parts], ending: "return r" };
+    }
+    if (dice === 8) return this.#any();
+    const words = this.#words(this.#named(dice === 9 ? "q.transaction" : "q.once"));
+    return dice === 9
+      ? { type: "list", words, parts: commands() }
+      : { type: "wrapper", words, inner: this.#bookCommand(stream) };
+  }
+
+  /** Rounds in which a job streams under KEEP, while windows close, and shards are split and merged. */
+  #books(): readonly Step[] {
+    const asAdmin = (...words: Words): Step => ({ type: "send", client: "admin", requests: [plain(...words)] });
+    const keep = (): Step =>
+      asAdmin(
+        "Q.RULE",
+        "SET",
+        "a",
+        "MAX",
+        "30",
+        "EVERY",
+        this.#pick(["30s", "minute"]),
+        "KEEP",
+        this.#pick(["2", "20"]),
+        "FORCE",
+      );
+    const steps = [keep(), asAdmin("Q.RULE", "SET", "h", "MIN", "0", "FORCE")];
+    for (const key of creditKeys) steps.push(asAdmin("Q.GRANT", key, "p1", "10"), asAdmin("INCRBY", key, "20"));
+    for (let round = 0; round < 4; round++) {
+      const keys = [...new Set([this.#pick(creditKeys), this.#pick(usageKeys), this.#pick(usageKeys)])];
+      const stream = { id: `cart${round}${this.#pick(["", "{t}"])}`, keys };
+      const some = (): Step[] => this.#several(4, () => this.#send(this.#several(2, () => this.#bookRequest(stream))));
+      const [key, ms] = [this.#pick(keys), this.#pick([20_000, 70_000])];
+      steps.push(asAdmin("Q.HOLD", stream.id, this.#pick(["80000000", "80000000", "50000"]), ...amountsOf(keys, 4)));
+      steps.push(...some());
+      if (this.#values.isTight)
+        steps.push(this.#backlog(), { ...this.#send([this.#bookRequest(stream)]), pauseMs: ms });
+      else steps.push({ type: "sleep", ms });
+      this.#values.nowMs += ms;
+      const restart = { type: "restart", hasCheckpoint: round % 2 === 0 } as const;
+      const rare = this.#pick([keep(), keep(), asAdmin("FLUSHDB"), asAdmin("Q.RULE", "SET", "a", "KEEP", "NONE")]);
+      steps.push(
+        this.#pick<Step>([{ type: "split", key }, { type: "split", key }, { type: "merge", key }, restart, rare]),
+      );
+      steps.push(...some(), ...this.#repeatable.slice(-1), asAdmin("Q.CUSTOMER", "{t}"));
+      if (this.#random.chance(2, 3)) steps.push(asAdmin("Q.SETTLE", stream.id));
+    }
+    return steps;
   }
 
   #steps(): readonly Step[] {
@@ -515,7 +607,7 @@ class Generator {
   tightScenario(): Scenario {
     const values = this.#values;
     const name = (): string => this.#pick(values.counters);
-    const steps: Step[] = [];
+    const steps: Step[] = this.#random.chance(1, 4) ? [...this.#books()] : [];
     while (steps.length < 60) {
       const [key, id, pauseMs] = [name(), name(), this.#pick([60_000, 60_000, 4_000_000])];
       const request = (): SendStep => this.#send(this.#several(2, () => this.#tightRequest({ key, id })));
@@ -565,6 +657,7 @@ class Generator {
     ];
     if (this.#random.chance(2, 3)) steps.push(...filling.map((command) => this.#send([command])));
     if (!this.#isForRedis && this.#random.chance(1, 4)) steps.push(...this.#budget());
+    else if (!this.#isForRedis && this.#random.chance(1, 2)) steps.push(...this.#books());
     while (steps.length < length) steps.push(...this.#steps());
     // Keys and fields are compared after each step. Holds, locks and rules have other entries on several shards.
     const last = [["Q.HOLDS"], ["Q.LOCKS"], ["Q.RULE", "LIST"], ...this.#values.keys.map((key) => ["Q.INFO", key])];

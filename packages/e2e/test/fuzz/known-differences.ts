@@ -85,16 +85,20 @@ function differOnlyInOrder({ reply, expected }: Difference, size = 1): boolean {
 
 const without = (reply: Reply, at: number): Reply => ({ ...reply, items: reply.items.toSpliced(at, 1) });
 
+const withoutVersions = (reply: Reply): Reply =>
+  /^\d+-\d+$/.test(reply.text) ? { ...reply, text: "" } : { ...reply, items: reply.items.map(withoutVersions) };
+
 /** Walks that cover all keys in one reply must have the same keys. */
 function differInChoiceOfKeys(difference: Difference): boolean {
   const { reply, expected } = difference;
   if (is(difference, "randomkey")) return reply.type === "$" && expected.type === "$";
   if (is(difference, "keys")) return differOnlyInOrder(difference);
-  if (!is(difference, "scan hscan sscan q.rule|scan") || !bothSucceed(difference)) return false;
+  if (!is(difference, "scan hscan sscan q.rule|scan q.windowscan") || !bothSucceed(difference)) return false;
   const [ours, theirs] = [reply.items[1], expected.items[1]];
   const isWhole = (each: Reply): boolean => each.items[0]?.text === "0";
   const isFromStart =
-    named(difference, "scan")[0]?.[1] === "0" || named(difference, "hscan sscan q.rule|scan")[0]?.[2] === "0";
+    named(difference, "scan q.windowscan")[0]?.[1] === "0" ||
+    named(difference, "hscan sscan q.rule|scan")[0]?.[2] === "0";
   if (!isFromStart || !isWhole(reply) || !isWhole(expected)) return true;
   return ours !== undefined && theirs !== undefined && sorted(ours) === sorted(theirs);
 }
@@ -144,14 +148,14 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
+    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.WINDOWSCAN`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
   },
   {
     from: "shards",
     matches: (difference) =>
       (!is(difference, "hscan sscan") && differInChoiceOfKeys(difference)) || differInRandomFields(difference),
     subject: "Other replies",
-    text: "`KEYS` and `SCAN` return the keys in another order, `SCAN` with other cursors, and `RANDOMKEY` and `HRANDFIELD` make other choices.",
+    text: "`KEYS`, `SCAN` and `Q.WINDOWSCAN` return the keys in another order, the last two with other cursors, and `RANDOMKEY` and `HRANDFIELD` make other choices.",
   },
   {
     from: "shards",
@@ -172,11 +176,12 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Other replies",
-    text: "Each shard has its own log. So the version in `Q.INFO` is another one, and so are the positions in the replies of `Q.BATCH` and `Q.EVENTS`.",
+    text: "Each shard has its own log. So the version in `Q.INFO` and `Q.CUSTOMER` is another one, and so are the positions in the replies of `Q.BATCH` and `Q.EVENTS`.",
     example: commands("INCR a", "INCR b", "Q.INFO b"),
     matches: (difference) => {
       const { reply, expected } = difference;
       if (is(difference, "q.info")) return areEqual(without(reply, 3), without(expected, 3));
+      if (is(difference, "q.customer")) return areEqual(withoutVersions(reply), withoutVersions(expected));
       const events = (each: Reply): string =>
         (each.items[1]?.items ?? []).map((event) => shown(without(event, 0))).join();
       return is(difference, "q.events") && bothSucceed(difference) && events(reply) === events(expected);

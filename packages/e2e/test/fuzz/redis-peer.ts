@@ -72,7 +72,7 @@ export class RedisPeer {
       const members = pairs.flatMap((member, at) =>
         at % 2 === 0 ? [[member, Number(pairs[at + 1]?.replace("inf", "Infinity"))] as const] : [],
       );
-      const unbounded = { type: kind ?? "", ordinal: 0, isRule: false, held: "0" };
+      const unbounded = { type: kind ?? "", ordinal: 0, held: "0" };
       return {
         database: Number(database),
         key: key ?? "",

@@ -10,6 +10,7 @@ import { CounterMachine, type MachineLimits, operationsOf, readableCommandsOf } 
 import { generate } from "./generator.ts";
 import { plain, type Request, type Scenario, type Step } from "./request.ts";
 import { runScenario } from "./run.ts";
+import { session, startMs } from "./values.ts";
 
 const file = new URL("../../testdata/stored-logs.br", import.meta.url);
 
@@ -91,7 +92,11 @@ export async function writeStoredRuns(kept: readonly StoredRun[]): Promise<numbe
 const seeds = [1, 2, 3, 4, 6, 7, 10, 13];
 
 function scenarios(): readonly (readonly [name: string, scenario: Scenario])[] {
-  return [...seeds.map((seed) => [`seed ${seed}`, generate(seed)] as const), ["rare commands", rareCommands()]];
+  return [
+    ...seeds.map((seed) => [`seed ${seed}`, generate(seed)] as const),
+    ["rare commands", rareCommands()],
+    ["books", books()],
+  ];
 }
 
 /**
@@ -118,6 +123,29 @@ function rareCommands(): Scenario {
   const others = ["SET a 1", "DELEX a IFEQ 2", "DELEX a IFEQ 1", "Q.RULE SET a EXACT MAX 5", "Q.RULE DEL a EXACT"];
   steps.push({ type: "send", client: "admin", requests: others.map((line) => plain(...line.split(" "))) });
   return { shards: 1, isForRedis: false, steps };
+}
+
+/** Each operation on the books, with its effect, on one shard and over several. */
+function books(): Scenario {
+  const send = (...lines: readonly string[]): Step[] =>
+    lines.map((line) => ({ type: "send", client: "admin", requests: [plain(...line.split(" "))] }));
+  const totals = (amount: number): string => `ADD c{t} -${amount} ADD u{t} ${amount} ADD u ${amount}`;
+  // Reads are logged only together with a write.
+  const parts = [plain("INCR", "u{t}"), plain("Q.WINDOWS", "u{t}")];
+  const steps: Step[] = [
+    ...send("Q.RULE SET u MAX 50 EVERY minute KEEP 2", "Q.PERIOD u{t} EVERY 30s", "Q.REVOKE c{t} p0"),
+    ...send("Q.GRANT c{t} p0 5", "Q.GRANT c{t} p1 20", `Q.GRANT c{t} p2 9 STARTS ${startMs + 40_000}`),
+    ...send(`Q.HOLD job 600000 ${totals(5)}`, `Q.SETTLE job PART ${totals(2)}`, "Q.REVOKE c{t} p1"),
+    { type: "sleep", ms: 70_000 },
+    ...send(`Q.GROW job ${totals(9)}`, "Q.NEWPERIOD u{t} upgrade", "Q.ERASE {t}", "DEL u"),
+    { type: "split", key: "u{t}" },
+    ...send(`Q.SETTLE job PART ${totals(7)}`, `Q.SETTLE job ${totals(11)}`, "Q.REVOKE c{t} p1 CHARGEBACK"),
+    { type: "send", client: "admin", requests: [{ type: "multi", parts }] },
+    { type: "merge", key: "u{t}" },
+    { type: "sleep", ms: 130_000 },
+    ...send(`Q.BATCH ${session} 1 1 INCR u{t} *2 Q.CUSTOMER {t}`, "Q.ERASE {t}", "Q.GRANT c{t} p1 20"),
+  ];
+  return { shards: 4, isForRedis: false, steps };
 }
 
 async function recorded(name: string, scenario: Scenario): Promise<StoredRun> {

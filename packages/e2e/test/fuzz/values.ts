@@ -23,6 +23,8 @@ const setKeys = ["s", "as", "{t}s"];
 /** A few of these fill a page, so that a set with all of them is a tree of three levels. */
 export const longMembers: Words = Array.from({ length: 9 }, (_, at) => `${at}`.padEnd(1_100, "m"));
 const lockNames = ["job", "{t}job", "a"];
+/** The user `shop` may change all keys of the second one only. */
+const customers = ["{t}", "a{t}"];
 const holdIds = ["cart1", "cart2", "{t}cart", "a"];
 
 const words = (text: string): Words => text.split(" ");
@@ -74,6 +76,7 @@ const usual: Readonly<Record<string, Words>> = {
   window: words("minute day 10s NONE"),
   zone: words("UTC Europe/Berlin"),
   date: ["2031-01-17"],
+  periods: words("1 2 12 NONE"),
   duration: words("10m 2h 7d"),
   limit: words("2 5 50% NONE"),
   username: words("admin default"),
@@ -115,7 +118,7 @@ export class Values {
   readonly scripts: string[] = ["return 1"];
   readonly #random: Random;
   readonly #isForRedis: boolean;
-  readonly #isTight: boolean;
+  readonly isTight: boolean;
   readonly #holds: Words;
   /** About the time that the clocks of the nodes show at the present step. */
   nowMs: number = startMs;
@@ -132,8 +135,8 @@ export class Values {
   constructor(random: Random, mode: Mode) {
     this.#random = random;
     this.#isForRedis = mode === "redis";
-    this.#isTight = mode === "tight";
-    if (this.#isTight) {
+    this.isTight = mode === "tight";
+    if (this.isTight) {
       const names = [...new Set([0, 1, 2].map(() => this.pick(pooledNames)))];
       this.counters = this.hashes = this.sortedSets = this.sets = this.locks = this.#holds = names;
       this.#oddEvery = 100;
@@ -205,9 +208,9 @@ export class Values {
     // Redis would write a reply of any length.
     if (this.#isForRedis && command.name === "hrandfield") return this.pick(words("0 1 2 10 -1 -5 x"));
     if (isOdd) return this.#odd(argument);
-    if (this.#isTight && ["channel", "prefix"].includes(name)) return this.pick(this.counters);
-    if (this.#isTight && name === "time") return this.soon();
-    if (this.#isTight && amountNames.includes(name) && this.#random.chance(2, 3)) return this.amount();
+    if (this.isTight && ["channel", "prefix"].includes(name)) return this.pick(this.counters);
+    if (this.isTight && name === "time") return this.soon();
+    if (this.isTight && amountNames.includes(name) && this.#random.chance(2, 3)) return this.amount();
     if (command.name === "config|set") return name === "name" ? "slowlog-max-len" : "10";
     if (name === "script") return this.pick(this.scripts);
     if (name === "sha1") return sha1Of(this.pick(this.scripts));
@@ -224,7 +227,8 @@ export class Values {
     const isFirst = before.length === 1;
     if (isOdd && this.#hasLongWords && this.#random.chance(1, 3)) return this.#long(this.pick([255, 65_535]));
     if (isFirst && /^q\.(lock|renew|unlock|fence|await)$/.test(name)) return this.pick(this.locks);
-    if (isFirst && /^q\.(hold|settle|release|extend)$/.test(name)) return this.pick(this.#holds);
+    if (isFirst && /^q\.(hold|settle|grow|release|extend)$/.test(name)) return this.pick(this.#holds);
+    if (isFirst && /^q\.(period|newperiod|customer|erase)$/.test(name) && !isOdd) return this.pick(customers);
     if (group === "generic" || this.#random.chance(1, 10)) return this.pick(this.keys);
     return this.pick(this.keysOf(group));
   }

@@ -108,7 +108,7 @@ export class History extends RecordHistory {
 
   #countEffect(command: Command, reply: string): void {
     if (command.type === "adoptRules" && reply === "i:1") this.#effects.count("rules changed");
-    if (reply.includes("b:final")) this.#effects.count("books compared with the model");
+    if (reply.includes("b:final")) this.#effects.count("final window read");
     const isOnField = command.type === "add" && command.database === firstFieldDatabase;
     if (isOnField && reply.startsWith("i:")) this.#effects.count("hash changed");
   }

@@ -322,7 +322,7 @@ export class BookWorkload implements MixedWorkload {
       check(sum <= usage.sent, "applied-too-often", text(`has used at most ${usage.sent}, and has`));
       if (completeAfterMs < usage.sinceMs)
         check(sum >= acknowledged, "acknowledged-lost", text(`has used ${acknowledged}, and has only`));
-      if (finals.length > dropped) this.#options.effects.count("final window read again");
+      if (finals.length > dropped) this.#options.effects.count("final window read");
       if (dropped > 0) this.#options.effects.count("window dropped");
     };
   }

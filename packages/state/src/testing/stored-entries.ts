@@ -10,7 +10,9 @@ import {
   fieldOf,
   isFieldDatabase,
   isLeftoverDatabase,
+  isPeriodDatabase,
   isRuleDatabase,
+  isWindowDatabase,
 } from "@quipu/tables/common/field-name";
 import { storeKeyHeadBytes } from "@quipu/tables/common/store-key";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -29,8 +31,8 @@ export interface StoredKey {
   readonly value: string | null;
   /** The expiry time, or -1 if the key does not expire. */
   readonly expiresAtMs: number;
-  /** True if the entry is the rule of the key, and `value` its stored form. */
-  readonly isRule: boolean;
+  /** Set if the entry is the rule or the closed windows of the key, or the period of a customer. `value` is then its content. */
+  readonly companion?: "rule" | "windows" | "period";
   readonly held: string;
 }
 
@@ -80,7 +82,8 @@ function contentOf(
   const { value, expiresAtMs, ordinal } = readContent(reader);
   const { fields, collections } = machine["state"].counters;
   if (fields.ownerOf(id) >= 0 && collections.typeOf(fields.ownerOf(id)) !== "hash") return undefined;
-  const type = collections.typeOf(id);
+  const companion = companionOf(machine, id);
+  const type = companion === undefined ? collections.typeOf(id) : "string";
   const text = typeof value === "object" ? latin1(value) : `${value}`;
   return {
     type,
@@ -90,9 +93,22 @@ function contentOf(
     field: isFieldDatabase(database) ? latin1(fieldOf(key)) : null,
     value: type === "string" ? text : type === "hash" ? null : membersOf(machine, { database, key }, type),
     expiresAtMs,
-    isRule: isRuleDatabase(database),
     held: `${machine.heldOf({ database, key })}`,
+    ...companion,
   };
+}
+
+function companionOf(machine: CounterMachine, id: number): Partial<StoredKey> | undefined {
+  const { counters } = machine["state"];
+  const database = counters.database(id);
+  if (isRuleDatabase(database)) return { companion: "rule" };
+  if (isPeriodDatabase(database)) return { companion: "period", value: JSON.stringify(counters.periods.get(id)) };
+  if (!isWindowDatabase(database)) return undefined;
+  // A mark is a position in the log of one shard.
+  const windows = counters.windows
+    .of({ database: clientDatabaseOf(database), key: counters.key(id) })
+    .map(({ startMs, endMs, used, limit, mark, untilMs }) => [startMs, endMs, used, limit, mark !== null, untilMs]);
+  return { companion: "windows", value: windows.join(" ") };
 }
 
 /**

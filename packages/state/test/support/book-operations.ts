@@ -6,6 +6,7 @@ import { allWindows } from "../../src/access/window-history.ts";
 import type { Operation, ReadOperation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
 import { bytesOf, epochMs } from "./fields.ts";
+import { schedule, type Step } from "./harness.ts";
 
 const usage = ["u:{a}", "u:{a}:t", "u:{b}"];
 const credit = ["c:{a}", "c:{b}"];
@@ -139,6 +140,11 @@ export const changedBookRules: fc.Arbitrary<Command> = fc
     fc.boolean(),
   )
   .map((drawn) => bookRules(...drawn));
+
+/** Records with such commands. The first one has the rules, with windows so short that some end. */
+export const bookSchedule: fc.Arbitrary<Step[]> = fc
+  .tuple(fc.constantFrom(1, 40), schedule(bookCommand), schedule(bookCommand))
+  .map(([keep, some, more]) => [{ afterMs: 0, commands: [bookRules(1, 20, keep)] }, ...some, ...more]);
 
 /** Every read of the books. */
 export const bookReads: readonly ReadOperation[] = [
