@@ -43,9 +43,9 @@ export const resultFields = {
   scan: ["cursor", "keys"],
   /**
    * One key of a scan for balances. `left` is nil without bounds, `limit` is the maximum of a quota, and `isFull` is 1
-   * for a stock at its maximum. A key that is not an integer has only the first item.
+   * for a stock at its maximum, and `isQuota` for a counter that counts up. A key that is not an integer has only the first item.
    */
-  listedBalance: ["key", "value", "left", "held", "limit", "isFull"],
+  listedBalance: ["key", "value", "left", "held", "limit", "isFull", "isQuota"],
   /** Q.SETTLE. `state` is SETTLED, LATE, or OPEN after a part. The new values follow, and then each `pastBooking`. */
   settle: ["state"],
   /** An amount that counts for the window that admitted it, and not for the current one. If `windowEndMs` is nil, it is the excess of a part, and was not booked. */

@@ -76,7 +76,8 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await ask("Q.HOLD", "cart:2", "600000", "OWNER", "ben", "ADD", "stock:shirt", "-1");
   const page = await visit(nodeAt(1).server.httpUrl);
   await page.getByRole("heading", { name: "The cluster is healthy: all 3 nodes are ready." }).waitFor();
-  await row(page, "Least left", "stock:shirt").getByText("none").waitFor();
+  await row(page, "Running low", "stock:shirt").getByText("none").waitFor();
+  await page.getByRole("link", { name: "Open holds 2" }).click();
   await page.getByRole("button", { name: "anna" }).click();
   expect(await row(page, "Open holds", "cart:2").count()).toBe(0);
   // What is dear for the node: a process that reads the archive, and a look at all holds.
@@ -135,7 +136,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await ask("DECRBY", "stock:shirt", "2");
   await until(async () => /Value\s+3\s/.test(await figures.innerText()), timeoutMs);
   expect(dear).toEqual(["/history"]);
-  await page.getByRole("button", { name: "Read again: the history" }).click();
+  await page.getByRole("button", { name: "Refresh the history" }).click();
   await until(() => dear.length === 2, timeoutMs);
 });
 
@@ -227,12 +228,13 @@ const tooWide = `[document.documentElement, ...document.querySelectorAll("sectio
   .filter((element) => element.scrollWidth > element.clientWidth)
   .map((element) => element.ariaLabel ?? "page")`;
 
-test("on a phone, a user with prefixes finds the customer near its limit, with billing day, grants, holds and rules", async () => {
+test("on a phone, a user with prefixes finds the customer near its limit, with its period, grants, holds and rules", async () => {
   const server = await openSecured();
   const admin = await server.client(adminSecret);
   for (const command of [
     "Q.RULE SET quota: MAX 10 EVERY year ZONE Europe/Berlin",
-    "Q.RULE SET quota:{acme} EXACT MAX 900 FROM 2026-01-17",
+    "Q.RULE SET quota:{acme} EXACT MAX 900",
+    "Q.PERIOD quota:{acme} EVERY year ZONE Europe/Berlin FROM 2026-01-17",
     "Q.RULE SET secret: MAX 5",
     "MSET quota:{acme} 700 quota:{tiny} 5 secret:{acme} 5",
     `Q.GRANT credit:{acme} payment-7 500 EXPIRES ${Date.now() + 3_600_000}`,
@@ -251,21 +253,29 @@ test("on a phone, a user with prefixes finds the customer near its limit, with b
     expect(await page.evaluate(tooWide)).toEqual([]);
     expect(await page.locator("main").innerText()).not.toContain("secret");
   };
-  await see("Memory and disk", "Disk", /iB of .*iB/);
+  await open("Nodes");
+  await see("Capacity", "Disk", /iB of .*iB/);
   await open("Keys");
+  await see("Prefixes", "credit:", /500/);
+  expect(await page.locator(".figures").innerText()).toMatch(/^Keys\s+3\s+With nothing left\s+0$/);
   await see("Prefixes", "quota:", /\s2\s+705\s+110\s+95$/);
   await open("quota:");
   await see("Keys", "tiny", /50 %/);
   await open("Limits");
   await see("Near the limit", "acme", /90 %/);
   await page.getByRole("region", { name: "Near the limit" }).getByRole("link").first().click();
-  await see("Bounds and rules", "Billing day", /2026-01-17/);
-  await see("Bounds and rules", "Resets every", /year \(Europe\/Berlin\)/);
+  await see("Bounds and rules", "Billing period", /year \(Europe\/Berlin\) from 2026-01-17/);
   await see("Holds", "job:", /110/);
   expect(await page.locator(".figures").innerText()).toMatch(/Used\s+700\s+Held\s+110\s+Left\s+90\s+Limit\s+900/);
-  await see("Same hash tag", "credit:", /500\s+110/);
+  await see("Keys of customer acme", "credit:", /500\s+110/);
   await open("credit:{acme}");
-  await see("Grants", "payment-7", /500[^]*in \d+ min/);
+  await see("Grants", "payment-7", /500\s+0\s+110\s+390\s/);
+  await open("Customer acme");
+  await page.getByText(/Billing period: 17 Jan \d+, 00:00:00 CET/).waitFor();
+  await see("Limits", "quota:", /700\s+110\s+90\s+900/);
+  await see("Holds", "job:", /110/);
+  await page.getByText("user customer-support-team needs the right to write credit:{acme}").waitFor();
+  expect(await page.getByRole("button", { name: /Grant|Revoke/ }).count()).toBe(0);
   await open("Rules");
   await see("Rules for prefixes", "quota:", /Maximum 10/);
   await see("Rules for single keys", "acme", /Maximum 900/);
@@ -273,6 +283,74 @@ test("on a phone, a user with prefixes finds the customer near its limit, with b
   await page.keyboard.press("Enter");
   await page.getByRole("region", { name: "Rules for single keys" }).getByText("None.").waitFor();
   await see("Rules for prefixes", "quota:", /Maximum 10/);
+});
+
+test("support finds a customer, sees which windows are final, and grants and revokes once", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  for (const command of [
+    "Q.RULE SET use: MAX 900 EVERY month KEEP 3",
+    "INCRBY use:{acme} 300",
+    "Q.NEWPERIOD use:{acme} first",
+    "INCRBY use:{acme} 200",
+    "Q.HOLD job:7 600000 ADD use:{acme} 50",
+    "Q.NEWPERIOD use:{acme} second",
+    "INCRBY use:{acme} 10",
+    "Q.GRANT credit:{acme} payment-7 500",
+    "DECRBY credit:{acme} 120",
+  ]) {
+    await admin(...command.split(" "));
+  }
+  const rights = { read: ["use:", "job:"], write: ["credit:"] };
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  await page.getByLabel("Token").fill(await server.add("support", rights));
+  await page.keyboard.press("Enter");
+  await page.getByRole("searchbox").fill("acme");
+  await page.keyboard.press("Enter");
+  await row(page, "Holds", "job:7").waitFor();
+  const bars = await page.getByRole("list", { name: "Usage by window" }).getByRole("listitem").all();
+  const labels = await Promise.all(
+    bars.map(async (bar) => (await bar.getAttribute("aria-label"))?.replace(/.*?: /, "")),
+  );
+  expect(labels).toEqual(["300 used, final", "200 used, not final: held by job:7", "10 used, current"]);
+
+  const dialog = page.getByRole("dialog");
+  const button = (name: string) => dialog.getByRole("button", { name, exact: true });
+  // The first grant is made, but its reply is lost.
+  let grants = 0;
+  await page.route(/:grant/, async (route) => {
+    const isFirst = ++grants === 1;
+    const response = await route.fetch();
+    await (isFirst ? route.abort() : route.fulfill({ response }));
+  });
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  await dialog.getByLabel("Amount").fill("70");
+  expect(await dialog.locator("code").innerText()).toMatch(/Q.GRANT 'credit:\{acme\}' support-\w+ 70$/);
+  await page.evaluate("for (const _ of [1, 2]) document.querySelector('dialog form').requestSubmit()");
+  await dialog.getByRole("alert").getByText("may or may not have been made").waitFor();
+  await button("Grant 70").dblclick();
+  await dialog.getByRole("status").getByText("nothing more was added. The balance is 450.").waitFor();
+  expect(grants).toBe(2);
+  await button("Close").click();
+  await row(page, "Grants", "support-").waitFor();
+
+  await page.getByRole("button", { name: "Revoke payment-7" }).click();
+  // The second click of a double click may land on the dialog that the first has opened.
+  await button("Revoke").dispatchEvent("click", { detail: 2 });
+  await dialog.getByRole("checkbox", { name: "Chargeback" }).check();
+  expect(await admin("GET", "credit:{acme}")).toBe("450");
+  await button("Charge back").click();
+  await dialog.getByRole("status").getByText("Revoked 380, and charged back 120. The balance is -50.").waitFor();
+  await button("Close").click();
+  await row(page, "Grants", "payment-7").waitFor({ state: "detached" });
+
+  // The user loses the right while the dialog is open.
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  await dialog.getByLabel("Amount").fill("5");
+  await server.ask(adminSecret, "PUT", "/v1/users/support", { read: [...rights.read, ...rights.write] });
+  await button("Grant 5").click();
+  await dialog.getByRole("alert").getByText("user support may not change credit:{acme}").waitFor();
+  expect(await admin("GET", "credit:{acme}")).toBe("-50");
 });
 
 test("a node that lacks shards counts the seats of the whole cluster, in several requests", async () => {
@@ -287,9 +365,8 @@ test("a node that lacks shards counts the seats of the whole cluster, in several
   const { respPort, httpUrl } = (spread.nodes[2] as LocalNode).server;
   const page = await visit(httpUrl);
   await page.getByText(/This node has \d of 4 shards/).waitFor();
-  await row(page, "Nodes", "n1")
-    .getByText(/MiB of/)
-    .waitFor();
+  await page.getByRole("link", { name: "Nodes ready 3 of 3" }).click();
+  await row(page, "Nodes", "n1").getByText(/MiB$/).waitFor();
   await RawConnection.askOnce(respPort, "Q.RULE", "SET", "seat:", "MIN", "0", "MAX", "1");
   for (let show = 0; show < 300; show++) {
     const seats = Array.from({ length: 400 }, (_, seat) => [`seat:{${show}}:${seat}`, seat < 3 ? "0" : "1"]);
@@ -321,7 +398,7 @@ test("a dead node: the others say which command repairs it, and its own page lea
 });
 
 test("an admin switches the engine and drains a node; the events are listed, and the charts have points", async () => {
-  const page = await visit(nodeAt(0).server.httpUrl);
+  const page = await visit(`${nodeAt(0).server.httpUrl}/#/nodes`);
   const dialog = page.getByRole("dialog");
   const endpoint = nodeAt(0).server.httpUrl;
   await page.getByRole("button", { name: "Switch engine of the log" }).click();
@@ -349,6 +426,21 @@ test("an admin switches the engine and drains a node; the events are listed, and
   await dialog.getByRole("button", { name: "Use again", exact: true }).click();
   await dialog.getByRole("status").waitFor();
   await row(page, "Nodes", "n3").getByText("drained").waitFor({ state: "detached" });
+});
+
+test("the overview fits on the screen of a laptop, with full tables and long keys", async () => {
+  const keys = Array.from({ length: 12 }, (_, index) => `stock:${"long-name:".repeat(12)}${index}`);
+  await ask("Q.RULE", "SET", "stock:", "MIN", "0");
+  const page = await visit(nodeAt(0).server.httpUrl);
+  await page.setViewportSize({ width: 1366, height: 768 });
+  await page.getByRole("img", { name: /Chart; last: p50 / }).waitFor();
+  await until(async () => {
+    for (const key of keys) await ask("INCR", key);
+    const counts = await Promise.all(["Running low", "Busiest"].map((name) => row(page, name, "").count()));
+    return counts.every((count) => count > 6);
+  }, timeoutMs);
+  expect(await page.evaluate("document.documentElement.scrollHeight")).toBe(768);
+  expect(await page.evaluate(tooWide)).toEqual([]);
 });
 
 test("quipu top prints the same once, if nobody looks", async () => {

@@ -3,6 +3,7 @@ import type { ComponentChildren, JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { titleId } from "./dialogs.tsx";
 import { Command } from "./parts.tsx";
+import { RequestFailed } from "./server.ts";
 
 export interface ActionProps {
   /** The label of the button. */
@@ -16,19 +17,33 @@ export interface ActionProps {
   readonly children?: ComponentChildren;
 }
 
+/** The first click of a double click may have put another button under the pointer, such as the one that confirms. */
+function ignoreSecondClick(event: MouseEvent): void {
+  if (event.detail <= 1) return;
+  event.preventDefault();
+  event.stopPropagation();
+}
+
 /** The content of a dialog that confirms and makes one change. */
 export function Action({ name, title, command, run, children }: ActionProps): JSX.Element {
   const [state, setState] = useState<"asking" | "running" | { readonly text: string; readonly isError: boolean }>(
     "asking",
   );
   const close = useRef<HTMLButtonElement>(null);
+  // `state` changes only with the next rendering, which may come after a second click.
+  const isSent = useRef(false);
   const send = (event: SubmitEvent): void => {
     event.preventDefault();
-    if (state === "running") return;
+    if (isSent.current) return;
+    isSent.current = true;
     setState("running");
     run().then(
       (text) => setState({ text, isError: false }),
-      (error: unknown) => setState({ text: (error as Error).message, isError: true }),
+      (error: unknown) => {
+        isSent.current = false;
+        const lost = "The node did not answer, so the change may or may not have been made. Try again.";
+        setState({ text: error instanceof RequestFailed ? error.message : lost, isError: true });
+      },
     );
   };
   const isDone = typeof state === "object" && !state.isError;
@@ -50,7 +65,7 @@ export function Action({ name, title, command, run, children }: ActionProps): JS
           {state.text}
         </p>
       )}
-      <div class="buttons">
+      <div class="buttons" onClickCapture={ignoreSecondClick}>
         <button ref={close} type="button" onClick={(event) => event.currentTarget.closest("dialog")?.close()}>
           {isDone ? "Close" : "Cancel"}
         </button>

@@ -2,11 +2,14 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { CounterView } from "./counter-view.tsx";
+import { CustomerView } from "./customer-view.tsx";
 import { Dialogs } from "./dialogs.tsx";
 import { watch } from "./event-stream.ts";
 import { clock, counterLink, linkedCounter, linkedPrefix, type PrefixRoute, prefixLink, reachable } from "./format.ts";
 import { Health } from "./health.tsx";
+import { HoldsView } from "./holds.tsx";
 import { KeysView } from "./keys-view.tsx";
+import { NodesView } from "./nodes-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { OverviewView } from "./overview-view.tsx";
 import { Breadcrumbs } from "./parts.tsx";
@@ -69,7 +72,8 @@ function useOverview(shown: ReturnType<typeof linkedCounter>, attempt: number): 
 export function App(): JSX.Element {
   const [attempt, setAttempt] = useState(0);
   const hash = useHash();
-  const [counter, route] = [linkedCounter(hash), linkedPrefix(hash)];
+  const [counter, customer] = [linkedCounter(hash), linkedCounter(hash, "customer")];
+  const [route, view] = [linkedPrefix(hash), viewOf(hash)];
   const { overview, counterNews, problem, lostAtMs } = useOverview(counter, attempt);
   const { user, health, cluster } = overview;
   const signIn = (token: string | undefined): void => {
@@ -87,7 +91,7 @@ export function App(): JSX.Element {
         <a href="#/" class="brand">
           Quipu
         </a>
-        {user !== undefined && !isRefused && <Tabs route={route} isOverview={(counter ?? route) === undefined} />}
+        {user !== undefined && !isRefused && <Tabs route={route} shown={view} />}
         {user !== undefined && !isRefused && <Search />}
         {hasToken() && !isRefused && (
           <button type="button" class="quiet" onClick={() => signIn(undefined)}>
@@ -103,15 +107,20 @@ export function App(): JSX.Element {
             {problem !== undefined && <Lost problem={problem} sinceMs={lostAtMs} overview={overview} />}
             <div class={problem === undefined ? "view" : "view stale"}>
               <Dialogs>
-                {(counter ?? route) === undefined ? (
+                {view === "overview" ? (
                   <OverviewView overview={overview} />
                 ) : (
                   <>
                     {health !== undefined && health.level !== "good" && <Health health={health} isBeside />}
                     {counter && <CounterView key={hash} {...counter} overview={overview} news={counterNews} />}
+                    {customer && user && (
+                      <CustomerView key={`${user.name} ${hash}`} {...customer} {...{ overview, user }} />
+                    )}
                     {route && user && (
                       <PrefixView key={`${user.name} ${route.database} ${route.prefix}`} {...{ route, user }} />
                     )}
+                    {view === "holds" && <HoldsView overview={overview} />}
+                    {view === "nodes" && <NodesView overview={overview} />}
                   </>
                 )}
               </Dialogs>
@@ -123,27 +132,39 @@ export function App(): JSX.Element {
   );
 }
 
-const viewNames = { keys: "Keys", limits: "Limits", rules: "Rules" } as const;
+const viewNames = {
+  overview: "Overview",
+  keys: "Keys",
+  limits: "Limits",
+  rules: "Rules",
+  holds: "Holds",
+  nodes: "Nodes",
+} as const;
 
-/** The links to the views. They keep the chosen prefix. */
+type View = keyof typeof viewNames;
+
+/** Returns the view that a URL fragment names. Undefined for a counter or a customer, which have no tab. */
+function viewOf(hash: string): View | undefined {
+  if ((linkedCounter(hash) ?? linkedCounter(hash, "customer")) !== undefined) return undefined;
+  return linkedPrefix(hash)?.view ?? (["holds", "nodes"] as const).find((view) => hash === `#/${view}`) ?? "overview";
+}
+
+/** The links to the views. Those of keys keep the chosen prefix. */
 function Tabs({
   route,
-  isOverview,
+  shown,
 }: {
   readonly route: PrefixRoute | undefined;
-  readonly isOverview: boolean;
+  readonly shown: View | undefined;
 }): JSX.Element {
+  const linkOf = (view: View): string => {
+    if (view === "overview") return "#/";
+    return view === "holds" || view === "nodes" ? `#/${view}` : prefixLink({ database: 0, prefix: "", ...route, view });
+  };
   return (
     <nav class="tabs" aria-label="Views">
-      <a href="#/" aria-current={isOverview && "page"}>
-        Overview
-      </a>
-      {(["keys", "limits", "rules"] as const).map((view) => (
-        <a
-          key={view}
-          href={prefixLink({ database: 0, prefix: "", ...route, view })}
-          aria-current={view === route?.view && "page"}
-        >
+      {(Object.keys(viewNames) as View[]).map((view) => (
+        <a key={view} href={linkOf(view)} aria-current={view === shown && "page"}>
           {viewNames[view]}
         </a>
       ))}
@@ -185,7 +206,13 @@ function Search(): JSX.Element {
   };
   return (
     <form role="search" onSubmit={open}>
-      <input type="search" name="key" placeholder="Counter" aria-label="Name of a counter" autocomplete="off" />
+      <input
+        type="search"
+        name="key"
+        placeholder="Customer or counter"
+        aria-label="Name of a customer or counter"
+        autocomplete="off"
+      />
     </form>
   );
 }

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import uPlot from "uplot";
-import { clock, integer } from "./format.ts";
+import { clock, compact, integer } from "./format.ts";
 import type { ClusterEvent } from "./overview.ts";
 import type { Point } from "./points.ts";
 
@@ -16,12 +16,13 @@ export interface ChartProps {
   readonly isInteger?: boolean;
 }
 
-const heightPx = 160;
+const heightPx = 140;
 /** The CSS custom properties with the colours of the lines, in order. The style sheet uses the same for the legend. */
 const colours = ["--accent", "--warning", "--good", "--faint"] as const;
 
-function figure(value: number): string {
-  return new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" }).format(value);
+/** A unit takes no prefix: `1K ms` would be hard to read. */
+function figure(value: number, unit: string): string {
+  return unit === "" ? compact(value) : `${value.toLocaleString("en", { maximumSignificantDigits: 3 })}${unit}`;
 }
 
 /** True in dark mode. Renders again when the user switches between light and dark. */
@@ -66,7 +67,7 @@ export function Chart({ names, points, events = [], unit = "", isInteger = false
   const textOf = (point: Point | undefined, line: number): string => {
     const value = point?.[line + 1] ?? null;
     if (value === null) return "–";
-    return isInteger ? integer(value.toFixed(0)) : `${figure(value)}${unit}`;
+    return isInteger ? integer(value.toFixed(0)) : figure(value, unit);
   };
   const last = points.at(-1);
   const shown = (pointed === null ? undefined : points[pointed]) ?? last;
@@ -148,8 +149,8 @@ function optionsOf(
       {
         ...axis,
         grid: { stroke: line, width: 1 },
-        size: 46 + 7 * unit.length,
-        values: (_plot, ticks) => ticks.map((tick) => (isInteger && tick % 1 !== 0 ? "" : `${figure(tick)}${unit}`)),
+        size: 46 + 8 * unit.length,
+        values: (_plot, ticks) => ticks.map((tick) => (isInteger && tick % 1 !== 0 ? "" : figure(tick, unit))),
       },
     ],
     hooks: {

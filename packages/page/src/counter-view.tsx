@@ -3,34 +3,28 @@ import type { JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { commandOf, maySetRule } from "./actions.tsx";
 import { Alike } from "./alike.tsx";
+import { type CounterAmounts, isQuota as countsUp } from "./books.ts";
 import type { BoundChoice } from "./bound-change.ts";
 import { ChangeBounds } from "./bounds-dialog.tsx";
 import { Chart } from "./chart.tsx";
+import { readCustomer } from "./customer-view.tsx";
 import { useCurve } from "./day-view.tsx";
-import { clock, duration, integer, moment, ruleName, ruleValue } from "./format.ts";
+import { clock, counterLink, integer, moment, ruleName, ruleValue } from "./format.ts";
 import { gather } from "./gather.ts";
+import { Grants } from "./grants.tsx";
 import { History } from "./history.tsx";
-import { HoldTable } from "./holds.tsx";
+import { CounterHolds } from "./holds.tsx";
 import { TaggedKeys } from "./keys-view.tsx";
-import type { OpenHold, Overview } from "./overview.ts";
-import { Breadcrumbs, type CounterProps, Figure, Meter, Name, ReadAgain, Section, Table } from "./parts.tsx";
+import type { Overview, UserSection } from "./overview.ts";
+import { Breadcrumbs, type CounterProps, Figure, Meter, Name, Section, Table } from "./parts.tsx";
 import { ask, RequestFailed } from "./server.ts";
 import { hashTagOf, usedShare } from "./summary.ts";
 
+type OfCounter = "value" | "min" | "max" | "expiresAtMs";
+
 /** The reply of `GET /v1/counters/{key}/available`. */
-interface Amounts {
-  readonly counter: {
-    readonly value: string;
-    readonly min: string | null;
-    readonly max: string | null;
-    readonly expiresAtMs: string | null;
-  };
-  readonly held: string;
-  readonly available: string | null;
-  readonly adding: string;
-  readonly room: string | null;
-  readonly holds: number;
-  readonly grants: readonly Readonly<Record<"id" | "amount" | "left" | "endsAtMs", string>>[];
+interface Amounts extends Omit<CounterAmounts, OfCounter> {
+  readonly counter: Pick<CounterAmounts, OfCounter>;
   readonly rules: readonly { readonly property: string; readonly value: string; readonly prefix: string | null }[];
 }
 
@@ -74,13 +68,21 @@ interface CounterViewProps extends CounterInOverview {
 export function CounterView({ database, name, overview, news }: CounterViewProps): JSX.Element {
   const [amounts, changed] = useCounter(database, name, news);
   const { user, cluster } = overview;
+  const tag = hashTagOf(name);
   const title = (
     <>
       <Breadcrumbs route={{ view: "keys", database, prefix: name }} />
-      <h1 class="key">
-        <Name text={name} />
-        {database !== 0 && <span class="note"> database {database}</span>}
-      </h1>
+      <header class="title">
+        <h1 class="key">
+          <Name text={name} />
+          {database !== 0 && <span class="note"> database {database}</span>}
+        </h1>
+        {tag !== undefined && (
+          <a href={counterLink(database, `{${tag}}`, "customer")}>
+            Customer <Name text={tag} />
+          </a>
+        )}
+      </header>
     </>
   );
   if (amounts === undefined) return title;
@@ -88,14 +90,14 @@ export function CounterView({ database, name, overview, news }: CounterViewProps
     return (
       <>
         {title}
-        <p role="alert">{amounts.message}</p>
-        {user !== undefined && amounts instanceof RequestFailed && amounts.code === "NOT_FOUND" && (
-          <Alike database={database} text={name} user={user} />
+        {user !== undefined && amounts instanceof RequestFailed && amounts.code !== "NOT_AN_INTEGER" ? (
+          <NoCounter {...{ database, name, user }} problem={amounts} />
+        ) : (
+          <p role="alert">{amounts.message}</p>
         )}
       </>
     );
   }
-  const tag = hashTagOf(name);
   return (
     <>
       {title}
@@ -113,10 +115,10 @@ export function CounterView({ database, name, overview, news }: CounterViewProps
             />
           )}
         </Section>
-        {amounts.grants.length > 0 && <Grants grants={amounts.grants} />}
-        {amounts.holds > 0 && (
-          <CounterHolds database={database} name={name} count={amounts.holds} overview={overview} />
+        {amounts.grants.length > 0 && (
+          <Grants {...{ database, overview }} counters={[{ key: name, grants: amounts.grants }]} onDone={changed} />
         )}
+        {amounts.holds > 0 && <CounterHolds {...{ database, overview }} names={[name]} onReleased={changed} />}
         {tag !== undefined && <TaggedKeys database={database} tag={tag} />}
         <History database={database} name={name} />
       </div>
@@ -124,58 +126,34 @@ export function CounterView({ database, name, overview, news }: CounterViewProps
   );
 }
 
+/** Opens the customer with this name if it has keys. Otherwise it shows the problem, and counters with similar names. */
+function NoCounter(props: CounterProps & { readonly user: UserSection; readonly problem: RequestFailed }): JSX.Element {
+  const { database, name, user, problem } = props;
+  const [isNoCustomer, setNoCustomer] = useState(false);
+  useEffect(() => {
+    let isShown = true;
+    const customer = /^\{[^}]+\}$/.test(name) ? name : `{${name}}`;
+    readCustomer({ database, name: customer }, user).then(
+      ({ keys }) =>
+        isShown && keys.length > 0
+          ? location.replace(counterLink(database, customer, "customer"))
+          : setNoCustomer(true),
+      () => setNoCustomer(true),
+    );
+    return () => void (isShown = false);
+  }, []);
+  if (!isNoCustomer) return <p class="note">Searching …</p>;
+  return (
+    <>
+      <p role="alert">{problem.message}</p>
+      {problem.code === "NOT_FOUND" && <Alike database={database} text={name} user={user} />}
+    </>
+  );
+}
+
 function presentBound({ counter, rules }: Amounts, end: "min" | "max"): BoundChoice {
   const own = rules.find(({ property, prefix }) => property === end.toUpperCase() && prefix === null);
   return { text: counter[end] ?? "", isNone: own?.value === "NONE" };
-}
-
-/**
- * The open holds of a counter. They update live if the overview has all holds. Otherwise the node has to scan every
- * hold, so they are reloaded only on request.
- */
-function CounterHolds({
-  database,
-  name,
-  count,
-  overview,
-}: CounterInOverview & { readonly count: number }): JSX.Element {
-  const { oldest = [] } = overview.holds ?? {};
-  const isWhole = overview.holds?.isWhole === true && oldest.every(({ omitted }) => omitted === undefined);
-  const [found, setFound] = useState<readonly OpenHold[]>();
-  const [attempt, setAttempt] = useState(0);
-  const again = (): void => setAttempt((times) => times + 1);
-  useEffect(() => {
-    if (!isWhole) void listHolds(database, name).then(setFound);
-  }, [database, name, isWhole, attempt]);
-  const its = isWhole
-    ? oldest.filter((hold) => hold.database === database && hold.amounts.some(({ key }) => key === name))
-    : found;
-  const note = (
-    <>
-      {integer(String(count))} open, the oldest first{" "}
-      {!isWhole && <ReadAgain what="the holds" isReading={found === undefined} onClick={again} />}
-    </>
-  );
-  return (
-    <Section title="Holds" isWide note={note}>
-      {its !== undefined && its.length === 0 && <p class="note">You may not read the names of these holds.</p>}
-      {its !== undefined && its.length > 0 && <HoldTable holds={its} overview={overview} onReleased={again} />}
-    </Section>
-  );
-}
-
-interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "endsAtMs"> {
-  readonly openedAtMs: string;
-  readonly endsAtMs: string;
-}
-
-async function listHolds(database: number, name: string): Promise<readonly OpenHold[]> {
-  const path = `/v1/holds?database=${database}&counter=${encodeURIComponent(name)}`;
-  // If the list fails, the view still shows the amounts.
-  const { holds } = await ask<{ readonly holds: readonly ListedHold[] }>("GET", path).catch(() => ({ holds: [] }));
-  return holds.map((hold) => {
-    return { ...hold, database, openedAtMs: Number(hold.openedAtMs), endsAtMs: Number(hold.endsAtMs) };
-  });
 }
 
 /**
@@ -195,7 +173,7 @@ function CounterCurve({ database, name, overview: { day } }: CounterInOverview):
   const isWhole = (points.at(-1)?.[0] ?? 0) - sinceMs >= wholeDayMs;
   return (
     <Section title="Last day" note={isShown && !isReading && !isWhole ? `since ${clock(sinceMs)}` : undefined}>
-      {isShown && <Chart names={["value"]} points={points} events={day?.events ?? []} isInteger />}
+      {isShown && <Chart names={["value"]} points={points} isInteger />}
       {isReading && <p class="note">Reading the archive …</p>}
       {!isShown && !isReading && sinceMs > 0 && (
         <p class="note">This node remembers the values of the counter from now on.</p>
@@ -208,8 +186,7 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
   const { counter, rules, available, held, adding, room } = amounts;
   const { value, min, max, expiresAtMs } = counter;
   const hasWindows = rules.some((rule) => rule.property === "EVERY" && rule.value !== "NONE");
-  // As in Q.AVAILABLE, a quota counts up to its maximum, and every other counter down.
-  const isQuota = available === null || (max !== null && (min === null || hasWindows));
+  const isQuota = countsUp({ ...amounts, ...counter }, hasWindows);
   const [reserved, returning] = isQuota ? [adding, held] : [held, adding];
   return (
     <>
@@ -237,47 +214,26 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
   );
 }
 
-function Grants({ grants }: Pick<Amounts, "grants">): JSX.Element {
-  return (
-    <Section title="Grants" isWide note="spent in this order">
-      <Table class="stacked" columns={["Grant", { number: "Granted" }, { number: "Left" }, { number: "Expires" }]}>
-        {grants.map(({ id, amount, left, endsAtMs }) => (
-          <tr key={id}>
-            <th scope="row">
-              <Name text={id} />
-            </th>
-            <td class="number" data-name="granted">
-              {integer(amount)}
-            </td>
-            <td class="number" data-name="left">
-              {integer(left)}
-            </td>
-            <td class="number" data-name="expires">
-              <span class="note">
-                {Number(endsAtMs) > Date.now() ? `in ${duration(Number(endsAtMs) - Date.now())}` : "ended, but held"},
-              </span>{" "}
-              {moment(Number(endsAtMs))}
-            </td>
-          </tr>
-        ))}
-      </Table>
-    </Section>
-  );
+function sourceOf(property: string, prefix: string | null): string {
+  if (prefix === null) return "of this counter";
+  return property === "PERIOD" ? "of its customer" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`;
 }
 
 function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Element {
   if (rules.length === 0) return <p class="note">It has no bounds, and no rule names it.</p>;
+  // The period of a customer replaces the windows of the rule.
+  const hasPeriod = rules.some(({ property }) => property === "PERIOD");
   return (
-    <Table class="stacked">
-      {rules.map(({ property, value, prefix }) => (
-        <tr key={property}>
-          <th scope="row">{ruleName(property)}</th>
-          <td>{ruleValue(value)}</td>
-          <td class="note key">
-            {prefix === null ? "of this counter" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`}
-          </td>
-        </tr>
-      ))}
+    <Table class="stacked properties">
+      {rules
+        .filter(({ property }) => property !== "EVERY" || !hasPeriod)
+        .map(({ property, value, prefix }) => (
+          <tr key={property}>
+            <th scope="row">{ruleName(property)}</th>
+            <td>{ruleValue(value)}</td>
+            <td class="note key">{sourceOf(property, prefix)}</td>
+          </tr>
+        ))}
     </Table>
   );
 }

@@ -46,14 +46,40 @@ const eventsShown = 6;
 const stages = ["wait", "disk and network", "apply", "reply"] as const;
 const spansMs = { "5 min": 300_000, "30 min": 1_800_000, "6 h": 21_600_000, "24 h": Infinity } as const;
 
-export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection }): JSX.Element | null {
+interface DayProps {
+  readonly day: DaySection;
+  /** If true, it shows only the load and the latency, without events. */
+  readonly isBrief?: boolean;
+}
+
+export function Day({ day: { lastAtMs, events }, isBrief = false }: DayProps): JSX.Element | null {
   const { points } = useCurve("/v1/overview/day?after=", lastAtMs);
   const [spanMs, setSpan] = useState(Infinity);
   const recent = points.filter(([atMs]) => (atMs ?? 0) >= (lastAtMs ?? 0) - spanMs);
   const chart = (names: readonly string[], column: number, unit = ""): JSX.Element => (
-    <Chart {...{ names, events, unit }} points={recent.map((point) => [point[0] ?? 0, ...point.slice(column)])} />
+    <Chart
+      {...{ names, unit }}
+      events={isBrief ? [] : events}
+      points={recent.map((point) => [point[0] ?? 0, ...point.slice(column)])}
+    />
   );
   const isShown = points.length > 1;
+  const latency = (
+    <Section title="Write latency" note="until durable, on this node">
+      {chart(["p50", "p99"], 7, " ms")}
+    </Section>
+  );
+  if (isBrief) {
+    if (!isShown) return null;
+    return (
+      <>
+        <Section title="Commands per second" note="of the whole cluster">
+          {chart(["commands"], 1)}
+        </Section>
+        {latency}
+      </>
+    );
+  }
   if (!isShown && events.length === 0) return null;
   return (
     <>
@@ -81,9 +107,7 @@ export function Day({ day: { lastAtMs, events } }: { readonly day: DaySection })
           <Section title="Refusals and errors per second" note="on this node">
             {chart(["refusals and errors"], 6)}
           </Section>
-          <Section title="Write latency" note="until durable, on this node">
-            {chart(["p50", "p99"], 7, " ms")}
-          </Section>
+          {latency}
           <Section title="Stages of a write" note="means, on this node">
             {chart(stages, 2, " ms")}
           </Section>

@@ -24,9 +24,19 @@ export function clock(atMs: number): string {
   return new Date(atMs).toLocaleTimeString("en-GB");
 }
 
-/** Formats a date and a time in the browser's zone, such as `17 Jan 2027, 00:00:00 CET`. */
-export function moment(atMs: number): string {
-  return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long" });
+/** Formats a date and a time, such as `17 Jan 2027, 00:00:00 CET`. The default zone is that of the browser. */
+export function moment(atMs: number, timeZone?: string): string {
+  return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long", timeZone });
+}
+
+/** Formats a date, such as `17 Jan 2027`. */
+export function day(atMs: number, timeZone?: string): string {
+  return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeZone });
+}
+
+/** Rounds a number to three digits, such as `1.25M`. */
+export function compact(value: number): string {
+  return new Intl.NumberFormat("en", { maximumSignificantDigits: 3, notation: "compact" }).format(value);
 }
 
 /** Formats a size, such as `1.5 GiB`. */
@@ -44,7 +54,9 @@ const ruleNames: Readonly<Record<string, string>> = {
   REFUSALS: "Remembers refusals for",
   EVERY: "Resets every",
   ZONE: "Time zone",
-  FROM: "Billing day",
+  FROM: "Windows start",
+  KEEP: "Windows kept",
+  PERIOD: "Billing period",
   WARNBELOW: "Warns below",
   WARNABOVE: "Warns above",
 };
@@ -123,10 +135,13 @@ export function redisCommand(address: RedisAddress, database: number, words: rea
   ]);
 }
 
-/** Returns the counter that a URL fragment names, or undefined if it names none. */
-export function linkedCounter(hash: string): { readonly database: number; readonly name: string } | undefined {
-  const [, key, database] = /^#\/counter\/([^?]+)(?:\?database=(\d+))?$/.exec(hash) ?? [];
-  if (key === undefined) return undefined;
+/** Returns the counter or the customer that a URL fragment names, or undefined if it names none of this kind. */
+export function linkedCounter(
+  hash: string,
+  kind: "counter" | "customer" = "counter",
+): { readonly database: number; readonly name: string } | undefined {
+  const [, found, key, database] = /^#\/(\w+)\/([^?]+)(?:\?database=(\d+))?$/.exec(hash) ?? [];
+  if (found !== kind || key === undefined) return undefined;
   return { database: Number(database ?? 0), name: decoded(key) };
 }
 
@@ -139,8 +154,8 @@ function decoded(text: string): string {
   }
 }
 
-export function counterLink(database: number, key: string): string {
-  return `#/counter/${encodeURIComponent(key)}${database === 0 ? "" : `?database=${database}`}`;
+export function counterLink(database: number, key: string, kind: "counter" | "customer" = "counter"): string {
+  return `#/${kind}/${encodeURIComponent(key)}${database === 0 ? "" : `?database=${database}`}`;
 }
 
 /** A view of the keys with a prefix. */

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { integer, moment } from "./format.ts";
-import { type CounterProps, Name, ReadAgain, Section, Table } from "./parts.tsx";
+import { type CounterProps, Name, Refresh, Section, Table } from "./parts.tsx";
 import { ask } from "./server.ts";
 
 interface Change {
@@ -43,7 +43,7 @@ export function History({ database, name }: CounterProps): JSX.Element {
       isWide
       note={
         <>
-          the newest first <ReadAgain what="the history" isReading={found === undefined} onClick={again} />
+          the newest first <Refresh what="the history" isReading={found === undefined} onClick={again} />
         </>
       }
     >

@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { clock, integer, type PrefixRoute, prefixLink } from "./format.ts";
-import { CounterName, Figure, Meter, Name, ReadAgain, Section, Table } from "./parts.tsx";
+import { CounterName, Figure, Meter, Name, Refresh, Section, Table } from "./parts.tsx";
 import { ask } from "./server.ts";
 import { type KeyBalance, type Summary, SummaryBuilder, usedShare } from "./summary.ts";
 
@@ -54,7 +54,7 @@ export function KeysView({ route }: { readonly route: PrefixRoute }): JSX.Elemen
       <p class="note" role="status">
         {progress < 1 && `Counting, ${Math.floor(progress * 100)} % done … `}
         {progress === 1 && problem === undefined && `Counted on all shards at ${clock(atMs)} `}
-        <ReadAgain what="the keys" isReading={progress < 1} onClick={again} />
+        <Refresh what="the keys" isReading={progress < 1} onClick={again} />
       </p>
       {problem !== undefined && <p role="alert">{problem.message}</p>}
       {summary !== undefined && (
@@ -73,13 +73,13 @@ export function KeysView({ route }: { readonly route: PrefixRoute }): JSX.Elemen
   );
 }
 
-function Totals({ count, sum, held, left, bounded, empty }: Summary["total"]): JSX.Element {
+function Totals({ count, kind, sum, held, left, bounded, empty }: Summary["total"]): JSX.Element {
   return (
     <dl class="figures">
       <Figure name="Keys">{integer(String(count))}</Figure>
-      <Figure name="Sum">{integer(sum)}</Figure>
-      {held !== "0" && <Figure name="Held">{integer(held)}</Figure>}
-      {bounded > 0 && <Figure name="Left">{integer(left)}</Figure>}
+      {sum !== null && <Figure name={kind === "quota" ? "Used" : "Sum"}>{integer(sum)}</Figure>}
+      {held !== null && held !== "0" && <Figure name="Held">{integer(held)}</Figure>}
+      {left !== null && bounded > 0 && <Figure name="Left">{integer(left)}</Figure>}
       {bounded > 0 && <Figure name="With nothing left">{integer(String(empty))}</Figure>}
     </dl>
   );
@@ -88,11 +88,19 @@ function Totals({ count, sum, held, left, bounded, empty }: Summary["total"]): J
 /** A cell with an integer. On a phone it shows its `name`, or is hidden if there is no integer. */
 function Amount({ name, text }: { readonly name: string; readonly text: string | null }): JSX.Element {
   return (
-    <td class={name === "left" && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
+    <td class={name === "left" && text !== null && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
       {text !== null && integer(text)}
     </td>
   );
 }
+
+const kindNames = {
+  none: "",
+  quota: "usage",
+  stock: "stock or credit",
+  plain: "no bounds",
+  mixed: "mixed, so no sums",
+};
 
 function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summary: Summary }): JSX.Element {
   const { total, prefixes, keys } = summary;
@@ -109,15 +117,16 @@ function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summar
         <Section title="Prefixes" isWide>
           <Table
             class="stacked"
-            columns={["Prefix", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
+            columns={["Prefix", "Kind", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
           >
-            {prefixes.map(({ prefix, count, sum, held, left, bounded }) => (
+            {prefixes.map(({ prefix, kind, count, sum, held, left, bounded }) => (
               <tr key={prefix}>
                 <th scope="row">
                   <a class="prefix" href={prefixLink({ ...route, prefix })}>
                     <Name text={prefix} />
                   </a>
                 </th>
+                <td class="note">{kindNames[kind]}</td>
                 <Amount name="keys" text={String(count)} />
                 <Amount name="sum" text={sum} />
                 <Amount name="held" text={held === "0" ? null : held} />
@@ -146,16 +155,16 @@ function Limits({ database, summary }: { readonly database: number; readonly sum
   return (
     <>
       {summary.total.bounded === 0 && <p class="note">No counter with this prefix has a minimum or maximum.</p>}
+      {list("Nothing left", "those furthest beyond their limit first", summary.usedUp)}
       {list("Near the limit", "quotas, by the share of their own limit that is used or held", summary.nearLimit)}
-      {list("Least left", "stock and credit", summary.leastLeft)}
-      {list("Nothing left", "the first by name", summary.usedUp)}
+      {list("Running low", "stock and credit", summary.leastLeft)}
     </>
   );
 }
 
-const rowsAtFirst = 15;
+const rowsAtFirst = 10;
 
-function Balances({
+export function Balances({
   database,
   rows,
 }: {
@@ -164,17 +173,22 @@ function Balances({
 }): JSX.Element {
   const [shown, setShown] = useState(rowsAtFirst);
   const hasQuotas = rows.some(({ limit }) => limit !== null);
-  const numbers = ["Value", "Held", "Left", ...(hasQuotas ? ["Limit", "Share"] : [])];
+  const numbers = [
+    rows.every(({ isQuota }) => isQuota) ? "Used" : "Value",
+    "Held",
+    "Left",
+    ...(hasQuotas ? ["Limit", "Share"] : []),
+  ];
   return (
     <>
       <Table class="stacked" columns={["Key", ...numbers.map((number) => ({ number }))]}>
-        {rows.slice(0, shown).map(({ key, value, held, left, limit }) => (
+        {rows.slice(0, shown).map(({ key, value, held, left, limit, isQuota }) => (
           <tr key={key}>
             <th scope="row">
               {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
               {value === null && <span class="note"> hash, set or text</span>}
             </th>
-            <Amount name="value" text={value} />
+            <Amount name={isQuota ? "used" : "value"} text={value} />
             <Amount name="held" text={held === "0" ? null : held} />
             <Amount name="left" text={left} />
             {hasQuotas && <Amount name="limit" text={limit} />}
@@ -200,11 +214,11 @@ export function TaggedKeys({ database, tag }: { readonly database: number; reado
   const note = (
     <>
       {integer(String(summary.total.count))} keys with <Name text={`{${tag}}`} />{" "}
-      <ReadAgain what="the keys" isReading={progress < 1} onClick={again} />
+      <Refresh what="the keys" isReading={progress < 1} onClick={again} />
     </>
   );
   return (
-    <Section title="Same hash tag" isWide note={note}>
+    <Section title={`Keys of customer ${tag}`} isWide note={note}>
       <Balances database={database} rows={summary.keys} />
     </Section>
   );

@@ -8,7 +8,7 @@ import { ask } from "./server.ts";
 const rowsMax = 500;
 
 /** Returns prefixes that do not overlap, and cover the keys with `prefix` that the user may read. */
-function readablePrefixes({ isAdmin, read, write, rules }: UserSection, prefix: string): readonly string[] {
+export function readablePrefixes({ isAdmin, read, write, rules }: UserSection, prefix: string): readonly string[] {
   const own = [...new Set([...read, ...write, ...rules])];
   if (isAdmin || own.some((each) => prefix.startsWith(each))) return [prefix];
   return own.filter(

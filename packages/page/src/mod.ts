@@ -17,5 +17,5 @@ export type {
   ScarceCounter,
   StuckTransaction,
 } from "./overview.ts";
-export { hashTagOf, type KeyBalance, type Summary, SummaryBuilder } from "./summary.ts";
+export { counterKinds, hashTagOf, type KeyBalance, type Summary, SummaryBuilder } from "./summary.ts";
 export { visibleText } from "./visible-text.ts";

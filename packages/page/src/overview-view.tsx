@@ -1,57 +1,65 @@
-/** The first view: health, busy and scarce counters, nodes, backups, charts, shards and open holds. */
+/** The first view, which fits on one screen: health, the main figures, busy and scarce counters, load and latency. */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { DrainNode, SwitchEngine } from "./actions.tsx";
 import { Day } from "./day-view.tsx";
-import { duration, integer, moment, quipuCommand, size } from "./format.ts";
+import { duration, integer, quipuCommand } from "./format.ts";
 import { Health } from "./health.tsx";
-import { HoldTable } from "./holds.tsx";
-import type {
-  BackupSection,
-  ClusterSection,
-  CountersSection,
-  HoldsSection,
-  NodeRow,
-  Overview,
-  ScarceCounter,
-  StuckTransaction,
-} from "./overview.ts";
-import { type ChosenOwner, ownerChoices } from "./owners.ts";
-import { Command, CounterHeading, Meter, Name, Section, Table } from "./parts.tsx";
+import type { BackupSection, CountersSection, Overview, ScarceCounter, StuckTransaction } from "./overview.ts";
+import { Command, CounterHeading, MissingShards, Section, Table } from "./parts.tsx";
+
+const rowsShown = 6;
 
 export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
-  const { health, counters, holds, transactions, cluster, day, backup } = overview;
+  const { health, counters, transactions, cluster, day } = overview;
   if (health === undefined) return <p class="note">Connecting …</p>;
   return (
     <>
       <Health health={health} />
-      <div class="grid">
+      <Tiles overview={overview} />
+      <div class="grid overview">
         {transactions !== undefined && transactions.length > 0 && <Stuck transactions={transactions} />}
         {cluster !== undefined && <MissingShards cluster={cluster} />}
         {counters !== undefined && <Scarce counters={counters} />}
         {counters !== undefined && <Busiest counters={counters} />}
-        {cluster !== undefined && cluster.nodes.length > 0 && (
-          <Nodes cluster={cluster} isAdmin={overview.user?.isAdmin === true} />
-        )}
-        {cluster !== undefined && cluster.capacity.length > 0 && <Capacity cluster={cluster} />}
-        {backup !== undefined && <Backup backup={backup} />}
-        {day !== undefined && <Day day={day} />}
-        {cluster !== undefined && cluster.shards.length > 0 && <Shards cluster={cluster} />}
-        {holds !== undefined && <Holds overview={overview} holds={holds} />}
+        {day !== undefined && <Day day={day} isBrief />}
       </div>
     </>
   );
 }
 
-function MissingShards({ cluster: { name, shards } }: { readonly cluster: ClusterSection }): JSX.Element | null {
-  const own = shards.filter(({ replicas }) => replicas.length === 0 || replicas.includes(name));
-  if (own.length === shards.length) return null;
-  return (
-    <p class="note wide">
-      This node has {own.length} of {shards.length} shards, and this view lists only their counters and holds.{" "}
-      <a href="#/limits/">See the limits of the whole cluster</a>
-    </p>
+/** The main figure of each other view, as a link to it. */
+function Tiles({ overview: { cluster, holds, backup } }: { readonly overview: Partial<Overview> }): JSX.Element {
+  const { nodes = [], capacity = [], keys = 0 } = cluster ?? {};
+  const ready = nodes.filter(({ isReachable, isReady }) => isReachable && isReady).length;
+  const [fullest] = capacity
+    .map(({ resource, usedBytes, limitBytes }) => ({ resource, share: usedBytes / limitBytes }))
+    .sort((one, other) => other.share - one.share);
+  const tile = (href: string, name: string, text: string, isBad = false): JSX.Element => (
+    <a href={href}>
+      <span class="note">{name}</span> <span class={isBad ? "empty" : undefined}>{text}</span>
+    </a>
   );
+  return (
+    <nav class="tiles" aria-label="Main figures">
+      {nodes.length > 0 && tile("#/nodes", "Nodes ready", `${ready} of ${nodes.length}`, ready < nodes.length)}
+      {cluster && tile("#/keys/", "Stored keys", integer(String(keys)))}
+      {holds && tile("#/holds", "Open holds", integer(String(holds.open)))}
+      {fullest &&
+        tile(
+          "#/nodes",
+          "This node",
+          `${fullest.resource} ${Math.floor(fullest.share * 100)} % full`,
+          fullest.share >= 0.9,
+        )}
+      {backup && tile("#/nodes", "Archive", ...archiveState(backup))}
+    </nav>
+  );
+}
+
+function archiveState(backup: BackupSection): readonly [text: string, isBad: boolean] {
+  if (backup.state !== "read") return [backup.state === "off" ? "none" : "not read yet", false];
+  if (backup.problem !== null) return ["has a problem", true];
+  if (backup.restorableUntilMs === null) return ["empty", false];
+  return backup.isBehind ? ["behind", true] : ["up to date", false];
 }
 
 function Stuck({ transactions }: { readonly transactions: readonly StuckTransaction[] }): JSX.Element {
@@ -78,10 +86,15 @@ function Stuck({ transactions }: { readonly transactions: readonly StuckTransact
 }
 
 function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters: CountersSection }): JSX.Element {
-  const rows = [...empty.slice(0, 4), ...(scarce ?? [])].slice(0, 10);
-  const note = emptyCount === 0 ? undefined : `${integer(String(emptyCount))} with nothing left`;
+  const rows = [...empty.slice(0, Math.max(2, rowsShown - (scarce?.length ?? 0))), ...(scarce ?? [])].slice(
+    0,
+    rowsShown,
+  );
+  const note = (
+    <a href="#/limits/">{emptyCount === 0 ? "All limits" : `${integer(String(emptyCount))} with nothing left`}</a>
+  );
   return (
-    <Section title="Least left" note={note}>
+    <Section title="Running low" note={note}>
       {rows.length === 0 ? (
         <p class="note">
           {scarce === null ? "The node is looking through its counters …" : "No counter has a minimum or maximum."}
@@ -112,7 +125,7 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
         <p class="note">No counter has changed lately.</p>
       ) : (
         <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
-          {busiest.slice(0, 10).map(({ database, key, value, share }) => (
+          {busiest.slice(0, rowsShown).map(({ database, key, value, share }) => (
             <tr key={`${database}:${key}`}>
               <CounterHeading database={database} name={key} />
               <td class="number">{value === null ? "–" : integer(value)}</td>
@@ -124,190 +137,6 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
           ))}
         </Table>
       )}
-    </Section>
-  );
-}
-
-const holdsShown = 15;
-
-function Holds({
-  overview,
-  holds: { open, oldest, isWhole },
-}: {
-  readonly overview: Partial<Overview>;
-  readonly holds: HoldsSection;
-}): JSX.Element {
-  const [owner, setOwner] = useState<ChosenOwner>();
-  const choices = ownerChoices(oldest, owner);
-  const chosen = choices.find((choice) => choice.owner === owner)?.holds ?? oldest;
-  return (
-    <Section title="Open holds" isWide note={open === 0 ? undefined : `${integer(String(open))}, the oldest first`}>
-      {oldest.length === 0 && (
-        <p class="note">
-          {open === 0
-            ? "Nothing is held."
-            : isWhole
-              ? "None that you may see."
-              : "The node is looking through the holds …"}
-        </p>
-      )}
-      {choices.length > 2 && (
-        <div class="choices" role="group" aria-label="Owner">
-          {choices.map((choice) => (
-            <button
-              key={JSON.stringify(choice.owner)}
-              type="button"
-              aria-pressed={owner === choice.owner}
-              onClick={() => setOwner(choice.owner)}
-            >
-              {choice.owner ? <Name text={choice.owner} /> : choice.owner === undefined ? "All" : "No owner"}{" "}
-              <span class="note">{choice.holds.length}</span>
-            </button>
-          ))}
-        </div>
-      )}
-      {oldest.length > 0 && chosen.length === 0 && (
-        <p class="note">{owner === null ? "All holds have an owner." : `${owner} holds nothing any more.`}</p>
-      )}
-      {chosen.length > 0 && <HoldTable holds={chosen.slice(0, holdsShown)} overview={overview} />}
-    </Section>
-  );
-}
-
-function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonly isAdmin: boolean }): JSX.Element {
-  const { nodes, name: own, engine, datastore, version, keys } = cluster;
-  const mayOperate = isAdmin && datastore === undefined;
-  const mayDrain = mayOperate && nodes.length > 1;
-  const where = datastore === undefined ? `engine ${engine}` : `in ${datastore}`;
-  return (
-    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, ${where}, version ${version}`}>
-      <Table
-        class="stacked"
-        columns={[
-          "Node",
-          "State",
-          { number: "Commands/s" },
-          { number: "Behind" },
-          { number: "Resident memory" },
-          { number: "Disk left" },
-          ...(mayDrain ? [null] : []),
-        ]}
-      >
-        {nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}
-      </Table>
-      {mayOperate && nodes.length > 1 && <SwitchEngine present={engine} />}
-    </Section>
-  );
-}
-
-function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element {
-  const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag, problem, usage } = node;
-  const role = isLeader ? "leader" : membership === "none" ? "joining" : membership;
-  return (
-    <tr key={name}>
-      <th scope="row" class="key">
-        {name}
-        {isOwn && <span class="note"> this one</span>}
-      </th>
-      <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
-        {!isReachable ? "not reachable" : isReady ? role : "not ready"}
-        {isDrained && ", drained"}
-        {node.isSuspected === true && ", suspected"}
-      </td>
-      <td class="number" data-name="commands/s">
-        {integer(String(Math.round(commandsPerSecond)))}
-      </td>
-      <td class="number" data-name="behind">
-        {lag === null ? "–" : integer(String(lag))}
-      </td>
-      <td class="number" data-name="resident">
-        {usage && `${size(usage.memoryMebibytes)} of ${size(usage.memoryMebibytesMax)}`}
-      </td>
-      <td class="number" data-name="disk left">
-        {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
-      </td>
-      {mayDrain && (
-        <td class="number">
-          <DrainNode name={name} isDrained={isDrained} />
-        </td>
-      )}
-    </tr>
-  );
-}
-
-function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
-  return (
-    <Section title="Memory and disk" note="of this node; at 100 % it refuses new keys">
-      <Table class="stacked">
-        {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
-          <tr key={resource}>
-            <th scope="row">{{ memory: "Memory", disk: "Disk", datastore: "Datastore" }[resource]}</th>
-            <td>
-              {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
-              {fullInSeconds !== null && fullInSeconds > 0 && (
-                <span class="note"> full in {duration(fullInSeconds * 1_000)}</span>
-              )}
-            </td>
-            <td class="number whole">
-              <Meter share={usedBytes / limitBytes} />
-            </td>
-          </tr>
-        ))}
-      </Table>
-    </Section>
-  );
-}
-
-function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
-  const time = (ms: number | null): string => (ms === null ? "none" : moment(ms));
-  return (
-    <Section title="Backup" note={backup.state === "read" ? "as read from the archive" : undefined}>
-      {backup.state === "read" && (
-        <Table class="stacked">
-          <tr>
-            <th scope="row">Restorable until</th>
-            <td class={backup.isBehind ? "number empty" : "number"}>{time(backup.restorableUntilMs)}</td>
-          </tr>
-          <tr>
-            <th scope="row">Last backup</th>
-            <td class="number">{time(backup.lastBackupMs)}</td>
-          </tr>
-        </Table>
-      )}
-      {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
-      {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
-      {backup.state === "off" && (
-        <p class="note">There is no archive. If the data is lost, only backups that you have made can be restored.</p>
-      )}
-    </Section>
-  );
-}
-
-const shardsShown = 12;
-
-function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterSection }): JSX.Element {
-  const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
-  const more = shards.length - shardsShown;
-  const leaderless = datastore === undefined ? "election" : "no node";
-  return (
-    <Section title="Shards" isWide note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
-      <Table columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]}>
-        {busiestFirst
-          .slice(0, shardsShown)
-          .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
-            <tr key={shard}>
-              <th scope="row">{shard}</th>
-              <td class={leader === null ? "empty" : undefined}>{leader ?? leaderless}</td>
-              <td>
-                {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
-                {split !== null && ` splits (${split.phase})`}
-                {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
-                {disputed && <span class="empty"> replicas differ</span>}
-              </td>
-              <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
-            </tr>
-          ))}
-      </Table>
     </Section>
   );
 }

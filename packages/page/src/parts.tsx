@@ -2,6 +2,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { counterLink, type PrefixRoute, prefixLink } from "./format.ts";
+import type { ClusterSection } from "./overview.ts";
 import { visibleText } from "./visible-text.ts";
 
 export function Section({
@@ -106,15 +107,15 @@ export function CounterHeading(counter: CounterProps): JSX.Element {
   );
 }
 
-export function ReadAgain(props: {
+export function Refresh(props: {
   readonly what: string;
   readonly isReading: boolean;
   readonly onClick: () => void;
 }): JSX.Element {
   const { what, isReading, onClick } = props;
   return (
-    <button type="button" class="action" aria-label={`Read again: ${what}`} disabled={isReading} onClick={onClick}>
-      Read again
+    <button type="button" class="action" aria-label={`Refresh ${what}`} disabled={isReading} onClick={onClick}>
+      Refresh
     </button>
   );
 }
@@ -158,5 +159,21 @@ export function Breadcrumbs({ route }: { readonly route: PrefixRoute }): JSX.Ele
         </a>
       ))}
     </nav>
+  );
+}
+
+/** Returns the number of shards of which the node has a replica. */
+export function ownShards({ name, shards }: ClusterSection): number {
+  return shards.filter(({ replicas }) => replicas.length === 0 || replicas.includes(name)).length;
+}
+
+export function MissingShards({ cluster }: { readonly cluster: ClusterSection }): JSX.Element | null {
+  const [own, { shards }] = [ownShards(cluster), cluster];
+  if (own === shards.length) return null;
+  return (
+    <p class="note wide">
+      This node has {own} of {shards.length} shards, and this view lists only their counters and holds.{" "}
+      <a href="#/limits/">See the limits of the whole cluster</a>
+    </p>
   );
 }

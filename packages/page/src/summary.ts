@@ -15,14 +15,21 @@ export interface KeyBalance {
   readonly limit: string | null;
   /** True for a stock at its maximum, such as a free seat. */
   readonly isFull: boolean;
+  /** True if it counts up, with a limit or without. */
+  readonly isQuota: boolean;
 }
 
-export interface PrefixTotals<Sum = string> {
+/** What the counters of a prefix are: quotas, stock or credit, counters without bounds, or several of these. */
+export const counterKinds = ["none", "quota", "stock", "plain", "mixed"] as const;
+
+export interface PrefixTotals<Sum = string | null> {
   readonly prefix: string;
   readonly count: number;
   /** The number of counters with bounds, and of those among them that have nothing left. */
   readonly bounded: number;
   readonly empty: number;
+  readonly kind: (typeof counterKinds)[number];
+  /** This and the next two are null if the kinds are mixed, because credit plus usage means nothing. */
   readonly sum: Sum;
   readonly held: Sum;
   /** A counter beyond its bound counts as 0: it takes nothing from the others. */
@@ -39,7 +46,7 @@ export interface Summary {
   readonly nearLimit: readonly KeyBalance[];
   /** The stocks with the least left, but more than nothing. Full ones come last. */
   readonly leastLeft: readonly KeyBalance[];
-  /** The first counters by name that have nothing left. In the other lists, they could take all places. */
+  /** The counters that have nothing left, those furthest beyond their bound first. In the other lists, they could take all places. */
   readonly usedUp: readonly KeyBalance[];
 }
 
@@ -64,8 +71,8 @@ const byText: Order<string> = (one, other) => (one < other ? -1 : one > other ? 
 const byPrefix: Order<Tally> = (one, other) => byText(one.prefix, other.prefix);
 const byKey: Order<KeyBalance> = (one, other) => byText(one.key, other.key);
 const byShare: Order<KeyBalance> = (one, other) => usedShare(other) - usedShare(one) || byKey(one, other);
-const byLeft: Order<KeyBalance> = (one, other) =>
-  Number(one.isFull) - Number(other.isFull) || Number(one.left) - Number(other.left) || byKey(one, other);
+const byDebt: Order<KeyBalance> = (one, other) => Number(one.left) - Number(other.left) || byKey(one, other);
+const byLeft: Order<KeyBalance> = (one, other) => Number(one.isFull) - Number(other.isFull) || byDebt(one, other);
 
 /** Inserts a row into a sorted list of at most `rowsMax`. If the list has an equal row, returns that instead. */
 function insert<Row>(rows: Row[], row: Row, order: Order<Row>): Row | undefined {
@@ -78,6 +85,7 @@ function insert<Row>(rows: Row[], row: Row, order: Order<Row>): Row | undefined 
 }
 
 function addTo(tally: Tally, more: Tally): void {
+  if (more.kind !== "none") tally.kind = tally.kind === "none" || tally.kind === more.kind ? more.kind : "mixed";
   tally.count += more.count;
   tally.bounded += more.bounded;
   tally.empty += more.empty;
@@ -88,6 +96,15 @@ function addTo(tally: Tally, more: Tally): void {
 
 function withSums<From, To>(totals: PrefixTotals<From>, convert: (sum: From) => To): PrefixTotals<To> {
   return { ...totals, sum: convert(totals.sum), held: convert(totals.held), left: convert(totals.left) };
+}
+
+const tallyOf = (totals: PrefixTotals): Tally => withSums(totals, (sum) => BigInt(sum ?? 0));
+const totalsOf = (tally: Tally): PrefixTotals =>
+  withSums(tally, (sum) => (tally.kind === "mixed" ? null : String(sum)));
+
+function kindOf({ value, left, isQuota }: KeyBalance): Tally["kind"] {
+  if (value === null) return "none";
+  return isQuota ? "quota" : left === null ? "plain" : "stock";
 }
 
 export class SummaryBuilder {
@@ -103,7 +120,7 @@ export class SummaryBuilder {
   /** With an empty `separator`, keys are not grouped. */
   constructor(prefix: string, separator: string = ":") {
     this.#separator = separator;
-    this.#total = { prefix, count: 0, bounded: 0, empty: 0, sum: 0n, held: 0n, left: 0n };
+    this.#total = { prefix, count: 0, bounded: 0, empty: 0, kind: "none", sum: 0n, held: 0n, left: 0n };
   }
 
   /** Adds a key, which must begin with the prefix. */
@@ -117,6 +134,7 @@ export class SummaryBuilder {
       count: 1,
       bounded,
       empty: left > 0n ? 0 : bounded,
+      kind: kindOf(balance),
       sum: BigInt(value ?? 0),
       held: BigInt(held),
       left: left > 0n ? left : 0n,
@@ -124,25 +142,25 @@ export class SummaryBuilder {
     addTo(this.#total, tally);
     if (at < 0) insert(this.#keys, balance, byKey);
     else this.#addPrefix(tally);
-    if (tally.empty > 0) insert(this.#usedUp, balance, byKey);
+    if (tally.empty > 0) insert(this.#usedUp, balance, byDebt);
     else if (limit !== null) insert(this.#nearLimit, balance, byShare);
     else if (left > 0n) insert(this.#leastLeft, balance, byLeft);
   }
 
   /** Adds the summary of other keys with the same prefix. */
   merge({ total, prefixes, keys, nearLimit, leastLeft, usedUp }: Summary): void {
-    addTo(this.#total, withSums(total, BigInt));
-    for (const totals of prefixes) this.#addPrefix(withSums(totals, BigInt));
+    addTo(this.#total, tallyOf(total));
+    for (const totals of prefixes) this.#addPrefix(tallyOf(totals));
     for (const row of keys) insert(this.#keys, row, byKey);
     for (const row of nearLimit) insert(this.#nearLimit, row, byShare);
     for (const row of leastLeft) insert(this.#leastLeft, row, byLeft);
-    for (const row of usedUp) insert(this.#usedUp, row, byKey);
+    for (const row of usedUp) insert(this.#usedUp, row, byDebt);
   }
 
   get summary(): Summary {
     return {
-      total: withSums(this.#total, String),
-      prefixes: this.#prefixes.map((tally) => withSums(tally, String)),
+      total: totalsOf(this.#total),
+      prefixes: this.#prefixes.map(totalsOf),
       keys: [...this.#keys],
       nearLimit: [...this.#nearLimit],
       leastLeft: [...this.#leastLeft],

@@ -63,6 +63,11 @@ test("seats, quotas by their own limit, other types, and a user who sees only it
     "Q.RULE SET quota:over EXACT MAX 4",
     "Q.HOLD job 600000 ADD seat:held -1 ADD quota:large 500",
     "HSET hash field 3",
+    "Q.RULE SET quota:free EXACT MAX NONE",
+    "INCRBY quota:free 1000",
+    "Q.RULE SET stock:owed EXACT MIN 1",
+    "SET stock:owed 1",
+    "Q.RULE SET stock:owed EXACT MIN 3",
   ]) {
     await admin(...command.split(" "));
   }
@@ -70,22 +75,23 @@ test("seats, quotas by their own limit, other types, and a user who sees only it
     (await server.ask(token, "GET", `/v1/summary?prefix=${prefix}`))[1] as Summary;
   const all = await read(adminSecret, "");
   expect(all.prefixes).toMatchObject([
-    { prefix: "quota:", count: 3, sum: "413", held: "500", left: "105", empty: 1 },
-    { prefix: "seat:", count: 3, sum: "2", held: "1", left: "1", empty: 2 },
+    { prefix: "quota:", kind: "quota", count: 4, sum: "1413", held: "500", left: "105", empty: 1 },
+    { prefix: "seat:", kind: "stock", count: 3, sum: "2", held: "1", left: "1", empty: 2 },
     { prefix: "stock:" },
   ]);
+  expect(all.total).toMatchObject({ kind: "mixed", sum: null, held: null, left: null });
   expect(all.keys).toMatchObject([
     { key: "hash", value: null },
     { key: "text", value: null },
   ]);
   expect(keysOf(all.nearLimit)).toEqual(["quota:large", "quota:small"]);
-  expect(keysOf(all.usedUp)).toEqual(["quota:over", "seat:held", "seat:sold"]);
+  expect(keysOf(all.usedUp)).toEqual(["quota:over", "stock:owed", "seat:held", "seat:sold"]);
   expect(keysOf(all.leastLeft)).toEqual(["stock:mug", "seat:free"]);
   expect((await read(adminSecret, "s*")).total.count).toBe(0);
 
   const token = await server.add("office", { read: ["quota:s", "stock:"], write: ["stock:m"] });
   const own = await read(token, "");
-  expect(own).toMatchObject({ total: { count: 2, sum: "12" }, keys: [] });
+  expect(own).toMatchObject({ total: { count: 3, sum: null }, keys: [] });
   expect(keysOf([...own.nearLimit, ...own.leastLeft])).toEqual(["quota:small", "stock:mug"]);
   expect(await read(token, "seat:")).toMatchObject({ code: "NOT_PERMITTED" });
 });

@@ -1,6 +1,6 @@
 /** `GET /v1/summary`: counts and sums the keys with a prefix, on all shards (docs/design/interfaces.md#web-page). */
 import { type Frozen, QuipuError } from "@quipu/core";
-import { hashTagOf, type KeyBalance, SummaryBuilder } from "@quipu/page";
+import { counterKinds, hashTagOf, type KeyBalance, SummaryBuilder } from "@quipu/page";
 import { prefixPattern } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { readNow } from "@quipu/shard";
@@ -44,9 +44,10 @@ const totals = z
     count: z.int().describe("Keys of any type"),
     bounded: z.int().describe("Counters with a minimum or a maximum"),
     empty: z.int().describe("Those of them with nothing left"),
-    sum: z.string().describe("Of the values of the counters; it may have more than 64 bits"),
-    held: z.string().describe("What open holds have reserved"),
-    left: z.string().describe("What is left of the counters with bounds"),
+    kind: z.enum(counterKinds).describe("What its counters are. If they are mixed, the three sums are null"),
+    sum: z.string().nullable().describe("Of the values of the counters; it may have more than 64 bits"),
+    held: z.string().nullable().describe("What open holds have reserved"),
+    left: z.string().nullable().describe("What is left of the counters with bounds"),
   })
   .meta({ id: "PrefixTotals" });
 
@@ -58,6 +59,7 @@ const balance = z
     held: int64Text,
     limit: int64Text.nullable().describe("The maximum of a quota"),
     isFull: z.boolean().describe("It is a stock at its maximum"),
+    isQuota: z.boolean().describe("It counts up, with a limit or without"),
   })
   .meta({ id: "KeyBalance" });
 
@@ -70,7 +72,7 @@ const summaryReply = z
       .array(balance)
       .describe("The 50 quotas that have used or hold the largest share of their limit, but not all"),
     leastLeft: z.array(balance).describe("The 50 stocks with the least left, but more than nothing"),
-    usedUp: z.array(balance).describe("The first 50 counters with nothing left, by name"),
+    usedUp: z.array(balance).describe("50 counters with nothing left, those furthest beyond their bound first"),
     cursor: z.string().nullable().describe("Send it to get the next part, and add that to this one. null: the end"),
     progress: z.number().describe("The share of the hash slots that is done, from 0 to 1"),
   })
@@ -137,7 +139,7 @@ async function summarize(
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 function readableBalance(item: OutcomeValue, user: User): KeyBalance | undefined {
-  const { key, value, left, held, limit, isFull } = fieldsOf("listedBalance", item);
+  const { key, value, left, held, limit, isFull, isQuota } = fieldsOf("listedBalance", item);
   if (key?.type !== "bytes" || !user.mayRead(key.value)) return undefined;
   return {
     key: decoder.decode(key.value),
@@ -146,5 +148,6 @@ function readableBalance(item: OutcomeValue, user: User): KeyBalance | undefined
     held: integerText(held) ?? "0",
     limit: integerText(limit),
     isFull: integerText(isFull) === "1",
+    isQuota: integerText(isQuota) === "1",
   };
 }

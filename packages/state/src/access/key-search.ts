@@ -98,6 +98,7 @@ export class Search {
           held: integer(amountReserved(balance, end)),
           limit: maximum !== null && end === maximumEnd ? integer(maximum) : nil,
           isFull: isFull(balance) ? one : zero,
+          isQuota: end === maximumEnd ? one : zero,
         }),
       );
     });

@@ -1,0 +1,194 @@
+/** The table of grants, and the dialogs that grant credit and revoke it. */
+import type { JSX } from "preact";
+import { useState } from "preact/hooks";
+import { Action } from "./action.tsx";
+import { commandOf, mayChange } from "./actions.tsx";
+import type { Grant } from "./books.ts";
+import { DialogButton } from "./dialogs.tsx";
+import { day, integer, moment } from "./format.ts";
+import type { Overview } from "./overview.ts";
+import { Name, Section, Table } from "./parts.tsx";
+import { ask } from "./server.ts";
+
+interface Context {
+  readonly database: number;
+  readonly overview: Partial<Overview>;
+  /** Called after a change. */
+  readonly onDone: () => void;
+}
+
+interface GrantsProps extends Context {
+  /** The counters that can take credit. There is at least one. */
+  readonly counters: readonly { readonly key: string; readonly grants: readonly Grant[] }[];
+}
+
+export function Grants({ counters, ...context }: GrantsProps): JSX.Element {
+  const { user } = context.overview;
+  const keys = counters.map(({ key }) => key);
+  const own = keys.filter((key) => user !== undefined && mayChange(user, key));
+  const rows = counters.flatMap(({ key, grants }) => grants.map((grant) => ({ key, grant })));
+  const numbers = ["Granted", "Spent", "Held", "Left"].map((number) => ({ number }));
+  const showsKeys = new Set(rows.map(({ key }) => key)).size > 1;
+  return (
+    <Section title="Grants" isWide note="spent in this order; those with nothing left or held are not listed">
+      {rows.length === 0 && <p class="note">None.</p>}
+      {rows.length > 0 && (
+        <Table class="stacked" columns={["Grant", "State", ...numbers, { number: "Expires" }, null]}>
+          {rows.map(({ key, grant }) => (
+            <tr key={JSON.stringify([key, grant.id])}>
+              <th scope="row">
+                <Name text={grant.id} />{" "}
+                {showsKeys && (
+                  <span class="note">
+                    <Name text={key} />
+                  </span>
+                )}
+              </th>
+              <GrantCells grant={grant} />
+              <td class="number">
+                {own.includes(key) && (
+                  <DialogButton
+                    name="Revoke"
+                    title={`Revoke ${grant.id}`}
+                    dialog={<RevokeDialog {...context} name={key} grant={grant} />}
+                  />
+                )}
+              </td>
+            </tr>
+          ))}
+        </Table>
+      )}
+      {own.length > 0 && (
+        <DialogButton name="Grant credit" title="Grant credit" dialog={<GrantDialog {...context} keys={own} />} />
+      )}
+      {own.length === 0 && user !== undefined && (
+        <p class="note">
+          To grant or revoke credit, user {user.name} needs the right to write <Name text={keys[0] ?? ""} />.
+        </p>
+      )}
+    </Section>
+  );
+}
+
+function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
+  const { state, startsAtMs, endsAtMs, amount: granted, spent, held, left } = grant;
+  const stateText = state === "active" ? state : `${state}, but still held`;
+  return (
+    <>
+      <td title={startsAtMs === null ? undefined : moment(Number(startsAtMs))}>
+        {startsAtMs === null ? stateText : `starts ${day(Number(startsAtMs))}`}
+      </td>
+      {Object.entries({ granted, spent, held, left }).map(([name, amount]) => (
+        <td key={name} class="number" data-name={name}>
+          {integer(amount)}
+        </td>
+      ))}
+      <td class="number" data-name="expires">
+        {endsAtMs === null ? "never" : moment(Number(endsAtMs))}
+      </td>
+    </>
+  );
+}
+
+const pathOf = (database: number, key: string, verb: string): string =>
+  `/v1/counters/${encodeURIComponent(key)}:${verb}?database=${database}`;
+
+/** `crypto.randomUUID` is missing on pages that came without TLS. */
+function newGrantId(): string {
+  const random = Array.from(crypto.getRandomValues(new Uint8Array(5)), (byte) => byte.toString(16).padStart(2, "0"));
+  return `support-${random.join("")}`;
+}
+
+function GrantDialog({
+  database,
+  overview,
+  onDone,
+  keys,
+}: Context & { readonly keys: readonly string[] }): JSX.Element {
+  // The id stays while the dialog is open, so another attempt after a lost reply cannot grant twice.
+  const [form, setForm] = useState(() => ({ key: keys[0] ?? "", amount: "", id: newGrantId(), expires: "" }));
+  const [{ key, id, expires }, amount] = [form, form.amount.replace(/\s/g, "")];
+  const expiresAtMs = expires === "" ? undefined : String(new Date(`${expires}T00:00`).getTime());
+  const isAmount = /^[1-9]\d*$/.test(amount);
+  const words = ["Q.GRANT", key, id, amount, ...(expiresAtMs === undefined ? [] : ["EXPIRES", expiresAtMs])];
+  const run = async (): Promise<string> => {
+    type Granted = { readonly isNew: boolean; readonly value: string };
+    const { isNew, value } = await ask<Granted>("POST", pathOf(database, key, "grant"), { id, amount, expiresAtMs });
+    onDone();
+    const what = isNew ? `Granted ${integer(amount)}.` : `The id ${id} was used before, so nothing more was added.`;
+    return `${what} The balance is ${integer(value)}.`;
+  };
+  const bind = (name: keyof typeof form) => ({
+    value: form[name],
+    onInput: (event: { readonly currentTarget: { readonly value: string } }) => {
+      const { value } = event.currentTarget;
+      setForm((before) => ({ ...before, [name]: value }));
+    },
+  });
+  return (
+    <Action
+      name={isAmount ? `Grant ${integer(amount)}` : "Grant"}
+      title="Grant credit"
+      command={isAmount && id !== "" ? commandOf(overview, database)(words) : undefined}
+      run={run}
+    >
+      <div class="fields">
+        <label>
+          Amount <input inputMode="numeric" autocomplete="off" {...bind("amount")} />
+        </label>
+        <label>
+          Counter
+          <select {...bind("key")}>
+            {keys.map((each) => (
+              <option key={each} value={each}>
+                {each}
+              </option>
+            ))}
+          </select>
+        </label>
+        <label>
+          Id <input autocomplete="off" {...bind("id")} />
+        </label>
+        <label>
+          Expires (optional) <input type="date" {...bind("expires")} />
+        </label>
+      </div>
+      <p class="note">
+        Each id grants once; you can use the number of a ticket. The credit{" "}
+        {expiresAtMs === undefined ? "never expires" : `expires on ${moment(Number(expiresAtMs))}`}.
+      </p>
+      {amount !== "" && !isAmount && <p role="alert">The amount must be a whole number above 0.</p>}
+    </Action>
+  );
+}
+
+type Revoked = Readonly<Record<"value" | "revoked" | "held" | "charged", string>> & { readonly isNew: boolean };
+
+function RevokeDialog(props: Context & { readonly name: string; readonly grant: Grant }): JSX.Element {
+  const { database, overview, onDone, name, grant } = props;
+  const [chargeback, setChargeback] = useState(false);
+  const run = async (): Promise<string> => {
+    const done = await ask<Revoked>("POST", pathOf(database, name, "revoke"), { id: grant.id, chargeback });
+    onDone();
+    return [
+      `${done.isNew ? "Revoked" : "This was done before: revoked"} ${integer(done.revoked)}`,
+      done.charged === "0" ? "." : `, and charged back ${integer(done.charged)}.`,
+      done.held === "0" ? "" : ` Open holds can still spend ${integer(done.held)}.`,
+      ` The balance is ${integer(done.value)}.`,
+    ].join("");
+  };
+  const command = commandOf(overview, database)(["Q.REVOKE", name, grant.id, ...(chargeback ? ["CHARGEBACK"] : [])]);
+  return (
+    <Action name={chargeback ? "Charge back" : "Revoke"} title={`Revoke ${grant.id}`} command={command} run={run}>
+      <p>
+        <Name text={name} /> loses what is left of this grant, now {integer(grant.left)}. This cannot be undone, and the
+        id cannot be used again.
+      </p>
+      <label>
+        <input type="checkbox" checked={chargeback} onChange={(event) => setChargeback(event.currentTarget.checked)} />{" "}
+        Chargeback: also take what was spent ({integer(grant.spent)}) and is held ({integer(grant.held)}). The balance
+        may become negative.
+      </label>
+    </Action>
+  );
+}

@@ -1,0 +1,165 @@
+/** The view for operators: nodes, memory and disk, backups, the charts of the last day, and shards. */
+import type { JSX } from "preact";
+import { DrainNode, SwitchEngine } from "./actions.tsx";
+import { Day } from "./day-view.tsx";
+import { duration, integer, moment, size } from "./format.ts";
+import type { BackupSection, ClusterSection, NodeRow, Overview } from "./overview.ts";
+import { Meter, Section, Table } from "./parts.tsx";
+
+export function NodesView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
+  const { cluster, backup, day, user } = overview;
+  return (
+    <>
+      <header class="title">
+        <h1>Nodes and shards</h1>
+      </header>
+      <div class="grid">
+        {cluster !== undefined && cluster.nodes.length > 0 && (
+          <Nodes cluster={cluster} isAdmin={user?.isAdmin === true} />
+        )}
+        {cluster !== undefined && cluster.capacity.length > 0 && <Capacity cluster={cluster} />}
+        {backup !== undefined && <Backup backup={backup} />}
+        {cluster !== undefined && cluster.shards.length > 0 && <Shards cluster={cluster} />}
+        {day !== undefined && <Day day={day} />}
+      </div>
+    </>
+  );
+}
+
+function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonly isAdmin: boolean }): JSX.Element {
+  const { nodes, name: own, engine, datastore, version, keys } = cluster;
+  const mayOperate = isAdmin && datastore === undefined;
+  const mayDrain = mayOperate && nodes.length > 1;
+  const where = datastore === undefined ? `engine ${engine}` : `in ${datastore}`;
+  return (
+    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, ${where}, version ${version}`}>
+      <Table
+        class="stacked"
+        columns={[
+          "Node",
+          "State",
+          { number: "Commands/s" },
+          { number: "Behind" },
+          { number: "Process size" },
+          { number: "Disk left" },
+          ...(mayDrain ? [null] : []),
+        ]}
+      >
+        {nodes.map((node) => nodeRow(node, node.name === own, mayDrain))}
+      </Table>
+      {mayOperate && nodes.length > 1 && <SwitchEngine present={engine} />}
+    </Section>
+  );
+}
+
+function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element {
+  const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag, problem, usage } = node;
+  const role = isLeader ? "leader" : membership === "none" ? "joining" : membership;
+  return (
+    <tr key={name}>
+      <th scope="row" class="key">
+        {name}
+        {isOwn && <span class="note"> this one</span>}
+      </th>
+      <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
+        {!isReachable ? "not reachable" : isReady ? role : "not ready"}
+        {isDrained && ", drained"}
+        {node.isSuspected === true && ", suspected"}
+      </td>
+      <td class="number" data-name="commands/s">
+        {integer(String(Math.round(commandsPerSecond)))}
+      </td>
+      <td class="number" data-name="behind">
+        {lag === null ? "–" : integer(String(lag))}
+      </td>
+      <td class="number" data-name="process size" title={usage && `of at most ${size(usage.memoryMebibytesMax)}`}>
+        {usage && size(usage.memoryMebibytes)}
+      </td>
+      <td class="number" data-name="disk left">
+        {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
+      </td>
+      {mayDrain && (
+        <td class="number">
+          <DrainNode name={name} isDrained={isDrained} />
+        </td>
+      )}
+    </tr>
+  );
+}
+
+function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
+  return (
+    <Section title="Capacity" note="of this node, with reserves; at 100 % it refuses new keys">
+      <Table class="stacked">
+        {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
+          <tr key={resource}>
+            <th scope="row">{{ memory: "Memory", disk: "Disk", datastore: "Datastore" }[resource]}</th>
+            <td>
+              {size(usedBytes / 1024 ** 2)} of {size(limitBytes / 1024 ** 2)}
+              {fullInSeconds !== null && fullInSeconds > 0 && (
+                <span class="note"> full in {duration(fullInSeconds * 1_000)}</span>
+              )}
+            </td>
+            <td class="number whole">
+              <Meter share={usedBytes / limitBytes} />
+            </td>
+          </tr>
+        ))}
+      </Table>
+    </Section>
+  );
+}
+
+function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
+  const time = (ms: number | null): string => (ms === null ? "none" : moment(ms));
+  return (
+    <Section title="Backup" note={backup.state === "read" ? "as read from the archive" : undefined}>
+      {backup.state === "read" && (
+        <Table class="stacked">
+          <tr>
+            <th scope="row">Restorable until</th>
+            <td class={backup.isBehind ? "number empty" : "number"}>{time(backup.restorableUntilMs)}</td>
+          </tr>
+          <tr>
+            <th scope="row">Last backup</th>
+            <td class="number">{time(backup.lastBackupMs)}</td>
+          </tr>
+        </Table>
+      )}
+      {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
+      {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
+      {backup.state === "off" && (
+        <p class="note">There is no archive. If the data is lost, only backups that you have made can be restored.</p>
+      )}
+    </Section>
+  );
+}
+
+const shardsShown = 12;
+
+function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterSection }): JSX.Element {
+  const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
+  const more = shards.length - shardsShown;
+  const leaderless = datastore === undefined ? "election" : "no node";
+  return (
+    <Section title="Shards" isWide note={more > 0 ? `the busiest ${shardsShown} of ${shards.length}` : undefined}>
+      <Table columns={["Shard", "Leader", "In progress", { number: "Commands/s" }]}>
+        {busiestFirst
+          .slice(0, shardsShown)
+          .map(({ shard, leader, move, split, merge, disputed, commandsPerSecond }) => (
+            <tr key={shard}>
+              <th scope="row">{shard}</th>
+              <td class={leader === null ? "empty" : undefined}>{leader ?? leaderless}</td>
+              <td>
+                {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
+                {split !== null && ` splits (${split.phase})`}
+                {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
+                {disputed && <span class="empty"> replicas differ</span>}
+              </td>
+              <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>
+            </tr>
+          ))}
+      </Table>
+    </Section>
+  );
+}
