@@ -100,6 +100,7 @@ export function holdInfoOf(id: string): Operation {
       openedAtMs: timeOf(fields.get("opened-at-ms")),
       endsAtMs: Number(fields.get("ends-at-ms")),
       amounts: amountsOf(itemsOf(fields.get("amounts"))),
+      booked: amountsOf(itemsOf(fields.get("booked"))),
     });
   });
 }
@@ -114,6 +115,7 @@ export const listHolds: Operation = readOnly("Q.HOLDS", (reply) =>
       owner: textOf(owner),
       ...times,
       amounts: amountsOf(rest),
+      booked: null,
     });
   }),
 );

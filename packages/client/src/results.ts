@@ -223,8 +223,10 @@ export class HoldInfo extends Result<HoldInfo> {
   declare readonly openedAtMs: number | null;
   /** The time at which it ends, or has ended. */
   declare readonly endsAtMs: number;
-  /** The amount of each counter, by key. */
+  /** The amount that it still holds of each counter, by key. */
   declare readonly amounts: Readonly<Record<string, bigint>>;
+  /** What {@link Hold.settlePart} has booked, by key. Null in {@link Client.holds}, which does not read it. */
+  declare readonly booked: Readonly<Record<string, bigint>> | null;
 }
 
 /** A client that has a lock, has lost it, or waits for it. Times are in milliseconds since the Unix epoch. */

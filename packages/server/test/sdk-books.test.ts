@@ -153,6 +153,7 @@ describe("on five shards", () => {
       expect([...hold.amounts.values()]).toEqual([-300n, 300n]);
       expect(await client.available([credit, use])).toEqual([200n, 700n]);
       await client.heldAs(hold.id).settlePart(totals(250));
+      expect(await hold.info()).toMatchObject({ amounts: { [use]: 50n }, booked: { [credit]: -250n, [use]: 250n } });
       await expect(hold.settle(totals(249))).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     }
     expect(await client.available([credit, use])).toEqual([250n, 750n]);
