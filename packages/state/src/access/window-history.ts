@@ -4,10 +4,9 @@ import { type KeyName, type Position, positionText } from "@quipu/tables/common/
 import { array, bytes, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
-import { portionsOf } from "@quipu/tables/holds/hold";
+import { idOfPart, portionsOf } from "@quipu/tables/holds/hold";
 import { keptSinceMs } from "@quipu/tables/rules/kept-since";
 import type { State } from "@quipu/tables/state";
-import { idOf } from "../holds/known-hold.ts";
 
 /** Selects the windows that end after `afterMs`, and no later than `untilMs`. So ranges that touch share no window. */
 export interface WindowRange {
@@ -115,7 +114,7 @@ export function holdsInClosed({ holds, budget }: State, keys: readonly KeyWindow
     for (const amount of holds.content(id).amounts) {
       const marks = portionsOf(amount).flatMap(({ mark, delta }) => (mark === null || delta === 0 ? [] : mark));
       for (const text of new Set(marks.map((mark) => textOfWindow(amount.key, mark))))
-        found.get(text)?.push(idOf(holds.name(id)));
+        found.get(text)?.push(idOfPart(holds.name(id)) ?? holds.name(id));
     }
   }
   for (const ids of found.values()) ids.sort(compareBytes).splice(namedHoldsMax);

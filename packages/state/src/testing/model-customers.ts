@@ -92,7 +92,7 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
       count,
       anchorMs,
       zone,
-      ...[...offsets, ...yearly].map((each) => Object.entries(each).sort()),
+      ...[...offsets, ...yearly].map((each) => Object.entries(each).map(String).sort()),
     ]);
   if (before !== undefined && termsOf(before.period) === termsOf(period)) return replyOf(0, current as Span);
   const regular = { period, first: null };
