@@ -63,10 +63,11 @@ function propertyCell(properties: Properties): JSX.Element {
   );
 }
 
-function Users(): JSX.Element {
+function Users(): JSX.Element | null {
   const [found, setFound] = useState<{ readonly users: readonly UserSection[] } | Error>({ users: [] });
   useEffect(() => void ask<typeof found>("GET", "/v1/users").then(setFound, setFound), []);
   if (found instanceof Error) return <p role="alert">{found.message}</p>;
+  if (found.users.length === 0) return null;
   return (
     <Section title="Users" isWide note="and their prefixes">
       <Table class="stacked" columns={["User", "Read", "Write", "Rules"]}>

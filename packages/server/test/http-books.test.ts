@@ -143,7 +143,7 @@ test.each([
   ...["=1+1", "+1", "-1", "@a", "\t=1", " =1", "'a"].map((key) => [key, `"'${key}"`]),
 ])("the key %j is one field of CSV, and no formula", (key, field) => {
   const window = { startMs: "0", endMs: "1", used: "-5", limit: null, state: "final", holds: 0 } as const;
-  expect(csvRows({ key, sinceMs: null, windows: [{ ...window, holdIds: [] }] })).toBe(
+  expect(csvRows({ key, sinceMs: null, windows: [window] })).toBe(
     `${field},1970-01-01T00:00:00.000Z,1970-01-01T00:00:00.001Z,-5,,final,0,\n`,
   );
 });
