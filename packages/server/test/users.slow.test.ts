@@ -197,6 +197,10 @@ const knownScript = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 /** Arguments for the commands whose generated ones are invalid, or do not need the right that is being tested. */
 const samples: Readonly<Record<string, string>> = {
+  "q.period": "KEY{acme} EVERY month",
+  "q.newperiod": "KEY{acme} upgrade",
+  "q.customer": "KEY{acme}",
+  "q.erase": "KEY{acme}",
   getex: "KEY PERSIST",
   "q.transaction": "ADD KEY 1",
   "q.once": "order INCR KEY",
@@ -207,6 +211,8 @@ const samples: Readonly<Record<string, string>> = {
 
 /** As in Redis, these have no flag that says so. */
 const mayWrite: ReadonlySet<string> = new Set(["eval", "evalsha"]);
+
+const needsRules = new Set(["q.period", "q.newperiod", "q.erase"]);
 
 test("each command on a key needs the right to read or to write that key", async () => {
   const server = await openSecured();
@@ -221,7 +227,7 @@ test("each command on a key needs the right to read or to write that key", async
     for (const [prefix, isAllowed] of [
       ["other:", false],
       ["read:", !hasFlag(entry, "write") && !mayWrite.has(name)],
-      ["write:", true],
+      ["write:", !needsRules.has(name)],
     ] as const) {
       const sample = samples[name]?.replaceAll("KEY", `${prefix}key`).split(" ");
       const words = [...name.split("|"), ...(sample ?? argumentsFor(readSyntax(syntax), prefix))];
