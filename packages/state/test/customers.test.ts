@@ -2,7 +2,7 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
-import { type Bench, bytes } from "./bench.ts";
+import { type Bench, bytes, type Plain } from "./bench.ts";
 import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
 import { grant, hold, release, settleWith } from "./support/hold-commands.ts";
@@ -10,7 +10,7 @@ import { add, bound, finish, prepare } from "./transactions/shard-bench.ts";
 
 function keysOf(bench: Bench, customer: string): readonly string[] {
   const found = bench.read({ type: "customer", database: 0, key: bytes(customer), range: allWindows });
-  return (found?.at(-1) as string[][]).map(([key]) => key as string);
+  return ((found as Plain[]).at(-1) as string[][]).map(([key]) => key as string);
 }
 
 describe("a period", () => {
