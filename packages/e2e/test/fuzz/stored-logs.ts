@@ -121,7 +121,10 @@ function rareCommands(): Scenario {
     ),
   );
   const others = ["SET a 1", "DELEX a IFEQ 2", "DELEX a IFEQ 1", "Q.RULE SET a EXACT MAX 5", "Q.RULE DEL a EXACT"];
+  others.push("GETEX b PERSIST", "Q.LOCK job 1000", "Q.LOCK job 1000 WAIT 3000");
   steps.push({ type: "send", client: "admin", requests: others.map((line) => plain(...line.split(" "))) });
+  const parts = [plain("HSET", "h", "f", "1"), plain("HRANDFIELD", "h"), plain("GETRANGE", "b", "0", "1")];
+  steps.push({ type: "send", client: "admin", requests: [{ type: "multi", parts }] });
   return { shards: 1, isForRedis: false, steps };
 }
 
@@ -131,19 +134,22 @@ function books(): Scenario {
     lines.map((line) => ({ type: "send", client: "admin", requests: [plain(...line.split(" "))] }));
   const totals = (amount: number): string => `ADD c{t} -${amount} ADD u{t} ${amount} ADD u ${amount}`;
   // Reads are logged only together with a write.
-  const parts = [plain("INCR", "u{t}"), plain("Q.WINDOWS", "u{t}")];
+  const parts = ["INCR u{t}", "Q.WINDOWS u{t}", "Q.CUSTOMER {t}", "Q.INFO c{t}"].map((line) =>
+    plain(...line.split(" ")),
+  );
   const steps: Step[] = [
     ...send("Q.RULE SET u MAX 50 EVERY minute KEEP 2", "Q.PERIOD u{t} EVERY 30s", "Q.REVOKE c{t} p0"),
     ...send("Q.GRANT c{t} p0 5", "Q.GRANT c{t} p1 20", `Q.GRANT c{t} p2 9 STARTS ${startMs + 40_000}`),
     ...send(`Q.HOLD job 600000 ${totals(5)}`, `Q.SETTLE job PART ${totals(2)}`, "Q.REVOKE c{t} p1"),
+    ...send(`Q.HOLD brief 1000 ${totals(1)}`),
     { type: "sleep", ms: 70_000 },
     ...send(`Q.GROW job ${totals(9)}`, "Q.NEWPERIOD u{t} upgrade", "Q.ERASE {t}", "DEL u"),
     { type: "split", key: "u{t}" },
     ...send(`Q.SETTLE job PART ${totals(7)}`, `Q.SETTLE job ${totals(11)}`, "Q.REVOKE c{t} p1 CHARGEBACK"),
-    { type: "send", client: "admin", requests: [{ type: "multi", parts }] },
     { type: "merge", key: "u{t}" },
     { type: "sleep", ms: 130_000 },
-    ...send(`Q.BATCH ${session} 1 1 INCR u{t} *2 Q.CUSTOMER {t}`, "Q.ERASE {t}", "Q.GRANT c{t} p1 20"),
+    { type: "send", client: "admin", requests: [{ type: "list", words: ["Q.BATCH", session, "1", "1"], parts }] },
+    ...send("Q.ERASE {t}", "Q.GRANT c{t} p1 20", "FLUSHDB"),
   ];
   return { shards: 4, isForRedis: false, steps };
 }
