@@ -174,9 +174,10 @@ function amountsOf(job: string, { credit }: Customer, amount: number): { key: Ui
   ];
 }
 
-/** Reads the value, and what is left of its one grant, from the outcome of `info`. */
+/** Reads the value, and what is left or held of the grant that ends, from the outcome of `info`. */
 function creditOf(info: OutcomeValue): { readonly value: number; readonly granted: number } {
   const { value, grants } = namedResult("info", itemsOf(info));
-  const [grant] = grants === undefined ? [] : itemsOf(grants);
-  return { value: numberOf(value), granted: numberOf(grant && namedResult("listedGrant", itemsOf(grant)).left) };
+  const listed = (grants === undefined ? [] : itemsOf(grants)).map((each) => namedResult("listedGrant", itemsOf(each)));
+  const gift = listed.find(({ endsAtMs }) => endsAtMs?.type === "integer");
+  return { value: numberOf(value), granted: numberOf(gift?.left) + numberOf(gift?.held) };
 }
