@@ -13,6 +13,11 @@ const rareEffects: readonly string[] = [
   "operator switched the engine",
   "refused for a time in doubt",
   "damaged batch repaired",
+  // Only some customers do these, and faults leave time for few customers: about 40 % of the runs.
+  "window dropped",
+  "customer erased",
+  "grant waited for its start",
+  "grant charged back",
 ];
 const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */
