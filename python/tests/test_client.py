@@ -12,6 +12,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from quipudb import (
     AsyncQuipu,
@@ -122,6 +123,18 @@ class Calls(unittest.TestCase):
         with self.assertRaises(TypeError):
             admin.add("t:none", None)  # type: ignore[arg-type]
 
+    def test_a_wrong_type_names_the_right_one(self) -> None:
+        untyped: Any = admin
+        self.assertRaisesRegex(TypeError, "`expires` must be a datetime", untyped.grant, "t:a", "a", 1, expires=2**31)
+        self.assertRaisesRegex(TypeError, "must be a date", untyped.set_period, "{a}", "month", anchor="2027-01-17")
+        self.assertRaisesRegex(TypeError, "amounts by key", untyped.held_as("t:any").settle, 400)
+
+    def test_a_wrong_address_says_what_it_needs(self) -> None:
+        with Quipu(f"quipu://{NODES}") as quipu:
+            self.assertRaisesRegex(QuipuError, "NOAUTH .* put it in the address", quipu.get, "t:any")
+        with Quipu(Proxy(self, b"LINEAGE", *[LOST] * 99).address, timeout=0.1) as quipu:
+            self.assertRaisesRegex(Unavailable, "port of the Redis protocol", quipu.get, "t:any")
+
     def test_an_exception_releases_the_rest_of_a_hold(self) -> None:
         key = "t:use:{stream}"
         with self.assertRaises(OutOfBounds), admin.hold({key: 10}, seconds=600) as job:
@@ -156,7 +169,7 @@ class Calls(unittest.TestCase):
 
     def test_the_books_of_a_customer(self) -> None:
         key = "t:use:{books}"
-        admin.set_period(key, "quarter", zone="Asia/Tokyo", anchor=datetime(2027, 1, 17, 6, 30))
+        admin.set_period(key, "quarter", zone=ZoneInfo("Asia/Tokyo"), anchor=datetime(2027, 1, 17, 6, 30))
         with admin.hold({key: 9}, seconds=600) as job:
             period = admin.new_period(key, "upgrade")
             [closed] = admin.windows(key).windows
@@ -274,6 +287,11 @@ class Asyncio(unittest.IsolatedAsyncioTestCase):
             with self.assertRaises(WrongCluster):
                 await quipu.add("t:stranger")
         self.assertEqual(admin.get("t:stranger"), 0)
+
+    async def test_replies_with_nulls(self) -> None:
+        async with AsyncQuipu(ADDRESS, timeout=1) as quipu:
+            await quipu.set_key_rule("t:use:{nulls}", max=5)
+            self.assertEqual((await quipu.get("t:absent"), await quipu.info("t:absent")), (0, None))
 
     async def test_more_tasks_than_connections(self) -> None:
         async with AsyncQuipu(ADDRESS) as quipu:

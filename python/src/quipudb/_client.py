@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from datetime import date, datetime, timedelta
 from types import EllipsisType
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from ._cluster import Cluster, Word
 from ._errors import OutcomeUnknown, QuipuError
@@ -110,7 +111,7 @@ class AsyncQuipu:
         min: int | None | EllipsisType = ...,
         max: int | None | EllipsisType = ...,
         every: str | None | EllipsisType = ...,
-        zone: str | EllipsisType = ...,
+        zone: str | ZoneInfo | EllipsisType = ...,
         keep: int | None | EllipsisType = ...,
         overdraft: bool | EllipsisType = ...,
         force: bool = False,
@@ -120,7 +121,7 @@ class AsyncQuipu:
         `every` is the window of a quota, such as `day` or `month`, and `keep` the number of periods for which closed
         windows stay. With `overdraft`, a settlement may pass the bounds. With `force`, counters may break the new rule.
         """
-        words = properties(MIN=min, MAX=max, EVERY=every, ZONE=zone, KEEP=keep)
+        words = properties(MIN=min, MAX=max, EVERY=every, ZONE=zone if zone is ... else str(zone), KEEP=keep)
         if overdraft is not ...:
             words += ["OVERDRAFT"] if overdraft else ["OVERDRAFT", "NONE"]
         await self._cluster.send(["Q.RULE", "SET", prefix, *words, *(["FORCE"] if force else [])])
@@ -196,7 +197,9 @@ class AsyncQuipu:
         """Returns a hold that another call or process has opened. It does not know its `amounts`."""
         return AsyncHold(self, id, {})
 
-    async def set_period(self, customer: str, every: str, *, zone: str = "UTC", anchor: date | None = None) -> Period:
+    async def set_period(
+        self, customer: str, every: str, *, zone: str | ZoneInfo = "UTC", anchor: date | None = None
+    ) -> Period:
         """Gives one billing period to all keys of a customer, such as `use:{acme}`. What they have used stays.
 
         `anchor` is a date, or a datetime without `tzinfo`, on which a period begins in `zone`.
@@ -205,8 +208,10 @@ class AsyncQuipu:
             if anchor.tzinfo is not None:
                 raise ValueError("the anchor is a local time in `zone`; give it without tzinfo")
             anchor = anchor.replace(microsecond=0)
+        elif anchor is not None and not isinstance(anchor, date):
+            raise TypeError(f"`anchor` must be a date or a datetime, such as date(2027, 1, 17), not {anchor!r}")
         start = [] if anchor is None else ["FROM", anchor.isoformat()]
-        return read_period(await self._run_with_id("Q.PERIOD", customer, "EVERY", every, "ZONE", zone, *start))
+        return read_period(await self._run_with_id("Q.PERIOD", customer, "EVERY", every, "ZONE", str(zone), *start))
 
     async def new_period(self, customer: str, id: str) -> Period:
         """Closes the windows of a customer and starts its next period now, once for each `id`."""
@@ -317,6 +322,8 @@ def new_hold_id(key: str) -> str:
 
 
 def additions(amounts: Mapping[str, int]) -> list[Word]:
+    if not isinstance(amounts, Mapping):
+        raise TypeError(f"give the amounts by key, as in {{'use:{{acme}}': 500}}, not {amounts!r}")
     words: list[Word] = []
     for key, amount in amounts.items():
         words += ["ADD", key, amount]
@@ -335,6 +342,8 @@ def times(**given: datetime | None) -> list[Word]:
     words: list[Word] = []
     for name, time in given.items():
         if time is not None:
+            if not isinstance(time, datetime):
+                raise TypeError(f"`{name.lower()}` must be a datetime with a time zone, not {time!r}")
             if time.utcoffset() is None:
                 raise ValueError(f"`{name.lower()}` needs a time zone, such as tzinfo=timezone.utc")
             words += [name, max(0, (time - EPOCH) // timedelta(milliseconds=1))]

@@ -33,6 +33,7 @@ PAUSE_FIRST_SECONDS = 0.01
 PAUSE_MAX_SECONDS = 1.0
 # A client that has never reached a node probably has a wrong address. This gives a starting server time to listen.
 FIRST_CONTACT_SECONDS = 3.0
+FIRST_CONTACT_ADVICE = " (the address needs the port of the Redis protocol, 7379 by default, and quipus:// for TLS)"
 
 
 class Rejected(Exception):
@@ -155,7 +156,8 @@ class Cluster:
                 is_passing = error.code in TEMPORARY or "max number of clients" in error.message
                 raise QuipuError("OVERLOADED", error.message) if is_passing else Rejected(error) from None
             if isinstance(cause, CONNECTION_ERRORS):
-                raise QuipuError("UNREACHABLE", f"cannot connect to {node}: {cause}") from cause
+                advice = "" if self._has_met else FIRST_CONTACT_ADVICE
+                raise QuipuError("UNREACHABLE", f"cannot connect to {node}{advice}: {cause}") from cause
             raise
 
     def _check(self, node: str, lineage: object) -> str:

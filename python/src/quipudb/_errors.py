@@ -37,7 +37,7 @@ class OutOfBounds(QuipuError):
 
     @property
     def available(self) -> int:
-        """What is left until that bound."""
+        """What is left until that bound. Negative after a chargeback, or a limit below what is used."""
         return int(self.fields["available"])
 
     @property
@@ -78,6 +78,8 @@ class OutcomeUnknown(QuipuError):
 def error_of(reply: str) -> QuipuError:
     """Parses an error reply: a code, a message and, in a refusal, fields that are encoded like the query of a URL."""
     code, _, message = reply.partition(" ")
+    if code == "NOAUTH":
+        return QuipuError(code, "the server requires a token: put it in the address, as in quipu://shop:TOKEN@host:7379")
     refusal = re.fullmatch(r"(.*); (\w+=\S*)", message) if code != "ERR" else None
     if refusal is None:
         return QuipuError(code, message)

@@ -5,6 +5,7 @@ without an event loop.
 """
 
 import asyncio
+import functools
 import time
 from collections.abc import Coroutine
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
@@ -23,14 +24,18 @@ CONNECTION_ERRORS = (redis.RedisError, OSError)
 CONNECTIONS_MAX = 128
 
 
+@functools.cache
+def keeping_codes(parser: type) -> type:
+    """Without its table of exceptions, a parser of redis-py leaves the code in the text of every error."""
+    return type("Parser", (parser,), {"EXCEPTION_CLASSES": {}})
+
+
 class Io:
     """Blocks. It uses the plain connections of redis-py, whose clients would reconnect without checking the cluster."""
 
     _module: Any = redis.connection
 
     def __init__(self) -> None:
-        # Without its table of exceptions, redis-py leaves the code in the text of every error.
-        self._parser = type("Parser", (self._module.DefaultParser,), {"EXCEPTION_CLASSES": {}})
         self.turn: AbstractAsyncContextManager[None] = nullcontext()
 
     def connection(self, is_tls: bool, **options: Any) -> Any:
@@ -38,7 +43,10 @@ class Io:
         if int(redis.__version__.split(".")[0]) >= 5:
             options["protocol"] = 2
         kind = self._module.SSLConnection if is_tls else self._module.Connection
-        return kind(parser_class=self._parser, decode_responses=True, encoding_errors="surrogateescape", **options)
+        connection = kind(decode_responses=True, encoding_errors="surrogateescape", **options)
+        # Only the connection knows the parser for its protocol: `DefaultParser` may be one for RESP3.
+        connection.set_parser(keeping_codes(connection._parser.__class__))
+        return connection
 
     async def ask(self, connection: Any, *words: str | bytes) -> Any:
         await self._result(connection.send_command(*words))

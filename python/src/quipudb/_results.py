@@ -67,7 +67,10 @@ class Granted:
 
 @dataclass(frozen=True)
 class Revoked:
-    """`amount` is the sum of `revoked`, `held`, `spent` and `expired`, or 0 if the grant has not come yet."""
+    """`amount` is the sum of `revoked`, `held`, `spent` and `expired`, or 0 if the grant has not come yet.
+
+    These are totals of the grant, so a repeated call reports them again, with `is_new` False.
+    """
 
     is_new: bool
     value: int
