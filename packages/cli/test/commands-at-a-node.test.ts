@@ -62,8 +62,11 @@ test("export --windows saves the windows of a key, a customer or a prefix, and n
   };
   expect(await run("--windows", "--key", "use:{a}")).toEqual(['"use:{a}"']);
   expect(await run("--windows", "--customer", "{a}")).toEqual(['"use:{a}"', '"use:{a}:x"']);
+  const stderr = vi.spyOn(process.stderr, "write").mockReturnValue(true);
   expect(await run("--windows", "--until", "2020-01-01")).toEqual([]);
   expect(await run("--windows", "--prefix", "use:")).toHaveLength(3);
+  expect(stderr.mock.calls).toEqual([[expect.stringMatching(/^No window .* KEEP/)]]);
+  stderr.mockRestore();
   await expect(run("--customer", "{a}")).rejects.toThrow("--customer needs --windows");
   await expect(run("--windows", "--customer", "")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(run("--windows", "--after", "soon")).rejects.toThrow("AFTER takes");

@@ -6,7 +6,7 @@
  */
 import crypto from "node:crypto";
 import { type OptionNames, QuipuError } from "@quipu/core";
-import { checkRecord, checkSize, checkText, exactInt64, isLonger, wordText } from "./arguments.ts";
+import { checkRecord, checkSize, checkText, exactInt64, toInt64, isLonger, wordText } from "./arguments.ts";
 import type { Reject, Resolve } from "./batch.ts";
 import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
@@ -89,7 +89,15 @@ export const grantOptions: OptionNames<GrantOptions> = { startsAtMs: true, expir
 export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
   checkText(id, "the id of a grant");
   const { startsAtMs, expiresAtMs } = options;
-  return [id, digitsOf(amount), ...optionWords("STARTS", startsAtMs), ...optionWords("EXPIRES", expiresAtMs)];
+  const starts = timeWords("STARTS", "startsAtMs", startsAtMs);
+  return [id, digitsOf(amount), ...starts, ...timeWords("EXPIRES", "expiresAtMs", expiresAtMs)];
+}
+
+/** Returns a keyword with its point in time, or nothing if there is none. `option` names it in the error. */
+export function timeWords(keyword: string, option: string, ms: number | undefined): readonly string[] {
+  if (ms === undefined) return [];
+  if (toInt64(ms) !== undefined) return [keyword, ms.toString()];
+  throw new QuipuError("INVALID_ARGUMENT", `${option} must be whole milliseconds since 1970, as from date.getTime()`);
 }
 
 export interface RevokeOptions {

@@ -1,7 +1,7 @@
 /** Reads the windows of counters whose rule has `keep`: what was used in each period. */
 import { namedResult, type OptionNames } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
-import { digitsOf } from "./commands.ts";
+import { timeWords } from "./commands.ts";
 import { invalidReply, itemsOf, type Operation, readInteger, readOnly, textOf } from "./operations.ts";
 import { timeOf } from "./reads.ts";
 import { KeyWindows, type UsageWindow, withJson } from "./results.ts";
@@ -20,10 +20,7 @@ export interface WindowRange {
 export const rangeOptions: OptionNames<WindowRange> = { afterMs: true, untilMs: true };
 
 export function rangeWords({ afterMs, untilMs }: WindowRange): readonly string[] {
-  return [
-    ...(afterMs === undefined ? [] : ["AFTER", digitsOf(afterMs)]),
-    ...(untilMs === undefined ? [] : ["UNTIL", digitsOf(untilMs)]),
-  ];
+  return [...timeWords("AFTER", "afterMs", afterMs), ...timeWords("UNTIL", "untilMs", untilMs)];
 }
 
 /** Reads the result `keyWindows`, with which a key of a customer begins too. */

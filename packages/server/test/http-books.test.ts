@@ -219,6 +219,9 @@ test("bad input is a definite error that changes nothing", async () => {
     ["PUT counters/use:{acme}", { value: "0" }, 409, "KEPT", "keeps its usage"],
     ["GET windows?key=a&prefix=b", undefined, 400, "INVALID_ARGUMENT", "only one of"],
     ["GET windows.csv?until=2027-02-30", undefined, 400, "INVALID_ARGUMENT", "UNTIL takes"],
+    ["GET windows.csv?until=1803859200", undefined, 400, "INVALID_ARGUMENT", "looks like seconds"],
+    ["GET windows.csv?after=2027-03-01&until=2027-02-01", undefined, 400, "INVALID_ARGUMENT", "swap the two"],
+    ["POST counters/credit:{acme}:grant", { ...late, startsAtMs: "1803859200" }, 400, "INVALID_ARGUMENT", "seconds"],
   ] as const) {
     const [method = "", path] = request.split(" ");
     const problem = { status, code, outcome: "definite", detail: expect.stringContaining(detail) as unknown };

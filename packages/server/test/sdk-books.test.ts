@@ -53,6 +53,18 @@ test("a window is open, then closed while a hold keeps it, and then final", asyn
   expect(await client.counter("other").windows()).toEqual({ key: "other", sinceMs: null, windows: [] });
 });
 
+test("a mistaken time is refused, instead of selecting nothing or granting at once", async () => {
+  const client = await inMemory();
+  const [credit, ms] = [client.counter("credit:{acme}"), at("2027-03-01")];
+  const date = new Date(ms) as unknown as number;
+  await expect(credit.grant("p", 5, { startsAtMs: ms / 1_000 })).rejects.toThrow("looks like seconds");
+  await expect(credit.grant("p", 5, { expiresAtMs: date })).rejects.toThrow("expiresAtMs must be whole milliseconds");
+  await expect(all(client.windows({ untilMs: ms / 1_000 }))).rejects.toThrow("looks like seconds");
+  await expect(all(client.windows({ afterMs: ms + 1, untilMs: ms }))).rejects.toThrow("AFTER is later than UNTIL");
+  expect(await all(client.windows({ afterMs: ms, untilMs: ms }))).toEqual([]);
+  expect(await credit.info()).toBeNull();
+});
+
 test("a customer has one period, and is read and erased as a whole", async () => {
   const client = await inMemory();
   const period = { every: "quarter", zone: "Europe/Berlin", from: "2027-01-17T09:30" };

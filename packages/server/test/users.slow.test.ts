@@ -48,7 +48,9 @@ test.each([1, 3])("the rule of a key needs a right of its own, with %d shards", 
       ["Q.ONCE", `${name}-1`, ...wider],
     ];
     for (const words of refused)
-      expect(await client(...words), words.join(" ")).toMatch(/^-NOPERM user \w+ may not change the rule of stock:7/);
+      expect(await client(...words), words.join(" ")).toMatch(
+        /^-NOPERM user \w+ may not change the rule of stock:7; .* --rules/,
+      );
     await client("MULTI");
     await client(...wider);
     expect(String(await client("EXEC"))).toMatch(/NOPERM/);

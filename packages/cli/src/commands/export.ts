@@ -12,7 +12,7 @@ import { formatCount } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
 import { openStream, respAddressOf } from "quipudb/admin/endpoint";
 import { databaseCount } from "quipudb/common/limits";
-import { csvEnd } from "quipudb/http/windows-csv";
+import { csvEnd, csvHeader } from "quipudb/http/windows-csv";
 import { databaseIn, databaseOption, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
 import { endpointOption } from "./output.ts";
 
@@ -74,6 +74,9 @@ Examples:
 
 const windowOptions = ["key", "customer", "after", "until"] as const;
 
+const noWindowsNote =
+  "No window with usage was found. Windows are kept only under a rule with KEEP, and selected by their end.\n";
+
 /** Saves the server's download. */
 async function exportWindows(file: string, options: ExportCommandOptions): Promise<void> {
   const query = new URLSearchParams();
@@ -86,8 +89,9 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
   const output = await openOutput(file);
   try {
     const end = Buffer.from(`\n${csvEnd}`);
-    let tail = Buffer.alloc(0);
+    let [tail, bytes] = [Buffer.alloc(0), 0];
     for await (const piece of pieces) {
+      bytes += piece.length;
       await output.write(piece);
       tail = Buffer.concat([tail, piece.subarray(-end.length)]).subarray(-end.length);
     }
@@ -96,6 +100,7 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
       throw new QuipuError("CONNECTION_LOST", text, { outcome: "definite" });
     }
     await output.end();
+    if (bytes === csvHeader.length + csvEnd.length) process.stderr.write(noWindowsNote);
   } finally {
     output.discard();
   }

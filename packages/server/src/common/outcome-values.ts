@@ -160,7 +160,7 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
 
 function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "grant" }>): string {
   return {
-    ended: `the grant for ${shown(key)} has ended already; give its end as a date, or as Unix time in milliseconds`,
+    ended: `the grant for ${shown(key)} would end in the past, so nothing was granted; its end is a point in time, not a duration`,
     startsLate: `the grant for ${shown(key)} would not start before its end; nothing was granted`,
     tooLong: `a grant for ${shown(key)} starts and ends within ten years; leave out the end for credit that never expires`,
     rule: `${shown(key)} takes no grants, because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,

@@ -326,14 +326,15 @@ function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefi
 }
 
 function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): string {
+  const right = forbidden?.need === "change the rule of" ? "; an admin allows that with quipu user add --rules" : "";
   if (forbidden?.isCustomer === true) {
     const [{ need, key }, prefix] = [forbidden, keyText(prefixOfCustomer(forbidden.key))];
     const keys = prefix === "" ? "all keys" : `all keys that begin with ${prefix}`;
-    const advice = prefix === "" ? `; write the customer with a prefix, as in use:${keyText(key)}` : "";
+    const advice = prefix === "" ? `; write the customer with a prefix, as in use:${keyText(key)}` : right;
     return `user ${name} may not ${need} ${keys}, which the customer ${keyText(key)} needs${advice}`;
   }
   const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;
-  return `user ${name} may not ${what}`;
+  return `user ${name} may not ${what}${right}`;
 }
 
 /**

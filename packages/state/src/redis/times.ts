@@ -20,10 +20,14 @@ export function timesFrom<const Option extends string>(
 
 /** Parses the value of the option before `index`. */
 export function timeAt(args: CommandArguments, index: number): number {
-  const ms = parseTime(stringOfBytes((args[index] as Uint8Array).subarray(0, 64)));
+  const [option, text] = [keywordAt(args, index - 1), stringOfBytes((args[index] as Uint8Array).subarray(0, 64))];
+  // Ten digits are the years 2001 to 2286 in seconds, but early 1970 in milliseconds.
+  if (/^\d{10}$/.test(text))
+    throw new Refusal(`ERR ${option} takes Unix time in milliseconds, but ${text} looks like seconds`);
+  const ms = parseTime(text);
   if (ms !== undefined) return ms;
   throw new Refusal(
-    `ERR ${keywordAt(args, index - 1)} takes Unix time in milliseconds, or a time such as 2027-03-01T12:00:00Z or 2027-03-01`,
+    `ERR ${option} takes Unix time in milliseconds, or a time such as 2027-03-01T12:00:00Z or 2027-03-01`,
   );
 }
 

@@ -1,7 +1,15 @@
 /** The commands that read the windows of keys under KEEP: `Q.WINDOWS use:{acme} AFTER 2027-02-01 UNTIL 2027-03-01`. */
 import { array, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { allWindows, type WindowRange } from "../access/window-history.ts";
-import { type CommandArguments, integerAt, keyAt, keywordAt, requireOptionValue, syntaxError } from "./arguments.ts";
+import {
+  type CommandArguments,
+  integerAt,
+  keyAt,
+  keywordAt,
+  Refusal,
+  requireOptionValue,
+  syntaxError,
+} from "./arguments.ts";
 import { cursorAt } from "./keys.ts";
 import { formatBulk, formatByContext, formatInteger, writeReply } from "./reply-format.ts";
 import { type OperationCommand, operationRows, type Plan, type PlanContext, type ShowOutcome } from "./rows.ts";
@@ -15,7 +23,13 @@ export function rangeFrom(args: CommandArguments, from: number): WindowRange {
     "AFTER",
     "UNTIL",
   ]);
-  return { afterMs, untilMs };
+  return inOrder({ afterMs, untilMs });
+}
+
+/** Swapped times would select nothing, and look like a month without usage. */
+function inOrder(range: WindowRange): WindowRange {
+  if (range.afterMs <= range.untilMs) return range;
+  throw new Refusal("ERR AFTER is later than UNTIL, so no window can end between them; swap the two times");
 }
 
 /** A page ends after a few milliseconds in any case, so clients need not choose a count. */
@@ -34,7 +48,7 @@ function planScan(args: CommandArguments, { database }: PlanContext): Plan {
   }
   if (count < 1) throw syntaxError();
   return {
-    operation: { type: "scan", database, cursor, count, pattern, range },
+    operation: { type: "scan", database, cursor, count, pattern, range: inOrder(range) },
     format: formatByContext,
     show: showPage,
   };
