@@ -395,7 +395,12 @@ class Run {
     }
     const ms = step.type === "sleep" ? step.ms : 0;
     if (ms > tidyingMs) await this.#sleep(tidyingMs);
-    await this.#sleep(ms > tidyingMs ? ms - tidyingMs : ms);
+    const { node } = this.#single;
+    const untilMs = node.nowMs + (ms > tidyingMs ? ms - tidyingMs : ms);
+    // The parts of a hold end a moment after it. If the clock jumped over both, they would keep closed windows for longer.
+    while (node.nextHoldEndMs > node.nowMs && node.nextHoldEndMs < untilMs)
+      await this.#sleep(node.nextHoldEndMs - node.nowMs);
+    await this.#sleep(Math.max(0, untilMs - node.nowMs));
     if (this.#areNodesAlike) this.#compareStates();
   }
 
