@@ -19,24 +19,15 @@ describe.each([1, 3])("with %d shards", (shards) => {
     expect(await client("EVAL", script, "2", "a", "b", "6")).toEqual(refused);
     expect(await client("EVAL", script, "2", "a", "b", "5")).toEqual([1, 5]);
 
-    const once = "Q.ONCE plan-1 Q.RULE SET b EXACT MAX 2 WARN ABOVE 50% FROM 2027-01-17";
+    const once = "Q.ONCE plan-1 Q.RULE SET b EXACT MAX 2 WARN ABOVE 50%";
     expect(await ask(once)).toEqual([null, 2, 5, null]);
     for (const line of ["MULTI", "Q.RULE DEL a EXACT", "Q.RULE SET b EXACT MAX 9 WARN ABOVE RULE", "INCRBY a 9"])
       await ask(line);
     expect(await ask("EXEC")).toEqual([1, [null, 9, 5, null], 10]);
     expect(await ask(once)).toEqual([null, 2, 5, null]);
-    for (const words of [
-      "",
-      " MIN 10",
-      " MAX",
-      " MAX 1 MAX 2",
-      " EVERY day",
-      " FROM 2027-02-30",
-      " FROM 1969-12-31",
-      " WARN ABOVE 101%",
-    ])
+    for (const words of ["", " MIN 10", " MAX", " MAX 1 MAX 2", " EVERY day", " FROM 2027-01-17", " WARN ABOVE 101%"])
       expect(await ask(`Q.RULE SET b EXACT${words}`), words).toMatch(/^-ERR /);
-    expect(await ask("Q.RULE GET b")).toBe("MAX 9 FROM 2027-01-17");
+    expect(await ask("Q.RULE GET b")).toBe("MAX 9");
     await ask("FLUSHDB");
     expect([await ask("Q.RULE SCAN 0"), await ask("INCRBY b 10")]).toEqual([["0", []], 10]);
   });
@@ -54,7 +45,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
     const token = await server.add("billing", { write: [""], rules: ["quota:"] });
     const client = await connect(`quipu://billing:${token}@127.0.0.1:${server.respPort}`);
     afterTest(() => client.close());
-    const rule = { min: null, max: 7n, warnAbove: "90%", from: "2027-01-17" };
+    const rule = { min: null, max: 7n, warnAbove: "90%" };
     const keys = Array.from({ length: 2_500 }, (_, number) => `quota:${number}`);
     await Promise.all([
       expect(client.counter("other").setRule(rule)).rejects.toMatchObject({ code: "NOT_PERMITTED" }),
