@@ -152,6 +152,18 @@ describe("a revocation", () => {
     for (const each of [hold("job", 9_000, { c: -30 }), revoke("c", "g"), revoke("c", "g", true)]) bench.run(each);
     expect(bench.run(settleWith("job", { c: -10 }))).toEqual(["SETTLED", "90"]);
   });
+
+  test.each(["revoked", "expired"])("as a chargeback does not bring back other credit that is %s", (how) => {
+    const bench = new ShardBench();
+    for (const each of [bound("c", 0, 1_000), grant("c", "first", 100, 2_000), grant("c", "second", 100, null)])
+      bench.run(each);
+    bench.run(hold("a", 9_000, { c: -100 }));
+    if (how === "revoked") bench.run(revoke("c", "first"));
+    else bench.tick(1_000);
+    for (const each of [hold("b", 9_000, { c: -100 }), revoke("c", "second", true), release("a"), release("b")])
+      bench.run(each);
+    expect(bench.get("c")).toBe("0");
+  });
 });
 
 describe("over shards", () => {

@@ -133,9 +133,9 @@ function closedUntil(state: ModelState, counter: Counter, { value, grants: befor
     const sum = each.revocation === 0 ? "expired" : "revoked";
     grants.push({ ...each, left, [sum]: each[sum] + each.left - left });
   }
-  const { minimum } = state.boundsOf(database, key);
-  const isBounded = ruled(state.rules, database, key, "overdraft") !== true && value >= sumOf(before);
-  const free = value + heldOf(state, counter).down - ((isBounded ? minimum : undefined) ?? int64Min);
+  const { minimum = 0n } = state.boundsOf(database, key);
+  const isBounded = minimum > 0n && ruled(state.rules, database, key, "overdraft") !== true && value >= sumOf(before);
+  const free = value + heldOf(state, counter).down - (isBounded ? minimum : int64Min);
   const lost = ruled(state.rules, database, key, "onlyUp") === true ? 0n : clamp(free, sumOf(before) - sumOf(grants));
   return { value: value - lost, grants };
 }

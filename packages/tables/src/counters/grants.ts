@@ -231,9 +231,10 @@ export class CounterGrants {
     });
     const grants = this.#trimmed(id, next === 0 ? before : inOrder(closed));
     const wanted = int64Saturate(BigInt(present) - BigInt(sumLeft(before) - sumLeft(grants)));
-    // A rule that came after the grant may forbid the loss. Bounds hold, but a closed grant pays no debt.
-    const { onlyUp, overdraft } = counters.ruleOf(id);
-    const isFree = overdraft || present < sumStarted(before);
+    // Only a rule that came after the grant may forbid the loss. A closed grant pays no debt, nor for holds that a
+    // chargeback has left without cover.
+    const { onlyUp, overdraft, minimum } = counters.ruleOf(id);
+    const isFree = overdraft || (minimum ?? 0) <= 0 || present < sumStarted(before);
     const lowest = onlyUp
       ? present
       : ((isFree ? counters.room(id, minimumEnd) : counters.limit(id, minimumEnd)) ?? wanted);
