@@ -1,6 +1,7 @@
 /** The windows that a rule with KEEP leaves behind. */
 import { expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
+import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import { Bench, bytes } from "./bench.ts";
 import { windowsOf, withUsage } from "./support/book-bench.ts";
@@ -135,5 +136,27 @@ test.each(["u{one}", "u"])("a scan finds each key under %s once, although window
     bench.tick(++pages === 1 ? 1_000 : 1);
   } while (cursor !== 0);
   expect(pages).toBeGreaterThan(3);
+  expect(found.sort()).toEqual(keys.sort());
+});
+
+test("a page of a scan ends within a slot whose keys have many windows", () => {
+  // Checking every step of the machine would take seconds.
+  const bench = new Bench({}, new CounterMachine({ requestStepsMax: 100_000 }));
+  bench.run(windowRule("u", 1_000, { keep: 200 }));
+  const keys = Array.from({ length: 50 }, (_, number) => `u{one}${number}`);
+  for (let window = 0; window < 150; window++) {
+    for (const key of keys) bench.builder.command(add(key, 5));
+    bench.applyAll();
+    bench.timeMs += 1_000;
+  }
+  const found: string[] = [];
+  let cursor = 0;
+  do {
+    const reply = bench.read({ type: "scan", database: 0, cursor, count: 1_000, pattern: null, range: allWindows });
+    expect(reply).not.toBe("TOO_MANY_STEPS");
+    const [next, page] = reply as [string, string[][]];
+    found.push(...page.map(([key]) => key as string));
+    cursor = Number(next);
+  } while (cursor !== 0);
   expect(found.sort()).toEqual(keys.sort());
 });

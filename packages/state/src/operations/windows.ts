@@ -4,13 +4,21 @@ import { slotCount } from "@quipu/routing";
 import { keyFields, systemDatabase } from "@quipu/tables/common/codec-fields";
 import { windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
+import { requestStepsRange } from "@quipu/tables/common/limits";
 import { array, failure, integer, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { pageOf } from "@quipu/tables/counters/key-page";
 import type { State } from "@quipu/tables/state";
 import { positionEnd, positionOfCursor, scanCursor, slotOfCursor } from "@quipu/tables/storage/slot-lists";
-import { describeWindows, holdsInClosed, rangeCodec, type WindowRange, windowsOf } from "../access/window-history.ts";
+import {
+  describeWindows,
+  holdsInClosed,
+  type KeyWindows,
+  rangeCodec,
+  type WindowRange,
+  windowsOf,
+} from "../access/window-history.ts";
 import { globMatches } from "../common/glob.ts";
-import { sortBytes } from "../common/sort-bytes.ts";
 import { type Kinds, oneKey, type ReadKind } from "./kind.ts";
 
 export interface Windows extends KeyName {
@@ -41,11 +49,14 @@ interface WindowScan {
   readonly pattern: Uint8Array | null;
 }
 
-/** The steps after which a page ends, whatever its COUNT: about 10 ms. */
-const pageStepsMax = 100_000;
+/**
+ * The steps after which a page ends, whatever its COUNT: about 5 ms. The last key may take more, and the lowest limit of
+ * a request leaves room for that.
+ */
+const pageStepsMax = requestStepsRange.min / 2;
 /** Steps to look into a slot, which may be empty. */
 const slotSteps = 2;
-/** The most keys of one slot that are read at once. Even with the most windows, they fit into a reply. */
+/** The most keys of one slot that are put in order at once. */
 const slicedKeysMax = 64;
 
 /**
@@ -63,16 +74,24 @@ export function scanWindows(
   if (database >= systemDatabase) return failure("INVALID_ARGUMENT");
   const [found, stepsBefore] = [[] as OutcomeValue[], budget.left];
   let [slot, position, seen] = [slotOfCursor(cursor), positionOfCursor(cursor), 0];
-  while (slot < slotCount && seen < Math.max(1, count) && stepsBefore - budget.left < pageStepsMax) {
+  const hasSteps = (): boolean => stepsBefore - budget.left < pageStepsMax;
+  while (slot < slotCount && seen < Math.max(1, count) && hasSteps()) {
     budget.spend(slotSteps);
     const isEmpty = state.keysInSlot(database, slot) + state.keysInSlot(windowDatabaseOf(database), slot) === 0;
-    const { keys, end } = isEmpty ? noKeys : keysFrom(state, database, slot, position);
+    let { keys, end } = isEmpty ? noKeys : keysFrom(state, database, slot, position);
     seen += keys.length;
-    for (const key of keys) {
-      if (pattern !== null && !globMatches(pattern, key, budget)) continue;
-      const own = windowsOf(state, { database, key }, range, nowMs);
-      if (own.windows.length > 0) found.push(array(resultItems("keyWindows", describeWindows(own))));
+    const inSlot: KeyWindows[] = [];
+    for (const [at, { key, position: next }] of keys.entries()) {
+      // A cursor cannot separate keys with the same position.
+      if (!hasSteps() && next > (keys[at - 1]?.position ?? next)) {
+        end = next;
+        break;
+      }
+      if (pattern === null || globMatches(pattern, key, budget))
+        inSlot.push(windowsOf(state, { database, key }, range, nowMs));
     }
+    for (const own of inSlot.sort((left, right) => compareBytes(left.key, right.key)))
+      if (own.windows.length > 0) found.push(array(resultItems("keyWindows", describeWindows(own))));
     if (end === positionEnd) slot++;
     position = end % positionEnd;
   }
@@ -80,15 +99,17 @@ export function scanWindows(
   return outcomeBytes(outcome) > bytesMax ? failure("VALUE_TOO_LARGE") : outcome;
 }
 
-const noKeys = { keys: [], end: positionEnd };
+interface Slice {
+  /** In the order of their positions. */
+  readonly keys: readonly { readonly key: Uint8Array; readonly position: number }[];
+  /** The position after them. */
+  readonly end: number;
+}
 
-/** Returns the next keys of a slot that exist or have closed windows, and the position after them. */
-function keysFrom(
-  state: State,
-  database: number,
-  slot: number,
-  start: number,
-): { readonly keys: readonly Uint8Array[]; readonly end: number } {
+const noKeys: Slice = { keys: [], end: positionEnd };
+
+/** Returns the next keys of a slot that exist or have closed windows. */
+function keysFrom(state: State, database: number, slot: number, start: number): Slice {
   const { counters, budget } = state;
   const room = { keys: slicedKeysMax, bytes: 64 * 1024, isEmpty: true };
   const pages = [database, windowDatabaseOf(database)].flatMap((each) => {
@@ -97,16 +118,17 @@ function keysFrom(
     return { lists, ...pageOf(state, lists, slot, start, room) };
   });
   const end = Math.min(...pages.map((page) => page.end));
-  const keys = new Map<string, Uint8Array>();
+  const keys = new Map<string, Slice["keys"][number]>();
   for (const { lists, ids } of pages) {
     for (const id of ids) {
-      if (end < positionEnd && lists.positionOf(id) >= end) continue;
+      const position = lists.positionOf(id);
+      if (position >= end) continue;
       budget.spend(20 + (counters.keyLength(id) >> 4));
       const key = counters.key(id);
-      keys.set(stringOfBytes(key), key);
+      keys.set(stringOfBytes(key), { key, position });
     }
   }
-  return { keys: sortBytes([...keys.values()]), end };
+  return { keys: [...keys.values()].sort((left, right) => left.position - right.position), end };
 }
 
 export type WindowKind = typeof windows;
