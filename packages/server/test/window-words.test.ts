@@ -28,6 +28,12 @@ test.each([
   expect(windowText(windowOf(every, zone, from))).toBe(`${every}${rest}`);
 });
 
+test("a name that only looks like a known zone is none", () => {
+  expect(parseWindow({ every: "1h", zone: "Asia/Tokyo" }, nowMs)).toMatchObject({ zone: "Asia/Tokyo" });
+  // The lower case of the Kelvin sign is k.
+  expect(parseWindow({ every: "1h", zone: "Asia/To\u212Ayo" }, nowMs)).toMatch(/is not a time zone/);
+});
+
 test.each([
   [{ every: "fortnight" }, /fortnight is not a window/],
   [{ every: "0s" }, /not a window/],

@@ -11,6 +11,8 @@ const stepMs = 7 * 86_400_000;
 const canonicalNames = new Map<string, string>();
 
 function canonicalName(zone: string): string | undefined {
+  // Some other letters have an ASCII letter as their lower case.
+  if (!/^[ -~]+$/.test(zone)) return undefined;
   try {
     const name =
       canonicalNames.get(zone.toLowerCase()) ??
