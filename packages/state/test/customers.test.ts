@@ -2,11 +2,11 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
-import { type Bench, bytes, type Plain } from "./bench.ts";
+import { Bench, bytes, type Plain } from "./bench.ts";
 import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
-import { grant, hold, release, settleWith } from "./support/hold-commands.ts";
-import { add, bound, finish, prepare } from "./transactions/shard-bench.ts";
+import { grant, hold, partOf, release, settleWith, windowRule } from "./support/hold-commands.ts";
+import { add, bound, finish, prepare, set } from "./transactions/shard-bench.ts";
 
 function keysOf(bench: Bench, customer: string): readonly string[] {
   const found = bench.read({ type: "customer", database: 0, key: bytes(customer), range: allWindows });
@@ -50,11 +50,30 @@ describe("a period", () => {
           const [startMs, endMs, used] = window.split(/[- ]/).map(Number) as [number, number, number];
           expect([startMs, used]).toEqual([lastEndMs, 100]);
           expect(endMs - startMs).toBeGreaterThanOrEqual(500);
+          expect(endMs - startMs).toBeLessThanOrEqual(1_500);
           lastEndMs = endMs;
         }
       }),
       { numRuns: 50 },
     );
+  });
+
+  test("ends although each change postpones it a little", () => {
+    const bench = withUsage({ keep: 9 });
+    bench.run(add("u{a}", 7));
+    bench.tick(500);
+    for (let change = 0; change < 5; change++) {
+      bench.tick(400);
+      bench.run(setPeriod("u{a}", periodOf(1_000, bench.timeMs + 500)));
+    }
+    expect(windowsOf(bench, "u{a}")).toEqual(["1000-2400 7 final"]);
+  });
+
+  test("cannot be shorter than the windows of numbers that may only grow", () => {
+    const bench = withUsage({ onlyUp: true });
+    bench.run(add("u{a}", 5));
+    expect(bench.run(setPeriod("{a}", periodOf(100)))).toBe("ONLY_UP");
+    expect(bench.run(setPeriod("{a}", periodOf(1_000, 300)))).toEqual(["1", "1000", "2300"]);
   });
 });
 
@@ -110,6 +129,32 @@ describe("a new period", () => {
     expect(windowsOf(bench, "u{a}")).toEqual(["1000-1400 5 final"]);
   });
 
+  test("comes between the expiry of a key and the rule that keeps it", () => {
+    const bench = withUsage({}, { expiriesPerRecordMax: 1 });
+    const keys = Array.from({ length: 20 }, (_, number) => `v{a}${number}`);
+    for (const key of keys) bench.run(set(key, "5", 500));
+    bench.tick(1_000);
+    for (const each of [newPeriod("{a}", "x"), windowRule("", 1_000, { keep: 2 }, 2)]) bench.run(each);
+    for (const key of keys) expect(bench.run(add(key, 1))).toBe("1");
+    expect(windowsOf(bench, "v{a}9")).toEqual(["1500-1500 5 final", "2000-3000 1 open"]);
+  });
+
+  test("leaves the start of a final window as it is when the one before is dropped", () => {
+    const bench = new Bench();
+    const rules = [windowRule("long", 10_000, { keep: 1 }), windowRule("short", 1_000, { keep: 1 })];
+    bench.run({
+      type: "adoptRules",
+      database: null,
+      list: { version: 1, rules: rules.flatMap(({ list }) => list.rules) },
+    });
+    for (const key of ["long{a}", "short{a}"]) bench.run(add(key, 1));
+    bench.tick(1_500);
+    for (const each of [add("short{a}", 2), newPeriod("{a}", "x")]) bench.run(each);
+    expect(windowsOf(bench, "short{a}")).toEqual(["1000-2000 1 final", "2000-2500 2 final"]);
+    bench.tick(1_000);
+    expect(windowsOf(bench, "short{a}")).toEqual(["2000-2500 2 final"]);
+  });
+
   test("is refused for numbers that may only grow", () => {
     const bench = withUsage({ onlyUp: true });
     bench.run(add("u{a}", 5));
@@ -142,5 +187,16 @@ describe("erasing", () => {
     bench.run(release("job"));
     expect(bench.run(erase("{a}"))).not.toBe("HELD");
     expect(keysOf(bench, "{a}")).toEqual([]);
+  });
+
+  test.each([0, 1_000])("changes nothing while a stream has booked all that it held, %d ms later", (ms) => {
+    const first = withUsage();
+    for (const each of [hold("job", 9_000, { "u{a}": 5 }), partOf("job", { "u{a}": 5 })]) first.run(each);
+    first.tick(ms);
+    for (const bench of [first.restored(), first]) {
+      expect(bench.run(erase("{a}"))).toBe("HELD");
+      bench.run(release("job"));
+      expect(bench.run(erase("{a}"))).toBe("1");
+    }
   });
 });

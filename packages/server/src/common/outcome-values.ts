@@ -176,7 +176,7 @@ function customerText({ key, problem }: Extract<ErrorDetail, { readonly type: "c
     noWindows: `no key of ${shown(key)} has windows; give its prefix a rule first, as in Q.RULE SET use: EVERY month`,
     tooShort: `with so short a period, a key of ${shown(key)} would keep more than ${bookLimits.keepMax} windows; give its prefix a shorter EVERY, or a lower KEEP`,
     tooManyWindows: `${shown(key)} has too many closed windows; end its old holds, or wait until some windows are dropped`,
-    onlyUp: `the rule of ${shown(key)} lets it only grow, so nothing was changed; name a customer whose prefix leaves it out`,
+    onlyUp: `${shown(key)} is under a rule with ONLYUP, whose numbers would start again, so nothing was changed; name a customer whose prefix leaves that rule out`,
     busy: `a transaction over shards is changing a key of ${shown(key)}; nothing was changed, retry`,
   }[problem];
 }

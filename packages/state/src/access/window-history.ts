@@ -3,7 +3,7 @@ import { type Codec, codec, resultItems, stringOfBytes, tableWalkSteps } from "@
 import { type KeyName, type Position, positionText } from "@quipu/tables/common/keys";
 import { array, bytes, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
+import { type ClosedWindow, startingAfter } from "@quipu/tables/counters/closed-windows";
 import { idOfPart, portionsOf } from "@quipu/tables/holds/hold";
 import { keptSinceMs } from "@quipu/tables/rules/kept-since";
 import type { State } from "@quipu/tables/state";
@@ -42,25 +42,23 @@ const windowSteps = 20;
 export function windowsOf(state: State, { database, key }: KeyName, range: WindowRange, nowMs: number): KeyWindows {
   const [{ counters, logTimeMs, budget }, name] = [state, { database, key }];
   budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
-  const all = counters.windows.of(name).flatMap((window): ListedWindow | [] => {
+  const stored = counters.windows.of(name);
+  const all = stored.flatMap((window, at): ListedWindow | [] => {
     const holds = window.mark === null ? 0 : counters.outliving.count(name, window.mark);
     const isGone = window.mark === null ? window.untilMs <= logTimeMs : holds === 0 && window.used === 0;
-    return isGone ? [] : { ...window, holds, state: holds > 0 ? "closed" : "final" };
+    return isGone
+      ? []
+      : { ...startingAfter(window, stored[at - 1], logTimeMs), holds, state: holds > 0 ? "closed" : "final" };
   });
   const id = counters.find(database, key);
   if (id >= 0 && counters.windows.isKept(id)) {
-    const [window, holds] = [counters.windows.windowOf(id), counters.held.holdsByMark(id)];
+    const window = startingAfter(counters.windows.windowOf(id), stored.at(-1), logTimeMs);
+    const holds = counters.held.holdsByMark(id);
     // Its counter may outlast it for a moment, if very many end together, or if a transaction is about to add to it.
     if (window.used !== 0 || holds > 0)
       all.push({ ...window, holds, state: window.endMs > logTimeMs ? "open" : "closed" });
   }
-  const windows = all
-    // If the windows of the key have become longer, the first new one has begun before the last old one ended.
-    .map((window, at) => ({
-      ...window,
-      startMs: Math.min(Math.max(window.startMs, all[at - 1]?.endMs ?? 0), window.endMs),
-    }))
-    .filter(({ endMs }) => endMs > range.afterMs && endMs <= range.untilMs);
+  const windows = all.filter(({ endMs }) => endMs > range.afterMs && endMs <= range.untilMs);
   budget.spend(windows.length * windowSteps);
   return { database, key, sinceMs: sinceMsOf(state, name, nowMs), windows };
 }

@@ -29,6 +29,7 @@ import {
 import { ownerPrefix } from "@quipu/tables/common/owners";
 import { beginsWith, compareBytes } from "@quipu/tables/common/store-key";
 import { keptCountOf } from "@quipu/tables/counters/closed-windows";
+import { usedUpMark } from "@quipu/tables/counters/held-counters";
 import { emptyReceipt, receiptEndMs, receiptName } from "@quipu/tables/holds/receipt";
 import {
   encodePeriod,
@@ -232,6 +233,9 @@ export const setPeriod: WriteKind<SetPeriod> = {
     if (rules.length === 0) return refusal("INVALID_ARGUMENT", key, "noWindows");
     if (rules.some((rule) => keptCountOf(rule, lengthMsOf(period)) > bookLimits.keepMax))
       return refusal("INVALID_ARGUMENT", key, "tooShort");
+    // Numbers that may only grow must not start again more often than their rule says.
+    if (rules.some(({ onlyUp, window }) => onlyUp && lengthMsOf(period) < lengthMsOf(window as Window)))
+      return refusal("ONLY_UP", key, "onlyUp");
     const affected = affectedBy(state, operation);
     const [{ entry, current }, regular] = [affected, { period, first: null }];
     const before = entry < 0 ? undefined : counters.periods.get(entry);
@@ -362,7 +366,10 @@ function refusalOfErasing(state: State, name: KeyName, keys: readonly Uint8Array
     const count = counters.windows
       .of({ database, key })
       .reduce((sum, { mark }) => sum + (mark === null ? 0 : counters.outliving.count({ database, key }, mark)), 0);
-    const holds = count + (id < 0 ? 0 : counters.held.holds(id));
+    // A stream that holds nothing at the moment is still running.
+    const streams = counters.outliving.count({ database, key }, usedUpMark);
+    const running = streams > 0 && isKnown(state, { database, key }) ? streams : 0;
+    const holds = count + running + (id < 0 ? 0 : counters.held.holds(id));
     if (holds > 0) return failure("HELD", { type: "openHolds", key: refusedName(key), count: holds });
   }
   const growing = keys.find(

@@ -51,7 +51,7 @@ function windowOf(state: ModelState, { database, key, value, born, expiresAtMs }
   const [endMs, times] = [expiresAtMs as number, state.timesOf(database, key)];
   const isHeld = holdsIn(state, key, born).length > 0;
   return {
-    startMs: times?.at(endMs - 1).startMs as number,
+    startMs: Math.max(0, times?.at(endMs - 1).startMs as number),
     endMs,
     used: value as bigint,
     limit: state.boundsOf(database, key).maximum,
@@ -62,7 +62,10 @@ function windowOf(state: ModelState, { database, key, value, born, expiresAtMs }
 
 /** Removes a counter whose time has come. */
 export function endCounter(state: ModelState, counter: Counter): void {
-  const { database, key } = counter;
+  const { database, key, expiresAtMs = 0 } = counter;
+  // If time has leapt, what was due first comes first.
+  if (state.booksOf(database, key).windows.some(({ untilMs }) => untilMs < expiresAtMs))
+    checkWindowsOf(state, database, key);
   const window = isKept(state, counter) ? windowOf(state, counter) : undefined;
   if (window !== undefined && (window.used !== 0n || window.born !== undefined))
     state.setWindows(database, key, [...state.booksOf(database, key).windows, window]);
@@ -71,26 +74,35 @@ export function endCounter(state: ModelState, counter: Counter): void {
 
 /** At the end of each period, a held window is checked again. One that is no longer held stays for its periods. */
 export function checkWindows(state: ModelState): void {
+  for (const name of state.books.keys())
+    checkWindowsOf(state, Number.parseInt(name, 10), name.slice(name.indexOf("/") + 1));
+}
+
+function checkWindowsOf(state: ModelState, database: number, key: string): void {
   const { logTimeMs } = state;
-  for (const [name, { windows }] of state.books) {
-    const [database, key] = [Number.parseInt(name, 10), name.slice(name.indexOf("/") + 1)];
-    const checked = windows.map((window): ModelWindow => {
-      if (window.born === undefined || window.untilMs > logTimeMs) return window;
-      const born = holdsIn(state, key, window.born).length > 0 ? window.born : undefined;
-      const span = state.timesOf(database, key)?.at(logTimeMs);
-      if (born === undefined && window.used === 0n) return { ...window, born, untilMs: 0 };
-      if (span === undefined)
-        return { ...window, born, untilMs: logTimeMs + Math.max(window.endMs - window.startMs, 1_000) };
-      const finalMs = Math.max(window.untilMs, span.startMs);
-      return { ...window, born, untilMs: born === undefined ? keptUntilMs(state, database, key, finalMs) : span.endMs };
-    });
-    for (const { used, untilMs } of checked) if (untilMs <= logTimeMs) state.enter(database, key, "dropped", used);
-    state.setWindows(
-      database,
-      key,
-      checked.filter(({ untilMs }) => untilMs > logTimeMs),
-    );
-  }
+  const checked = state.booksOf(database, key).windows.map((window): ModelWindow => {
+    if (window.born === undefined || window.untilMs > logTimeMs) return window;
+    const born = holdsIn(state, key, window.born).length > 0 ? window.born : undefined;
+    const span = state.timesOf(database, key)?.at(logTimeMs);
+    if (born === undefined && window.used === 0n) return { ...window, born };
+    if (span === undefined)
+      return { ...window, born, untilMs: logTimeMs + Math.max(window.endMs - window.startMs, 1_000) };
+    const finalMs = Math.max(window.untilMs, span.startMs);
+    return { ...window, born, untilMs: born === undefined ? keptUntilMs(state, database, key, finalMs) : span.endMs };
+  });
+  for (const { used, untilMs } of checked) if (untilMs <= logTimeMs) state.enter(database, key, "dropped", used);
+  const staying = checked.flatMap((window, at) => {
+    const { untilMs = 0 } = checked[at - 1] ?? {};
+    if (window.untilMs <= logTimeMs) return [];
+    return untilMs > window.endMs && untilMs <= logTimeMs ? { ...window, startMs: startOf(checked, at) } : window;
+  });
+  state.setWindows(database, key, staying);
+}
+
+/** No window overlaps the one before. */
+function startOf(windows: readonly ModelWindow[], at: number): number {
+  const { startMs, endMs } = windows[at] as ModelWindow;
+  return Math.min(Math.max(startMs, windows[at - 1]?.endMs ?? 0), endMs);
 }
 
 /** Returns the kept window in which a portion is held. */
@@ -126,17 +138,16 @@ export function historyOf(
 ): readonly [key: Expected, sinceMs: Expected, windows: readonly Expected[]] {
   const counter = state.get(database, key);
   const open = isKept(state, counter) ? windowOf(state, counter) : undefined;
-  const all = [...state.booksOf(database, key).windows, ...(open === undefined ? [] : [open])].filter(
-    ({ used, born }) => used !== 0n || holdsIn(state, key, born).length > 0,
-  );
+  const all = [...state.booksOf(database, key).windows, ...(open === undefined ? [] : [open])];
   const windows = all.flatMap((window, at) => {
     const { endMs, used, limit } = window;
     if (endMs <= afterMs || endMs > untilMs) return [];
+    if (used === 0n && holdsIn(state, key, window.born).length === 0) return [];
     const ids = holdsIn(state, key, window.born).map(({ id }) =>
       id.startsWith("\0") ? id.slice(id.indexOf("}") + 1) : id,
     );
     return array(
-      ...[Math.min(Math.max(window.startMs, all[at - 1]?.endMs ?? 0), endMs), endMs, used].map(integer),
+      ...[startOf(all, at), endMs, used].map(integer),
       limit === undefined ? nil : integer(limit),
       text(window === open ? "open" : ids.length > 0 ? "closed" : "final"),
       integer(ids.length),

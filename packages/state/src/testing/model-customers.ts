@@ -12,7 +12,7 @@ import {
 import type { Operation } from "../operations/operations.ts";
 import { endCounter, historyOf, holdsIn, isKept } from "./model-books.ts";
 import { receiptOf } from "./model-grants.ts";
-import { openHoldsOn } from "./model-held.ts";
+import { heldIn, openHoldsOn } from "./model-held.ts";
 import { info } from "./model-holds.ts";
 import { ruled } from "./model-rules.ts";
 import { belongsTo, type ModelState, namesIn, prefixOf, tagOf } from "./model-state.ts";
@@ -33,7 +33,11 @@ function keysOf(state: ModelState, database: number, name: string): readonly str
 }
 
 /** Returns the rules with windows that its keys can have, the longest windows first. */
-function rulesOf(state: ModelState, database: number, name: string): readonly { window: Window; keep: number }[] {
+function rulesOf(
+  state: ModelState,
+  database: number,
+  name: string,
+): readonly { prefix: string; window: Window; keep: number }[] {
   const prefixes = state.rules.rules.filter((rule) => rule.database === database).map(({ prefix }) => textOf(prefix));
   const longer = prefixes.filter(
     (each) => each.startsWith(prefixOf(name)) && (tagOf(each) ?? tagOf(name)) === tagOf(name),
@@ -41,7 +45,7 @@ function rulesOf(state: ModelState, database: number, name: string): readonly { 
   return [prefixOf(name), ...longer]
     .flatMap((prefix) => {
       const window = ruled(state.rules, database, prefix, "window");
-      return window ? { window, keep: state.keepOf(database, prefix) ?? 0 } : [];
+      return window ? { prefix, window, keep: state.keepOf(database, prefix) ?? 0 } : [];
     })
     .sort((left, right) => lengthMsOf(right.window) - lengthMsOf(left.window));
 }
@@ -85,6 +89,8 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   const rules = isValid(database, name) ? rulesOf(state, database, name) : [];
   const isTooShort = rules.some(({ window, keep }) => (keep * lengthMsOf(window)) / lengthMsOf(period) > 1_000);
   if (rules.length === 0 || isTooShort) return error("INVALID_ARGUMENT");
+  const growing = rules.filter(({ prefix }) => ruled(state.rules, database, prefix, "onlyUp") === true);
+  if (growing.some(({ window }) => lengthMsOf(period) < lengthMsOf(window))) return error("ONLY_UP");
   const [before, current] = [state.periods.get(`${database}/${name}`), currentOf(state, database, name)];
   const termsOf = ({ unit, count, anchorMs, zone, zoneRules: { offsets, yearly } }: Period): string =>
     JSON.stringify([
@@ -139,9 +145,13 @@ export function erase(state: ModelState, { database, key: customerName }: Varian
   if (!isValid(database, name)) return error("INVALID_ARGUMENT");
   const keys = keysOf(state, database, name);
   const named = [...state.holds.values()].flatMap(({ amounts }) => amounts.map(({ key }) => key));
+  const open = [...state.holds.values()].filter((hold) => hold.state === "open" && hold.database === database);
+  const usedUp = open.flatMap(({ amounts }) => amounts).filter((each) => each.booked !== 0n && heldIn(each) === 0n);
   for (const key of [...keys, ...named.filter((each) => belongsTo(name, each)).sort()]) {
     const closed = state.booksOf(database, key).windows.flatMap(({ born }) => holdsIn(state, key, born));
-    const count = closed.length + openHoldsOn(state, state.get(database, key) ?? { database, key }).length;
+    const streams = keys.includes(key) ? usedUp.filter((each) => each.key === key) : [];
+    const count =
+      closed.length + streams.length + openHoldsOn(state, state.get(database, key) ?? { database, key }).length;
     if (count > 0) return error("HELD", { type: "openHolds", key: bytesOf(key), count });
   }
   if (

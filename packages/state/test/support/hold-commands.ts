@@ -67,7 +67,12 @@ export function revoke(key: string, id: string, isChargeback: boolean = false): 
 }
 
 /** Replaces all rules by one with windows of `count` ms. */
-export function windowRule(prefix: string, count: number, more: RuleProperties, version: number = 1): Operation {
+export function windowRule(
+  prefix: string,
+  count: number,
+  more: RuleProperties,
+  version: number = 1,
+): Extract<Operation, { readonly type: "adoptRules" }> {
   const offsets = [{ fromMs: 0, offsetMs: 0 }];
   const window = { unit: "ms", count, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 2 ** 42 } as const;
   const rules = [{ database: 0, prefix: bytes(prefix), window, ...more }];

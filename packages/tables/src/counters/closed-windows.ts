@@ -84,7 +84,8 @@ export class ClosedWindows {
     const counters = this.#counters;
     const times = counters.periods.timesOf(id) as WindowTimes;
     const endMs = windowEndMsOf(counters, id);
-    const { startMs } = times.at(endMs - 1);
+    // A key that has expired before its rule came may be older than all windows that its period remembers.
+    const startMs = Math.max(0, Math.min(times.at(endMs - 1).startMs, endMs));
     const mark = counters.held.holdsByMark(id) > 0 ? counters.heldMark(id) : null;
     const untilMs = mark === null ? keptUntilMs(counters.ruleOf(id), times, endMs) : times.at(endMs).endMs;
     return { startMs, endMs, used: counters.value(id) as Int64, limit: counters.ruleOf(id).maximum, mark, untilMs };
@@ -130,11 +131,11 @@ export class ClosedWindows {
   end(id: number, { logTimeMs }: EndContext): void {
     const counters = this.#counters;
     const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
-    const checked = (window: ClosedWindow): ClosedWindow | [] => {
+    const checked = (window: ClosedWindow): ClosedWindow => {
       const { mark, untilMs } = window;
       if (mark === null || untilMs > logTimeMs) return window;
       const isHeld = counters.outliving.count({ database, key }, mark) > 0;
-      if (!isHeld && window.used === 0) return [];
+      if (!isHeld && window.used === 0) return window;
       const [rule, times] = [counters.rules.inherited(database, key), counters.periods.timesFor(database, key)];
       const next = isHeld ? window : { ...window, mark: null };
       // Without a rule, one period is as long as the window was.
@@ -142,12 +143,14 @@ export class ClosedWindows {
       const { startMs, endMs } = times.at(logTimeMs);
       return { ...next, untilMs: isHeld ? endMs : keptUntilMs(rule, times, Math.max(untilMs, startMs)) };
     };
-    this.#put(
-      id,
-      this.#listIn(id)
-        .flatMap(checked)
-        .filter(({ untilMs }) => untilMs > logTimeMs),
-    );
+    const all = this.#listIn(id).map(checked);
+    const staying = all.flatMap((window, at) => {
+      const before = all[at - 1];
+      if (window.untilMs <= logTimeMs) return [];
+      // A window keeps the start that reads have shown while the one before was there.
+      return before !== undefined && before.untilMs <= logTimeMs ? startingAfter(window, before, logTimeMs) : window;
+    });
+    this.#put(id, staying);
   }
 
   #put(id: number, windows: readonly ClosedWindow[]): void {
@@ -174,6 +177,16 @@ export class ClosedWindows {
     if (isWindowDatabase(counters.database(id))) return closingCost + counters.collections.bytesOf(id) / costBytes;
     return this.isKept(id) ? closingCost : 1;
   }
+}
+
+/**
+ * Returns the window without its overlap with the one before. They overlap if the windows of the key have become longer.
+ * One that was dropped before this window ended does not count.
+ */
+export function startingAfter(window: ClosedWindow, before: ClosedWindow | undefined, nowMs: number): ClosedWindow {
+  if (before === undefined || before.endMs <= window.startMs || before.untilMs <= Math.min(nowMs, window.endMs))
+    return window;
+  return { ...window, startMs: Math.min(before.endMs, window.endMs) };
 }
 
 /**

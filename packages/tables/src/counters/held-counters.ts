@@ -9,7 +9,7 @@
  * counter has that key. So it creates no counter, and leaves none behind. Only under a rule with windows does a hold
  * create its counter, so that both belong to the same window.
  */
-import { ByteWriter, type Int64, int64Max, int64Min, int64Saturate, NumberMap } from "@quipu/core";
+import { ByteWriter, type Int64, int64Max, int64Min, int64Saturate, lsn, NumberMap } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { databaseCount, positionCodec } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
@@ -177,6 +177,9 @@ export class HeldTotals {
     return ofCounter === 0 ? ofName : BigInt(ofName) + BigInt(ofCounter);
   }
 }
+
+/** No counter has this mark. Under it, {@link OutlivingHolds} counts the streams that have booked all they held of a key. */
+export const usedUpMark: Position = { lsn: lsn(0), index: 1 };
 
 /**
  * Counts the open holds on counters that are gone, by key and mark. A closed window is final once it has none.

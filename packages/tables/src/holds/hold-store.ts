@@ -12,6 +12,7 @@ import type { ContentHash, HashSum } from "../common/hash.ts";
 import { type KeyName, samePosition } from "../common/keys.ts";
 import { ownerPrefix, readOwnerPrefix } from "../common/owners.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
+import { usedUpMark } from "../counters/held-counters.ts";
 import type { KeyStore } from "../counters/key-store.ts";
 import { keepImported } from "../merge/merge-table.ts";
 import { ByteColumn, fromSlab } from "../storage/byte-column.ts";
@@ -374,6 +375,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
       const amount = amounts[at] as HeldAmount;
       const portions = amount.stream === null ? undefined : portionsOf(amount).filter(({ delta }) => delta !== 0);
       if (portions === undefined) count += this.#changePortion(change, amount.key, amount, amount.delta, found?.[at]);
+      else if (portions.length === 0)
+        this.#counters.outliving.change({ database: change.database, key: amount.key }, usedUpMark, sign);
       else
         count += Math.max(
           0,

@@ -104,7 +104,7 @@ function spanAt(window: Window, timeMs: number): Span {
   const regular = regularSpanAt(window, timeMs);
   const { previous, first } = window;
   if (first !== undefined) {
-    if (timeMs >= first.endMs) return { startMs: Math.max(regular.startMs, first.endMs), endMs: regular.endMs };
+    if (timeMs >= first.endMs) return spanAfter(window, first.endMs, regular);
     if (timeMs >= first.startMs) return first;
     return { startMs: first.cutStartMs ?? Math.min(regular.startMs, first.startMs), endMs: first.startMs };
   }
@@ -113,7 +113,15 @@ function spanAt(window: Window, timeMs: number): Span {
   if (timeMs < old.startMs) return spanAt(previous.window, timeMs);
   const endMs = endAfterChange(window, old, previous.untilMs, previous.window);
   if (timeMs < endMs) return { startMs: old.startMs, endMs };
-  return { startMs: Math.max(regular.startMs, endMs), endMs: regular.endMs };
+  return spanAfter(window, endMs, regular);
+}
+
+/** Adjusts a regular window that ends after a changed one did, at `changedEndMs`. Less than half of one joins the next. */
+function spanAfter(window: Window, changedEndMs: number, regular: Span): Span {
+  const halfMs = Math.floor(lengthMsOf(window) / 2);
+  if (regular.startMs >= changedEndMs + halfMs) return regular;
+  const isShort = regular.endMs < changedEndMs + halfMs;
+  return { startMs: changedEndMs, endMs: isShort ? regularSpanAt(window, regular.endMs).endMs : regular.endMs };
 }
 
 /**
@@ -121,13 +129,15 @@ function spanAt(window: Window, timeMs: number): Span {
  * boundary, with two exceptions. A boundary soon after the last reset is that same reset, and would give the limit
  * twice. And if the boundary that replaces the old end has already passed, the old end stays, or a reset would be lost.
  * "Soon" depends on the length of the `replaced` windows, so that a series of changes cannot halve one again and again.
+ * Nor can it postpone the end again and again: the old end also stays if the window would get too long.
  */
 export function endAfterChange(window: Window, old: Span, changedAtMs: number, replaced?: WindowLength): number {
   const oldMs = replaced === undefined ? old.endMs - old.startMs : lengthMsOf(replaced);
   const halfMs = Math.floor(Math.min(oldMs, lengthMsOf(window)) / 2);
   const earliestMs = old.startMs + halfMs;
   const { startMs, endMs } = regularSpanAt(window, Math.max(changedAtMs, earliestMs));
-  return startMs > earliestMs && endMs - old.endMs >= halfMs ? old.endMs : endMs;
+  const latestMs = Math.max(old.endMs, earliestMs + Math.max(oldMs, lengthMsOf(window)));
+  return startMs > earliestMs && (endMs - old.endMs >= halfMs || endMs > latestMs) ? old.endMs : endMs;
 }
 
 type WindowLength = Pick<Window, "unit" | "count">;
