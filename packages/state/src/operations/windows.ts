@@ -78,7 +78,9 @@ export function scanWindows(
   while (slot < slotCount && seen < Math.max(1, count) && hasSteps()) {
     budget.spend(slotSteps);
     const isEmpty = state.keysInSlot(database, slot) + state.keysInSlot(windowDatabaseOf(database), slot) === 0;
-    let { keys, end } = isEmpty ? noKeys : keysFrom(state, database, slot, position);
+    const slice = isEmpty ? noKeys : keysFrom(state, database, slot, position);
+    const { keys } = slice;
+    let { end } = slice;
     seen += keys.length;
     const inSlot: KeyWindows[] = [];
     for (const [at, { key, position: next }] of keys.entries()) {
