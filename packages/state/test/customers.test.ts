@@ -155,6 +155,16 @@ describe("a new period", () => {
     expect(windowsOf(bench, "short{a}")).toEqual(["2000-2500 2 final"]);
   });
 
+  test("that waits for transactions gives the same state on a replica that has restarted", () => {
+    const first = withUsage();
+    for (const [at, key] of ["u{a}:z", "u{a}", "u{a}:m"].entries()) first.step(prepare(9 - at, [set(`x${key}`, "1")]));
+    const hashes = [first.restored(), first].map((bench) => {
+      expect(bench.run(newPeriod("{a}", "x"))).toBe("waits");
+      return bench.machine.stateHash();
+    });
+    expect(hashes[0]).toBe(hashes[1]);
+  });
+
   test("is refused for numbers that may only grow", () => {
     const bench = withUsage({ onlyUp: true });
     bench.run(add("u{a}", 5));

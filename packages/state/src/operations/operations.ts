@@ -147,7 +147,10 @@ export function isOnCustomer(operation: Operation): boolean {
 /** Returns the intents on those keys of a customer that the operation uses without naming them. */
 export function coveredIntents({ intents }: State, operation: Operation): readonly KeyIntents[] {
   const kind = kindOf(operation);
-  return kind.covers === undefined ? [] : [...intents.all()].filter((intent) => kind.covers?.(operation, intent));
+  if (kind.covers === undefined) return [];
+  const covered = [...intents.all()].filter((intent) => kind.covers?.(operation, intent));
+  // A waiting command is stored with these keys, and the order of the table differs between replicas.
+  return covered.sort((left, right) => compareBytes(left.key, right.key));
 }
 
 /** True if the names of the operation only give it a shard and a place in a queue, as a channel does. */
