@@ -23,5 +23,7 @@ test("a user is told to name another customer only if that can help", async () =
   const server = await openSecured();
   const ask = await server.client(await server.add("shop", { write: ["use:"] }), "shop");
   expect(await ask("Q.CUSTOMER", "{a}")).toMatch(/^-NOPERM .* read all keys, .*; write the customer with a prefix, /);
-  expect(await ask("Q.ERASE", "use:{a}")).toMatch(/^-NOPERM .* rule of all keys that begin with use:, .* needs; .* --rules$/);
+  expect(await ask("Q.ERASE", "use:{a}")).toMatch(
+    /^-NOPERM .* rule of all keys that begin with use:, .* needs; .* --rules$/,
+  );
 });

@@ -330,15 +330,22 @@ export class BookWorkload implements MixedWorkload {
   checkState(read: ReadState, machines: readonly CounterMachine[]): void {
     const nowMs = Math.max(...machines.map(({ logTimeMs }) => logTimeMs));
     for (const customer of this.#customers) {
-      this.#checkCredit(customer, read({ type: "info", ...named(customer.credit) }));
+      const info = read({ type: "info", ...named(customer.credit) });
+      if (!isInDoubt(info)) this.#checkCredit(customer, info);
       for (const usage of customer.usage) {
         const result = read({ type: "windows", ...named(usage.key), range: allWindows });
+        if (isInDoubt(result)) continue;
         this.#expect(usage)(result, nowMs);
         const isEmpty = outcomeText(result).endsWith("[]]");
         check(isEmpty || !usage.isErased, "books", () => `${usage.key} was erased, and has ${outcomeText(result)}`);
       }
     }
   }
+}
+
+/** True if a read was refused, because its answer depends on a jump of the clocks that is not trusted yet. */
+function isInDoubt(outcome: OutcomeValue): boolean {
+  return outcome.type === "error" && outcome.detail?.type === "timeInDoubt";
 }
 
 function grantOf({ credit }: Customer, id: string): ReturnType<typeof named> & { readonly id: Uint8Array } {
