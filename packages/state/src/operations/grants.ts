@@ -74,7 +74,7 @@ export const grant: WriteKind<AddGrant> = {
     const found = amount > 0 ? findGrant(state, operation) : failure("INVALID_ARGUMENT");
     if ("type" in found) return found;
     const { receipt, credit } = found;
-    const granted = (found.listed ?? receipt)?.amount;
+    const granted = state.failpoint === "grant-id-forgotten" ? undefined : (found.listed ?? receipt)?.amount;
     // An amount of 0 says that the revocation came first.
     if (granted === amount || granted === 0) return outcomeOf(zero, credit.value);
     if (granted !== undefined) return failure("IDEMPOTENCY_MISMATCH", { type: "usedGrant", id: id.slice(), granted });
@@ -133,8 +133,7 @@ function addGrant(state: State, operation: AddGrant, found: FoundGrant): Outcome
   counters.write(own, next, state.lsn, state.index);
   counters.setGrants(own, grants);
   const receipt = { ...emptyReceipt, amount, mark: markOf(state, own) };
-  if (state.failpoint !== "grant-id-forgotten")
-    holds.putReceipt(found.receiptName, receipt, user, receiptEndMs(logTimeMs, endsAtMs));
+  holds.putReceipt(found.receiptName, receipt, user, receiptEndMs(logTimeMs, endsAtMs));
   return outcomeOf(one, next);
 }
 
