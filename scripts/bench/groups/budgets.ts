@@ -76,10 +76,13 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
   };
   await measureEnds("windows", windows(""));
   await measureEnds("windows under KEEP", windows(" KEEP 12"), async (client) => {
-    let used = 0n;
-    for await (const { windows: all } of client.windows({ prefix: "c:" }))
-      used += all[0]?.state === "final" ? all[0].used : 0n;
-    if (used !== BigInt(count)) throw new Error(`the final windows have ${used} of ${count}`);
+    let [used, final] = [0n, 0];
+    for await (const { windows: all } of client.windows({ prefix: "c:" })) {
+      used += all[0]?.used ?? 0n;
+      if (all[0]?.state === "final") final++;
+    }
+    if (used !== BigInt(count)) throw new Error(`the windows have ${used} of ${count}`);
+    return final === count;
   });
   await measureEnds("grants", (port, endMs) =>
     fill(port, count, (at) => `Q.GRANT c:${at} pay-${at} 1 EXPIRES ${endMs}\r\n`, 3),
@@ -89,7 +92,7 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
 async function measureEnds(
   name: string,
   prepare: (port: number, endMs: number) => Promise<void>,
-  readAll?: (client: Client) => Promise<void>,
+  readAll?: (client: Client) => Promise<boolean>,
 ): Promise<void> {
   const cluster = await startCluster(1);
   try {
@@ -104,11 +107,13 @@ async function measureEnds(
     const [before, value] = [load.take(), await client.counter("c:0").get()];
     await sleep(15_000);
     print(`| ${name} | ${load.take().longestMs.toFixed(0)} | ${before.longestMs.toFixed(0)} |`);
-    if (readAll !== undefined) {
-      const [reader, startMs] = [await connect(quipuAddress(cluster.ports)), performance.now()];
-      await readAll(reader);
-      const seconds = ((performance.now() - startMs) / 1_000).toFixed(1);
-      print(`| reading them all, in ${seconds} s | ${load.take().longestMs.toFixed(0)} | |`);
+    // The windows become final some time after their end.
+    for (let isFinal = false; readAll !== undefined && !isFinal;) {
+      const [reader, startMs] = [await connect(quipuAddress(cluster.ports)), Date.now()];
+      isFinal = await readAll(reader);
+      const [from, until] = [startMs, Date.now()].map((ms) => Math.round((ms - endMs) / 1_000));
+      const what = `reading them all, ${from} to ${until} s after the end: ${isFinal ? "" : "not "}all final`;
+      print(`| ${what} | ${load.take().longestMs.toFixed(0)} | |`);
       await reader.close();
     }
     await load.stop();
