@@ -1,6 +1,8 @@
 /** Groups `budgets` and `budgets-ends`: metered jobs of a million customers, and a million periods that end together. */
+import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Client, connect } from "quipudb-client";
+import { promisify } from "node:util";
+import { connect } from "quipudb-client";
 import { type JobClient, openQuipuJobs, openRedisJobs, usedByJob } from "../clients/jobs.ts";
 import { fill } from "../fill.ts";
 import { interleaved } from "../pairs.ts";
@@ -66,6 +68,14 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
   }
 }
 
+/** Adds up the use in a download of windows, by state. It runs in its own process, so that its work does not hold up the load. */
+const sumOfCsv = `http.get(process.argv[1], (input) => {
+  const used = { closed: 0, final: 0 };
+  readline.createInterface({ input })
+    .on("line", (row) => { const fields = row.split(","); if (fields[5] in used) used[fields[5]] += Number(fields[3]); })
+    .on("close", () => console.log(JSON.stringify(used)));
+})`;
+
 export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void> {
   const count = 1_000_000 * scale;
   print(`\n### ${count} that end in the same millisecond, on one server\n`);
@@ -75,14 +85,11 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
     await fill(port, count, (at) => `INCR c:${at}\r\n`);
   };
   await measureEnds("windows", windows(""));
-  await measureEnds("windows under KEEP", windows(" KEEP 12"), async (client) => {
-    let [used, final] = [0n, 0];
-    for await (const { windows: all } of client.windows({ prefix: "c:" })) {
-      used += all[0]?.used ?? 0n;
-      if (all[0]?.state === "final") final++;
-    }
-    if (used !== BigInt(count)) throw new Error(`the windows have ${used} of ${count}`);
-    return final === count;
+  await measureEnds("windows under KEEP", windows(" KEEP 12"), async (url) => {
+    const { stdout } = await promisify(execFile)(process.execPath, ["-e", sumOfCsv, `${url}/v1/windows.csv?prefix=c:`]);
+    const { closed, final } = JSON.parse(stdout) as Readonly<Record<"closed" | "final", number>>;
+    if (closed + final !== count) throw new Error(`the windows have ${closed + final} of ${count}`);
+    return closed === 0;
   });
   await measureEnds("grants", (port, endMs) =>
     fill(port, count, (at) => `Q.GRANT c:${at} pay-${at} 1 EXPIRES ${endMs}\r\n`, 3),
@@ -92,7 +99,7 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
 async function measureEnds(
   name: string,
   prepare: (port: number, endMs: number) => Promise<void>,
-  readAll?: (client: Client) => Promise<boolean>,
+  readAll?: (url: string) => Promise<boolean>,
 ): Promise<void> {
   const cluster = await startCluster(1);
   try {
@@ -109,12 +116,11 @@ async function measureEnds(
     print(`| ${name} | ${load.take().longestMs.toFixed(0)} | ${before.longestMs.toFixed(0)} |`);
     // The windows become final some time after their end.
     for (let isFinal = false; readAll !== undefined && !isFinal;) {
-      const [reader, startMs] = [await connect(quipuAddress(cluster.ports)), Date.now()];
-      isFinal = await readAll(reader);
+      const startMs = Date.now();
+      isFinal = await readAll(cluster.httpUrls[0] as string);
       const [from, until] = [startMs, Date.now()].map((ms) => Math.round((ms - endMs) / 1_000));
       const what = `reading them all, ${from} to ${until} s after the end: ${isFinal ? "" : "not "}all final`;
       print(`| ${what} | ${load.take().longestMs.toFixed(0)} | |`);
-      await reader.close();
     }
     await load.stop();
     if (value !== 1n || (await client.counter("c:0").get()) !== 0n) throw new Error(`the ${name} did not end on time`);
