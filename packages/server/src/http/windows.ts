@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 import { prefixPattern } from "@quipu/protocol";
 import { readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue, ReadOperation } from "@quipu/state";
-import { rangeFrom } from "@quipu/state/redis";
+import { rangeFrom, windowScanCountDefault } from "@quipu/state/redis";
 import { z } from "zod";
 import { fieldsOf, integerText, itemsOf, numberOf, textOf, unexpected } from "../common/outcome-values.ts";
 import { holdForRequest } from "./client-connections.ts";
@@ -109,7 +109,7 @@ interface Page {
 }
 
 async function readPage(handler: RequestHandler, query: z.infer<typeof pageQuery>): Promise<Page> {
-  const { database, key, customer, prefix, after, until, count = scanKeysMax } = query;
+  const { database, key, customer, prefix, after, until, count = windowScanCountDefault } = query;
   if ([key, customer, prefix].filter((each) => each !== undefined).length > 1)
     throw new QuipuError("INVALID_ARGUMENT", "send only one of key, customer and prefix");
   if (key !== undefined) return { items: [await readInRange(handler, "Q.WINDOWS", key, query)], cursor: null };
@@ -132,7 +132,9 @@ const windowBytes = 400;
 
 /** Yields the file. It reads the next page only when the client has taken the last one. */
 async function* csvChunks(call: Call<unknown, z.infer<typeof csvQuery>>, first: Page): AsyncGenerator<string, void> {
-  const { handler, query, request, node, nextTurn } = call;
+  const { handler, query, request, node, clock } = call;
+  // A turn is charged only for microtasks, and the stream resumes this later. So it always lets the other sockets go first.
+  const nextTurn = (): Promise<void> => new Promise<void>((resolve) => clock.endOfTurn(resolve)).then(call.nextTurn);
   let text = csvHeader;
   for (let page = first; ;) {
     const counts = page.items.map((item) => itemsOf(fieldsOf("keyWindows", item).windows ?? item).length);

@@ -9,4 +9,4 @@ export { isNotificationChannel } from "./channels.ts";
 export { lockNameAt, tokenAt } from "./locks.ts";
 export { memorySubcommands, objectSubcommands } from "./objects.ts";
 export { planScan } from "./keys.ts";
-export { rangeFrom, rangeSyntax } from "./windows.ts";
+export { rangeFrom, rangeSyntax, windowScanCountDefault } from "./windows.ts";

@@ -32,12 +32,12 @@ function inOrder(range: WindowRange): WindowRange {
   throw new Refusal("ERR AFTER is later than UNTIL, so no window can end between them; swap the two times");
 }
 
-/** A page ends after a few milliseconds in any case, so clients need not choose a count. */
-const scanCountDefault = 1_000;
+/** About 3 ms with the reply. A write takes several turns of the event loop, and waits for a page in each of them. */
+export const windowScanCountDefault = 128;
 
 function planScan(args: CommandArguments, { database }: PlanContext): Plan {
   const cursor = cursorAt(args, 1);
-  let [range, count, pattern] = [allWindows, scanCountDefault, null as Uint8Array | null];
+  let [range, count, pattern] = [allWindows, windowScanCountDefault, null as Uint8Array | null];
   for (let at = 2; at < args.length; at += 2) {
     const [option, value] = [keywordAt(args, at), requireOptionValue(args, at)];
     if (option === "MATCH") pattern = args[value] as Uint8Array;
