@@ -67,6 +67,17 @@ describe.each(bothEngines)("%s:", (engine) => {
     }
   });
 
+  test("a leader that quiesces keeps no log for a member that has just died", async () => {
+    const cluster = await clusterWith(5, { engine, seed: 3, settings: { quiesceAfterTicks: 20, aliveTicks: 100 } });
+    const leader = await cluster.untilLeader();
+    cluster.crash(cluster.follower());
+    const { last } = await cluster.until(cluster.node(leader).log.append([bytesOf("more")]));
+    await cluster.forMs(300);
+    for (const { log } of cluster.nodes.values()) await cluster.until(log.trim(last));
+    await cluster.forMs(60_000);
+    expect(startOf(cluster, leader)).toBe(last);
+  });
+
   test("agreedUpTo is what a majority and all live members have in snapshots; for a sealed log all of it", async () => {
     const cluster = await clusterWith(12, { engine, seed: 8, settings: { aliveTicks: 20 } });
     const [a, b, c] = [...cluster.nodes.keys()] as [MemberId, MemberId, MemberId];

@@ -294,7 +294,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.wake();
     }
     this.runWithoutWaking(() => {
-      if (this.quiesce.tick(this.delivery.delivered)) return;
+      if (this.quiesce.tick(this.delivery.delivered)) return this.#trimming.giveUpOn(this.quiesce.absent);
       this.#nowTicks++;
       const repeated = this.#repeated.take();
       if (repeated !== undefined) this.#notices.send(repeated);

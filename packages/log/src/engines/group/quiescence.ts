@@ -98,6 +98,11 @@ export class Quiescence {
     return this.#state !== awake;
   }
 
+  /** The members without which this leader quiesces, because their nodes are unreachable. */
+  get absent(): readonly MemberId[] {
+    return this.#state.type === "awake" ? [] : this.#state.absent;
+  }
+
   /** Resets the idle time because this member got a request. */
   stir(): void {
     this.#quietTicks = 0;

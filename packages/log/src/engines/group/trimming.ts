@@ -62,6 +62,12 @@ export class Trimming {
     }
   }
 
+  /** Counts these members as dead from now on. Called when the group quiesces, because their time would never run out. */
+  giveUpOn(members: readonly MemberId[]): void {
+    for (const member of members) this.#heardTicks.set(member, Number.NEGATIVE_INFINITY);
+    this.#trim();
+  }
+
   onCheckpointed(from: MemberId, { upTo }: Checkpointed): void {
     // `#heardTicks` is bounded, and so this map is too.
     if (!this.#heardTicks.has(from)) return;
