@@ -90,15 +90,15 @@ export function planBooking(
   const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : 0;
   const unbooked = isCapped ? excess : 0;
   const isGone = own !== undefined && own.amount.mark !== null && own.counter < 0;
-  if (isGone && delta === 0) return { key, delta, counter, next: value, spent, past, unbooked };
+  const amount = { database, key, delta };
+  const conflict = refusalOfIntent(state, amount);
+  if (isGone && delta === 0 && conflict === null) return { key, delta, counter, next: value, spent, past, unbooked };
   // A part of the amount may be too little for a new counter, which must not be outside its bounds.
   const isPromised = own !== undefined && hold.isOpen && excess === unbooked && (counter >= 0 || delta === 0);
   // The counters that a hold has named can be created also by a user that has reached its limits.
   const exempted = own === undefined ? 0 : state.context.exhausted;
-  const amount = { database, key, delta };
   const refusal =
-    refusalOfIntent(state, amount) ??
-    (isPromised ? null : state.context.exempt(exempted, () => refusalOfAdd(state, entry, amount)));
+    conflict ?? (isPromised ? null : state.context.exempt(exempted, () => refusalOfAdd(state, entry, amount)));
   if (refusal !== null && !mayOverdraw(state, entry, amount, refusal))
     return refusalOfAmount(state, entry, amount, refusal);
   return { key, delta, counter, next: afterSteps(value, delta, 1), spent, past, unbooked };
@@ -150,8 +150,8 @@ function mayOverdraw({ counters }: State, id: number, { database, key, delta }: 
 }
 
 /**
- * Returns CONFLICT if a cross-shard transaction has prepared a new value for the counter, and would overwrite this
- * addition. The command has waited for such transactions ({@link Needs.implied}), unless the hold itself was opened
+ * Returns CONFLICT if a cross-shard transaction has prepared a new value for the counter or its closed windows, and would
+ * overwrite this addition. The command has waited for such transactions ({@link Needs.implied}), unless the hold itself was opened
  * while it waited.
  */
 function refusalOfIntent({ intents }: State, { database, key }: Addition): "CONFLICT" | null {

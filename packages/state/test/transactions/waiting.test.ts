@@ -5,7 +5,9 @@
 import { describe, expect, test } from "vitest";
 import { allWindows } from "../../src/access/window-history.ts";
 import { bytes } from "../bench.ts";
+import { windowsOf, withUsage } from "../support/book-bench.ts";
 import { bookRules } from "../support/book-operations.ts";
+import { hold, settle, settleWith } from "../support/hold-commands.ts";
 import { add, bound, decide, finish, get, prepare, remove, set, ShardBench } from "./shard-bench.ts";
 
 test("a scan of windows waits for prepared usage under KEEP, which another shard may have acknowledged", () => {
@@ -20,6 +22,20 @@ test("a scan of windows waits for prepared usage under KEEP, which another shard
   expect(waits()).toEqual([false, true]);
   shard.step(finish(2, true));
   expect(waits()).toEqual([false, false]);
+});
+
+test("a settlement whose hold was opened while it waited adds to no closed window that a transaction will replace", () => {
+  const shard = withUsage();
+  shard.run(hold("first", 9_000, { u: 10 }));
+  shard.step(prepare(5, [hold("second", 9_000, { u: 20 })]));
+  shard.tick(1_000);
+  expect(shard.step(prepare(2, [settleWith("first", { u: 10 })]))).toBe("waits");
+  expect(shard.run(settle("second"))).toBe("waits");
+  shard.step(finish(5, true));
+  expect(shard.takeResumed().at(-1)?.[1]).toBe("CONFLICT");
+  shard.step(finish(2, true));
+  shard.run(settle("second"));
+  expect(windowsOf(shard, "u")).toEqual(["1000-2000 30 final"]);
 });
 
 describe("plain commands", () => {
