@@ -184,6 +184,18 @@ describe.each(["one shard", "five shards"])("the books on %s", (shards) => {
     expect((await textOf(reader, "csv")).split("\n").slice(1)).toEqual(["endless,5,,,,,,", ""]);
   });
 
+  test("a period whose rule has lost its windows is listed, and does not stop the import", async () => {
+    const [from, to] = [await openQuipu(shards), await openQuipu(shards)];
+    await from.client.setRule("old:", { every: "year" });
+    await from.client.customer("old:{acme}").setPeriod({ every: "quarter" });
+    await from.client.setRule("old:", { every: null });
+    await from.client.counter("stock").add(5);
+    expect(await load(to, fileWith(await textOf(from.reader, "jsonl"), "periods.jsonl"), "jsonl")).toMatchObject({
+      created: 1,
+      problems: [{ key: "old:{acme}", why: expect.stringContaining("no key of old:{acme} has windows") as string }],
+    });
+  });
+
   test("periods and the open windows under KEEP are copied, and usage is never overwritten", async () => {
     const from = await openQuipu(shards);
     await from.client.setRule("use:", { every: "year", keep: 2 });

@@ -5,6 +5,7 @@ import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
 import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
+import { shownText } from "./entry.ts";
 import { CsvReader, type FileRecord, LineProblem, readJsonLine, readLines } from "./file-formats.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
@@ -78,10 +79,15 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
     window.add(counted, weightOf(entry));
   };
   // The SDK keeps the order of calls on a key or a hash tag, so a counter that follows gets its bounds and its period.
-  const setOwn = async (command: string, name: Uint8Array, properties: string): Promise<void> => {
+  const setOwn = async (command: "Q.BOUND" | "Q.PERIOD", name: Uint8Array, properties: string): Promise<void> => {
     if (!window.hasRoom) await window.room();
-    const done = target.run([command, name, ...properties.split(" ")]);
-    window.add(done.catch((error: unknown) => Promise.reject(errorOfRule(decodeUtf8(name), error) as Error)));
+    const onError = (error: unknown): void => {
+      // A period outlasts the rule that has allowed it, so an export can have one that is now refused.
+      if (command !== "Q.PERIOD" || !isRefusedPeriod(error)) throw errorOfRule(decodeUtf8(name), error);
+      report.rules -= 1;
+      report.count({ key: shownText(name), why: `its period was not set: ${error.message}`, next: "again" });
+    };
+    window.add(target.run([command, name, ...properties.split(" ")]).catch(onError));
   };
   for await (const record of readRecords(options, report)) {
     if ("properties" in record) {
@@ -102,6 +108,10 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
   }
   await window.empty();
   return report;
+}
+
+function isRefusedPeriod(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && (error.code === "INVALID_ARGUMENT" || error.code === "ONLY_UP");
 }
 
 function errorOfRule(name: string, error: unknown): unknown {
