@@ -165,11 +165,38 @@ describe("a new period", () => {
     expect(hashes[0]).toBe(hashes[1]);
   });
 
+  test("is refused for a name without a period, if it would miss the one that the customer has", () => {
+    const bench = withUsage();
+    for (const each of [setPeriod("u{a}", periodOf(1_000, 300)), add("u{a}", 7)]) bench.run(each);
+    bench.tick(100);
+    expect(bench.run(newPeriod("{a}", "x"))).toBe("INVALID_ARGUMENT");
+    bench.run(setPeriod("{a}", periodOf(1_000)));
+    expect(bench.run(newPeriod("{a}", "x"))).toEqual(["1", "1100", "2100"]);
+    expect(windowsOf(bench, "u{a}")).toEqual(["300-1300 7 open"]);
+  });
+
   test("is refused for numbers that may only grow", () => {
     const bench = withUsage({ onlyUp: true });
     bench.run(add("u{a}", 5));
     expect([bench.run(newPeriod("u{a}", "x")), bench.get("u{a}")]).toEqual(["ONLY_UP", "5"]);
   });
+});
+
+test.each([
+  ["a period", setPeriod("{a}", periodOf(10_000)), "0-20000 8 open"],
+  ["a new period", newPeriod("{a}", "x"), "0-9500 8 final"],
+])("%s keeps the start of a long window, although a short one ends later", (_, change, expected) => {
+  const bench = new Bench();
+  const rules = [windowRule("long", 10_000, { keep: 1 }), windowRule("short", 3_000, {})];
+  bench.run({
+    type: "adoptRules",
+    database: null,
+    list: { version: 1, rules: rules.flatMap(({ list }) => list.rules) },
+  });
+  bench.run(add("long{a}", 8));
+  bench.tick(8_500);
+  for (const each of [add("short{a}", 1), change]) bench.run(each);
+  expect(windowsOf(bench, "long{a}")).toEqual([expected]);
 });
 
 describe("erasing", () => {

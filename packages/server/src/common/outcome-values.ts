@@ -177,6 +177,7 @@ function customerText({ key, problem }: Extract<ErrorDetail, { readonly type: "c
     tooShort: `with so short a period, a key of ${shown(key)} would keep more than ${bookLimits.keepMax} windows; give its prefix a shorter EVERY, or a lower KEEP`,
     tooManyWindows: `${shown(key)} has too many closed windows; end its old holds, or wait until some windows are dropped`,
     onlyUp: `${shown(key)} is under a rule with ONLYUP, whose numbers would start again, so nothing was changed; name a customer whose prefix leaves that rule out`,
+    longerName: `the period belongs to ${shown(key)}, so nothing was changed; start the new period for that name`,
     busy: `a transaction over shards is changing a key of ${shown(key)}; nothing was changed, retry`,
   }[problem];
 }

@@ -103,6 +103,11 @@ function entriesOf({ counters, budget }: State, name: Uint8Array, database: numb
   });
 }
 
+/** Returns the sorted names that have a period, among the customer's own and its longer ones. Throws OutOfSteps. */
+function namesWithPeriod(state: State, { database, key }: KeyName): readonly Uint8Array[] {
+  return sortBytes(entriesOf(state, key, periodDatabaseOf(database)).map((id) => state.counters.key(id)));
+}
+
 /** True if a transaction over shards is in the way. The command has waited for those that were there when it came. */
 function isBusy({ intents, budget }: State, name: KeyName, admitsAdditions: boolean): boolean {
   if (intents.size === 0) return false;
@@ -136,6 +141,8 @@ interface Affected {
   readonly keys: readonly Uint8Array[];
   /** Its current window. Undefined if it has never had a period or a window. */
   readonly current: Span | undefined;
+  /** The earliest start of the current windows of its keys. */
+  readonly startMs: number;
 }
 
 /** Throws OutOfSteps. */
@@ -156,14 +163,18 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
     return ids.map((id) => counters.key(id)).filter(isOwn);
   };
   const keys = keysIn(database);
-  if (entry >= 0) return { entry, source, keys, current: spanOf(periods.get(entry), logTimeMs) };
-  // Its keys may have different windows so far. The one that ends last stands for all.
-  const spans = [...keys, ...keysIn(windowDatabaseOf(database))].map((key) => {
+  const windowOf = (key: Uint8Array): Span => {
     const { startMs, endMs } = (periods.timesFor(database, key) as WindowTimes).at(logTimeMs);
     return { startMs, endMs };
-  });
+  };
+  // Without a period, its keys may have different windows. The one that ends last stands for all.
+  const spans =
+    entry >= 0
+      ? [spanOf(periods.get(entry), logTimeMs)]
+      : [...keys, ...keysIn(windowDatabaseOf(database))].map(windowOf);
   const [current] = spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
-  return { entry, source, keys, current };
+  const startMs = spans.reduce((earliestMs, span) => Math.min(earliestMs, span.startMs), Infinity);
+  return { entry, source, keys, current, startMs };
 }
 
 function spanOf(stored: StoredPeriod, timeMs: number): Span {
@@ -244,7 +255,7 @@ export const setPeriod: WriteKind<SetPeriod> = {
     if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
       return refusal("CONFLICT", key, "busy");
     const first: FirstWindow | undefined = current && {
-      startMs: current.startMs,
+      startMs: affected.startMs,
       endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
       cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
     };
@@ -287,6 +298,9 @@ export const newPeriod: WriteKind<NewPeriod> = {
     const current = affected.current ?? spanOf(before, logTimeMs);
     const receipt = { database, key: receiptName("period", key, id) };
     if (holds.receipt(receipt) !== undefined) return periodOutcome(false, current);
+    // Q.CUSTOMER shows such a period for this name too, so the caller would believe that its windows have closed.
+    const [longer] = affected.entry < 0 ? namesWithPeriod(state, operation) : [];
+    if (longer !== undefined) return refusal("INVALID_ARGUMENT", longer, "longerName");
     const inOrder = sortBytes([...keys]);
     // Numbers that may only grow must not start again before their time.
     const growing = inOrder.find((each) => counters.rules.inherited(database, each).onlyUp);
@@ -296,7 +310,7 @@ export const newPeriod: WriteKind<NewPeriod> = {
     if (isBusy(state, operation, true) || hasKeptKey(state, database, keys)) return refusal("CONFLICT", key, "busy");
     const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
     const { endMs } = spanOf({ period, first: null }, logTimeMs);
-    const first = { startMs: logTimeMs, endMs, cutStartMs: current.startMs };
+    const first = { startMs: logTimeMs, endMs, cutStartMs: Math.min(affected.startMs, current.startMs) };
     if (
       state.context.isExhausted("idempotencyKeys") ||
       !putPeriod(state, operation, affected, { period, first }, logTimeMs)
@@ -431,7 +445,7 @@ function periodFields(
   nowMs: number,
 ): Readonly<Record<"periodOf" | "period" | "startMs" | "endMs", OutcomeValue>> {
   const { counters } = state;
-  const longer = sortBytes(entriesOf(state, key, periodDatabaseOf(database)).map((id) => counters.key(id)));
+  const longer = namesWithPeriod(state, { database, key });
   const [id = -1] = [key, ...longer].map((each) => counters.periods.idFor(database, each)).filter((each) => each >= 0);
   if (id < 0) return { periodOf: nil, period: nil, startMs: nil, endMs: nil };
   const stored = counters.periods.get(id);

@@ -61,16 +61,19 @@ function spanOf(stored: StoredPeriod, atMs: number): Span {
   return { startMs, endMs };
 }
 
-function currentOf(state: ModelState, database: number, name: string): Span | undefined {
+/** Returns the current windows of the customer's keys. The first ends last. */
+function spansOf(state: ModelState, database: number, name: string): readonly Span[] {
   const own = state.periods.get(`${database}/${name}`);
-  if (own !== undefined) return spanOf(own, state.logTimeMs);
+  if (own !== undefined) return [spanOf(own, state.logTimeMs)];
   const withWindows = namesIn(state.books, database).filter((key) => state.booksOf(database, key).windows.length > 0);
   const keys = [...namesIn(state.counters, database), ...withWindows].filter((key) =>
     follows(state, database, name, key),
   );
   const spans = keys.map((key) => state.timesOf(database, key)?.at(state.logTimeMs) as Span);
-  return spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs)[0];
+  return spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
 }
+
+const earliestStartOf = (spans: readonly Span[]): number => Math.min(...spans.map(({ startMs }) => startMs));
 
 function put(state: ModelState, database: number, name: string, stored: StoredPeriod, endMs: number): void {
   state.periods.set(`${database}/${name}`, stored);
@@ -91,7 +94,8 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   if (rules.length === 0 || isTooShort) return error("INVALID_ARGUMENT");
   const growing = rules.filter(({ prefix }) => ruled(state.rules, database, prefix, "onlyUp") === true);
   if (growing.some(({ window }) => lengthMsOf(period) < lengthMsOf(window))) return error("ONLY_UP");
-  const [before, current] = [state.periods.get(`${database}/${name}`), currentOf(state, database, name)];
+  const [before, spans] = [state.periods.get(`${database}/${name}`), spansOf(state, database, name)];
+  const [current] = spans;
   const termsOf = ({ unit, count, anchorMs, zone, zoneRules: { offsets, yearly } }: Period): string =>
     JSON.stringify([
       unit,
@@ -103,7 +107,7 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   if (before !== undefined && termsOf(before.period) === termsOf(period)) return replyOf(0, current as Span);
   const regular = { period, first: null };
   const first = current && {
-    startMs: current.startMs,
+    startMs: earliestStartOf(spans),
     endMs: endAfterChange(windowOfPeriod(regular), current, state.logTimeMs, before?.period),
     cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
   };
@@ -122,18 +126,18 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
     period: state.periods.get(`${database}/${state.customerOf(database, name)}`)?.period ?? ofRule,
     first: null,
   };
-  const [current = spanOf(before, logTimeMs), receipt] = [
-    currentOf(state, database, name),
-    receiptOf(state, operation),
-  ];
+  const [spans, receipt] = [spansOf(state, database, name), receiptOf(state, operation)];
+  const [current = spanOf(before, logTimeMs)] = spans;
   if (receipt.amount !== undefined) return replyOf(0, current);
+  const withPeriod = namesIn(state.periods, database).filter((each) => belongsTo(name, each));
+  if (withPeriod.length > 0 && !withPeriod.includes(name)) return error("INVALID_ARGUMENT");
   const keys = namesIn(state.counters, database).filter((key) => follows(state, database, name, key));
   if (keys.some((key) => ruled(state.rules, database, key, "onlyUp") === true)) return error("ONLY_UP");
   const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
   const first = {
     startMs: logTimeMs,
     endMs: spanOf({ period, first: null }, logTimeMs).endMs,
-    cutStartMs: current.startMs,
+    cutStartMs: earliestStartOf([current, ...spans]),
   };
   put(state, database, name, { period, first }, logTimeMs);
   receipt.put(0n, 0, null);
