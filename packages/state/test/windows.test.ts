@@ -78,6 +78,23 @@ describe("the calendar", () => {
     expect(endOf(day, "2026-07-01T22:00Z")).toBe("2026-07-02T22:00Z");
   });
 
+  test("the window of a time does not depend on earlier questions, which differ between replicas", () => {
+    const changed = {
+      ...day,
+      first: { startMs: time("2026-07-10T12:00Z"), endMs: time("2026-07-11T12:00Z"), cutStartMs: null },
+    };
+    const times = fc.integer({ min: time("2026-07-01T00:00Z"), max: time("2026-07-20T00:00Z") });
+    fc.assert(
+      fc.property(fc.array(times), (all) => {
+        const asked = new WindowTimes(changed);
+        for (const at of all) {
+          const fresh = new WindowTimes(changed);
+          expect([asked.at(at).startMs, asked.after(at, 2)]).toEqual([fresh.at(at).startMs, fresh.after(at, 2)]);
+        }
+      }),
+    );
+  });
+
   test("a month from the 17th, and from the 31st where there is none", () => {
     expect(endOf(month("2026-01-17T00:00"), "2026-03-16T22:59Z")).toBe("2026-03-16T23:00Z");
     expect(endOf(month("2026-01-17T00:00"), "2026-03-16T23:00Z")).toBe("2026-04-16T22:00Z");

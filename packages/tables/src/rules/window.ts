@@ -66,30 +66,46 @@ const timeMsMax = 8e15;
 /** The longest window in ms: a thousand years. */
 const countMax = 366_000 * dayMs;
 
+export interface Span {
+  readonly startMs: number;
+  /** The first millisecond of the next window. */
+  readonly endMs: number;
+}
+
+const noSpan: Span = { startMs: 0, endMs: 0 };
+
 /**
- * Finds the window that contains a time. The last result is cached, because nearly all calls are about the current
- * window.
+ * Finds the window that contains a time. The last two results are cached, because nearly all calls are about the current
+ * window, or the one that has just closed.
  */
 export class WindowTimes {
   readonly window: Window;
-  startMs = 0;
-  /** The first millisecond of the next window. */
-  endMs = 0;
+  #last = noSpan;
+  #other = noSpan;
+  readonly #lastAfter = { timeMs: -1, count: -1, endMs: 0 };
 
   constructor(window: Window) {
     this.window = window;
   }
 
-  at(timeMs: number): this {
-    if (timeMs >= this.startMs && timeMs < this.endMs) return this;
-    ({ startMs: this.startMs, endMs: this.endMs } = spanAt(this.window, Math.min(timeMs, timeMsMax)));
-    return this;
+  at(timeMs: number): Span {
+    // The spans before a period's first window overlap. A cached one would make the result depend on earlier calls.
+    if (timeMs < (this.window.first?.startMs ?? 0)) return spanAt(this.window, timeMs);
+    const [last, other] = [this.#last, this.#other];
+    if (timeMs >= last.startMs && timeMs < last.endMs) return last;
+    const isOther = timeMs >= other.startMs && timeMs < other.endMs;
+    this.#other = last;
+    this.#last = isOther ? other : spanAt(this.window, Math.min(timeMs, timeMsMax));
+    return this.#last;
   }
 
   /** Returns the end of the `count`-th regular window that begins at or after `timeMs`. */
   after(timeMs: number, count: number): number {
+    const last = this.#lastAfter;
+    if (timeMs === last.timeMs && count === last.count) return last.endMs;
     const number = numberAt(this.window, Math.min(timeMs, timeMsMax) - 1);
-    return Math.max(timeMs, Math.min(boundary(this.window, number + 1 + count), timeMsMax));
+    const endMs = Math.max(timeMs, Math.min(boundary(this.window, number + 1 + count), timeMsMax));
+    return Object.assign(last, { timeMs, count, endMs }).endMs;
   }
 
   /** Returns the start of the `count`-th regular window before the one that contains `timeMs`. */
@@ -97,8 +113,6 @@ export class WindowTimes {
     return boundary(this.window, numberAt(this.window, Math.min(timeMs, timeMsMax)) - count);
   }
 }
-
-export type Span = Readonly<Pick<WindowTimes, "startMs" | "endMs">>;
 
 function spanAt(window: Window, timeMs: number): Span {
   const regular = regularSpanAt(window, timeMs);
