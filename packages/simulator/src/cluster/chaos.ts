@@ -370,7 +370,7 @@ export class Chaos {
   }
 
   #slowLinks(host: ClusterHost): void {
-    const { random, network, hosts, swarm, scheduler } = this.#options;
+    const { random, network, hosts, swarm, scheduler, isOn } = this.#options;
     host.met("slow links");
     const others = hosts.filter(({ node }) => node !== host.node).map(({ node }) => node);
     // Slow down one direction or both.
@@ -380,7 +380,9 @@ export class Chaos {
       ...(ways === 0 ? [] : others.map((node): DirectedLink => [node, host.node])),
     ].filter(() => random.chance(3, 4));
     network.setSlow(links, random.below(slowUsMax));
-    scheduler.schedule(random.below(swarm.partitionUsMax), undefined, () => network.setSlow(links, 0));
+    scheduler.schedule(random.below(swarm.partitionUsMax), undefined, () => {
+      if (isOn()) network.setSlow(links, 0);
+    });
   }
 
   /**
