@@ -134,6 +134,35 @@ test("nor one that follows the finish in the same record", async () => {
   expect(caller.replies).toEqual(["0:5", "1:6"]);
 });
 
+describe("a command on a customer that waits is not overtaken on the customer's other keys", () => {
+  const customer = { database, key: text("{c}") };
+  const readAll = { type: "customer", ...customer, range: { afterMs: 0, untilMs: 1 } } as const;
+  const erase = { type: "erase", ...customer } as const;
+  const once = { type: "once", id: text("id"), retentionMs: 1_000, bornAtMs: null, command: erase } as const;
+
+  test.each([
+    ["Q.CUSTOMER", inOrder(readAll), /^0:(?!.*b\{c\}).*a\{c\}/],
+    ["Q.ERASE", write(erase), /^0:1$/],
+    ["Q.ONCE Q.ERASE", write(once), /^0:1$/],
+  ])("%s, by a write", async (_, request, reply) => {
+    const { send, prepare, finish } = await world();
+    await prepare(1, add("a{c}", 5), get("a{c}"));
+    const replies = await send(request, write(add("b{c}", 1)));
+    await finish(1);
+    expect(replies).toEqual([expect.stringMatching(reply), "1:1"]);
+    expect(await send(read(get("b{c}")))).toEqual(["0:1"]);
+  });
+
+  test("Q.CUSTOMER, by a read", async () => {
+    const { send, prepare, finish } = await world();
+    await prepare(1, add("a{c}", 5));
+    const replies = await send(read(readAll), read(get("b{c}")));
+    await send(write(add("b{c}", 1)));
+    await finish(1);
+    expect(replies).toEqual([expect.stringContaining("b{c}"), "1:1"]);
+  });
+});
+
 test("a read gets CONFLICT after 5 s, and the transaction stays prepared", async () => {
   const { send, prepare, finish, shards } = await world();
   await prepare(1, add("a", 5));

@@ -16,6 +16,7 @@ import {
   type Command,
   type CounterMachine,
   type DatabaseOperation,
+  isOnCustomer,
   isRead,
   isSlotChange,
   isStep,
@@ -44,9 +45,10 @@ import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import type { ShardSet } from "../requests/shard-set.ts";
 import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
-import { askHold, isHoldCommand, type KnownHold, lastingHold } from "../transactions/hold-shares.ts";
+import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
 import { isSmallScript, type Settle } from "../transactions/shared-transactions.ts";
+import { commutes, holdsCheckedMax, slotsWithHolds } from "./command-order.ts";
 import { slotMany, slotNone } from "./cross-shard-order.ts";
 import {
   type AskAgain,
@@ -66,6 +68,7 @@ import {
   onlyShard,
   type Reach,
   reachOf,
+  type Request,
   shardOfKey,
   slotOf,
   systemShard,
@@ -176,6 +179,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   #write(caller: Caller, tag: number, command: Command): void {
     const replyQueue = this.#replyQueueOf(caller);
+    const inner = command.type === "once" ? command.command : command;
+    if (isOnOneKey(inner) && isOnCustomer(inner))
+      return this.#onCustomer(replyQueue, tag, command.type === "once" ? command : inner, this.#submitShare);
     if (isOnOneKey(command)) {
       const slot = keySlot(command.key);
       const shard = shardOfKey(this.#presentMap(), command.database, slot);
@@ -301,6 +307,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     const { operation, ifReserved } = request;
     const replyQueue = this.#replyQueueOf(caller);
     if (isWhole(operation)) return this.#spreadInOrder(replyQueue, tag, operation);
+    if (isOnCustomer(operation)) {
+      return this.#onCustomer(replyQueue, tag, operation, (shard, from, own) =>
+        this.#presentHandler(shard).submit(from, 0, { type: "readInOrder", operation: own, ifReserved }),
+      );
+    }
     const reach = reachOf(this.#presentMap(), operation);
     const only = onlyShard(reach);
     if (only === undefined) return this.#cross(replyQueue, replyQueue.take(tag, slotNone), operation, reach.slots);
@@ -514,6 +525,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
         this.#spread(replyQueue, alone, operation, (shard, from, of) => submit(shard, from, 0, of as ReadOperation)),
       );
     }
+    if (isOnCustomer(operation))
+      return this.#onCustomer(replyQueue, tag, operation, (shard, from, own) => submit(shard, from, 0, own));
     const reach = reachOf(this.#presentMap(), operation);
     if (replyQueue.hasCrossShard && isSmallRead(operation)) {
       if (this.#joinsPipeline("reads", replyQueue, tag, operation, reach)) return;
@@ -630,6 +643,28 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     );
   }
 
+  /**
+   * Sends a command on a customer while its caller has nothing else in progress on that slot. The command does not name
+   * its keys, so the wait queues of the shard cannot keep the order.
+   */
+  #onCustomer<Own extends Request>(
+    replyQueue: ReplyQueue,
+    tag: number,
+    command: Own,
+    submit: (shard: number, from: Caller, command: Own) => void,
+  ): void {
+    const [index, { slots }] = [replyQueue.take(tag, slotNone), reachOf(this.#presentMap(), command)];
+    const join = ([answer]: readonly ShardAnswer[]): OutcomeValue | QuipuError => {
+      replyQueue.crossed(slots);
+      return (answer as ShardAnswer).outcome;
+    };
+    const send = (request: Own): void => {
+      const shard = this.#presentMap().shardOf(slots[0] as number);
+      this.#gather(replyQueue, index, [{ shard, request }], submit, join, () => send(request));
+    };
+    this.#whenCrossing(replyQueue, index, command, slots, send);
+  }
+
   #run(replyQueue: ReplyQueue, index: number, command: TransactionalCommand, slots?: readonly number[]): void {
     this.#transactions.run(command, settling(replyQueue, index, slots), replyQueue.user);
   }
@@ -743,38 +778,4 @@ function guarded(replyQueue: ReplyQueue, finish: Finish): Finish {
       replyQueue.abort(error);
     }
   };
-}
-
-// Decides which commands of one caller have to keep their order. Usually these are the commands that name keys in the
-// same slot; `cross-shard-order.ts` makes them wait for each other. There are two exceptions:
-//
-// - Additions under an idempotency key need no order.
-// - Q.SETTLE, Q.RELEASE and Q.EXTEND change counters that they do not name, so the router reads the hold first. If that
-//   does not reveal the counters, the command keeps its order with all others.
-
-/**
- * True for a transaction of additions under an idempotency key. A client that retries under such a key does not rely on
- * the order of its connection, so these transactions do not wait for each other. Without a key they do, because each
- * reply has to include the additions before it.
- */
-function commutes(command: Command): boolean {
-  if (command.type !== "once" || command.command.type !== "transaction") return false;
-  const { watches, conditions, operations } = command.command;
-  return watches.length === 0 && conditions.length === 0 && operations.every(({ type }) => type === "add");
-}
-
-/**
- * The maximum number of holds that the router reads for one command. It has no budget of steps for this, and a hold may
- * have long keys.
- */
-const holdsCheckedMax = 16;
-
-/** Returns the distinct slots that a command names, and those of the counters of its holds. */
-function slotsWithHolds(named: readonly number[], holds: readonly KnownHold[]): readonly number[] {
-  const slots = new Set(named);
-  for (const { counters, parts } of holds) {
-    for (const { key } of parts) slots.add(keySlot(key));
-    for (const counter of counters) slots.add(keySlot(counter));
-  }
-  return [...slots];
 }
