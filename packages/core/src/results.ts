@@ -29,6 +29,8 @@ export const resultFields = {
   period: ["isNew", "startMs", "endMs"],
   /** Q.CUSTOMER. `periodOf` is the customer whose period is shown; without one, the first four are nil. `keys` is an array. */
   customer: ["periodOf", "period", "startMs", "endMs", "keys"],
+  /** A step of Q.ERASE after which its node goes on. */
+  eraseStep: ["cursor", "erased"],
   /** One key of a customer: its `keyWindows`, its TYPE, and the `info` of a counter or nil. */
   customerKey: ["key", "sinceMs", "windows", "type", "info"],
   /** INCREX. `applied` is the amount that was added. */

@@ -1,5 +1,5 @@
-/** Where the commands on a customer are refused, and what their errors say. */
-import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
+/** Where the commands on a customer are refused, what their errors say, and how a large one is erased. */
+import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 import { expect, test } from "vitest";
 
 test("one shard refuses them in every kind of transaction, as several shards have to", async () => {
@@ -26,4 +26,42 @@ test("a user is told to name another customer only if that can help", async () =
   expect(await ask("Q.ERASE", "use:{a}")).toMatch(
     /^-NOPERM .* rule of all keys that begin with use:, .* needs; .* --rules$/,
   );
+});
+
+const largeKeys = 3_000;
+
+/** Opens a server on which `{a}` has too many keys for one request. Each has a closed window and an open one. */
+async function withLargeCustomer(flags: object = {}): Promise<[SecuredServer, Client]> {
+  const server = await openSecured({ "request-steps": 100_000, ...flags });
+  const ask = await server.client(adminSecret);
+  const addToAll = (keys: number): Promise<unknown> =>
+    Promise.all(Array.from({ length: keys }, (_, number) => ask("INCR", `use:{a}:${number}`)));
+  await ask("Q.RULE", "SET", "use:", "EVERY", "year", "KEEP", "2");
+  await addToAll(largeKeys / 2);
+  expect(await ask("Q.NEWPERIOD", "use:{a}", "first")).toContain(1);
+  await addToAll(largeKeys);
+  await ask("INCR", "use:{b}");
+  return [server, ask];
+}
+
+test.each([1, 2])("a customer that is too large for one request is erased once, on %d shards", async (shards) => {
+  const [, ask] = await withLargeCustomer({ shards });
+  for (const command of ["Q.CUSTOMER {a}", "Q.PERIOD {a} EVERY year", "Q.NEWPERIOD {a} second"])
+    expect(await ask(...command.split(" "))).toMatch(/^-ERR .* too many steps .* name the customer in parts/);
+  await ask("Q.HOLD", "job", "600000", "ADD", "use:{a}:7", "1");
+  expect(await ask("Q.ERASE", "{a}")).toMatch(/^-HELD use:\{a\}:7 /);
+  expect(await ask("DBSIZE")).toBe(largeKeys + 1);
+  await ask("Q.RELEASE", "job");
+  const erase = (): Promise<unknown> => ask("Q.ONCE", "id", "Q.ERASE", "{a}");
+  const pipeline = [ask("INCR", "{a}:before"), erase(), ask("Q.CUSTOMER", "{a}"), ask("INCR", "{a}:after"), erase()];
+  const nothing = [null, null, null, null, []];
+  expect(await Promise.all(pipeline)).toEqual([1, largeKeys + 1, nothing, 1, largeKeys + 1]);
+  expect(await ask("DBSIZE")).toBe(2);
+});
+
+test("also over HTTP", async () => {
+  const [server, ask] = await withLargeCustomer();
+  const erased = { customer: "{a}", keys: largeKeys };
+  expect(await server.ask(adminSecret, "DELETE", "/v1/customers/%7Ba%7D")).toEqual([200, erased]);
+  expect(await ask("DBSIZE")).toBe(1);
 });

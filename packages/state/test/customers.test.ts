@@ -236,4 +236,22 @@ describe("erasing", () => {
       expect(bench.run(erase("{a}"))).toBe("1");
     }
   });
+
+  test("in steps has one reply for an idempotency key, after which a late step removes nothing", () => {
+    const bench = withUsage();
+    for (let number = 0; number < 30; number++) bench.run(add(`u{a}${number}`, 1));
+    const stepAt = (cursor: number, erased: number): Plain => {
+      const command = { type: "erase", database: 0, key: bytes("{a}"), step: { cursor, erased, count: 10 } } as const;
+      return bench.run({ type: "once", id: bytes("id"), retentionMs: 9_000, bornAtMs: null, command });
+    };
+    const sizes: number[] = [];
+    let reply: Plain = ["0", "0"];
+    while (Array.isArray(reply)) {
+      reply = stepAt(Number(reply[0]), Number(reply[1]));
+      sizes.push(keysOf(bench, "{a}").length);
+    }
+    expect([reply, sizes]).toEqual(["30", [30, 30, 30, 20, 10, 0]]);
+    bench.run(add("u{a}", 1));
+    expect([stepAt(2 ** 32, 0), bench.get("u{a}")]).toEqual(["30", "1"]);
+  });
 });

@@ -17,6 +17,7 @@ import {
   type TransactionCommand,
 } from "@quipu/state";
 import { type Plan, Refusal } from "@quipu/state/redis";
+import { eraseCustomer } from "../common/erase-customer.ts";
 import { onceOf, parseIdempotencyKey } from "../common/idempotency-key.ts";
 import { errorOf, fieldsOf, integerText, itemsOf, unexpected } from "../common/outcome-values.ts";
 import { planOperation, type RequestSize } from "../resp/commands/operation-words.ts";
@@ -168,10 +169,10 @@ async function runCommand(
   const fenced: Operation | TransactionCommand =
     conditions.length === 0 ? operation : { ...asTransaction(operation), conditions, atomicity: "all" };
   const key = headers["idempotency-key"];
-  const answer = await submit(
-    handler,
-    key === undefined ? fenced : { ...onceOf(parseIdempotencyKey(key)), command: fenced },
-  );
+  const once = key === undefined ? undefined : onceOf(parseIdempotencyKey(key));
+  const answer = await (fenced.type === "erase"
+    ? eraseCustomer(handler, fenced, once)
+    : submit(handler, once === undefined ? fenced : { ...once, command: fenced }));
   if (answer.outcome.type === "error") throw errorOf(answer.outcome);
   return conditions.length === 0 ? answer : { ...answer, outcome: onlyOutcome(answer.outcome) };
 }

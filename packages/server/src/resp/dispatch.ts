@@ -20,6 +20,7 @@ import { suggestion } from "../config/suggest.ts";
 import { hostFor } from "./base/cluster-replies.ts";
 import type { CommandRow } from "./base/statistics.ts";
 import type { CommandEntry, RespConnection } from "./base/connection-interface.ts";
+import { replyWhenErased } from "./base/erase-reply.ts";
 import { replyWhenLocked } from "./base/lock-reply.ts";
 import { planContextOf } from "./base/plan.ts";
 import { failureText, unknownCommandText, unknownSubcommandText } from "./base/refusal.ts";
@@ -205,6 +206,7 @@ function run(connection: RespConnection, entry: CommandEntry, args: CommandArgum
   switch (action.type) {
     case "state": {
       const plan = action.plan(args, planContextOf(connection));
+      if (plan.operation.type === "erase") return replyWhenErased(connection, plan.operation);
       const isAnswered = replyWhenLocked(connection, plan.operation);
       return isAnswered === false ? connection.submit(plan) : isAnswered === true;
     }

@@ -25,6 +25,7 @@ import { shortageBits } from "@quipu/tables/common/shortage";
 import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
+import { isStillErasing } from "../operations/customers.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
@@ -133,6 +134,7 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   state.context.hasEffects = false;
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
+  if (command.type === "erase" && isStillErasing(command, outcome)) return outcome;
   const description = takesDescription(state, outcome) ? describe(state, firstKeyOf(command)) : undefined;
   // A read has no effects, but its reply counts for the whole retention, unless it is an error.
   const isRefused =
@@ -342,8 +344,12 @@ function hasIgnoredParts(command: OnceCommand["command"]): boolean {
   return isFenced(command) || operationsOf(command).some((operation) => asAsked(operation) !== operation);
 }
 
-/** A request stays the same when its user's rights change. EVAL and EVALSHA of one script are the same request too. */
+/**
+ * A request stays the same when its user's rights change. EVAL and EVALSHA of one script are the same request too, and so
+ * are all steps of erasing a customer.
+ */
 function asAsked(operation: Operation): Operation {
+  if (operation.type === "erase" && operation.step !== undefined) return { ...operation, step: undefined };
   const asked =
     "writable" in operation && operation.writable !== undefined ? { ...operation, writable: undefined } : operation;
   const isScript = asked.type === "runScript" || asked.type === "readScript";

@@ -55,7 +55,9 @@ import {
 } from "@quipu/tables/rules/window";
 import { hasEnded } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
+import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { findForRead, removeExpiredKey } from "../access/overdue.ts";
+import { entriesFrom } from "../access/slot-entries.ts";
 import { describeWindows, holdsInClosed, rangeCodec, type WindowRange, windowsOf } from "../access/window-history.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import { info } from "./counters.ts";
@@ -325,13 +327,37 @@ function periodOf({ unit, count, anchorMs, zone, offsets }: Window): Period {
   return { unit, count, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
 }
 
+/** One step of erasing a customer that is too large for one command (docs/design/books.md#erasing). */
+export interface EraseStep {
+  /** A position in the customer's slot. The first pass only checks; in the second, {@link positionEnd} is added. */
+  readonly cursor: number;
+  /** The number of keys that the earlier steps have erased. */
+  readonly erased: number;
+  /** About how many keys of the slot to look at. */
+  readonly count: number;
+}
+
 export interface Erase extends KeyName {
   readonly type: "erase";
+  /** Absent to erase all at once. */
+  readonly step?: EraseStep | undefined;
 }
+
+/** True if the customer has passed all checks, so that earlier steps may have erased some of it. */
+export const isPastChecks = ({ step }: Erase): boolean => step !== undefined && step.cursor >= positionEnd;
+
+/** True if the outcome is no reply to the request, which goes on. An idempotency key does not store it. */
+export function isStillErasing(operation: Erase, outcome: OutcomeValue): boolean {
+  if (outcome.type !== "error") return outcome.type === "array";
+  return outcome.code === "TOO_MANY_STEPS" || isPastChecks(operation);
+}
+
+const { varint } = codec;
 
 /**
  * Q.ERASE: removes the keys of a customer with their grants, rules and closed windows, and its period. integer, the number
- * of keys that had any of that | error HELD, ONLY_UP. The ids of grants, new periods and requests stay.
+ * of keys that had any of that | the result `eraseStep` of `resultFields`, for all steps but the last | error HELD, ONLY_UP.
+ * The ids of grants, new periods and requests stay.
  */
 export const erase: WriteKind<Erase> = {
   ...ofCustomer,
@@ -340,20 +366,62 @@ export const erase: WriteKind<Erase> = {
   isFinal: true,
   // It checks the rule of each key, and is the one way to drop what KEEP has kept.
   growsOnly: () => true,
-  encoding: keyFields,
+  encoding: {
+    ...keyFields,
+    step: codec.optional(codec.struct<EraseStep>({ cursor: varint, erased: varint, count: varint })),
+  },
   apply(state, operation) {
-    const [{ counters, budget, lsn, index }, { database, key: name }] = [state, operation];
+    const { database, key: name, step } = operation;
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
-    const ids = [database, ...companionDatabasesOf(database)].flatMap((each) => entriesOf(state, name, each));
-    budget.spend(ids.length * changeSteps);
+    const databases = [database, ...companionDatabasesOf(database)];
+    if (step !== undefined) return eraseInStep(state, operation, step, databases);
+    const ids = databases.flatMap((each) => entriesOf(state, name, each));
+    state.budget.spend(ids.length * changeSteps);
     const keys = keysOf(state, ids, operation);
-    const refused = refusalOfErasing(state, operation, keys);
+    const refused = refusalOfErasing(state, operation, [...keys, ...heldNamesOf(state, operation)]);
     if (refused !== undefined) return refused;
-    const { length } = keys.filter((key) => isKnown(state, { database, key }));
-    for (const id of ids) counters.remove(id, lsn, index, true);
-    return integer(length);
+    if (isBusy(state, operation, false)) return refusal("CONFLICT", name, "busy");
+    return integer(removeAll(state, database, ids, keys));
   },
 };
+
+function eraseInStep(state: State, operation: Erase, step: EraseStep, databases: readonly number[]): OutcomeValue {
+  const [{ counters, intents, budget }, { database, key: name }, { cursor, count }] = [state, operation, step];
+  const start = cursor % positionEnd;
+  const page = entriesFrom(state, databases, keySlot(name), start, { keys: Math.max(1, count), bytes: stepBytesMax });
+  const own = page.entries.filter(({ key }) => isOfCustomer(name, key));
+  const after = (erased: number): OutcomeValue =>
+    array(resultItems("eraseStep", { cursor: cursor - start + page.end, erased }).map(integer));
+  budget.spend(own.length * changeSteps);
+  if (!isPastChecks(operation)) {
+    const keys = keysOf(state, own.map(idOf), operation);
+    const heldNames = page.end === positionEnd ? heldNamesOf(state, operation) : [];
+    return refusalOfErasing(state, operation, [...keys, ...heldNames]) ?? after(0);
+  }
+  if (own.some(({ key }) => intents.find(database, key)?.isOwned === true)) return refusal("CONFLICT", name, "busy");
+  // It is too late to refuse. A hold that was opened since the checks loses its counters, as in a flush.
+  const ids = own.filter(({ key }) => !mayOnlyGrow(state, { database, key })).map(idOf);
+  const keys = keysOf(state, ids, operation);
+  budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
+  const erased = Math.min(step.erased + removeAll(state, database, ids, keys), Number.MAX_SAFE_INTEGER);
+  return page.end === positionEnd ? integer(erased) : after(erased);
+}
+
+const idOf = ({ id }: { readonly id: number }): number => id;
+
+/** The size of the keys after which a step ends, whatever its count. */
+const stepBytesMax = 256 * 1024;
+
+/** Removes the entries. Returns how many of their keys a client could see. */
+function removeAll(state: State, database: number, ids: readonly number[], keys: readonly Uint8Array[]): number {
+  const { length } = keys.filter((key) => isKnown(state, { database, key }));
+  for (const id of ids) state.counters.remove(id, state.lsn, state.index, true);
+  return length;
+}
+
+function mayOnlyGrow(state: State, { database, key }: KeyName): boolean {
+  return state.counters.rules.inherited(database, key).onlyUp && findForRead(state, database, key) >= 0;
+}
 
 /** Returns the sorted keys of the entries that are no periods. */
 function keysOf({ counters }: State, ids: readonly number[], { database }: KeyName): readonly Uint8Array[] {
@@ -372,9 +440,9 @@ function isKnown(state: State, { database, key }: KeyName): boolean {
     .some(({ mark, used, untilMs }) => (mark === null ? untilMs > logTimeMs : used !== 0));
 }
 
-function refusalOfErasing(state: State, name: KeyName, keys: readonly Uint8Array[]): OutcomeValue | undefined {
-  const [{ counters, budget }, { database }] = [state, name];
-  for (const key of [...keys, ...heldNamesOf(state, name)]) {
+function refusalOfErasing(state: State, { database }: KeyName, keys: readonly Uint8Array[]): OutcomeValue | undefined {
+  const { counters, budget } = state;
+  for (const key of keys) {
     const id = counters.lookup(database, key, 0, key.length);
     budget.spend(changeSteps + (counters.windows.bytesOf({ database, key }) >> 2));
     const count = counters.windows
@@ -386,11 +454,8 @@ function refusalOfErasing(state: State, name: KeyName, keys: readonly Uint8Array
     const holds = count + running + (id < 0 ? 0 : counters.held.holds(id));
     if (holds > 0) return failure("HELD", { type: "openHolds", key: refusedName(key), count: holds });
   }
-  const growing = keys.find(
-    (key) => counters.rules.inherited(database, key).onlyUp && findForRead(state, database, key) >= 0,
-  );
-  if (growing !== undefined) return refusal("ONLY_UP", growing, "onlyUp");
-  return isBusy(state, name, false) ? refusal("CONFLICT", name.key, "busy") : undefined;
+  const growing = keys.find((key) => mayOnlyGrow(state, { database, key }));
+  return growing && refusal("ONLY_UP", growing, "onlyUp");
 }
 
 /** Returns the missing keys of the customer under whose names holds have reserved. They are in no list of a slot. */

@@ -9,7 +9,7 @@ import { type ByteReader, type ByteWriter, codec, DecodeError, type ErrorCode, O
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
-import { failure, isEncodable, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { failure, isEncodable, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { overUserLimit } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { keepsWindows } from "@quipu/tables/rules/rule-set";
@@ -241,7 +241,7 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
   try {
     outcome = state.checker === undefined ? outcomeOf(state, operation) : state.checker.during(operation, outcomeOf);
   } catch (error) {
-    outcome = refusalOfSteps(error);
+    outcome = refusalOfSteps(error, operation);
   }
   if (state.counters.fields.hasEmptied) state.counters.fields.removeEmptied(state.lsn, state.index);
   if (
@@ -259,9 +259,10 @@ export function applyOperation(state: State, operation: Operation): OutcomeValue
  * Turns OutOfSteps into an error outcome. This is safe, because operations spend their steps before they change
  * anything.
  */
-function refusalOfSteps(error: unknown): OutcomeValue {
-  if (error instanceof OutOfSteps) return failure("TOO_MANY_STEPS");
-  throw error;
+function refusalOfSteps(error: unknown, operation: Operation): OutcomeValue {
+  if (!(error instanceof OutOfSteps)) throw error;
+  if (!isOnCustomer(operation) || !("key" in operation)) return failure("TOO_MANY_STEPS");
+  return failure("TOO_MANY_STEPS", { type: "customer", key: refusedName(operation.key), problem: "tooLarge" });
 }
 
 function outcomeOf(state: State, operation: Operation): OutcomeValue {
@@ -395,7 +396,7 @@ export function evaluateRead(
     if (state.hasOverdue) spendOnDueGrants(state, operation);
     return kind.evaluate(state, operation, bytesMax, nowMs);
   } catch (error) {
-    return refusalOfSteps(error);
+    return refusalOfSteps(error, operation);
   }
 }
 

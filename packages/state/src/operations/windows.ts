@@ -7,9 +7,9 @@ import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { requestStepsRange } from "@quipu/tables/common/limits";
 import { array, failure, integer, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import { pageOf } from "@quipu/tables/counters/key-page";
 import type { State } from "@quipu/tables/state";
 import { positionEnd, positionOfCursor, scanCursor, slotOfCursor } from "@quipu/tables/storage/slot-lists";
+import { entriesFrom } from "../access/slot-entries.ts";
 import {
   describeWindows,
   holdsInClosed,
@@ -112,24 +112,9 @@ const noKeys: Slice = { keys: [], end: positionEnd };
 
 /** Returns the next keys of a slot that exist or have closed windows. */
 function keysFrom(state: State, database: number, slot: number, start: number): Slice {
-  const { counters, budget } = state;
-  const room = { keys: slicedKeysMax, bytes: 64 * 1024, isEmpty: true };
-  const pages = [database, windowDatabaseOf(database)].flatMap((each) => {
-    const lists = counters.slotLists(each);
-    if (lists === undefined || state.keysInSlot(each, slot) === 0) return [];
-    return { lists, ...pageOf(state, lists, slot, start, room) };
-  });
-  const end = Math.min(...pages.map((page) => page.end));
-  const keys = new Map<string, Slice["keys"][number]>();
-  for (const { lists, ids } of pages) {
-    for (const id of ids) {
-      const position = lists.positionOf(id);
-      if (position >= end) continue;
-      budget.spend(20 + (counters.keyLength(id) >> 4));
-      const key = counters.key(id);
-      keys.set(stringOfBytes(key), { key, position });
-    }
-  }
+  const room = { keys: slicedKeysMax, bytes: 64 * 1024 };
+  const { entries, end } = entriesFrom(state, [database, windowDatabaseOf(database)], slot, start, room);
+  const keys = new Map(entries.map((entry) => [stringOfBytes(entry.key), entry]));
   return { keys: [...keys.values()].sort((left, right) => left.position - right.position), end };
 }
 

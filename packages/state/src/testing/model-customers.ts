@@ -144,9 +144,10 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
   return replyOf(1, first);
 }
 
-export function erase(state: ModelState, { database, key: customerName }: Variant<"erase">): Expected {
-  const name = textOf(customerName);
-  if (!isValid(database, name)) return error("INVALID_ARGUMENT");
+const mayOnlyGrow = (state: ModelState, database: number, key: string): boolean =>
+  state.get(database, key) !== undefined && ruled(state.rules, database, key, "onlyUp") === true;
+
+function refusalOfErasing(state: ModelState, database: number, name: string): Expected | undefined {
   const keys = keysOf(state, database, name);
   const named = [...state.holds.values()].flatMap(({ amounts }) => amounts.map(({ key }) => key));
   const open = [...state.holds.values()].filter((hold) => hold.state === "open" && hold.database === database);
@@ -158,13 +159,19 @@ export function erase(state: ModelState, { database, key: customerName }: Varian
       closed.length + streams.length + openHoldsOn(state, state.get(database, key) ?? { database, key }).length;
     if (count > 0) return error("HELD", { type: "openHolds", key: bytesOf(key), count });
   }
-  if (
-    keys.some((key) => state.get(database, key) !== undefined && ruled(state.rules, database, key, "onlyUp") === true)
-  )
-    return error("ONLY_UP");
-  for (const key of [...new Set([...keys, ...namesIn(state.books, database)])].filter((each) =>
-    belongsTo(name, each),
-  )) {
+  return keys.some((key) => mayOnlyGrow(state, database, key)) ? error("ONLY_UP") : undefined;
+}
+
+/** The model's keys fit into one step, so that must begin a pass, and have a large count. */
+export function erase(state: ModelState, { database, key: customerName, step }: Variant<"erase">): Expected {
+  const name = textOf(customerName);
+  if (!isValid(database, name)) return error("INVALID_ARGUMENT");
+  const refusal = (step?.cursor ?? 0) === 0 ? refusalOfErasing(state, database, name) : undefined;
+  if (refusal !== undefined) return refusal;
+  if (step?.cursor === 0) return array(integer(2 ** 32), integer(0));
+  const isErased = (key: string): boolean => belongsTo(name, key) && !mayOnlyGrow(state, database, key);
+  const keys = keysOf(state, database, name).filter(isErased);
+  for (const key of new Set([...keys, ...namesIn(state.books, database).filter(isErased)])) {
     const counter = state.get(database, key);
     if (isKept(state, counter)) state.enter(database, key, "erased", counter.value);
     for (const { used } of state.booksOf(database, key).windows) state.enter(database, key, "erased", used);
@@ -174,7 +181,7 @@ export function erase(state: ModelState, { database, key: customerName }: Varian
   }
   for (const each of namesIn(state.periods, database))
     if (belongsTo(name, each)) state.periods.delete(`${database}/${each}`);
-  return integer(keys.length);
+  return integer((step?.erased ?? 0) + keys.length);
 }
 
 export function shownPeriod(state: ModelState, database: number, name: string): Expected {

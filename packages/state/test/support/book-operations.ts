@@ -113,6 +113,10 @@ const onCustomers = fc.oneof(
   of("newPeriod", { key: keyOf(customers), id: grantId }),
   of("newPeriod", { key: keyOf(customers), id: grantId }),
   of("erase", { key: keyOf(customers) }),
+  of("erase", {
+    key: keyOf(customers),
+    step: fc.record({ cursor: fc.constantFrom(0, 2 ** 32), erased: fc.nat(1), count: constant(100) }),
+  }),
 );
 
 export const bookOperation: fc.Arbitrary<Operation> = fc.oneof({ weight: 9, arbitrary: onKeys }, onCustomers);

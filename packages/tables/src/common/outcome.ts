@@ -79,7 +79,15 @@ export const grantProblems = [
 export type GrantProblem = (typeof grantProblems)[number];
 
 /** The reasons to refuse a command on a customer, or a hold on a key with too many closed windows. */
-export const customerProblems = ["noWindows", "tooShort", "tooManyWindows", "onlyUp", "busy", "longerName"] as const;
+export const customerProblems = [
+  "noWindows",
+  "tooShort",
+  "tooManyWindows",
+  "onlyUp",
+  "busy",
+  "longerName",
+  "tooLarge",
+] as const;
 export type CustomerProblem = (typeof customerProblems)[number];
 
 /** The reasons to refuse a command on a hash, set or sorted set that have a text of their own. */

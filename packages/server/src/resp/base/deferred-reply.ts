@@ -1,8 +1,15 @@
 /** Replies of commands that take several steps, of which the state machine knows only some. */
 import { InternalError, QuipuError } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
+import type { RequestHandler } from "@quipu/shard";
+import { authorizingHandler, namingHandler } from "../../users/authorizing-handler.ts";
 import type { RespConnection } from "./connection-interface.ts";
 import { failureText } from "./refusal.ts";
+
+/** Returns the handler for the steps of such a command, with the name and the rights of the connection's user. */
+export function handlerOf({ server, client: { user } }: RespConnection): RequestHandler {
+  return user === undefined ? server.replica : namingHandler(authorizingHandler(server.replica, user), user);
+}
 
 /**
  * Replies when `work` is done, with the connection's method `how`. Later commands of the connection wait. Only allowed

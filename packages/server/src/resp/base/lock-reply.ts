@@ -2,9 +2,8 @@
 import type { RespWriter } from "@quipu/protocol";
 import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
-import { authorizingHandler, namingHandler } from "../../users/authorizing-handler.ts";
 import type { RespConnection } from "./connection-interface.ts";
-import { replyAfter } from "./deferred-reply.ts";
+import { handlerOf, replyAfter } from "./deferred-reply.ts";
 
 /**
  * Starts waiting for the lock and returns true if `operation` is a lock with WAIT; the reply follows later. Returns
@@ -27,9 +26,8 @@ export function replyWithLock(
   work: (client: LockClient) => Promise<number | undefined>,
 ): void {
   const { server, client, transaction } = connection;
-  const { user } = client;
   const lockClient = {
-    handler: user === undefined ? server.replica : namingHandler(authorizingHandler(server.replica, user), user),
+    handler: handlerOf(connection),
     mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
     aside: () => server.aside,
     clock: server.clock,

@@ -22,6 +22,7 @@ import { idempotencyRetentionMs } from "../../common/limits.ts";
 import { isWaitingLock } from "../../locks/take-lock.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, CommandTable, RespConnection } from "../base/connection-interface.ts";
+import { replyWhenErased } from "../base/erase-reply.ts";
 import { replyWhenLocked } from "../base/lock-reply.ts";
 import { planContextOf, type ReplyContext } from "../base/plan.ts";
 import { contextOf, onlyReply } from "../base/planned-reply.ts";
@@ -53,6 +54,7 @@ function once(table: CommandTable, connection: RespConnection, args: CommandArgu
   const id = connection.client.user?.owner === undefined ? ownedId(undefined, given) : given;
   const terms = { type: "once", id, retentionMs: idempotencyRetentionMs, bornAtMs, forgetsRefusals: true } as const;
   if (command.type !== "transaction" && isWaitingLock(command)) replyWhenLocked(connection, command, terms);
+  else if (command.type === "erase") replyWhenErased(connection, command, terms);
   else connection.submitCommand({ ...terms, command }, format, context);
 }
 
@@ -62,11 +64,12 @@ function innerStart(args: CommandArguments): number {
 }
 
 /**
- * True if the inner command is Q.LOCK. A lock may have to wait in its queue, which is possible only if no earlier reply
+ * True if the inner command is Q.LOCK or Q.ERASE. They may take several steps, which is possible only if no earlier reply
  * is due.
  */
-function isLock(args: CommandArguments): boolean {
-  return nameAt(args, innerStart(args)) === "q.lock";
+function takesSteps(args: CommandArguments): boolean {
+  const name = nameAt(args, innerStart(args));
+  return name === "q.lock" || name === "q.erase";
 }
 
 /**
@@ -87,7 +90,7 @@ export function onceCommands(table: CommandTable): readonly CommandEntry[] {
         isImmediate: true,
         mustWait: (connection, args) =>
           (isExec(args, innerStart(args)) && isNotPlanned(connection)) ||
-          (isLock(args) && connection.pendingOrdered > 0),
+          (takesSteps(args) && connection.pendingOrdered > 0),
         run: (connection, args) => once(table, connection, args),
       },
     },

@@ -1,0 +1,40 @@
+/** Walks one slot of several databases together. A key has the same position in all of them. */
+import { pageOf, type Room } from "@quipu/tables/counters/key-page";
+import type { State } from "@quipu/tables/state";
+import { positionEnd } from "@quipu/tables/storage/slot-lists";
+
+interface SlotEntry {
+  readonly id: number;
+  readonly key: Uint8Array;
+  readonly position: number;
+}
+
+/**
+ * Returns the entries from position `start` on, in an order that differs between replicas, and the position after them.
+ * `room` is for each database. Throws OutOfSteps.
+ */
+export function entriesFrom(
+  state: State,
+  databases: readonly number[],
+  slot: number,
+  start: number,
+  room: Omit<Room, "isEmpty">,
+): { readonly entries: readonly SlotEntry[]; readonly end: number } {
+  const { counters, budget } = state;
+  const pages = databases.flatMap((each) => {
+    const lists = counters.slotLists(each);
+    if (lists === undefined || state.keysInSlot(each, slot) === 0) return [];
+    return { lists, ...pageOf(state, lists, slot, start, { ...room, isEmpty: true }) };
+  });
+  const end = Math.min(positionEnd, ...pages.map((page) => page.end));
+  const entries: SlotEntry[] = [];
+  for (const { lists, ids } of pages) {
+    for (const id of ids) {
+      const position = lists.positionOf(id);
+      if (position >= end) continue;
+      budget.spend(20 + (counters.keyLength(id) >> 4));
+      entries.push({ id, key: counters.key(id), position });
+    }
+  }
+  return { entries, end };
+}
