@@ -224,3 +224,15 @@ describe("on five shards", () => {
     expect(await client.customer("use:{acme}").erase()).toBe(1);
   });
 });
+
+test("a new period of a customer that had none follows the clocks of its zone for decades", async () => {
+  const client = await inMemory();
+  await client.setRule("use:", { every: "month", zone: "Europe/Berlin" });
+  const customer = client.customer("use:{acme}");
+  await customer.newPeriod("upgrade");
+  // Both are at 13:00 in Berlin.
+  for (const start of ["2045-01-20T12:00Z", "2045-07-20T11:00Z"]) {
+    await client.clock.advanceTo(at(start) + 2 * hourMs);
+    expect((await customer.info()).period?.startMs).toBe(at(start));
+  }
+});

@@ -28,7 +28,7 @@ export function isZone(zone: string): boolean {
   return canonicalName(zone) !== undefined;
 }
 
-/** The years from which the rules of a zone are derived. The last 28 have no irregular change in most zones. */
+/** The years from which the rules of a zone are derived. Most zones have no irregular change after the first few. */
 const [firstMs, lastMs] = [Date.UTC(2024, 0), Date.UTC(2060, 0)];
 const knownRules = new Map<string, ZoneRules>();
 

@@ -54,6 +54,7 @@ import {
   WindowTimes,
 } from "@quipu/tables/rules/window";
 import { hasEnded } from "@quipu/tables/rules/window-entry";
+import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { findForRead, removeExpiredKey } from "../access/overdue.ts";
@@ -324,7 +325,7 @@ export const newPeriod: WriteKind<NewPeriod> = {
 };
 
 function periodOf({ unit, count, anchorMs, zone, offsets }: Window): Period {
-  return { unit, count, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
+  return { unit, count, anchorMs, zone, zoneRules: zoneRulesOf(offsets) };
 }
 
 /** One step of erasing a customer that is too large for one command (docs/design/books.md#erasing). */

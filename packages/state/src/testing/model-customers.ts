@@ -9,6 +9,7 @@ import {
   type Window,
   WindowTimes,
 } from "@quipu/tables/rules/window";
+import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 import type { Operation } from "../operations/operations.ts";
 import { endCounter, historyOf, holdsIn, isKept } from "./model-books.ts";
 import { receiptOf } from "./model-grants.ts";
@@ -121,7 +122,7 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
   const [rule] = isValid(database, name) && id.length > 0 && id.length <= 128 ? rulesOf(state, database, name) : [];
   if (rule === undefined) return error("INVALID_ARGUMENT");
   const { unit, count, anchorMs, zone, offsets } = rule.window;
-  const ofRule = { unit, count, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
+  const ofRule = { unit, count, anchorMs, zone, zoneRules: zoneRulesOf(offsets) };
   const before = {
     period: state.periods.get(`${database}/${state.customerOf(database, name)}`)?.period ?? ofRule,
     first: null,

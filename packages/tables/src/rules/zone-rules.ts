@@ -22,8 +22,8 @@ export interface ZoneRules {
   readonly yearly: readonly YearlyChange[];
 }
 
-/** Dates fall on the same weekdays again after 28 years, so a rule that holds for that long is complete. */
-const cycleYears = 28;
+/** A date falls on every weekday within 11 years, so a rule that holds for that long is complete. The offsets of a window cover 12. */
+const cycleYears = 11;
 const yearsMax = 100;
 
 const { varint, safeInteger } = codec;
@@ -43,7 +43,7 @@ export const zoneRulesCodec: Codec<ZoneRules> = codec.checked(
   },
 );
 
-/** Returns the rules for the offsets of some decades. They are yearly from the time at which these become regular. */
+/** Returns the rules for the offsets of twelve years or more. They are yearly from the time at which these become regular. */
 export function zoneRulesOf(offsets: readonly ZoneOffset[]): ZoneRules {
   const cycle = offsets.slice(1).slice(-2 * cycleYears);
   if (cycle.length < 2 * cycleYears) return { offsets, yearly: [] };
