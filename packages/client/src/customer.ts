@@ -97,8 +97,8 @@ export class Customer {
    * Closes the customer's windows and starts a full period now, with all limits available again. Later periods count
    * from this moment. It happens once for each `id`, such as that of the payment for the new period. Open holds stay
    * open, and count for the closed windows. To change a limit within the period, use {@link Counter.setRule} instead.
-   * @throws QuipuError ONLY_UP (a key may only grow), INVALID_ARGUMENT (the period was set for a longer prefix), and as
-   * {@link Customer.setPeriod}
+   * @throws QuipuError ONLY_UP (a key may only grow), INVALID_ARGUMENT (the period was set for a longer prefix), CONFLICT
+   * (a window has closed in this very millisecond: retry), and as {@link Customer.setPeriod}
    */
   async newPeriod(id: string, options: CustomerChangeOptions = {}): Promise<PeriodResult> {
     checkText(id, "the id of a new period");

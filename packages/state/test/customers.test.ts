@@ -97,12 +97,20 @@ describe("a new period", () => {
     }
   });
 
-  test("loses nothing if two start in one millisecond", () => {
+  test.each([
+    ["another new period", 400, [newPeriod("u{a}", "x")], ["1000-1400 1 final", "1400-1401 2 final"]],
+    ["the end of a window", 1_000, [], ["1000-2000 1 final", "2000-2001 2 final"]],
+  ])("gives no two windows the same end, in the millisecond of %s", (_, ms, before, windows) => {
     const bench = withUsage();
-    bench.tick(400);
-    for (const each of [add("u{a}", 1), newPeriod("u{a}", "x"), add("u{a}", 2), newPeriod("u{a}", "y"), add("u{a}", 4)])
-      bench.run(each);
-    expect(windowsOf(bench, "u{a}")).toEqual(["1000-1400 1 final", "1400-1400 2 final", "1400-2400 4 open"]);
+    bench.run(add("u{a}", 1));
+    bench.tick(ms);
+    for (const each of [...before, add("u{a}", 2)]) bench.run(each);
+    expect(bench.run(newPeriod("u{a}", "y"))).toBe("CONFLICT");
+    bench.tick(1);
+    bench.run(newPeriod("u{a}", "y"));
+    // Without use in between, there is no window to close.
+    expect((bench.run(newPeriod("u{a}", "z")) as Plain[])[0]).toBe("1");
+    expect(windowsOf(bench, "u{a}")).toEqual(windows);
   });
 
   test("holds at once for more keys than one record closes", () => {

@@ -179,6 +179,7 @@ function customerText({ key, problem }: Extract<ErrorDetail, { readonly type: "c
     onlyUp: `${shown(key)} is under a rule with ONLYUP, whose numbers would start again, so nothing was changed; name a customer whose prefix leaves that rule out`,
     longerName: `the period belongs to ${shown(key)}, so nothing was changed; start the new period for that name`,
     busy: `a transaction over shards is changing a key of ${shown(key)}; nothing was changed, retry`,
+    justClosed: `a window of ${shown(key)} has ended in this millisecond, and no two may have the same end; nothing was changed. Retry, or in a test advance the clock`,
     tooLarge: `the request takes too many steps for all keys of ${shown(key)}, so nothing was changed; name the customer in parts with longer prefixes, or raise the setting request-steps. Q.WINDOWSCAN reads the windows of any number of keys`,
   }[problem];
 }

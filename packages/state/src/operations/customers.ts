@@ -310,6 +310,8 @@ export const newPeriod: WriteKind<NewPeriod> = {
     if (growing !== undefined) return refusal("ONLY_UP", growing, "onlyUp");
     const full = inOrder.find((each) => counters.windows.bytesOf({ database, key: each }) > bookLimits.windowBytesMax);
     if (full !== undefined) return refusal("INVALID_ARGUMENT", full, "tooManyWindows");
+    const early = inOrder.find((each) => wouldCloseTwice(state, { database, key: each }));
+    if (early !== undefined) return refusal("CONFLICT", early, "justClosed");
     if (isBusy(state, operation, true) || hasKeptKey(state, database, keys)) return refusal("CONFLICT", key, "busy");
     const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
     const { endMs } = spanOf({ period, first: null }, logTimeMs);
@@ -323,6 +325,13 @@ export const newPeriod: WriteKind<NewPeriod> = {
     return periodOutcome(true, first);
   },
 };
+
+/** True if the key has a live counter, and a window that has ended in this millisecond. Throws OutOfSteps. */
+function wouldCloseTwice(state: State, name: KeyName): boolean {
+  const { windows } = state.counters;
+  state.budget.spend(windows.bytesOf(name) >> 3);
+  return windows.of(name).at(-1)?.endMs === state.logTimeMs && findForRead(state, name.database, name.key) >= 0;
+}
 
 function periodOf({ unit, count, anchorMs, zone, offsets }: Window): Period {
   return { unit, count, anchorMs, zone, zoneRules: zoneRulesOf(offsets) };

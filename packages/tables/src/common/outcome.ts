@@ -87,6 +87,7 @@ export const customerProblems = [
   "busy",
   "longerName",
   "tooLarge",
+  "justClosed",
 ] as const;
 export type CustomerProblem = (typeof customerProblems)[number];
 
