@@ -32,11 +32,11 @@ describe("/docs", () => {
       ),
     ];
     expect(examples.length).toBeGreaterThan(5);
-    // A customer's period needs keys with windows.
+    // A customer's period needs keys with windows, and a list of windows needs KEEP.
     await application.inject({
       method: "PUT",
       url: "/v1/rules",
-      payload: { rules: [{ prefix: "use:", every: "month" }] },
+      payload: { rules: [{ prefix: "use:", every: "month", keep: "2" }] },
     });
     // The counter must exist while it is read.
     const turn = (method = "GET"): number => (method === "POST" ? 0 : method === "DELETE" ? 2 : 1);

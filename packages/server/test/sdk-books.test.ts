@@ -236,3 +236,20 @@ test("a new period of a customer that had none follows the clocks of its zone fo
     expect((await customer.info()).period?.startMs).toBe(at(start));
   }
 });
+
+test("a scan of a prefix that has never had KEEP is refused, and one whose rule is gone is not", async () => {
+  const client = await inMemory();
+  await client.setRule("api:free:", { keep: null });
+  await client.setRule("api:", { every: "month", keep: 1 });
+  await client.counter("use:{acme}").add(5);
+  await client.clock.advanceTo("2027-02-02");
+  const keysUnder = async (prefix: string): Promise<string[]> =>
+    (await all(client.windows({ prefix }))).map(({ key }) => key);
+  for (const isDeleted of [false, true]) {
+    if (isDeleted) for (const prefix of ["use:", "api:"]) await client.deleteRule(prefix);
+    for (const prefix of ["usage:", "credit:", "api:free:"])
+      await expect(keysUnder(prefix)).rejects.toThrow(`no rule with KEEP has covered keys that begin with ${prefix},`);
+    for (const prefix of ["", "us", "use:", "use:{acme}"]) expect(await keysUnder(prefix)).toEqual(["use:{acme}"]);
+    expect(await keysUnder("use:{idle}")).toEqual([]);
+  }
+});

@@ -28,7 +28,7 @@ export {
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
 export { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
-export { globMatches } from "./common/glob.ts";
+export { globMatches, literalStart } from "./common/glob.ts";
 export {
   clientDatabaseOf,
   clientKeyOf,

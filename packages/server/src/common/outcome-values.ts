@@ -139,6 +139,10 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.id)} has grown in too many windows of ${shown(detail.key)}; settle a part first`;
     case "customer":
       return customerText(detail);
+    case "neverKept": {
+      const keys = detail.prefix.length === 0 ? "any key" : `keys that begin with ${shown(detail.prefix)}`;
+      return `no rule with KEEP has covered ${keys}, so no usage was kept; check the prefix and the database, or set a rule as in Q.RULE SET use: EVERY month KEEP 13`;
+    }
     case "grant":
       return grantText(detail);
     case "usedGrant":

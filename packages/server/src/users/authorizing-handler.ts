@@ -21,6 +21,7 @@ import {
   isRead,
   isSlotChange,
   isStep,
+  literalStart,
   type OnceCommand,
   type Operation,
   operationsOf,
@@ -363,16 +364,4 @@ const shownBytesMax = 100;
 export function keyText(key: Uint8Array): string {
   const text = JSON.stringify(new TextDecoder().decode(key.subarray(0, shownBytesMax))).slice(1, -1);
   return key.length > shownBytesMax ? `${text}…` : text;
-}
-
-/** Returns the prefix of all keys that match a glob pattern. A backslash escapes the next byte. */
-export function literalStart(pattern: Uint8Array | null): Uint8Array {
-  const bytes: number[] = [];
-  for (let at = 0; pattern !== null && at < pattern.length; at++) {
-    const character = String.fromCharCode(pattern[at] as number);
-    if ("*?[".includes(character)) break;
-    if (character === "\\" && at + 1 < pattern.length) at++;
-    bytes.push(pattern[at] as number);
-  }
-  return Uint8Array.from(bytes);
 }

@@ -110,3 +110,15 @@ function matchClass(pattern: Uint8Array, start: number, byte: number): number {
   }
   return found !== negated ? Math.min(at + 1, pattern.length) : -1;
 }
+
+/** Returns the prefix of all keys that match a glob pattern. A backslash escapes the next byte. */
+export function literalStart(pattern: Uint8Array | null): Uint8Array {
+  const bytes: number[] = [];
+  for (let at = 0; pattern !== null && at < pattern.length; at++) {
+    const character = String.fromCharCode(pattern[at] as number);
+    if ("*?[".includes(character)) break;
+    if (character === "\\" && at + 1 < pattern.length) at++;
+    bytes.push(pattern[at] as number);
+  }
+  return Uint8Array.from(bytes);
+}

@@ -5,8 +5,9 @@ import { keyFields, systemDatabase } from "@quipu/tables/common/codec-fields";
 import { windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { requestStepsRange } from "@quipu/tables/common/limits";
-import { array, failure, integer, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { array, failure, integer, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
+import { wasEverKept } from "@quipu/tables/rules/kept-since";
 import type { State } from "@quipu/tables/state";
 import { positionEnd, positionOfCursor, scanCursor, slotOfCursor } from "@quipu/tables/storage/slot-lists";
 import { entriesFrom } from "../access/slot-entries.ts";
@@ -18,7 +19,7 @@ import {
   type WindowRange,
   windowsOf,
 } from "../access/window-history.ts";
-import { globMatches } from "../common/glob.ts";
+import { globMatches, literalStart } from "../common/glob.ts";
 import { type Kinds, oneKey, type ReadKind } from "./kind.ts";
 
 export interface Windows extends KeyName {
@@ -72,6 +73,13 @@ export function scanWindows(
 ): OutcomeValue {
   const [{ budget }, { database, cursor, count, pattern }] = [state, scan];
   if (database >= systemDatabase) return failure("INVALID_ARGUMENT");
+  if (cursor === 0) {
+    // An empty result would look like a month without usage.
+    const [{ keptSince }, prefix] = [state.counters.rules, literalStart(pattern)];
+    budget.spend(keptSince.length + prefix.length);
+    if (!wasEverKept(keptSince, database, prefix))
+      return failure("INVALID_ARGUMENT", { type: "neverKept", prefix: refusedName(prefix) });
+  }
   const [found, stepsBefore] = [[] as OutcomeValue[], budget.left];
   let [slot, position, seen] = [slotOfCursor(cursor), positionOfCursor(cursor), 0];
   const hasSteps = (): boolean => stepsBefore - budget.left < pageStepsMax;

@@ -176,6 +176,15 @@ export function keyWindows(state: ModelState, operation: Extract<Operation, { re
   return array(key, sinceMs, array(...windows));
 }
 
+/** True if a key that begins with `start` is or was under KEEP. */
+export function wasEverKept(state: ModelState, database: number, start: string): boolean {
+  return state.adopted.some(({ list }) =>
+    [start, ...list.rules.map(({ prefix }) => textOf(prefix))].some(
+      (key) => key.startsWith(start) && ruled(list, database, key, "keep") && ruled(list, database, key, "window"),
+    ),
+  );
+}
+
 /** The model's keys fit into one page, so a scan must begin at cursor 0, with a large count. */
 export function scanWindows(
   state: ModelState,

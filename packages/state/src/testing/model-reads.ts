@@ -4,8 +4,9 @@ import { fieldOf } from "@quipu/tables/common/field-name";
 import { encodeRules, type Rule, type RuleList } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
 import { hashText } from "@quipu/tables/scripts/script-store";
+import { literalStart } from "../common/glob.ts";
 import type { ReadOperation } from "../operations/operations.ts";
-import { keyWindows, scanWindows } from "./model-books.ts";
+import { keyWindows, scanWindows, wasEverKept } from "./model-books.ts";
 import { customer, shownPeriod } from "./model-customers.ts";
 import { withoutEndedGrants } from "./model-grants.ts";
 import { available, headOf, holdInfo, info, listHolds } from "./model-holds.ts";
@@ -68,14 +69,15 @@ function answer(state: ModelState, operation: ReadOperation): Expected {
     case "databaseSize":
       return integer(state.in(database).length);
     case "scan":
-      return operation.range === undefined
-        ? scan(state, operation)
-        : scanWindows(
-            state,
-            operation.database,
-            operation.range,
-            (key) => operation.pattern === null || matches(operation.pattern, key),
-          );
+      if (operation.range === undefined) return scan(state, operation);
+      if (!wasEverKept(state, operation.database, textOf(literalStart(operation.pattern))))
+        return error("INVALID_ARGUMENT");
+      return scanWindows(
+        state,
+        operation.database,
+        operation.range,
+        (key) => operation.pattern === null || matches(operation.pattern, key),
+      );
     case "windows":
       return keyWindows(state, operation);
     case "customer":

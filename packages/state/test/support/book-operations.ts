@@ -160,6 +160,7 @@ export const bookReads: readonly ReadOperation[] = [
   ...customers.map((name): ReadOperation => ({ type: "customer", database: 0, key: bytesOf(name), range: allWindows })),
   ...[0, 1].map((number): ReadOperation => ({ type: "holdInfo", database: 0, key: bytesOf(`j${number}{a}`) })),
   { type: "scan", database: 0, cursor: 0, count: 1_000, pattern: null, range: allWindows },
+  { type: "scan", database: 0, cursor: 0, count: 1_000, pattern: bytesOf("c:*"), range: allWindows },
   { type: "scan", database: 0, cursor: 0, count: 1_000, pattern: null, of: "period" },
   { type: "databaseSize", database: 0 },
 ];

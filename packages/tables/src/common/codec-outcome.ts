@@ -138,6 +138,7 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   unheldCounter: [19, { id: copied, key: copied }],
   overgrown: [20, { id: copied, key: copied }],
   customer: [21, { key: copied, problem: codec.oneOf(customerProblems) }],
+  neverKept: [22, { prefix: copied }],
   condition: [30, { key: copied }],
 });
 

@@ -40,6 +40,8 @@ export type ErrorDetail =
   | { readonly type: "unheldCounter" | "overgrown"; readonly id: Uint8Array; readonly key: Uint8Array }
   /** `key` is the name of the customer, or that of its key which causes the problem. */
   | { readonly type: "customer"; readonly key: Uint8Array; readonly problem: CustomerProblem }
+  /** No key with this prefix has ever been under KEEP. */
+  | { readonly type: "neverKept"; readonly prefix: Uint8Array }
   | { readonly type: "grant"; readonly key: Uint8Array; readonly problem: GrantProblem }
   /** The id was used for a grant of another amount. */
   | { readonly type: "usedGrant"; readonly id: Uint8Array; readonly granted: number }

@@ -10,7 +10,7 @@ import { isSameWindow } from "./window.ts";
 interface Since {
   readonly database: Database;
   readonly prefix: Uint8Array;
-  /** All windows that have ended after this log time stay at least as long as the current rule says. */
+  /** All windows that have ended after this log time stay at least as long as the current rule says. 0 if it never had KEEP. */
   readonly sinceMs: number;
 }
 
@@ -30,12 +30,21 @@ export function keptSinceMs(all: KeptSince, database: number, key: Uint8Array): 
   return all.findLast((each) => each.database === database && beginsWith(key, each.prefix))?.sinceMs ?? 0;
 }
 
-/** Returns the times after `next` has replaced `old`. They start again where windows change, or stay longer than before. */
+/** True if some keys that begin with `prefix` are or were under KEEP. */
+export function wasEverKept(all: KeptSince, database: number, prefix: Uint8Array): boolean {
+  const isWithin = (each: Since): boolean => each.database === database && beginsWith(each.prefix, prefix);
+  return keptSinceMs(all, database, prefix) > 0 || all.some((each) => each.sinceMs > 0 && isWithin(each));
+}
+
+/**
+ * Returns the times after `next` has replaced `old`. They start again where windows change, or stay longer than before.
+ * A prefix that loses KEEP keeps its time, because its closed windows outlive the rule.
+ */
 export function keptSinceAfter(all: KeptSince, old: RuleSet, next: RuleSet, nowMs: number): KeptSince {
-  if (!next.hasKeep) return [];
+  if (!next.hasKeep) return all;
   return timesOf([...all, ...old.list.rules, ...next.list.rules], (database, prefix) => {
     const [before, rule] = [old.ruleFor(database, prefix), next.ruleFor(database, prefix)];
-    if (!keepsWindows(rule)) return undefined;
+    if (!keepsWindows(rule)) return keptSinceMs(all, database, prefix);
     const isCovered = (before.keep ?? 0) >= (rule.keep as number) && isSameWindow(before.window, rule.window);
     return isCovered ? keptSinceMs(all, database, prefix) : nowMs;
   });
@@ -51,7 +60,7 @@ export function laterOf(one: KeptSince, other: KeptSince): KeptSince {
 /** Lists the prefixes whose time differs from that of the next shorter one. */
 function timesOf(
   named: readonly Omit<Since, "sinceMs">[],
-  timeOf: (database: number, prefix: Uint8Array) => number | undefined,
+  timeOf: (database: number, prefix: Uint8Array) => number,
 ): KeptSince {
   const all: Since[] = [];
   const sorted = named.toSorted(
@@ -59,8 +68,7 @@ function timesOf(
   );
   for (const { database, prefix } of sorted) {
     const sinceMs = timeOf(database, prefix);
-    if (sinceMs !== undefined && sinceMs !== keptSinceMs(all, database, prefix))
-      all.push({ database, prefix: prefix.slice(), sinceMs });
+    if (sinceMs !== keptSinceMs(all, database, prefix)) all.push({ database, prefix: prefix.slice(), sinceMs });
   }
   if (all.length <= sincesMax) return all;
   // Deleted rules have left too many entries, so every history starts at the latest time.

@@ -15,10 +15,10 @@ import {
   Subscriber,
   type Subscription as ChannelSubscription,
 } from "@quipu/shard";
-import { channelDatabases, globMatches } from "@quipu/state";
+import { channelDatabases, globMatches, literalStart } from "@quipu/state";
 import { isNotificationChannel } from "@quipu/state/redis";
 import { databaseCount } from "../../common/limits.ts";
-import { keyText, literalStart } from "../../users/authorizing-handler.ts";
+import { keyText } from "../../users/authorizing-handler.ts";
 import type { User } from "../../users/rights.ts";
 import type { RespConnection } from "./connection-interface.ts";
 import type { Counted, SubscribedName, SubscriptionKind } from "./subscribers.ts";
