@@ -1,6 +1,6 @@
 /** Where the commands on a customer are refused, what their errors say, and how a large one is erased. */
 import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 
 test("one shard refuses them in every kind of transaction, as several shards have to", async () => {
   const server = await openSecured();
@@ -25,6 +25,26 @@ test("a user is told to name another customer only if that can help", async () =
   expect(await ask("Q.CUSTOMER", "{a}")).toMatch(/^-NOPERM .* read all keys, .*; write the customer with a prefix, /);
   expect(await ask("Q.ERASE", "use:{a}")).toMatch(
     /^-NOPERM .* rule of all keys that begin with use:, .* needs; .* --rules$/,
+  );
+});
+
+test("a user without the right cannot make the server compute the rules of a zone", async () => {
+  const server = await openSecured();
+  const ask = await server.client(await server.add("shop", { write: ["use:"] }), "shop");
+  const lookups = vi.spyOn(Intl.DateTimeFormat.prototype, "formatToParts");
+  onTestFinished(() => lookups.mockRestore());
+  const words = ["Q.PERIOD", "use:{a}", "EVERY", "month", "ZONE", "Europe/Lisbon"];
+  for (const outer of [[], ["Q.ONCE", "id"]]) expect(await ask(...outer, ...words)).toMatch(/^-NOPERM /);
+  expect(lookups.mock.calls.length).toBe(0);
+});
+
+test("the errors of holds say what to do, and name no outdated amount", async () => {
+  const ask = await (await openSecured()).client(adminSecret);
+  await ask("Q.HOLD", "job", "600000", "ADD", "use:{a}", "500");
+  await ask("Q.SETTLE", "job", "PART", "ADD", "use:{a}", "400");
+  expect(await ask("Q.ERASE", "{a}")).toMatch(/^-HELD .*; settle or release it first .*Q.HOLDS KEY.*; key=use:\{a\}$/);
+  expect(await ask("Q.SETTLE", "job", "ADD", "use:{a}", "-450")).toBe(
+    "-ERR the hold adds to use:{a}, so its amounts are positive or 0; nothing was changed",
   );
 });
 

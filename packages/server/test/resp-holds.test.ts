@@ -50,9 +50,13 @@ describe.each(servers)("%s", (_, open) => {
       await caller.ask("Q.HOLD cart:17:a 600000 ADD stock:7 -2");
       await caller.ask("SET other 1");
       for (const command of ["DEL other stock:7", "GETDEL stock:7", "RENAME stock:7 x", "RENAME other stock:7"]) {
-        expect(await caller.ask(command), command).toBe("-HELD stock:7 has 1 open hold; key=stock:7\r\n");
+        expect(await caller.ask(command), command).toBe(
+          "-HELD stock:7 has 1 open hold; settle or release it first (Q.HOLDS KEY lists it); key=stock:7\r\n",
+        );
       }
-      expect(await caller.ask("EXPIRE stock:7 -1")).toBe("-HELD stock:7 has 1 open hold; key=stock:7\r\n");
+      expect(await caller.ask("EXPIRE stock:7 -1")).toBe(
+        "-HELD stock:7 has 1 open hold; settle or release it first (Q.HOLDS KEY lists it); key=stock:7\r\n",
+      );
       expect(await caller.ask("MGET other stock:7")).toBe("*2\r\n$1\r\n1\r\n$1\r\n5\r\n");
     });
 

@@ -103,8 +103,10 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return counterText(detail, nowMs);
     case "condition":
       return `the condition on ${shown(detail.key)} is not met, so nothing changed`;
-    case "openHolds":
-      return `${shown(detail.key)} has ${detail.count} open ${detail.count === 1 ? "hold" : "holds"}`;
+    case "openHolds": {
+      const [holds, them] = detail.count === 1 ? ["hold", "it"] : ["holds", "them"];
+      return `${shown(detail.key)} has ${detail.count} open ${holds}; settle or release ${them} first (Q.HOLDS KEY lists ${them})`;
+    }
     case "largeHash":
       return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
     case "collection":
@@ -129,8 +131,10 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
         : `the open hold ${shown(detail.id)} was made by a different request`;
     case "goneCounter":
       return `${shown(detail.id)} holds nothing of ${shown(detail.key)} any more, which was deleted or has expired; ${code === "GONE" ? "nothing was booked. Settle it without this counter, or release it" : "release it, and use a new id"}`;
-    case "oppositeSign":
-      return `the hold has ${detail.held} of ${shown(detail.key)}, so settle it with a ${detail.held < 0 ? "negative" : "positive"} amount or 0; nothing was booked`;
+    case "oppositeSign": {
+      const [does, sign] = detail.held < 0 ? ["takes from", "negative"] : ["adds to", "positive"];
+      return `the hold ${does} ${shown(detail.key)}, so its amounts are ${sign} or 0; nothing was changed`;
+    }
     case "lowerTotal":
       return `the hold has booked ${detail.booked} of ${shown(detail.key)} already, so its last total cannot be less; nothing was booked`;
     case "unheldCounter":

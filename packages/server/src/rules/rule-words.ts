@@ -199,7 +199,18 @@ export function readPeriodWords(args: CommandArguments, from: number): Period {
   const parsed = parseWords(given);
   if (typeof parsed === "string") throw new Refusal(`ERR ${parsed}`);
   const { length, zone, localMs } = parsed;
-  if (length.unit !== "ms") return { ...length, anchorMs: localMs, zone, zoneRules: rulesOfZone(zone) };
+  if (length.unit !== "ms") {
+    return {
+      unit: length.unit,
+      count: length.count,
+      anchorMs: localMs,
+      zone,
+      // Computed when the command is encoded, which is after the check of its user's rights.
+      get zoneRules() {
+        return rulesOfZone(zone);
+      },
+    };
+  }
   const { anchorMs, offsets } = fixedWindow(parsed, localMs);
   return { ...length, anchorMs, zone, zoneRules: { offsets, yearly: [] } };
 }
