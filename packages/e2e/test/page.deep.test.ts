@@ -353,6 +353,43 @@ test("support finds a customer, sees which windows are final, and grants and rev
   expect(await admin("GET", "credit:{acme}")).toBe("-50");
 });
 
+test("support gives a customer its first credit, and charges it back when it is used up", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  await admin("INCR", "use:{acme}");
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/`);
+  await page.getByLabel("Token").fill(await server.add("support", { read: ["use:"], write: ["credit:"] }));
+  await page.keyboard.press("Enter");
+  await page.getByRole("searchbox").fill("acme");
+  await page.keyboard.press("Enter");
+  const dialog = page.getByRole("dialog");
+  const button = (name: string) => dialog.getByRole("button", { name, exact: true });
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  await dialog.getByLabel("Amount").fill("70");
+  await dialog.getByLabel("Id").fill("payment-7");
+  await dialog.getByLabel("Counter").fill("credit:acme");
+  await dialog.getByText("A key of this customer contains {acme}.").waitFor();
+  expect(await button("Grant 70").isDisabled()).toBe(true);
+  await dialog.getByLabel("Counter").fill("credit:{acme}");
+  await button("Grant 70").click();
+  await dialog.getByRole("status").getByText("Granted 70. The balance is 70.").waitFor();
+  await button("Close").click();
+  await row(page, "Grants", "payment-7").waitFor();
+
+  await admin("DECRBY", "credit:{acme}", "70");
+  for (const [id, result] of [
+    ["payment-8", "This counter has had no grant payment-8, so nothing was taken."],
+    ["payment-7", "Revoked 0, and charged back 70. The balance is -70."],
+  ] as const) {
+    await page.getByRole("button", { name: "Revoke by id" }).click();
+    await dialog.getByLabel("Id of the grant").fill(id);
+    await dialog.getByRole("checkbox", { name: "Chargeback" }).check();
+    await button("Charge back").click();
+    await dialog.getByRole("status").getByText(result).waitFor();
+    await button("Close").click();
+  }
+});
+
 test("a node that lacks shards counts the seats of the whole cluster, in several requests", async () => {
   const extraArguments = ["--shards", "4", "--replicas", "1"];
   const spread = await LocalCluster.start({

@@ -99,7 +99,7 @@ interface CustomerKeysProps extends Omit<CustomerViewProps, "user"> {
 
 function CustomerKeys({ database, name, overview, customer, refresh }: CustomerKeysProps): JSX.Element {
   const [charts, setCharts] = useState(chartsAtFirst);
-  const { period, keys } = customer;
+  const [{ period, keys }, tag] = [customer, `{${hashTagOf(name)}}`];
   const rows = keys.map((each) => ({ ...balanceOf(each), grants: each.counter?.grants ?? [], type: each.type }));
   const quotas = rows.filter((row) => row.isQuota);
   const others = rows.filter((row) => !row.isQuota && (row.value !== null || row.type !== "none"));
@@ -112,7 +112,7 @@ function CustomerKeys({ database, name, overview, customer, refresh }: CustomerK
   );
   return (
     <div class="grid">
-      {keys.length === 0 && <p class="note">There are no keys with the hash tag {`{${hashTagOf(name)}}`}.</p>}
+      {keys.length === 0 && <p class="note">There are no keys with the hash tag {tag}.</p>}
       {quotas.length > 0 && (
         <Section title="Limits" isWide note="in the current window">
           <Balances database={database} rows={quotas} />
@@ -133,7 +133,7 @@ function CustomerKeys({ database, name, overview, customer, refresh }: CustomerK
           <Balances database={database} rows={others} />
         </Section>
       )}
-      {credit.length > 0 && <Grants {...{ database, overview }} counters={credit} onDone={refresh} />}
+      <Grants {...{ database, overview, tag }} counters={credit} onDone={refresh} />
       {held.length > 0 && (
         <CounterHolds {...{ database, overview }} names={held.map(({ key }) => key)} onReleased={refresh} />
       )}

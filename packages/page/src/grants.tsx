@@ -9,6 +9,7 @@ import { day, integer, moment } from "./format.ts";
 import type { Overview } from "./overview.ts";
 import { Name, Section, Table } from "./parts.tsx";
 import { ask } from "./server.ts";
+import { hashTagOf } from "./summary.ts";
 
 interface Context {
   readonly database: number;
@@ -18,14 +19,18 @@ interface Context {
 }
 
 interface GrantsProps extends Context {
-  /** The counters that can take credit. There is at least one. */
+  /** The counters that can take credit, the most likely first. */
   readonly counters: readonly { readonly key: string; readonly grants: readonly Grant[] }[];
+  /** In the view of a customer, its hash tag with the braces. The user may then name a counter that does not exist yet. */
+  readonly tag?: string;
 }
 
-export function Grants({ counters, ...context }: GrantsProps): JSX.Element {
+export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element {
   const { user } = context.overview;
   const keys = counters.map(({ key }) => key);
   const own = keys.filter((key) => user !== undefined && mayChange(user, key));
+  const mayName = tag !== undefined && user !== undefined && (user.isAdmin || user.write.length > 0);
+  const choice = { keys: own, tag };
   const rows = counters.flatMap(({ key, grants }) => grants.map((grant) => ({ key, grant })));
   const numbers = ["Granted", "Spent", "Held", "Left"].map((number) => ({ number }));
   const showsKeys = new Set(rows.map(({ key }) => key)).size > 1;
@@ -50,7 +55,7 @@ export function Grants({ counters, ...context }: GrantsProps): JSX.Element {
                   <DialogButton
                     name="Revoke"
                     title={`Revoke ${grant.id}`}
-                    dialog={<RevokeDialog {...context} name={key} grant={grant} />}
+                    dialog={<RevokeDialog {...context} keys={[key]} grant={grant} />}
                   />
                 )}
               </td>
@@ -58,10 +63,13 @@ export function Grants({ counters, ...context }: GrantsProps): JSX.Element {
           ))}
         </Table>
       )}
-      {own.length > 0 && (
-        <DialogButton name="Grant credit" title="Grant credit" dialog={<GrantDialog {...context} keys={own} />} />
+      {(own.length > 0 || mayName) && (
+        <p>
+          <DialogButton name="Grant credit" title="Grant credit" dialog={<GrantDialog {...context} {...choice} />} />{" "}
+          <DialogButton name="Revoke by id" title="Revoke by id" dialog={<RevokeDialog {...context} {...choice} />} />
+        </p>
       )}
-      {own.length === 0 && user !== undefined && (
+      {own.length === 0 && !mayName && keys.length > 0 && user !== undefined && (
         <p class="note">
           To grant or revoke credit, user {user.name} needs the right to write <Name text={keys[0] ?? ""} />.
         </p>
@@ -99,15 +107,67 @@ function newGrantId(): string {
   return `support-${random.join("")}`;
 }
 
-function GrantDialog({
-  database,
-  overview,
-  onDone,
-  keys,
-}: Context & { readonly keys: readonly string[] }): JSX.Element {
+/** The counters that a dialog proposes. With a tag, the user may also type another key that has it. */
+interface Choice {
+  readonly keys: readonly string[];
+  readonly tag?: string | undefined;
+}
+
+interface Bound {
+  readonly value: string;
+  readonly onInput: (event: { readonly currentTarget: { readonly value: string } }) => void;
+}
+
+/** Returns the text fields of a form, and a function that connects an input to one of them. */
+function useForm<Name extends string>(
+  initial: () => Record<Name, string>,
+): [Record<Name, string>, (name: Name) => Bound] {
+  const [form, setForm] = useState(initial);
+  const bind = (name: Name): Bound => ({
+    value: form[name],
+    onInput: ({ currentTarget: { value } }) => setForm((before) => ({ ...before, [name]: value })),
+  });
+  return [form, bind];
+}
+
+const isChoice = ({ keys, tag }: Choice, key: string): boolean => keys.includes(key) || `{${hashTagOf(key)}}` === tag;
+
+function CounterField({ keys, tag, bound }: Choice & { readonly bound: Bound }): JSX.Element {
+  return (
+    <label>
+      Counter{" "}
+      <input
+        list="credit-keys"
+        autocomplete="off"
+        placeholder={`credit:${tag ?? ""}`}
+        readOnly={tag === undefined}
+        {...bound}
+      />
+      <datalist id="credit-keys">
+        {keys.map((each) => (
+          <option key={each} value={each} />
+        ))}
+      </datalist>
+    </label>
+  );
+}
+
+/** Says if a key that was typed may be a mistake. */
+function CounterNote({ name, ...choice }: Choice & { readonly name: string }): JSX.Element | null {
+  if (name === "" || choice.keys.includes(name)) return null;
+  return (
+    <p class="note">
+      {isChoice(choice, name)
+        ? "The customer has no credit under this key yet, so check its spelling."
+        : `A key of this customer contains ${choice.tag}.`}
+    </p>
+  );
+}
+
+function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice): JSX.Element {
   // The id stays while the dialog is open, so another attempt after a lost reply cannot grant twice.
-  const [form, setForm] = useState(() => ({ key: keys[0] ?? "", amount: "", id: newGrantId(), expires: "" }));
-  const [{ key, id, expires }, amount] = [form, form.amount.replace(/\s/g, "")];
+  const [form, bind] = useForm(() => ({ key: choice.keys[0] ?? "", amount: "", id: newGrantId(), expires: "" }));
+  const [{ id, expires }, key, amount] = [form, form.key.trim(), form.amount.replace(/\s/g, "")];
   const expiresAtMs = expires === "" ? undefined : String(new Date(`${expires}T00:00`).getTime());
   const isAmount = /^[1-9]\d*$/.test(amount);
   const words = ["Q.GRANT", key, id, amount, ...(expiresAtMs === undefined ? [] : ["EXPIRES", expiresAtMs])];
@@ -118,34 +178,18 @@ function GrantDialog({
     const what = isNew ? `Granted ${integer(amount)}.` : `The id ${id} was used before, so nothing more was added.`;
     return `${what} The balance is ${integer(value)}.`;
   };
-  const bind = (name: keyof typeof form) => ({
-    value: form[name],
-    onInput: (event: { readonly currentTarget: { readonly value: string } }) => {
-      const { value } = event.currentTarget;
-      setForm((before) => ({ ...before, [name]: value }));
-    },
-  });
   return (
     <Action
       name={isAmount ? `Grant ${integer(amount)}` : "Grant"}
       title="Grant credit"
-      command={isAmount && id !== "" ? commandOf(overview, database)(words) : undefined}
+      command={isAmount && id !== "" && isChoice(choice, key) ? commandOf(overview, database)(words) : undefined}
       run={run}
     >
       <div class="fields">
         <label>
           Amount <input inputMode="numeric" autocomplete="off" {...bind("amount")} />
         </label>
-        <label>
-          Counter
-          <select {...bind("key")}>
-            {keys.map((each) => (
-              <option key={each} value={each}>
-                {each}
-              </option>
-            ))}
-          </select>
-        </label>
+        <CounterField {...choice} bound={bind("key")} />
         <label>
           Id <input autocomplete="off" {...bind("id")} />
         </label>
@@ -153,6 +197,7 @@ function GrantDialog({
           Expires (optional) <input type="date" {...bind("expires")} />
         </label>
       </div>
+      <CounterNote {...choice} name={key} />
       <p class="note">
         Each id grants once; you can use the number of a ticket. The credit{" "}
         {expiresAtMs === undefined ? "never expires" : `expires on ${moment(Number(expiresAtMs))}`}.
@@ -162,32 +207,57 @@ function GrantDialog({
   );
 }
 
-type Revoked = Readonly<Record<"value" | "revoked" | "held" | "charged", string>> & { readonly isNew: boolean };
+type Revoked = Readonly<Record<"value" | "amount" | "revoked" | "held" | "charged", string>> & {
+  readonly isNew: boolean;
+};
 
-function RevokeDialog(props: Context & { readonly name: string; readonly grant: Grant }): JSX.Element {
-  const { database, overview, onDone, name, grant } = props;
+function revokedText(id: string, done: Revoked): string {
+  if (done.amount === "0")
+    return `This counter has had no grant ${id}, so nothing was taken. If that grant comes later, it adds nothing.`;
+  return [
+    `${done.isNew ? "Revoked" : "This was done before: revoked"} ${integer(done.revoked)}`,
+    done.charged === "0" ? "." : `, and charged back ${integer(done.charged)}.`,
+    done.held === "0" ? "" : ` Open holds can still spend ${integer(done.held)}.`,
+    ` The balance is ${integer(done.value)}.`,
+  ].join("");
+}
+
+/** Without `grant`, it asks for the id, because a grant that is used up is in no list. */
+function RevokeDialog(props: Context & Choice & { readonly grant?: Grant }): JSX.Element {
+  const { database, overview, onDone, grant, ...choice } = props;
+  const [form, bind] = useForm(() => ({ key: choice.keys[0] ?? "", id: "" }));
+  const [key, id] = grant === undefined ? [form.key.trim(), form.id.trim()] : [form.key, grant.id];
   const [chargeback, setChargeback] = useState(false);
   const run = async (): Promise<string> => {
-    const done = await ask<Revoked>("POST", pathOf(database, name, "revoke"), { id: grant.id, chargeback });
+    const done = await ask<Revoked>("POST", pathOf(database, key, "revoke"), { id, chargeback });
     onDone();
-    return [
-      `${done.isNew ? "Revoked" : "This was done before: revoked"} ${integer(done.revoked)}`,
-      done.charged === "0" ? "." : `, and charged back ${integer(done.charged)}.`,
-      done.held === "0" ? "" : ` Open holds can still spend ${integer(done.held)}.`,
-      ` The balance is ${integer(done.value)}.`,
-    ].join("");
+    return revokedText(id, done);
   };
-  const command = commandOf(overview, database)(["Q.REVOKE", name, grant.id, ...(chargeback ? ["CHARGEBACK"] : [])]);
+  const words = ["Q.REVOKE", key, id, ...(chargeback ? ["CHARGEBACK"] : [])];
   return (
-    <Action name={chargeback ? "Charge back" : "Revoke"} title={`Revoke ${grant.id}`} command={command} run={run}>
+    <Action
+      name={chargeback ? "Charge back" : "Revoke"}
+      title={`Revoke ${grant?.id ?? "a grant"}`}
+      command={id !== "" && isChoice(choice, key) ? commandOf(overview, database)(words) : undefined}
+      run={run}
+    >
+      {grant === undefined && (
+        <div class="fields">
+          <label>
+            Id of the grant <input autocomplete="off" {...bind("id")} />
+          </label>
+          <CounterField {...choice} bound={bind("key")} />
+        </div>
+      )}
+      <CounterNote {...choice} name={key} />
       <p>
-        <Name text={name} /> loses what is left of this grant, now {integer(grant.left)}. This cannot be undone, and the
-        id cannot be used again.
+        {grant === undefined ? "The counter" : <Name text={key} />} loses what is left of this grant
+        {grant && `, now ${integer(grant.left)}`}. This cannot be undone, and the id cannot be used again.
       </p>
       <label>
         <input type="checkbox" checked={chargeback} onChange={(event) => setChargeback(event.currentTarget.checked)} />{" "}
-        Chargeback: also take what was spent ({integer(grant.spent)}) and is held ({integer(grant.held)}). The balance
-        may become negative.
+        Chargeback: also take what was spent{grant && ` (${integer(grant.spent)})`} and is held
+        {grant && ` (${integer(grant.held)})`}. The balance may become negative.
       </label>
     </Action>
   );
