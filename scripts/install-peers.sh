@@ -2,9 +2,18 @@
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
 # and the tools that build and check the Python package.
+# If micromamba is there, also the newest redis-py of conda-forge, into the user's cache.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
+
+# Only its modules, for Debian's Python. Delete the directory to get a newer version.
+newest_redis_py="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/redis-py"
+if [ ! -e "$newest_redis_py/redis" ] && command -v micromamba >/dev/null; then
+  rm -rf "$newest_redis_py"
+  timeout 120 micromamba create -y -q -p "$newest_redis_py" --override-channels -c conda-forge --no-deps redis-py async-timeout ||
+    echo "the newest redis-py could not be installed, so the Python package is tested only with Debian's" >&2
+fi
 
 declare -A program_of=(
   [redis-tools]=/usr/bin/redis-benchmark

@@ -1,8 +1,8 @@
 /** Builds the wheel of the Python package, installs it into a new virtual environment, and tests it against a real cluster. */
 import { execFile, spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
-import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { homedir, tmpdir } from "node:os";
 import path from "node:path";
 import { createInterface } from "node:readline";
 import { promisify } from "node:util";
@@ -16,6 +16,8 @@ const source = path.resolve(import.meta.dirname, "../../../python");
 const secret = "the-secret-of-the-admin-0123456789abcdef";
 /** Debian's, for which scripts/install-peers.sh installs the modules. Another one tests other versions of Python and redis-py. */
 const systemPython = process.env["TEST_PYTHON"] ?? "/usr/bin/python3";
+/** The modules that scripts/install-peers.sh takes from conda-forge, if it can. */
+const newestRedisPy = path.join(process.env["XDG_CACHE_HOME"] || path.join(homedir(), ".cache"), "quipu/redis-py");
 /** Long enough for a busy machine. */
 const timeout = 180_000;
 
@@ -64,7 +66,7 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
     python = path.join(directory, "venv/bin/python");
     cluster = await LocalCluster.prepare({
       ...{ directory: path.join(directory, "cluster"), nodes: 3, startTimeoutMs: 60_000 },
-      extraArguments: ["--shards", "2"],
+      extraArguments: ["--shards", "2", "--allow-flush"],
       environment: { QUIPU_ADMIN_SECRET: secret },
     });
     address = cluster.url.replace("//", `//:${secret}@`);
@@ -94,6 +96,14 @@ describe.skipIf(!hasPython())("the Python package", { timeout }, () => {
 
   test("passes its own tests: calls, lost replies, cancellation and a wrong cluster id", async () => {
     const { stderr } = await run(python, "-m", "unittest", "discover", "source/tests");
+    expect(stderr).toMatch(/^Ran \d\d tests .*\n\nOK$/m);
+  });
+
+  test.skipIf(!existsSync(path.join(newestRedisPy, "redis")))("passes them with the newest redis-py too", async () => {
+    const withNewest = (...words: readonly string[]) => run("env", `PYTHONPATH=${newestRedisPy}`, python, ...words);
+    const flush = "import os, quipudb, redis; quipudb.Quipu(os.environ['QUIPU_ADDRESS']).run_idempotent('FLUSHALL')";
+    expect((await withNewest("-c", `${flush}; print(redis.__file__)`)).stdout).toContain(newestRedisPy);
+    const { stderr } = await withNewest("-m", "unittest", "discover", "source/tests");
     expect(stderr).toMatch(/^Ran \d\d tests .*\n\nOK$/m);
   });
 
