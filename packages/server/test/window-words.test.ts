@@ -60,7 +60,7 @@ describe.each([
 
   test("days begin when the date changes there, for years", () => {
     const times = new WindowTimes(windowOf("day", zone));
-    for (let timeMs = nowMs; timeMs < nowMs + 3 * 365 * dayMs; timeMs = times.endMs) {
+    for (let timeMs = nowMs; timeMs < nowMs + 3 * 365 * dayMs; timeMs = times.at(timeMs).endMs) {
       const { endMs } = times.at(timeMs);
       const [before, after] = [show.format(endMs - 1), show.format(endMs)];
       expect(before.slice(0, 10) < after.slice(0, 10)).toBe(true);
@@ -71,7 +71,7 @@ describe.each([
   test("the period of a customer follows its clocks for decades, without being renewed", () => {
     const words = ["EVERY", "month", "ZONE", zone, "FROM", "2026-01-29T09:30"].map((word) => Buffer.from(word));
     const times = new WindowTimes(windowOfPeriod({ period: readPeriodWords(words, 0), first: null }));
-    for (let timeMs = nowMs; timeMs < Date.UTC(2059, 0); timeMs = times.endMs)
+    for (let timeMs = nowMs; timeMs < Date.UTC(2059, 0); timeMs = times.at(timeMs).endMs)
       expect(show.format(times.at(timeMs).endMs)).toMatch(/-(29|02-28) 09:30:00$/);
   });
 });
