@@ -116,6 +116,19 @@ describe("the keeper", () => {
     expect(votersOf(cluster, leader)).not.toContain(leaving);
   });
 
+  test("learners get their votes when one of them no longer yields, even in a quiesced group", async () => {
+    const [fourth, fifth] = [memberOf(4, 0), memberOf(5, 0)];
+    const yielding = new Set([fourth]);
+    const cluster = await TestCluster.open({ seed: 14, settings: { yields: (member) => yielding.has(member) } });
+    const leader = await withRecords(cluster);
+    for (const member of [fourth, fifth]) await cluster.start(member, "join");
+    await cluster.forMs(30_000);
+    expect(votersOf(cluster, leader)).toHaveLength(3);
+    yielding.clear();
+    await cluster.forMs(10_000);
+    expect(votersOf(cluster, leader)).toHaveLength(5);
+  });
+
   test("new nodes stay outside where the policy says so", async () => {
     const cluster = await TestCluster.open({ seed: 2, settings: { admitNewNodes: false } });
     await withRecords(cluster);

@@ -158,7 +158,8 @@ export class Quiescence {
   /** Handles a tick of a quiesced member. Returns true if it must wake. */
   doze(isNeeded: () => boolean): boolean {
     const state = this.#state;
-    return state.type === "asking" ? ++state.elapsedTicks > this.#askTicks : isNeeded();
+    if (state.type === "asking") return ++state.elapsedTicks > this.#askTicks;
+    return isNeeded() || (this.#isLeaderQuiesced && this.#mayPromote);
   }
 
   /**
@@ -245,12 +246,16 @@ export class Quiescence {
    * True if the group still has changes ahead that need ticks: learners become voters, and a sealed log is discarded.
    */
   #mayChange({ configuration, configurationIndex, committed, sealedAt }: CoreView): boolean {
-    const { votersMax, promoteLearners, placementOf, yields } = this.#host.settings;
-    const { voters } = configuration;
-    const learners = configuration.learners.filter((member) => !yields(member));
-    const hasRoom = placementOf(this.#host.group) !== undefined && learners.length > 0;
-    const promotes = promoteLearners && (hasRoom || learnersToPromote(voters.length, learners.length, votersMax()) > 0);
-    return promotes || isJoint(configuration) || configurationIndex > committed || sealedAt !== undefined;
+    return this.#mayPromote || isJoint(configuration) || configurationIndex > committed || sealedAt !== undefined;
+  }
+
+  /** True if learners are to become voters. That can begin without a message, for example when a full node has room again. */
+  get #mayPromote(): boolean {
+    const { configuration, group, settings } = this.#host;
+    const learners = configuration.learners.filter((member) => !settings.yields(member)).length;
+    if (learners === 0 || !settings.promoteLearners) return false;
+    const isPlaced = settings.placementOf(group) !== undefined;
+    return isPlaced || learnersToPromote(configuration.voters.length, learners, settings.votersMax()) > 0;
   }
 
   get #isLeaderQuiesced(): boolean {
