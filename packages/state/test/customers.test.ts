@@ -245,6 +245,18 @@ describe("erasing", () => {
     }
   });
 
+  test("in steps stops at a hold that was opened after the checks, whose usage is then booked", () => {
+    const bench = withUsage();
+    const stepAt = (cursor: number): Plain =>
+      bench.run({ type: "erase", database: 0, key: bytes("{a}"), step: { cursor, erased: 0, count: 10 } });
+    bench.run(add("u{a}", 1));
+    const [cursor] = stepAt(0) as string[];
+    bench.run(hold("job", 9_000, { "u{a}": 5 }));
+    expect(stepAt(Number(cursor))).toBe("HELD");
+    bench.run(settleWith("job", { "u{a}": 3 }));
+    expect(windowsOf(bench, "u{a}")).toEqual(["1000-2000 4 open"]);
+  });
+
   test("in steps has one reply for an idempotency key, after which a late step removes nothing", () => {
     const bench = withUsage();
     for (let number = 0; number < 30; number++) bench.run(add(`u{a}${number}`, 1));

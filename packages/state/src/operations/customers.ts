@@ -403,21 +403,17 @@ function eraseInStep(state: State, operation: Erase, step: EraseStep, databases:
   const after = (erased: number): OutcomeValue =>
     array(resultItems("eraseStep", { cursor: cursor - start + page.end, erased }).map(integer));
   budget.spend(own.length * changeSteps);
-  if (!isPastChecks(operation)) {
-    const keys = keysOf(state, own.map(idOf), operation);
-    const heldNames = page.end === positionEnd ? heldNamesOf(state, operation) : [];
-    return refusalOfErasing(state, operation, [...keys, ...heldNames]) ?? after(0);
-  }
-  if (own.some(({ key }) => intents.find(database, key)?.isOwned === true)) return refusal("CONFLICT", name, "busy");
-  // It is too late to refuse. A hold that was opened since the checks loses its counters, as in a flush.
-  const ids = own.filter(({ key }) => !mayOnlyGrow(state, { database, key })).map(idOf);
+  const ids = own.map(({ id }) => id);
   const keys = keysOf(state, ids, operation);
+  const heldNames = page.end === positionEnd ? heldNamesOf(state, operation) : [];
+  // The second pass checks again, so that a hold that was opened meanwhile keeps its counters.
+  const refused = refusalOfErasing(state, operation, [...keys, ...heldNames]);
+  if (refused !== undefined || !isPastChecks(operation)) return refused ?? after(0);
+  if (own.some(({ key }) => intents.find(database, key)?.isOwned === true)) return refusal("CONFLICT", name, "busy");
   budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
   const erased = Math.min(step.erased + removeAll(state, database, ids, keys), Number.MAX_SAFE_INTEGER);
   return page.end === positionEnd ? integer(erased) : after(erased);
 }
-
-const idOf = ({ id }: { readonly id: number }): number => id;
 
 /** The size of the keys after which a step ends, whatever its count. */
 const stepBytesMax = 256 * 1024;

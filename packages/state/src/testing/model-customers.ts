@@ -168,11 +168,11 @@ function refusalOfErasing(state: ModelState, database: number, name: string): Ex
 export function erase(state: ModelState, { database, key: customerName, step }: Variant<"erase">): Expected {
   const name = textOf(customerName);
   if (!isValid(database, name)) return error("INVALID_ARGUMENT");
-  const refusal = (step?.cursor ?? 0) === 0 ? refusalOfErasing(state, database, name) : undefined;
+  const refusal = refusalOfErasing(state, database, name);
   if (refusal !== undefined) return refusal;
   if (step?.cursor === 0) return array(integer(2 ** 32), integer(0));
-  const isErased = (key: string): boolean => belongsTo(name, key) && !mayOnlyGrow(state, database, key);
-  const keys = keysOf(state, database, name).filter(isErased);
+  const isErased = (key: string): boolean => belongsTo(name, key);
+  const keys = keysOf(state, database, name);
   for (const key of new Set([...keys, ...namesIn(state.books, database).filter(isErased)])) {
     const counter = state.get(database, key);
     if (isKept(state, counter)) state.enter(database, key, "erased", counter.value);
