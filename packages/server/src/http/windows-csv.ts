@@ -24,7 +24,18 @@ export function csvRows({ key, sinceMs, windows }: CsvWindows): string {
   return rows;
 }
 
-const isoTime = (ms: string): string => new Date(Number(ms)).toISOString();
+/** Formatting a time takes longer than the rest of a row, and most keys have the same times. */
+const isoTimes = new Map<string, string>();
+const isoTimesMax = 1_024;
+
+function isoTime(ms: string): string {
+  let text = isoTimes.get(ms);
+  if (text === undefined) {
+    if (isoTimes.size === isoTimesMax) isoTimes.clear();
+    isoTimes.set(ms, (text = new Date(Number(ms)).toISOString()));
+  }
+  return text;
+}
 
 /**
  * Customers choose parts of their keys, and a spreadsheet would run one that begins like a formula. Such a key gets an

@@ -68,14 +68,16 @@ const pageReply = z
   })
   .meta({ id: "WindowList" });
 
-/** An invoice must not lack a key that is not UTF-8, so that gets replacement characters. */
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-
 /** Converts the result `keyWindows`, or `customerKey`, which begins with the same fields. */
 export function keyWindowsOf(item: OutcomeValue): KeyWindows {
   const { key, sinceMs, windows } = fieldsOf("keyWindows", item);
   if (key?.type !== "bytes" || windows === undefined) throw unexpected(item);
-  return { key: decoder.decode(key.value), sinceMs: integerText(sinceMs), windows: itemsOf(windows).map(windowOf) };
+  // An invoice must not lack a key that is not UTF-8, so that gets replacement characters.
+  return {
+    key: Buffer.from(key.value).toString(),
+    sinceMs: integerText(sinceMs),
+    windows: itemsOf(windows).map(windowOf),
+  };
 }
 
 function windowOf(item: OutcomeValue): z.infer<typeof windowSchema> {

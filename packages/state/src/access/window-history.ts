@@ -21,7 +21,7 @@ export const rangeCodec: Codec<WindowRange> = codec.struct<WindowRange>({
   untilMs: codec.varint,
 });
 
-interface ListedWindow extends ClosedWindow {
+interface ListedWindow extends Omit<ClosedWindow, "untilMs"> {
   readonly state: "open" | "closed" | "final";
   /** The number of open holds in it. */
   readonly holds: number;
@@ -43,22 +43,28 @@ export function windowsOf(state: State, { database, key }: KeyName, range: Windo
   const [{ counters, logTimeMs, budget }, name] = [state, { database, key }];
   budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
   const stored = counters.windows.of(name);
-  const all = stored.flatMap((window, at): ListedWindow | [] => {
+  const windows: ListedWindow[] = [];
+  // A scan does this for millions of windows, so it spreads no object.
+  const list = (
+    { startMs, endMs, used, limit, mark }: ClosedWindow,
+    holds: number,
+    listedAs: ListedWindow["state"],
+  ): void => {
+    if (endMs > range.afterMs && endMs <= range.untilMs)
+      windows.push({ startMs, endMs, used, limit, mark, holds, state: listedAs });
+  };
+  for (const [at, window] of stored.entries()) {
     const holds = window.mark === null ? 0 : counters.outliving.count(name, window.mark);
     const isGone = window.mark === null ? window.untilMs <= logTimeMs : holds === 0 && window.used === 0;
-    return isGone
-      ? []
-      : { ...startingAfter(window, stored[at - 1], logTimeMs), holds, state: holds > 0 ? "closed" : "final" };
-  });
+    if (!isGone) list(startingAfter(window, stored[at - 1], logTimeMs), holds, holds > 0 ? "closed" : "final");
+  }
   const id = counters.find(database, key);
   if (id >= 0 && counters.windows.isKept(id)) {
     const window = startingAfter(counters.windows.windowOf(id), stored.at(-1), logTimeMs);
     const holds = counters.held.holdsByMark(id);
     // Its counter may outlast it for a moment, if very many end together, or if a transaction is about to add to it.
-    if (window.used !== 0 || holds > 0)
-      all.push({ ...window, holds, state: window.endMs > logTimeMs ? "open" : "closed" });
+    if (window.used !== 0 || holds > 0) list(window, holds, window.endMs > logTimeMs ? "open" : "closed");
   }
-  const windows = all.filter(({ endMs }) => endMs > range.afterMs && endMs <= range.untilMs);
   budget.spend(windows.length * windowSteps);
   return { database, key, sinceMs: sinceMsOf(state, name, nowMs), windows };
 }
