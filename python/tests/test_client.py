@@ -239,6 +239,14 @@ class Retries(unittest.TestCase):
         with Quipu(proxy.address) as quipu, quipu.hold({"t:part": 9}, seconds=600) as job:
             self.assertRaises(OutcomeUnknown, job.settle_part, {"t:part": 4})
 
+    def test_an_interrupted_erasure_stays_in_doubt(self) -> None:
+        proxy = Proxy(self, b"Q.ERASE", instead(b"-INDOUBT x\r\n"), *[instead(b"-HELD x\r\n")] * 2)
+        with Quipu(proxy.address) as quipu:
+            self.assertRaises(OutcomeUnknown, quipu.erase, "{half}")
+            with self.assertRaises(QuipuError) as caught:
+                quipu.erase("{half}")
+            self.assertEqual(caught.exception.code, "HELD")
+
     def test_a_wrong_token_is_not_retried(self) -> None:
         with Quipu(f"quipu://nobody:wrong@{NODES}") as quipu, self.assertRaises(QuipuError) as caught:
             quipu.get("t:any")

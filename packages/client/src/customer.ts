@@ -121,7 +121,7 @@ export class Customer {
    * thousands of keys are not deleted at one moment, so stop admitting the customer's jobs first. Other calls of this
    * client may wait until it is done.
    * @throws QuipuError HELD (a hold is open), ONLY_UP (a key may only grow), NOT_PERMITTED without the right `--rules`
-   * for the prefix: nothing changed
+   * for the prefix: nothing changed, unless its `outcome` is "unknown"
    */
   erase(options: CustomerChangeOptions = {}): Promise<number> {
     return this.#change(eraseCommand, "Q.ERASE", [], options);

@@ -27,6 +27,22 @@ test("a window with use stays for two more periods, and one without leaves nothi
   }
 });
 
+test("thousands of deleted rules do not move the beginning of another prefix's history", () => {
+  const bench = withUsage();
+  const before = sinceOf(bench, "u");
+  for (let version = 2; version < 6; version++) {
+    const { list, ...command } = windowRule("u", 1_000, { maximum: 100, keep: 2 }, version);
+    const others = Array.from(
+      { length: 700 },
+      (_, at) => windowRule(`c${version}:${100 + at}:`, 1_000, { keep: 1 }).list.rules,
+    );
+    bench.tick(1);
+    bench.run({ ...command, list: { version, rules: [...others.flat(), ...list.rules] } });
+    bench.run({ type: "settleWindows", database: null, version });
+  }
+  expect([sinceOf(bench, "c5:100:"), sinceOf(bench, "u")]).toEqual(["1004", before]);
+});
+
 test.each([
   [86_400_000, 50_000_000, 49_999_999],
   [3_600_000, 10 ** 15, 10 ** 15],

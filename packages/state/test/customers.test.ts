@@ -257,6 +257,20 @@ describe("erasing", () => {
     expect(windowsOf(bench, "u{a}")).toEqual(["1000-2000 4 open"]);
   });
 
+  test("in steps removes the period last, so that an interruption leaves the other keys their windows", () => {
+    const bench = withUsage();
+    bench.run(setPeriod("u{a}", periodOf(1_000, 300)));
+    const keys = Array.from({ length: 30 }, (_, number) => `u{a}${number}`);
+    for (const key of keys) bench.run(add(key, 1));
+    for (let reply: Plain = [String(2 ** 32)]; Array.isArray(reply);) {
+      expect(new Set(keys.flatMap((key) => windowsOf(bench, key)))).toEqual(new Set(["300-1300 1 open"]));
+      const step = { cursor: Number(reply[0]), erased: 0, count: 1 };
+      reply = bench.run({ type: "erase", database: 0, key: bytes("{a}"), step });
+    }
+    bench.run(add("u{a}", 1));
+    expect(windowsOf(bench, "u{a}")).toEqual(["1000-2000 1 open"]);
+  });
+
   test("in steps has one reply for an idempotency key, after which a late step removes nothing", () => {
     const bench = withUsage();
     for (let number = 0; number < 30; number++) bench.run(add(`u{a}${number}`, 1));

@@ -97,6 +97,9 @@ class Cluster:
                     if error.code in UNDECIDED or (error.code in ENDED and idempotency_key is None):
                         break
                     if error.code not in TEMPORARY:
+                        # An earlier attempt may have erased a part of a large customer.
+                        if words[0] == "Q.ERASE":
+                            break
                         raise
             is_in_doubt |= error.code == "INDOUBT" and not is_read
             self._leave(node)

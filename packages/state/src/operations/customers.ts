@@ -383,9 +383,8 @@ export const erase: WriteKind<Erase> = {
   apply(state, operation) {
     const { database, key: name, step } = operation;
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
-    const databases = [database, ...companionDatabasesOf(database)];
-    if (step !== undefined) return eraseInStep(state, operation, step, databases);
-    const ids = databases.flatMap((each) => entriesOf(state, name, each));
+    if (step !== undefined) return eraseInStep(state, operation, step);
+    const ids = [database, ...companionDatabasesOf(database)].flatMap((each) => entriesOf(state, name, each));
     state.budget.spend(ids.length * changeSteps);
     const keys = keysOf(state, ids, operation);
     const refused = refusalOfErasing(state, operation, [...keys, ...heldNamesOf(state, operation)]);
@@ -395,24 +394,27 @@ export const erase: WriteKind<Erase> = {
   },
 };
 
-function eraseInStep(state: State, operation: Erase, step: EraseStep, databases: readonly number[]): OutcomeValue {
+function eraseInStep(state: State, operation: Erase, step: EraseStep): OutcomeValue {
   const [{ counters, intents, budget }, { database, key: name }, { cursor, count }] = [state, operation, step];
   const start = cursor % positionEnd;
+  const databases = [database, ruleDatabaseOf(database), windowDatabaseOf(database)];
   const page = entriesFrom(state, databases, keySlot(name), start, { keys: Math.max(1, count), bytes: stepBytesMax });
   const own = page.entries.filter(({ key }) => isOfCustomer(name, key));
   const after = (erased: number): OutcomeValue =>
     array(resultItems("eraseStep", { cursor: cursor - start + page.end, erased }).map(integer));
   budget.spend(own.length * changeSteps);
-  const ids = own.map(({ id }) => id);
+  const isLast = page.end === positionEnd;
+  // The periods go last, because the keys that an interruption leaves still follow them.
+  const ids = [...own.map(({ id }) => id), ...(isLast ? entriesOf(state, name, periodDatabaseOf(database)) : [])];
   const keys = keysOf(state, ids, operation);
-  const heldNames = page.end === positionEnd ? heldNamesOf(state, operation) : [];
+  const heldNames = isLast ? heldNamesOf(state, operation) : [];
   // The second pass checks again, so that a hold that was opened meanwhile keeps its counters.
   const refused = refusalOfErasing(state, operation, [...keys, ...heldNames]);
   if (refused !== undefined || !isPastChecks(operation)) return refused ?? after(0);
   if (own.some(({ key }) => intents.find(database, key)?.isOwned === true)) return refusal("CONFLICT", name, "busy");
   budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
   const erased = Math.min(step.erased + removeAll(state, database, ids, keys), Number.MAX_SAFE_INTEGER);
-  return page.end === positionEnd ? integer(erased) : after(erased);
+  return isLast ? integer(erased) : after(erased);
 }
 
 /** The size of the keys after which a step ends, whatever its count. */

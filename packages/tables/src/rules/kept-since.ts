@@ -38,23 +38,26 @@ export function wasEverKept(all: KeptSince, database: number, prefix: Uint8Array
 
 /**
  * Returns the times after `next` has replaced `old`. They start again where windows change, or stay longer than before.
- * A prefix that loses KEEP keeps its time, because its closed windows outlive the rule.
+ * A prefix that loses KEEP keeps its time, because its closed windows outlive the rule, until there are too many.
  */
 export function keptSinceAfter(all: KeptSince, old: RuleSet, next: RuleSet, nowMs: number): KeptSince {
   if (!next.hasKeep) return all;
-  return timesOf([...all, ...old.list.rules, ...next.list.rules], (database, prefix) => {
-    const [before, rule] = [old.ruleFor(database, prefix), next.ruleFor(database, prefix)];
-    if (!keepsWindows(rule)) return keptSinceMs(all, database, prefix);
-    const isCovered = (before.keep ?? 0) >= (rule.keep as number) && isSameWindow(before.window, rule.window);
-    return isCovered ? keptSinceMs(all, database, prefix) : nowMs;
-  });
+  const timesWith = (ofLost: KeptSince): KeptSince =>
+    timesOf([...all, ...old.list.rules, ...next.list.rules], (database, prefix) => {
+      const [before, rule] = [old.ruleFor(database, prefix), next.ruleFor(database, prefix)];
+      if (!keepsWindows(rule)) return keptSinceMs(ofLost, database, prefix);
+      const isCovered = (before.keep ?? 0) >= (rule.keep as number) && isSameWindow(before.window, rule.window);
+      return isCovered ? keptSinceMs(all, database, prefix) : nowMs;
+    });
+  const times = timesWith(all);
+  return times.length <= sincesMax ? times : bounded(timesWith([]));
 }
 
 /** Returns the times for the keys of two shards together. */
 export function laterOf(one: KeptSince, other: KeptSince): KeptSince {
-  return timesOf([...one, ...other], (database, prefix) =>
-    Math.max(keptSinceMs(one, database, prefix), keptSinceMs(other, database, prefix)),
-  );
+  const later = (database: number, prefix: Uint8Array): number =>
+    Math.max(keptSinceMs(one, database, prefix), keptSinceMs(other, database, prefix));
+  return bounded(timesOf([...one, ...other], later));
 }
 
 /** Lists the prefixes whose time differs from that of the next shorter one. */
@@ -70,8 +73,12 @@ function timesOf(
     const sinceMs = timeOf(database, prefix);
     if (sinceMs !== keptSinceMs(all, database, prefix)) all.push({ database, prefix: prefix.slice(), sinceMs });
   }
+  return all;
+}
+
+/** If deleted rules have left too many entries, every history starts at the latest time. */
+function bounded(all: KeptSince): KeptSince {
   if (all.length <= sincesMax) return all;
-  // Deleted rules have left too many entries, so every history starts at the latest time.
   const sinceMs = Math.max(...all.map((each) => each.sinceMs));
   return [...new Set(all.map(({ database }) => database))].map((database) => ({ database, prefix: none, sinceMs }));
 }
