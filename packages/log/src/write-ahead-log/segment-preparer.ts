@@ -108,6 +108,7 @@ export class SegmentPreparer {
     this.#fullSinceMs = undefined;
     if (await this.#disk.exists(unfinished)) await this.#disk.remove(unfinished);
     let file: DiskFile | undefined;
+    let isFilled = false;
     try {
       file = await this.#disk.open(unfinished, { create: "new" });
       const zeros = new Uint8Array(Math.min(fillChunkBytes, this.#segmentBytes));
@@ -123,6 +124,7 @@ export class SegmentPreparer {
         await writeAllAndSync(file, unfinished, chunk, position);
         position += chunk.length;
       }
+      isFilled = true;
       const path = segmentPath(this.#directory, number);
       await this.#disk.rename(unfinished, path);
       if (this.#failpoint !== "directory-not-synced") await this.#disk.syncDirectory(this.#directory);
@@ -132,7 +134,11 @@ export class SegmentPreparer {
       return { number, path, sizeBytes: this.#segmentBytes, file };
     } catch (error) {
       await file?.close();
-      if (!isDiskFull(error)) throw error;
+      if (!isDiskFull(error)) {
+        // Nothing relies on this file yet. So `take` tries a new one, instead of stopping the log over an old error.
+        if (!isFilled && !this.#isAwaited) this.#next = undefined;
+        throw error;
+      }
       if (file !== undefined && (await this.#disk.exists(unfinished))) await this.#disk.remove(unfinished);
       // Only after the file is removed, because this allows another preparation to start.
       this.#fullSinceMs = this.#clock.monotonicMs();
