@@ -44,7 +44,7 @@ export function windowsOf(state: State, { database, key }: KeyName, range: Windo
   budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
   const stored = counters.windows.of(name);
   const windows: ListedWindow[] = [];
-  // A scan does this for millions of windows, so it spreads no object.
+  // The fields are named one by one, because spreading objects was much of the time of a large scan.
   const list = (
     { startMs, endMs, used, limit, mark }: ClosedWindow,
     holds: number,

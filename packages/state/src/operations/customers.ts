@@ -166,10 +166,7 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
     return ids.map((id) => counters.key(id)).filter(isOwn);
   };
   const keys = keysIn(database);
-  const windowOf = (key: Uint8Array): Span => {
-    const { startMs, endMs } = (periods.timesFor(database, key) as WindowTimes).at(logTimeMs);
-    return { startMs, endMs };
-  };
+  const windowOf = (key: Uint8Array): Span => (periods.timesFor(database, key) as WindowTimes).at(logTimeMs);
   // Without a period, its keys may have different windows. The one that ends last stands for all.
   const spans =
     entry >= 0
@@ -181,8 +178,7 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
 }
 
 function spanOf(stored: StoredPeriod, timeMs: number): Span {
-  const { startMs, endMs } = new WindowTimes(windowOfPeriod(stored)).at(timeMs);
-  return { startMs, endMs };
+  return new WindowTimes(windowOfPeriod(stored)).at(timeMs);
 }
 
 /** Stores the period, and moves the end of the customer's live counters to `endMs`. Returns false if there is no room. Throws OutOfSteps. */

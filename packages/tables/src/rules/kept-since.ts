@@ -42,10 +42,10 @@ export function wasEverKept(all: KeptSince, database: number, prefix: Uint8Array
  */
 export function keptSinceAfter(all: KeptSince, old: RuleSet, next: RuleSet, nowMs: number): KeptSince {
   if (!next.hasKeep) return all;
-  const timesWith = (ofLost: KeptSince): KeptSince =>
+  const timesWith = (withoutKeep: KeptSince): KeptSince =>
     timesOf([...all, ...old.list.rules, ...next.list.rules], (database, prefix) => {
       const [before, rule] = [old.ruleFor(database, prefix), next.ruleFor(database, prefix)];
-      if (!keepsWindows(rule)) return keptSinceMs(ofLost, database, prefix);
+      if (!keepsWindows(rule)) return keptSinceMs(withoutKeep, database, prefix);
       const isCovered = (before.keep ?? 0) >= (rule.keep as number) && isSameWindow(before.window, rule.window);
       return isCovered ? keptSinceMs(all, database, prefix) : nowMs;
     });
