@@ -102,6 +102,12 @@ export interface Loglet {
   /** Closes the log for appends forever. Idempotent; safe concurrently with appends and other seals. */
   seal(): Promise<void>;
 
+  /**
+   * Tells the log that it is sealed and has a successor. The other replicas may be gone by now, so the calls in progress
+   * end soon, instead of at their deadlines. Only on engines whose calls wait for other replicas.
+   */
+  supersede?(): void;
+
   /** Only on engines that replicate the log to several nodes. */
   readonly replication?: LogReplication;
 

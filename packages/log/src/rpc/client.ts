@@ -137,8 +137,13 @@ export class RpcClient<Call, Request, Reply> {
 
   /** Takes no more calls, and reports the unanswered ones as lost. */
   end(why: string): void {
+    for (const call of this.abandon()) this.#options.onLost(call, why);
+  }
+
+  /** Takes no more calls, and returns the unanswered ones instead of reporting them. */
+  abandon(): readonly Call[] {
     this.#hasEnded = true;
-    for (const call of this.#take(0)) this.#options.onLost(call, why);
+    return this.#take(0);
   }
 
   #resend(ticket: number, nowMs: number): void {

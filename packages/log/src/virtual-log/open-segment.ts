@@ -19,6 +19,8 @@ export class OpenSegment {
   readonly jumpsTo: Lsn;
   /** The first position after this segment. Set once, when the chain has it. */
   end: Lsn | undefined;
+  /** True once this node knows a chain in which another segment is the last one. It may not have adopted it yet. */
+  isSuperseded = false;
   /** Undefined if this node has no replica of the segment. */
   readonly #loglet: Loglet | undefined;
   /** 0 if the loglet and the log have the same positions. */
@@ -117,6 +119,12 @@ export class OpenSegment {
     const { tail, sealed } = await this.tail();
     invariant(sealed, `V2: the segment at ${this.base} is not sealed after its seal`);
     return tail;
+  }
+
+  /** See {@link Loglet.supersede}. */
+  supersede(): void {
+    this.isSuperseded = true;
+    this.#loglet?.supersede?.();
   }
 
   /** True if the segment is sealed and this node no longer needs it. */

@@ -123,6 +123,8 @@ class ChainedLog implements VirtualLog {
     const { metadata, key } = this.#options;
     this.#watch = metadata.watch?.(() => {
       if ((metadata.known?.(key)?.version ?? 0) <= this.#chain.version) return;
+      // This cannot wait for its turn: the change in progress may be waiting for the very segment.
+      this.#noteSuccessor();
       // Callers that need the chain in the meantime retry.
       this.#exclusively(() => this.#follow()).catch(() => undefined);
     });
@@ -147,8 +149,9 @@ class ChainedLog implements VirtualLog {
           await this.#unlessDropped(last, error);
           continue;
         }
-        // This node left the segment during the request, so there is a successor.
-        if (this.#closed || last === this.#last()) throw error;
+        // Only a segment without a successor can fail the request.
+        if (this.#closed || (last === this.#last() && !last.isSuperseded)) throw error;
+        await this.#exclusively(() => this.#follow());
         continue;
       }
       await this.#exclusively(() => this.#finish(last));
@@ -435,7 +438,11 @@ class ChainedLog implements VirtualLog {
     // Only nodes with a replica of the segment can complete it.
     if (next === undefined || !last.isHere) return;
     await this.#withAppendsPaused(async () => {
-      const end = await this.#unlessOutdated(this.#chain, last.seal());
+      const end = await this.#unlessOutdated(this.#chain, last.seal()).catch((error: unknown) => {
+        if (this.#closed || !last.isSuperseded) throw error;
+        unlessBroken(error);
+      });
+      if (end === undefined) return this.#follow();
       const chain = extended(this.#chain, end);
       if (await this.#store(chain)) await this.#adopt(chain);
       else await this.#refresh();
@@ -457,15 +464,28 @@ class ChainedLog implements VirtualLog {
 
   /** Adopts the newest chain that this node knows without asking others. */
   async #follow(): Promise<void> {
+    const chain = this.#newerKnown();
+    if (chain !== undefined) await this.#adopt(chain);
+  }
+
+  #newerKnown(): Chain | undefined {
     const { metadata, key } = this.#options;
     const known = metadata.known?.(key);
-    if (known === undefined || known.version <= this.#chain.version || this.#closed) return;
-    await this.#adopt(decodeChain(key, known.version, known.value));
+    return known === undefined || known.version <= this.#chain.version || this.#closed
+      ? undefined
+      : decodeStored(key, known);
+  }
+
+  /** Tells the last segment if this node knows of a successor, even if it has not adopted that chain yet. */
+  #noteSuccessor(chain = this.#newerKnown()): void {
+    const [last, newest] = [this.#segments.at(-1), chain?.segments.at(-1)];
+    if (last !== undefined && newest !== undefined && !last.is(newest)) last.supersede();
   }
 
   /** Opens the new segments of `chain`, then switches to it within one turn. */
   async #adopt(chain: Chain): Promise<void> {
     const before = this.#segments;
+    this.#noteSuccessor(chain);
     const segments = await this.#unlessOutdated(chain, this.#openAll(chain));
     const switchOver = (): void => {
       chain.segments.forEach(({ end }, i) => {
@@ -477,6 +497,7 @@ class ChainedLog implements VirtualLog {
       if (segments.some((segment) => segment.name === this.#next?.name)) this.#next = undefined;
       for (const segment of segments) if (!before.includes(segment)) this.#replication.watch(segment);
       for (const reader of this.#readers) reader.follow();
+      this.#noteSuccessor();
     };
     // If the last segment stays, appends continue without a pause.
     const last = before.at(-1);

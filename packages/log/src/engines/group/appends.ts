@@ -54,7 +54,6 @@ export class Appends {
   #bytes = 0;
   /** The tick in which this leader last refused proposals because it is transferring its leadership. */
   #blockedTicks = -1;
-  #isClosed = false;
 
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
@@ -118,7 +117,8 @@ export class Appends {
   }
 
   tick(): void {
-    const { nowTicks } = this.#host;
+    const { nowTicks, isAbandoned } = this.#host;
+    if (isAbandoned) return this.#endAll(sealedError, () => unknownError("the log has moved on to its next segment"));
     const late = ({ deadlineTicks }: Operation): boolean => deadlineTicks <= nowTicks;
     this.#forwarder?.client.tick();
     for (const placed of this.#placed.filter(({ operation }) => late(operation))) {
@@ -142,17 +142,21 @@ export class Appends {
   }
 
   close(): void {
-    this.#isClosed = true;
-    this.#forwarder?.client.end("has not answered yet");
-    for (const operation of [...this.#waiting.splice(0), ...this.#sealsAgain.splice(0)]) {
-      this.#end(operation).reject(closedError("definite"));
-    }
-    for (const { operation } of this.#placed.splice(0)) this.#end(operation).reject(closedError("unknown"));
+    this.#endAll(closedError, () => closedError("unknown"));
+  }
+
+  /** Rejects all operations: with `inDoubt` if a leader may have them, and otherwise with `refused`. */
+  #endAll(refused: () => QuipuError, inDoubt: () => QuipuError): void {
+    const forwarded = this.#forwarder?.client.abandon() ?? [];
+    for (const operation of [...this.#waiting.splice(0), ...this.#sealsAgain.splice(0)])
+      this.#end(operation).reject(refused());
+    for (const operation of [...this.#placed.splice(0).map((placed) => placed.operation), ...forwarded])
+      this.#end(operation).reject(inDoubt());
   }
 
   #refusal(records: number, bytes: number): QuipuError | undefined {
     const { settings, refusal } = this.#host;
-    if (this.#delivery.sealedAt !== undefined) return sealedError();
+    if (this.#delivery.sealedAt !== undefined || this.#host.isAbandoned) return sealedError();
     if (bytes > settings.appendBytesMax || records > peerEntriesMax) {
       return new QuipuError(
         "VALUE_TOO_LARGE",
@@ -300,8 +304,7 @@ export class Appends {
   }
 
   #lose(operation: Operation, why: string): void {
-    if (this.#isClosed) this.#end(operation).reject(closedError("unknown"));
-    else if (operation.content.kind === "seal" && operation.deadlineTicks > this.#host.nowTicks) this.#again(operation);
+    if (operation.content.kind === "seal" && operation.deadlineTicks > this.#host.nowTicks) this.#again(operation);
     else this.#end(operation).reject(unknownError(why));
   }
 

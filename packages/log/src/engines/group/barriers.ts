@@ -169,7 +169,7 @@ export class Barriers {
   }
 
   #withoutLate(callers: readonly Caller[]): Caller[] {
-    const { nowTicks } = this.#host;
+    const nowTicks = this.#host.isAbandoned ? Infinity : this.#host.nowTicks;
     const late = callers.filter(({ deadlineTicks }) => deadlineTicks <= nowTicks);
     if (late.length === 0) return [...callers];
     this.#waiting -= late.length;

@@ -56,6 +56,8 @@ export interface GroupHost {
   readonly failpoint: GroupFailpoint | undefined;
   /** Ticks since the group was opened. */
   readonly nowTicks: number;
+  /** True if the log has had a successor for so long that no call should wait for the other members any more. */
+  readonly isAbandoned: boolean;
   readonly leadership: Leadership;
   /** The configuration in force, committed or not. */
   readonly configuration: Configuration;

@@ -126,6 +126,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   #isStepping = false;
   #isOpen = true;
   #nowTicks = 0;
+  /** The tick in which this member heard that the log has a successor. */
+  #supersededTicks = Infinity;
   #leadership: Leadership;
   #configuration: Configuration;
   /**
@@ -186,6 +188,10 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   get nowTicks(): number {
     return this.#nowTicks;
+  }
+
+  get isAbandoned(): boolean {
+    return this.#nowTicks - this.#supersededTicks >= this.settings.supersededDeadlineTicks;
   }
 
   get leadership(): Leadership {
@@ -322,6 +328,11 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   transferLeadership(to: MemberId): void {
     this.run(() => this.step({ type: "transferLeadership", to }));
+  }
+
+  /** See {@link Loglet.supersede}. */
+  supersede(): void {
+    this.#supersededTicks = Math.min(this.#supersededTicks, this.#nowTicks);
   }
 
   /** Records that this node's synced snapshots hold the state up to `upTo`. */

@@ -49,6 +49,10 @@ export class GroupLoglet implements Loglet {
     return this.#group.isOpen ? this.#group.appends.seal() : Promise.reject(closedError());
   }
 
+  supersede(): void {
+    this.#group.supersede();
+  }
+
   close(): Promise<void> {
     this.#group.close();
     return Promise.resolve();

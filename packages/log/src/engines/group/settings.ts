@@ -44,6 +44,8 @@ export interface GroupSettings {
   /** The maximum number of waiting callers of `tail()`. */
   readonly tailsMax: number;
   readonly tailDeadlineTicks: number;
+  /** Appends, seals and tails wait at most this long once the log has a successor. */
+  readonly supersededDeadlineTicks: number;
   /** The maximum number of read barriers in flight; later callers wait for the next one. */
   readonly barriersMax: number;
   readonly barrierRetryTicks: number;
@@ -153,6 +155,8 @@ export const groupSettings: GroupSettings = {
   tailsMax: 16_384,
   // As for appends.
   tailDeadlineTicks: 180,
+  // 0.5 s: enough to repeat a forward twice, if its leader is still there.
+  supersededDeadlineTicks: 10,
   // More would not help: with four in flight, a caller waits at most a quarter of a round trip for the next one.
   barriersMax: 4,
   barrierRetryTicks: 4,
