@@ -84,26 +84,28 @@ export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void
     await fill(port, 1, () => `Q.RULE SET c: EVERY day FROM ${new Date(endMs).toISOString().slice(0, 16)}${more}\r\n`);
     await fill(port, count, (at) => `INCR c:${at}\r\n`);
   };
-  await measureEnds("windows", windows(""));
-  await measureEnds("windows under KEEP", windows(" KEEP 12"), async (url) => {
+  await measureEnds("windows", 40, windows(""));
+  await measureEnds("windows under KEEP", 40, windows(" KEEP 12"), async (url) => {
     const { stdout } = await promisify(execFile)(process.execPath, ["-e", sumOfCsv, `${url}/v1/windows.csv?prefix=c:`]);
     const { closed, final } = JSON.parse(stdout) as Readonly<Record<"closed" | "final", number>>;
     if (closed + final !== count) throw new Error(`the windows have ${closed + final} of ${count}`);
     return closed === 0;
   });
-  await measureEnds("grants", (port, endMs) =>
+  await measureEnds("grants", 120, (port, endMs) =>
     fill(port, count, (at) => `Q.GRANT c:${at} pay-${at} 1 EXPIRES ${endMs}\r\n`, 3),
   );
 }
 
+/** `leadSeconds` is the least time until the end. It must be enough for `prepare` on a slow machine. */
 async function measureEnds(
   name: string,
+  leadSeconds: number,
   prepare: (port: number, endMs: number) => Promise<void>,
   readAll?: (url: string) => Promise<boolean>,
 ): Promise<void> {
   const cluster = await startCluster(1);
   try {
-    const endMs = Math.ceil((Date.now() + 40_000) / 60_000) * 60_000;
+    const endMs = Math.ceil((Date.now() + 1_000 * leadSeconds) / 60_000) * 60_000;
     await prepare(cluster.port("n1"), endMs);
     if (Date.now() > endMs - 7_000) throw new Error(`it took too long to make the ${name}`);
     const client = await connect(quipuAddress(cluster.ports));

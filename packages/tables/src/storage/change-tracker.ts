@@ -11,6 +11,7 @@ import { type ByteWriter, invariant } from "@quipu/core";
 import { ContentHash, type HashSum } from "../common/hash.ts";
 import { IdList, Uint8Column } from "./columns.ts";
 import type { CopiedEntries } from "./copied-entries.ts";
+import { PackedEntries } from "./packed-entries.ts";
 
 /** The interface through which a tracker accesses a table. */
 export interface TrackedEntries {
@@ -93,11 +94,8 @@ export class ChangeTracker {
   #frozen = new IdList();
   #isFrozen = false;
   #frozenNext = 0;
-  /**
-   * Frozen entries that changed before they were written, with their old values. The value is undefined for a deleted
-   * entry.
-   */
-  #saved: { readonly key: Uint8Array; readonly value: Uint8Array | undefined }[] = [];
+  /** Frozen entries that changed before they were written, with their old values. */
+  readonly #saved = new PackedEntries();
   /** Tombstones whose deletion is in the frozen set, or has been written. Those before `#deletedNext` are gone. */
   readonly #deleted = new IdList();
   #deletedNext = 0;
@@ -368,19 +366,17 @@ export class ChangeTracker {
       if (this.#hasContent(id)) {
         this.#flags.set(id, (flags & ~frozenBit) | stored);
         const before = out.length;
-        if (this.#entries.writeEntry !== undefined) this.#entries.writeEntry(id, out);
-        else writeEntry(out, this.#entries.storeKey(id), this.#entries.storeValue(id));
+        this.#write(id, out);
         left = lessForSize(left, out.length - before);
       } else if ((flags & stored) !== 0) {
         this.#deleted.push(id);
         writeEntry(out, this.#entries.storeKey(id), undefined);
       }
     }
-    for (; left > 0 && this.#saved.length > 0; left--) {
-      const saved = this.#saved.pop();
-      if (saved === undefined) break;
-      writeEntry(out, saved.key, saved.value);
-      left = lessForSize(left, saved.key.length + (saved.value?.length ?? 0));
+    for (; left > 0 && !this.#saved.isEmpty; left--) {
+      const before = out.length;
+      this.#saved.popTo(out);
+      left = lessForSize(left, out.length - before);
     }
     return left;
   }
@@ -401,7 +397,7 @@ export class ChangeTracker {
       this.#deleted.clear();
     }
     this.#frozen.clear();
-    this.#saved = [];
+    this.#saved.clear();
     this.#isFrozen = false;
   }
 
@@ -431,11 +427,16 @@ export class ChangeTracker {
   /** Saves a frozen entry before it changes. */
   #save(id: number, flags: number): void {
     if (this.#hasContent(id)) {
-      this.#saved.push({ key: this.#entries.storeKey(id), value: this.#entries.storeValue(id) });
+      this.#write(id, this.#saved.push());
       this.#flags.set(id, flags | stored);
     } else if ((flags & stored) !== 0) {
-      this.#saved.push({ key: this.#entries.storeKey(id), value: undefined });
+      writeEntry(this.#saved.push(), this.#entries.storeKey(id), undefined);
     }
+  }
+
+  #write(id: number, out: ByteWriter): void {
+    if (this.#entries.writeEntry !== undefined) this.#entries.writeEntry(id, out);
+    else writeEntry(out, this.#entries.storeKey(id), this.#entries.storeValue(id));
   }
 
   #hashEntry(id: number): void {
