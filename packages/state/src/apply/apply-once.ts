@@ -25,7 +25,7 @@ import { shortageBits } from "@quipu/tables/common/shortage";
 import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
-import { isStillErasing } from "../operations/customers.ts";
+import { isStillErasing } from "../operations/erase.ts";
 import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";

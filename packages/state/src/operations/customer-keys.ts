@@ -1,0 +1,100 @@
+/**
+ * What the operations on all keys of a customer share (docs/design/books.md#customers). Their `key` is the customer's name.
+ * They find its keys by walking their common slot, so they cannot be undone, and are in no transaction over shards.
+ */
+import { stringOfBytes } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { periodDatabaseOf } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { type CustomerProblem, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
+import { isCustomerName, isOfCustomer, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
+import { type Span, WindowTimes } from "@quipu/tables/rules/window";
+import type { State } from "@quipu/tables/state";
+import { findForRead } from "../access/overdue.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
+import { oneKey } from "./kind.ts";
+
+interface OfCustomer {
+  readonly level: number;
+  readonly on: "anything";
+  readonly stepsMax: number;
+  dependsOnTime(): boolean;
+  readonly keys: typeof oneKey;
+  covers(customer: KeyName, name: KeyName): boolean;
+}
+
+export const ofCustomer: OfCustomer = {
+  level: 1,
+  on: "anything",
+  stepsMax: Infinity,
+  dependsOnTime: () => true,
+  keys: oneKey,
+  covers: (name, { database, key }) =>
+    database === name.database && isCustomerName(name.key) && isOfCustomer(name.key, key),
+};
+
+export const isValid = ({ database, key }: KeyName): boolean => database < systemDatabase && isCustomerName(key);
+
+export function refusal(
+  code: "INVALID_ARGUMENT" | "CONFLICT" | "ONLY_UP",
+  key: Uint8Array,
+  problem: CustomerProblem,
+): OutcomeValue {
+  return failure(code, { type: "customer", key: refusedName(key), problem });
+}
+
+/** Steps to check a key of the slot, and to change an entry. */
+export const checkSteps = 3;
+export const changeSteps = 20;
+
+let scratch = new Uint8Array(256);
+
+/** Returns the customer's live entries in one database, in an order that differs between replicas. Throws OutOfSteps. */
+export function entriesOf({ counters, budget }: State, name: Uint8Array, database: number): readonly number[] {
+  const [lists, slot] = [counters.slotLists(database), keySlot(name)];
+  budget.spend(checkSteps * (1 + (lists?.sizeOf(slot) ?? 0)));
+  const ids = lists?.idsOf(slot) ?? [];
+  budget.spend(ids.reduce((sum, id) => sum + (counters.keyLength(id) >> 5), 0));
+  return ids.filter((id) => {
+    const length = counters.keyLength(id);
+    if (length > scratch.length) scratch = new Uint8Array(2 * length);
+    counters.copyKey(id, scratch);
+    return isOfCustomer(name, scratch.subarray(0, length));
+  });
+}
+
+/** Returns the sorted names that have a period, among the customer's own and its longer ones. Throws OutOfSteps. */
+export function namesWithPeriod(state: State, { database, key }: KeyName): readonly Uint8Array[] {
+  return sortBytes(entriesOf(state, key, periodDatabaseOf(database)).map((id) => state.counters.key(id)));
+}
+
+/** True if a transaction over shards is in the way. The command has waited for those that were there when it came. */
+export function isBusy({ intents, budget }: State, name: KeyName, admitsAdditions: boolean): boolean {
+  if (intents.size === 0) return false;
+  budget.spend(checkSteps * intents.size);
+  for (const intent of intents.all())
+    if (intent.isOwned && ofCustomer.covers(name, intent) && !(admitsAdditions && intent.admits("add"))) return true;
+  return false;
+}
+
+/** Returns the sorted keys of the entries that are no periods. */
+export function keysOf({ counters }: State, ids: readonly number[], { database }: KeyName): readonly Uint8Array[] {
+  const keys = ids.filter((id) => counters.database(id) !== periodDatabaseOf(database)).map((id) => counters.key(id));
+  return sortBytes([...new Map(keys.map((key) => [stringOfBytes(key), key])).values()]);
+}
+
+/** False if all that the key has is due to be removed. */
+export function isKnown(state: State, { database, key }: KeyName): boolean {
+  const { counters, logTimeMs } = state;
+  if (findForRead(state, database, key) >= 0 || counters.keyRules.idOf(database, key) >= 0) return true;
+  const id = counters.find(database, key);
+  if (id >= 0 && counters.windows.isKept(id) && counters.value(id) !== 0) return true;
+  return counters.windows
+    .of({ database, key })
+    .some(({ mark, used, untilMs }) => (mark === null ? untilMs > logTimeMs : used !== 0));
+}
+
+export function spanOf(stored: StoredPeriod, timeMs: number): Span {
+  return new WindowTimes(windowOfPeriod(stored)).at(timeMs);
+}

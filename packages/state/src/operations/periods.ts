@@ -1,0 +1,261 @@
+/** Sets a customer's period, and starts a new one (docs/design/books.md#customers). */
+import { codec, resultItems } from "@quipu/core";
+import { keyFields, userNameCodec } from "@quipu/tables/common/codec-fields";
+import { collectionValue, companionContent } from "@quipu/tables/common/counter-entry";
+import { periodDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
+import { bookLimits, grantLimits } from "@quipu/tables/common/limits";
+import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
+import { ownerPrefix } from "@quipu/tables/common/owners";
+import { beginsWith, compareBytes } from "@quipu/tables/common/store-key";
+import { keptCountOf } from "@quipu/tables/counters/closed-windows";
+import { emptyReceipt, receiptEndMs, receiptName } from "@quipu/tables/holds/receipt";
+import {
+  encodePeriod,
+  type Period,
+  periodCodec,
+  prefixOfCustomer,
+  type StoredPeriod,
+  tagOf,
+  windowOfPeriod,
+} from "@quipu/tables/rules/period";
+import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
+import {
+  anchorAt,
+  endAfterChange,
+  type FirstWindow,
+  lengthMsOf,
+  type Span,
+  type Window,
+  WindowTimes,
+} from "@quipu/tables/rules/window";
+import { hasEnded } from "@quipu/tables/rules/window-entry";
+import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
+import type { State } from "@quipu/tables/state";
+import { findForRead, removeExpiredKey } from "../access/overdue.ts";
+import { sortBytes } from "../common/sort-bytes.ts";
+import type { WriteKind } from "./kind.ts";
+import {
+  ofCustomer,
+  isValid,
+  refusal,
+  checkSteps,
+  changeSteps,
+  entriesOf,
+  namesWithPeriod,
+  isBusy,
+  spanOf,
+} from "./customer-keys.ts";
+
+/** Steps to close a window. */
+const closingSteps = 100;
+const closedAtOnceMax = 500;
+
+/** Returns the rules with windows that keys of the customer can have, the longest windows first. */
+function rulesOf({ counters: { rules }, budget }: State, { database, key }: KeyName): readonly EffectiveRule[] {
+  const [prefix, tag] = [prefixOfCustomer(key), tagOf(key) as Uint8Array];
+  budget.spend(checkSteps * rules.list.rules.length);
+  const longer = rules.list.rules
+    .filter((rule) => rule.database === database && beginsWith(rule.prefix, prefix))
+    .filter((rule) => compareBytes(tagOf(rule.prefix) ?? tag, tag) === 0);
+  const lengthOf = ({ window }: EffectiveRule): number => lengthMsOf(window as Window);
+  return [prefix, ...longer.map((rule) => rule.prefix)]
+    .map((each) => rules.given.ruleFor(database, each))
+    .filter(({ window }) => window !== null)
+    .sort((left, right) => lengthOf(right) - lengthOf(left));
+}
+
+/** What a change of the period affects. */
+interface Affected {
+  /** The entry with the customer's own period, or -1. */
+  readonly entry: number;
+  /** The entry with the period that its keys have so far: its own, that of a shorter prefix, or -1. */
+  readonly source: number;
+  /** Its keys with windows, unless a longer prefix has a period. */
+  readonly keys: readonly Uint8Array[];
+  /** Its current window. Undefined if it has never had a period or a window. */
+  readonly current: Span | undefined;
+  /** The earliest start of the current windows of its keys. */
+  readonly startMs: number;
+}
+
+/** Throws OutOfSteps. */
+function affectedBy(state: State, { database, key: name }: KeyName): Affected {
+  const [{ counters, budget, logTimeMs }, { length }] = [state, prefixOfCustomer(name)];
+  const { periods } = counters;
+  const entry = counters.find(periodDatabaseOf(database), name);
+  const source = periods.idFor(database, name);
+  const isOwn = (key: Uint8Array): boolean => {
+    const id = periods.idFor(database, key);
+    const isLonger = id >= 0 && prefixOfCustomer(counters.key(id)).length > length;
+    return !isLonger && counters.rules.inherited(database, key).times !== null;
+  };
+  const keysIn = (each: number): Uint8Array[] => {
+    const ids = entriesOf(state, name, each);
+    const overdue = state.hasOverdue ? ids.filter((id) => hasEnded(state, id)) : [];
+    budget.spend(ids.length * changeSteps + overdue.length * closingSteps);
+    return ids.map((id) => counters.key(id)).filter(isOwn);
+  };
+  const keys = keysIn(database);
+  const windowOf = (key: Uint8Array): Span => (periods.timesFor(database, key) as WindowTimes).at(logTimeMs);
+  // Without a period, its keys may have different windows. The one that ends last stands for all.
+  const spans =
+    entry >= 0
+      ? [spanOf(periods.get(entry), logTimeMs)]
+      : [...keys, ...keysIn(windowDatabaseOf(database))].map(windowOf);
+  const [current] = spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
+  const startMs = spans.reduce((earliestMs, span) => Math.min(earliestMs, span.startMs), Infinity);
+  return { entry, source, keys, current, startMs };
+}
+
+/** Stores the period, and moves the end of the customer's live counters to `endMs`. Returns false if there is no room. Throws OutOfSteps. */
+function putPeriod(
+  state: State,
+  name: KeyName,
+  { entry, keys }: Affected,
+  stored: StoredPeriod,
+  endMs: number,
+): boolean {
+  const [{ counters, lsn, index }, { database, key }, packed] = [state, name, encodePeriod(stored)];
+  if (state.refusalOfStoring(entry, database, key.length, packed) !== null) return false;
+  // More counters than this stay overdue, and close like those at the end of any window.
+  const closesAtOnce = endMs <= state.logTimeMs && keys.length <= closedAtOnceMax;
+  if (closesAtOnce) state.budget.spend(keys.length * closingSteps);
+  // A window that has ended must close under the period that it had.
+  const live = keys.filter((each) => removeExpiredKey(state, database, each) >= 0);
+  const id = counters.ensure(periodDatabaseOf(database), key);
+  counters.write(id, collectionValue, lsn, index);
+  counters.setCollection(id, companionContent(packed));
+  for (const each of live) {
+    const counter = counters.find(database, each);
+    counters.setExpiry(counter, endMs);
+    counters.setVersion(counter, lsn, index);
+    if (closesAtOnce && !state.hasIntent(counter)) counters.remove(counter, lsn, index);
+  }
+  state.noteOverdue();
+  return true;
+}
+
+/** True if one of these keys has ended, and stays only for a transaction that adds to it. */
+function hasKeptKey(state: State, database: number, keys: readonly Uint8Array[]): boolean {
+  if (state.intents.size === 0) return false;
+  const ids = keys.map((key) => state.counters.find(database, key));
+  return ids.some((id) => state.hasIntent(id) && hasEnded(state, id));
+}
+
+function periodOutcome(isNew: boolean, { startMs, endMs }: Span): OutcomeValue {
+  return array(resultItems("period", { isNew: Number(isNew), startMs, endMs }).map(integer));
+}
+
+export interface SetPeriod extends KeyName {
+  readonly type: "setPeriod";
+  readonly period: Period;
+}
+
+/**
+ * Q.PERIOD: gives all keys of a customer that have windows these ones. The result `period` of `resultFields` | error. The
+ * current window keeps its use, and ends as after a change of a rule (`endAfterChange`).
+ */
+export const setPeriod: WriteKind<SetPeriod> = {
+  ...ofCustomer,
+  opcode: 48,
+  mode: "write",
+  isFinal: true,
+  growsOnly: () => true,
+  encoding: { ...keyFields, period: periodCodec },
+  apply(state, operation) {
+    const [{ counters, logTimeMs }, { database, key, period }] = [state, operation];
+    if (!isValid(operation)) return failure("INVALID_ARGUMENT");
+    const rules = rulesOf(state, operation);
+    if (rules.length === 0) return refusal("INVALID_ARGUMENT", key, "noWindows");
+    if (rules.some((rule) => keptCountOf(rule, lengthMsOf(period)) > bookLimits.keepMax))
+      return refusal("INVALID_ARGUMENT", key, "tooShort");
+    // Numbers that may only grow must not start again more often than their rule says.
+    if (rules.some(({ onlyUp, window }) => onlyUp && lengthMsOf(period) < lengthMsOf(window as Window)))
+      return refusal("ONLY_UP", key, "onlyUp");
+    const affected = affectedBy(state, operation);
+    const [{ entry, current }, regular] = [affected, { period, first: null }];
+    const before = entry < 0 ? undefined : counters.periods.get(entry);
+    if (before !== undefined && compareBytes(encodePeriod({ ...before, first: null }), encodePeriod(regular)) === 0)
+      return periodOutcome(false, current as Span);
+    if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
+      return refusal("CONFLICT", key, "busy");
+    const first: FirstWindow | undefined = current && {
+      startMs: affected.startMs,
+      endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
+      cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
+    };
+    const span = first ?? spanOf(regular, logTimeMs);
+    const isStored = putPeriod(state, operation, affected, { period, first: first ?? null }, span.endMs);
+    return isStored ? periodOutcome(true, span) : failure("OVERLOADED");
+  },
+};
+
+export interface NewPeriod extends KeyName {
+  readonly type: "newPeriod";
+  readonly id: Uint8Array;
+  /** The user toward whose limit of idempotency keys the id counts. */
+  readonly user?: string | undefined;
+}
+
+/**
+ * Q.NEWPERIOD: closes the windows of a customer, and anchors its period at the current time, once for each id. The result
+ * `period` of `resultFields` | error. A customer without a period gets the length and the zone of its rule.
+ */
+export const newPeriod: WriteKind<NewPeriod> = {
+  ...ofCustomer,
+  opcode: 49,
+  mode: "write",
+  isFinal: true,
+  growsOnly: () => true,
+  encoding: { ...keyFields, id: codec.bytes, user: codec.optional(userNameCodec) },
+  apply(state, operation) {
+    const [{ counters, holds, logTimeMs }, { database, key, id }] = [state, operation];
+    if (!isValid(operation) || id.length === 0 || id.length > grantLimits.idBytesMax)
+      return failure("INVALID_ARGUMENT");
+    const [rule] = rulesOf(state, operation);
+    if (rule === undefined) return refusal("INVALID_ARGUMENT", key, "noWindows");
+    const affected = affectedBy(state, operation);
+    const { source, keys } = affected;
+    const before = {
+      period: source < 0 ? periodOf(rule.window as Window) : counters.periods.get(source).period,
+      first: null,
+    };
+    const current = affected.current ?? spanOf(before, logTimeMs);
+    const receipt = { database, key: receiptName("period", key, id) };
+    if (holds.receipt(receipt) !== undefined) return periodOutcome(false, current);
+    // Q.CUSTOMER shows such a period for this name too, so the caller would believe that its windows have closed.
+    const [longer] = affected.entry < 0 ? namesWithPeriod(state, operation) : [];
+    if (longer !== undefined) return refusal("INVALID_ARGUMENT", longer, "longerName");
+    const inOrder = sortBytes([...keys]);
+    // Numbers that may only grow must not start again before their time.
+    const growing = inOrder.find((each) => counters.rules.inherited(database, each).onlyUp);
+    if (growing !== undefined) return refusal("ONLY_UP", growing, "onlyUp");
+    const full = inOrder.find((each) => counters.windows.bytesOf({ database, key: each }) > bookLimits.windowBytesMax);
+    if (full !== undefined) return refusal("INVALID_ARGUMENT", full, "tooManyWindows");
+    const early = inOrder.find((each) => wouldCloseTwice(state, { database, key: each }));
+    if (early !== undefined) return refusal("CONFLICT", early, "justClosed");
+    if (isBusy(state, operation, true) || hasKeptKey(state, database, keys)) return refusal("CONFLICT", key, "busy");
+    const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
+    const { endMs } = spanOf({ period, first: null }, logTimeMs);
+    const first = { startMs: logTimeMs, endMs, cutStartMs: Math.min(affected.startMs, current.startMs) };
+    if (
+      state.context.isExhausted("idempotencyKeys") ||
+      !putPeriod(state, operation, affected, { period, first }, logTimeMs)
+    )
+      return failure("OVERLOADED");
+    holds.putReceipt(receipt, emptyReceipt, ownerPrefix(operation.user), receiptEndMs(logTimeMs, Infinity));
+    return periodOutcome(true, first);
+  },
+};
+
+/** True if the key has a live counter, and a window that has ended in this millisecond. Throws OutOfSteps. */
+function wouldCloseTwice(state: State, name: KeyName): boolean {
+  const { windows } = state.counters;
+  state.budget.spend(windows.bytesOf(name) >> 3);
+  return windows.of(name).at(-1)?.endMs === state.logTimeMs && findForRead(state, name.database, name.key) >= 0;
+}
+
+function periodOf({ unit, count, anchorMs, zone, offsets }: Window): Period {
+  return { unit, count, anchorMs, zone, zoneRules: zoneRulesOf(offsets) };
+}
