@@ -117,9 +117,9 @@ export class Customer {
 
   /**
    * Deletes all keys of the customer with their grants, rules and closed windows, and its period. Resolves to the
-   * number of keys. Grant ids and idempotency keys stay used, so a repeated webhook does not grant again. Tens of
-   * thousands of keys are not deleted at one moment, so stop admitting the customer's jobs first. Other calls of this
-   * client may wait until it is done.
+   * number of keys. Grant ids and idempotency keys stay used, so a repeated webhook does not grant again. Thousands of
+   * keys are not deleted at one moment, so stop admitting the customer's jobs first. Other calls of this client may
+   * wait until it is done, and the number may be too low if the call had to be retried.
    * @throws QuipuError HELD (a hold is open), ONLY_UP (a key may only grow), NOT_PERMITTED without the right `--rules`
    * for the prefix: nothing changed, unless its `outcome` is "unknown"
    */

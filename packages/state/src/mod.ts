@@ -82,7 +82,7 @@ export {
   type WriteOperation,
   writeOperation,
 } from "./operations/operations.ts";
-export { type Erase, isPastChecks } from "./operations/erase.ts";
+export { type Erase, firstEraseStep, isPastChecks } from "./operations/erase.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { pairsByKey } from "./operations/strings.ts";
 export { type ThrottleRate } from "./operations/counters.ts";

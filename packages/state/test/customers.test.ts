@@ -2,11 +2,12 @@
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
+import type { Operation } from "../src/operations/operations.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
 import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
 import { grant, hold, partOf, release, settleWith, windowRule } from "./support/hold-commands.ts";
-import { add, bound, finish, prepare, set } from "./transactions/shard-bench.ts";
+import { add, bound, finish, prepare, set, ShardBench } from "./transactions/shard-bench.ts";
 
 function keysOf(bench: Bench, customer: string): readonly string[] {
   const found = bench.read({ type: "customer", database: 0, key: bytes(customer), range: allWindows });
@@ -207,6 +208,20 @@ test.each([
   expect(windowsOf(bench, "long{a}")).toEqual([expected]);
 });
 
+test("an idempotency key does not repeat the error that asks for a retry", () => {
+  const bench = withUsage();
+  const once = (id: string, command: Operation): Plain =>
+    bench.run({ type: "once", id: bytes(id), retentionMs: 9_000, bornAtMs: null, command });
+  for (const each of [add("u{a}", 1), newPeriod("u{a}", "x"), add("u{a}", 1)]) bench.run(each);
+  expect(once("renew", newPeriod("u{a}", "y"))).toBe("CONFLICT");
+  bench.tick(1);
+  expect(once("renew", newPeriod("u{a}", "y"))).toContain("1");
+  bench.step(prepare(1, [add("u{a}", 1)]));
+  expect(once("erase", erase("{a}"))).toBe("CONFLICT");
+  bench.step(finish(1, true));
+  expect(once("erase", erase("{a}"))).toBe("1");
+});
+
 describe("erasing", () => {
   test("removes keys, rules, windows and the period, but not the ids of grants", () => {
     const first = withUsage();
@@ -245,14 +260,54 @@ describe("erasing", () => {
     }
   });
 
+  test.each([
+    ["a hold", []],
+    ["a stream that has booked all it held", [partOf("job", { "r{a}": 5 })]],
+  ])("changes nothing beside %s on a window that has closed without KEEP", (_, parts) => {
+    const first = new ShardBench();
+    for (const each of [windowRule("r", 1_000), { type: "settleWindows", database: null, version: 1 } as const])
+      first.run(each);
+    for (const each of [add("c{a}", 5), hold("job", 9_000, { "r{a}": 5 }), ...parts]) first.run(each);
+    first.tick(1_000);
+    for (const bench of [first.restored(), first]) {
+      expect([bench.run(erase("{a}")), bench.run(erase("c{a}"))]).toEqual(["HELD", "1"]);
+      bench.run(release("job"));
+      expect(bench.run(erase("{a}"))).toBe("0");
+    }
+  });
+
+  test("finds the hold on a flushed counter, whether or not the replica has removed that yet", () => {
+    const bench = withUsage();
+    for (const each of [add("c{a}", 5), hold("job", 9_000, { "c{a}": 1 })]) bench.run(each);
+    for (const each of [{ type: "flush", database: 0 } as const, erase("{a}")]) bench.builder.command(each);
+    expect([bench.applyAll().at(-1), bench.restored().run(erase("{a}"))]).toEqual(["HELD", "HELD"]);
+  });
+
+  test("a command looks at one page of a large customer, and removes nothing yet", () => {
+    const bench = withUsage();
+    for (let number = 0; number < 2_100; number++) bench.builder.command(add(`c{a}${number}`, 1));
+    bench.applyAll();
+    expect(bench.run(erase("{a}"))).toEqual([expect.any(String), "0"]);
+    expect(keysOf(bench, "{a}")).toHaveLength(2_100);
+  });
+
+  test("a step removes one page of periods", () => {
+    const bench = withUsage();
+    for (let number = 0; number < 30; number++) bench.run(setPeriod(`u${number}{a}`, periodOf(1_000, 300)));
+    const sizes: number[] = [];
+    for (let reply: Plain = ["0"]; Array.isArray(reply);) {
+      const step = { cursor: Number(reply[0]), erased: 0, count: 10 };
+      reply = bench.run({ type: "erase", database: 0, key: bytes("{a}"), step });
+      sizes.push(bench.machine["state"].counters.size);
+    }
+    expect(sizes).toEqual([20, 10, 0]);
+  });
+
   test("in steps stops at a hold that was opened after the checks, whose usage is then booked", () => {
     const bench = withUsage();
-    const stepAt = (cursor: number): Plain =>
-      bench.run({ type: "erase", database: 0, key: bytes("{a}"), step: { cursor, erased: 0, count: 10 } });
-    bench.run(add("u{a}", 1));
-    const [cursor] = stepAt(0) as string[];
-    bench.run(hold("job", 9_000, { "u{a}": 5 }));
-    expect(stepAt(Number(cursor))).toBe("HELD");
+    for (const each of [add("u{a}", 1), hold("job", 9_000, { "u{a}": 5 })]) bench.run(each);
+    const step = { cursor: 2 ** 32, erased: 0, count: 10 };
+    expect(bench.run({ type: "erase", database: 0, key: bytes("{a}"), step })).toBe("HELD");
     bench.run(settleWith("job", { "u{a}": 3 }));
     expect(windowsOf(bench, "u{a}")).toEqual(["1000-2000 4 open"]);
   });

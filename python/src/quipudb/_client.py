@@ -224,7 +224,10 @@ class AsyncQuipu:
         return read_customer(await self._read("Q.CUSTOMER", customer, *times(AFTER=after, UNTIL=until)))
 
     async def erase(self, customer: str, *, idempotency_key: str | None = None) -> int:
-        """Deletes all keys of a customer with their grants, rules and windows. Returns their number."""
+        """Deletes all keys of a customer with their grants, rules and windows. Returns their number.
+
+        The number may be too low after a retry, which also happens if erasing takes longer than `attempt_timeout`.
+        """
         return int(await self.run("Q.ERASE", customer, idempotency_key=idempotency_key))
 
     async def windows(self, key: str, *, after: datetime | None = None, until: datetime | None = None) -> KeyWindows:

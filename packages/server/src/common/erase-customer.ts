@@ -1,35 +1,35 @@
-/** Erases a customer of any size: with one command, or else in steps (docs/design/books.md#erasing). */
+/** Erases a customer of any size, in as many commands as it takes (docs/design/books.md#erasing). */
 import { QuipuError } from "@quipu/core";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
-import { type Erase, isPastChecks, type OnceCommand } from "@quipu/state";
+import { type Erase, firstEraseStep, isPastChecks, type OnceCommand } from "@quipu/state";
 import { errorOf, fieldsOf, numberOf } from "./outcome-values.ts";
 
-/** The keys of a step: some milliseconds. Steps are halved if they take too much, because their keys have many windows. */
-const stepKeysMax = 512;
-
-/** Resolves to the answer of the last command. Throws INDOUBT if it is interrupted when a part may be gone. */
-export async function eraseCustomer(
+/** Does {@link eraseInSteps} with a handler. All steps have the same idempotency key. */
+export function eraseCustomer(
   handler: RequestHandler,
-  whole: Erase,
+  first: Erase,
   once?: Omit<OnceCommand, "command">,
 ): Promise<Answer> {
-  for (let command = whole; ;) {
-    const answer = await submit(handler, once === undefined ? command : { ...once, command }).catch(
-      (error: unknown) => {
-        throw error instanceof QuipuError && isPastChecks(command) ? interrupted(error) : error;
-      },
-    );
-    const { outcome } = answer;
-    const { cursor = 0, erased = 0, count = 2 * stepKeysMax } = command.step ?? {};
+  return eraseInSteps(first, (command) => submit(handler, once === undefined ? command : { ...once, command }));
+}
+
+/** Resolves to the answer of the last command. Throws INDOUBT if it is interrupted when a part may be gone. */
+export async function eraseInSteps<Reply extends Pick<Answer, "outcome">>(
+  first: Erase,
+  send: (command: Erase) => Promise<Reply>,
+): Promise<Reply> {
+  for (let command = first; ;) {
+    const answer = await send(command).catch((error: unknown) => {
+      throw error instanceof QuipuError && isPastChecks(command) ? interrupted(error) : error;
+    });
+    const [{ outcome }, { step = firstEraseStep }] = [answer, command];
     if (outcome.type === "array") {
-      const next = fieldsOf("eraseStep", outcome);
-      command = {
-        ...whole,
-        step: { cursor: numberOf(next.cursor ?? outcome), erased: numberOf(next.erased ?? outcome), count },
-      };
+      const { cursor = outcome, erased = outcome } = fieldsOf("eraseStep", outcome);
+      command = { ...first, step: { ...step, cursor: numberOf(cursor), erased: numberOf(erased) } };
     } else if (outcome.type !== "error") return answer;
-    else if (outcome.code === "TOO_MANY_STEPS" && count > 1)
-      command = { ...whole, step: { cursor, erased, count: count / 2 } };
+    // The keys of the page have many windows.
+    else if (outcome.code === "TOO_MANY_STEPS" && step.count > 1)
+      command = { ...first, step: { ...step, count: step.count >> 1 } };
     else if (isPastChecks(command)) throw interrupted(errorOf(outcome));
     else return answer;
   }

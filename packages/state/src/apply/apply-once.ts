@@ -26,7 +26,14 @@ import type { State } from "@quipu/tables/state";
 import { applyEncodedRun } from "../access/apply-run.ts";
 import { removeOverdueOfRun } from "../access/overdue.ts";
 import { isStillErasing } from "../operations/erase.ts";
-import { applyOperation, eachKey, evaluateRead, isRead, type Operation } from "../operations/operations.ts";
+import {
+  applyOperation,
+  eachKey,
+  evaluateRead,
+  isOnCustomer,
+  isRead,
+  type Operation,
+} from "../operations/operations.ts";
 import { readOnceCommand, writeCommand } from "../record/codec.ts";
 import { type OnceCommand, operationsOf, stepsToStore } from "../record/command.ts";
 import { applyTransaction, isRefusedTransaction } from "./apply-transaction.ts";
@@ -135,6 +142,9 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   const outcome = command.type === "transaction" ? applyTransaction(state, command) : applyOperation(state, command);
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
   if (command.type === "erase" && isStillErasing(command, outcome)) return outcome;
+  // This error asks for a retry, which must not get it again.
+  const isConflict = outcome.type === "error" && outcome.code === "CONFLICT";
+  if (isConflict && command.type !== "transaction" && isOnCustomer(command)) return outcome;
   const description = takesDescription(state, outcome) ? describe(state, firstKeyOf(command)) : undefined;
   // A read has no effects, but its reply counts for the whole retention, unless it is an error.
   const isRefused =

@@ -2,27 +2,24 @@
 import { codec, resultItems } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { keyFields } from "@quipu/tables/common/codec-fields";
-import {
-  companionDatabasesOf,
-  periodDatabaseOf,
-  ruleDatabaseOf,
-  windowDatabaseOf,
-} from "@quipu/tables/common/field-name";
+import { periodDatabaseOf, ruleDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, failure, integer, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
-import { usedUpMark } from "@quipu/tables/counters/held-counters";
+import { compareBytes } from "@quipu/tables/common/store-key";
 import { isOfCustomer } from "@quipu/tables/rules/period";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { findForRead } from "../access/overdue.ts";
 import { entriesFrom } from "../access/slot-entries.ts";
-import { sortBytes } from "../common/sort-bytes.ts";
+import { changeSteps, isBusy, isKnown, isValid, keysOf, ofCustomer, refusal } from "./customer-keys.ts";
 import type { WriteKind } from "./kind.ts";
-import { ofCustomer, isValid, refusal, changeSteps, entriesOf, isBusy, keysOf, isKnown } from "./customer-keys.ts";
 
-/** One step of erasing a customer that is too large for one command (docs/design/books.md#erasing). */
+/** Says where erasing goes on. Each command handles one page of the customer's slot. */
 export interface EraseStep {
-  /** A position in the customer's slot. The first pass only checks; in the second, {@link positionEnd} is added. */
+  /**
+   * A position in the slot, plus {@link positionEnd} for each pass that is done. The first pass checks the keys, the second
+   * removes them, and the third removes the periods.
+   */
   readonly cursor: number;
   /** The number of keys that the earlier steps have erased. */
   readonly erased: number;
@@ -30,9 +27,15 @@ export interface EraseStep {
   readonly count: number;
 }
 
+/** A page of this many keys takes about 10 ms. */
+export const firstEraseStep: EraseStep = { cursor: 0, erased: 0, count: 2_048 };
+/** The size of the keys after which a page ends, whatever its count. */
+const pageBytesMax = 256 * 1024;
+const periodsCursor = 2 * positionEnd;
+
 export interface Erase extends KeyName {
   readonly type: "erase";
-  /** Absent to erase all at once. */
+  /** Default: {@link firstEraseStep}. */
   readonly step?: EraseStep | undefined;
 }
 
@@ -64,77 +67,83 @@ export const erase: WriteKind<Erase> = {
     step: codec.optional(codec.struct<EraseStep>({ cursor: varint, erased: varint, count: varint })),
   },
   apply(state, operation) {
-    const { database, key: name, step } = operation;
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
-    if (step !== undefined) return eraseInStep(state, operation, step);
-    const ids = [database, ...companionDatabasesOf(database)].flatMap((each) => entriesOf(state, name, each));
-    state.budget.spend(ids.length * changeSteps);
-    const keys = keysOf(state, ids, operation);
-    const refused = refusalOfErasing(state, operation, [...keys, ...heldNamesOf(state, operation)]);
+    const [{ counters, budget }, { database, step = firstEraseStep }] = [state, operation];
+    const [{ cursor }, start] = [step, step.cursor % positionEnd];
+    const databases = cursor < periodsCursor ? [database, ruleDatabaseOf(database), windowDatabaseOf(database)] : [];
+    const page = pageOf(state, operation, databases, start);
+    const keys = keysOf(state, page.ids, operation);
+    // The second pass checks again, so that a hold that was opened meanwhile keeps its counters.
+    const refused = refusalOfErasing(state, operation, keys);
     if (refused !== undefined) return refused;
-    if (isBusy(state, operation, false)) return refusal("CONFLICT", name, "busy");
-    return integer(removeAll(state, database, ids, keys));
+    const isLast = page.end === positionEnd;
+    // If the first page is the only one, all is checked.
+    if (!isPastChecks(operation) && !(cursor === 0 && isLast)) return goOnAt(page.end, 0);
+    // The periods go last, because the keys that an interruption leaves still follow them.
+    const periodDatabases = isLast ? [periodDatabaseOf(database)] : [];
+    const periods = pageOf(state, operation, periodDatabases, cursor < periodsCursor ? 0 : start);
+    budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
+    const known = keys.filter((key) => isKnown(state, { database, key }));
+    const erased = Math.min(step.erased + known.length, Number.MAX_SAFE_INTEGER);
+    for (const id of [...page.ids, ...periods.ids]) counters.remove(id, state.lsn, state.index, true);
+    if (!isLast) return goOnAt(positionEnd + page.end, erased);
+    return periods.end < positionEnd ? goOnAt(periodsCursor + periods.end, erased) : integer(erased);
   },
 };
 
-function eraseInStep(state: State, operation: Erase, step: EraseStep): OutcomeValue {
-  const [{ counters, intents, budget }, { database, key: name }, { cursor, count }] = [state, operation, step];
-  const start = cursor % positionEnd;
-  const databases = [database, ruleDatabaseOf(database), windowDatabaseOf(database)];
-  const page = entriesFrom(state, databases, keySlot(name), start, { keys: Math.max(1, count), bytes: stepBytesMax });
-  const own = page.entries.filter(({ key }) => isOfCustomer(name, key));
-  const after = (erased: number): OutcomeValue =>
-    array(resultItems("eraseStep", { cursor: cursor - start + page.end, erased }).map(integer));
-  budget.spend(own.length * changeSteps);
-  const isLast = page.end === positionEnd;
-  // The periods go last, because the keys that an interruption leaves still follow them.
-  const ids = [...own.map(({ id }) => id), ...(isLast ? entriesOf(state, name, periodDatabaseOf(database)) : [])];
-  const keys = keysOf(state, ids, operation);
-  const heldNames = isLast ? heldNamesOf(state, operation) : [];
-  // The second pass checks again, so that a hold that was opened meanwhile keeps its counters.
-  const refused = refusalOfErasing(state, operation, [...keys, ...heldNames]);
-  if (refused !== undefined || !isPastChecks(operation)) return refused ?? after(0);
-  if (own.some(({ key }) => intents.find(database, key)?.isOwned === true)) return refusal("CONFLICT", name, "busy");
-  budget.spend(keys.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 2), 0));
-  const erased = Math.min(step.erased + removeAll(state, database, ids, keys), Number.MAX_SAFE_INTEGER);
-  return isLast ? integer(erased) : after(erased);
+function goOnAt(cursor: number, erased: number): OutcomeValue {
+  return array(resultItems("eraseStep", { cursor, erased }).map(integer));
 }
 
-/** The size of the keys after which a step ends, whatever its count. */
-const stepBytesMax = 256 * 1024;
-
-/** Removes the entries. Returns how many of their keys a client could see. */
-function removeAll(state: State, database: number, ids: readonly number[], keys: readonly Uint8Array[]): number {
-  const { length } = keys.filter((key) => isKnown(state, { database, key }));
-  for (const id of ids) state.counters.remove(id, state.lsn, state.index, true);
-  return length;
+/** Returns the customer's entries in one page of its slot, and the position after that. Throws OutOfSteps. */
+function pageOf(
+  state: State,
+  { key: name, step = firstEraseStep }: Erase,
+  databases: readonly number[],
+  start: number,
+): { readonly ids: readonly number[]; readonly end: number } {
+  const room = { keys: Math.max(1, step.count), bytes: pageBytesMax };
+  const { entries, end } = entriesFrom(state, databases, keySlot(name), start, room);
+  const ids = entries.filter(({ key }) => isOfCustomer(name, key)).map(({ id }) => id);
+  state.budget.spend(2 * changeSteps * ids.length);
+  return { ids, end };
 }
 
-function mayOnlyGrow(state: State, { database, key }: KeyName): boolean {
-  return state.counters.rules.inherited(database, key).onlyUp && findForRead(state, database, key) >= 0;
+/** `keys` are the sorted keys of a page. Throws OutOfSteps. */
+function refusalOfErasing(state: State, operation: Erase, keys: readonly Uint8Array[]): OutcomeValue | undefined {
+  const [{ counters, intents }, { database, key: name, step = firstEraseStep }] = [state, operation];
+  const held = refusalOfHolds(state, operation, keys);
+  if (held !== undefined) return held;
+  const growing = keys.find(
+    (key) => counters.rules.inherited(database, key).onlyUp && findForRead(state, database, key) >= 0,
+  );
+  if (growing !== undefined) return refusal("ONLY_UP", growing, "onlyUp");
+  // Later steps mind only their own keys, or they would hardly all find a moment without a transaction.
+  const isInUse =
+    step.cursor === 0
+      ? isBusy(state, operation, false)
+      : keys.some((key) => intents.find(database, key)?.isOwned === true);
+  return isInUse ? refusal("CONFLICT", name, "busy") : undefined;
 }
 
-function refusalOfErasing(state: State, { database }: KeyName, keys: readonly Uint8Array[]): OutcomeValue | undefined {
-  const { counters, budget } = state;
-  for (const key of keys) {
+/** Names the first key with open holds, among `keys` and those that no page has, because their counters are missing. */
+function refusalOfHolds(
+  { counters, budget }: State,
+  { database, key: name }: KeyName,
+  keys: readonly Uint8Array[],
+): OutcomeValue | undefined {
+  const holdsOn = (key: Uint8Array): number => {
     const id = counters.lookup(database, key, 0, key.length);
-    budget.spend(changeSteps + (counters.windows.bytesOf({ database, key }) >> 2));
-    const count = counters.windows
-      .of({ database, key })
-      .reduce((sum, { mark }) => sum + (mark === null ? 0 : counters.outliving.count({ database, key }, mark)), 0);
-    // A stream that holds nothing at the moment is still running.
-    const streams = counters.outliving.count({ database, key }, usedUpMark);
-    const running = streams > 0 && isKnown(state, { database, key }) ? streams : 0;
-    const holds = count + running + (id < 0 ? 0 : counters.held.holds(id));
-    if (holds > 0) return failure("HELD", { type: "openHolds", key: refusedName(key), count: holds });
-  }
-  const growing = keys.find((key) => mayOnlyGrow(state, { database, key }));
-  return growing && refusal("ONLY_UP", growing, "onlyUp");
-}
-
-/** Returns the missing keys of the customer under whose names holds have reserved. They are in no list of a slot. */
-function heldNamesOf({ counters, budget }: State, { database, key: name }: KeyName): readonly Uint8Array[] {
-  const ids = counters.heldNames.idsIn(database, keySlot(name));
-  budget.spend(ids.reduce((sum, id) => sum + changeSteps + (counters.keyLength(id) >> 5), 0));
-  return sortBytes(ids.map((id) => counters.key(id)).filter((key) => isOfCustomer(name, key)));
+    return id < 0 ? 0 : counters.held.holds(id);
+  };
+  const outliving = counters.outlivingIn(database, keySlot(name));
+  const named = counters.heldNames.idsIn(database, keySlot(name)).map((id) => counters.key(id));
+  const missing = [...named, ...outliving.map(({ key }) => key)];
+  budget.spend(missing.reduce((sum, key) => sum + changeSteps + (key.length >> 5), 0));
+  const held = [...missing.filter((key) => isOfCustomer(name, key)), ...keys.filter((key) => holdsOn(key) > 0)];
+  if (held.length === 0) return undefined;
+  const first = held.reduce((least, key) => (compareBytes(key, least) < 0 ? key : least));
+  const own = outliving.filter(({ key }) => compareBytes(key, first) === 0);
+  const count = own.reduce((sum, { holds }) => sum + holds, holdsOn(first));
+  return failure("HELD", { type: "openHolds", key: refusedName(first), count });
 }

@@ -13,7 +13,7 @@ import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 import type { Operation } from "../operations/operations.ts";
 import { endCounter, historyOf, holdsIn, isKept } from "./model-books.ts";
 import { receiptOf } from "./model-grants.ts";
-import { heldIn, openHoldsOn } from "./model-held.ts";
+import { heldIn } from "./model-held.ts";
 import { info } from "./model-holds.ts";
 import { ruled } from "./model-rules.ts";
 import { belongsTo, type ModelState, namesIn, prefixOf, tagOf } from "./model-state.ts";
@@ -150,18 +150,19 @@ const mayOnlyGrow = (state: ModelState, database: number, key: string): boolean 
   state.get(database, key) !== undefined && ruled(state.rules, database, key, "onlyUp") === true;
 
 function refusalOfErasing(state: ModelState, database: number, name: string): Expected | undefined {
-  const keys = keysOf(state, database, name);
-  const named = [...state.holds.values()].flatMap(({ amounts }) => amounts.map(({ key }) => key));
   const open = [...state.holds.values()].filter((hold) => hold.state === "open" && hold.database === database);
-  const usedUp = open.flatMap(({ amounts }) => amounts).filter((each) => each.booked !== 0n && heldIn(each) === 0n);
-  for (const key of [...keys, ...named.filter((each) => belongsTo(name, each)).sort()]) {
-    const closed = state.booksOf(database, key).windows.flatMap(({ born }) => holdsIn(state, key, born));
-    const streams = keys.includes(key) ? usedUp.filter((each) => each.key === key) : [];
-    const count =
-      closed.length + streams.length + openHoldsOn(state, state.get(database, key) ?? { database, key }).length;
-    if (count > 0) return error("HELD", { type: "openHolds", key: bytesOf(key), count });
-  }
-  return keys.some((key) => mayOnlyGrow(state, database, key)) ? error("ONLY_UP") : undefined;
+  // A hold counts for each counter that it has something of, and once if it has booked all. A flush ends what it has under a name.
+  const held = open
+    .flatMap(({ amounts }) => amounts.filter(({ key }) => belongsTo(name, key)))
+    .flatMap((amount) => {
+      if (amount.booked !== 0n && heldIn(amount) === 0n) return amount.key;
+      const portions = amount.portions.filter(({ delta, born }) => delta !== 0n && born !== -1);
+      return [...new Set(portions.map(({ born }) => born))].map(() => amount.key);
+    });
+  const [first] = held.sort();
+  if (first !== undefined)
+    return error("HELD", { type: "openHolds", key: bytesOf(first), count: held.filter((key) => key === first).length });
+  return keysOf(state, database, name).some((key) => mayOnlyGrow(state, database, key)) ? error("ONLY_UP") : undefined;
 }
 
 /** The model's keys fit into one step, so that must begin a pass, and have a large count. */
@@ -170,7 +171,6 @@ export function erase(state: ModelState, { database, key: customerName, step }: 
   if (!isValid(database, name)) return error("INVALID_ARGUMENT");
   const refusal = refusalOfErasing(state, database, name);
   if (refusal !== undefined) return refusal;
-  if (step?.cursor === 0) return array(integer(2 ** 32), integer(0));
   const isErased = (key: string): boolean => belongsTo(name, key);
   const keys = keysOf(state, database, name);
   for (const key of new Set([...keys, ...namesIn(state.books, database).filter(isErased)])) {

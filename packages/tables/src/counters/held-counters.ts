@@ -9,8 +9,8 @@
  * counter has that key. So it creates no counter, and leaves none behind. Only under a rule with windows does a hold
  * create its counter, so that both belong to the same window.
  */
-import { ByteWriter, type Int64, int64Max, int64Min, int64Saturate, lsn, NumberMap } from "@quipu/core";
-import { keySlot } from "@quipu/routing";
+import { ByteReader, ByteWriter, type Int64, int64Max, int64Min, int64Saturate, lsn, NumberMap } from "@quipu/core";
+import { keySlot, slotCount } from "@quipu/routing";
 import { databaseCount, positionCodec } from "../common/codec-fields.ts";
 import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.ts";
 import type { KeyName, Position } from "../common/keys.ts";
@@ -181,14 +181,21 @@ export class HeldTotals {
 /** No counter has this mark. Under it, {@link OutlivingHolds} counts the streams that have booked all they held of a key. */
 export const usedUpMark: Position = { lsn: lsn(0), index: 1 };
 
+export interface HeldKey {
+  readonly key: Uint8Array;
+  readonly holds: number;
+}
+
 /**
  * Counts the open holds on counters that are gone, by key and mark. A closed window is final once it has none.
  *
- * A flush or a split hides a counter before it is removed. Until then its count may be negative, and nothing reads it.
+ * A flush or a split hides a counter before it is removed. Until then its count is too low, and nothing reads it.
  */
 export class OutlivingHolds {
   readonly #table: ByteTable;
   readonly #name = new ByteWriter(64);
+  /** The ids of the entries, by database and slot. */
+  readonly #bySlot = new Map<number, Set<number>>();
 
   constructor(seed: number) {
     this.#table = new ByteTable(seed, 2, 6);
@@ -205,6 +212,24 @@ export class OutlivingHolds {
     const id = found < 0 ? table.insert(name.database, this.#name.buffer, 0, this.#name.length) : found;
     if (count === 0) table.remove(id);
     else table.entries.setWord(id, ownerField, count);
+    if (found >= 0 && count !== 0) return;
+    const place = name.database * slotCount + keySlot(name.key);
+    const ids = this.#bySlot.get(place) ?? new Set();
+    if (count === 0) ids.delete(id);
+    else ids.add(id);
+    if (ids.size === 0) this.#bySlot.delete(place);
+    else this.#bySlot.set(place, ids);
+  }
+
+  /** Returns the counts of a slot, in an order that differs between replicas. A key has one for each mark. */
+  inSlot(database: number, slot: number): readonly HeldKey[] {
+    const reader = new ByteReader();
+    return [...(this.#bySlot.get(database * slotCount + slot) ?? [])].map((id) => {
+      const name = this.#table.key(id);
+      reader.reset(name);
+      positionCodec.read(reader);
+      return { key: name.subarray(reader.position), holds: this.#table.entries.word(id, ownerField) };
+    });
   }
 
   #find({ database, key }: KeyName, mark: Position): number {

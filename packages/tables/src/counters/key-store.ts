@@ -76,7 +76,7 @@ import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { endCounter } from "./end-counter.ts";
 import { CounterGrants } from "./grants.ts";
-import { HeldCounters, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
+import { HeldCounters, type HeldKey, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
 import type { Lookahead } from "./lookahead.ts";
 import { mergeCounters, splitCounters } from "./moved-counters.ts";
 import { Removals } from "./removals.ts";
@@ -562,6 +562,14 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   changeHeld(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
     this.#held.change(id, delta, sign, endsAtMs);
     this.#changeReserved(id, delta, sign);
+  }
+
+  /** Returns the open holds on the counters of a slot that are gone. They are the same on all replicas, except for their order. */
+  outlivingIn(database: number, slot: number): readonly HeldKey[] {
+    // Each replica removes flushed counters at its own pace, and their holds are counted only then.
+    for (let id = 0; this.departed?.flushed !== undefined && id < this.idLimit; id++)
+      if (this.#held.holds(id) > 0 && this.slot(id) === slot) this.#tidy(id);
+    return this.outliving.inSlot(database, slot);
   }
 
   /** Drops the held amounts of a counter that is being removed. Reservations of transactions stay. */
