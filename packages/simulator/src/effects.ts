@@ -67,6 +67,7 @@ export type Effect =
   | "windows scanned"
   | "new period started"
   | "customer erased"
+  | "customer erased in steps"
   | "grant waited for its start"
   | "grant revoked before it came"
   | "held grant revoked"

@@ -16,6 +16,7 @@ const rareEffects: readonly string[] = [
   // Only some customers do these, and faults leave time for few customers: about 40 % of the runs.
   "window dropped",
   "customer erased",
+  "customer erased in steps",
   "grant waited for its start",
   "grant charged back",
 ];

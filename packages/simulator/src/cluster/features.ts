@@ -163,6 +163,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "windows scanned": runs("books"),
   "new period started": runs("books"),
   "customer erased": runs("books"),
+  "customer erased in steps": runs("books"),
   "grant waited for its start": runs("books"),
   "grant revoked before it came": runs("books"),
   "held grant revoked": runs("books"),

@@ -137,8 +137,7 @@ export class Asker {
 
   /** Sends a request with its idempotency key until a reply comes that another attempt would not change. */
   async repeat({ name, command, user }: Pick<AnsweredRequest, "name" | "command" | "user">): Promise<OutcomeValue> {
-    const id = ownedId(user?.name, bytesOf(name));
-    const once: OnceCommand = { type: "once", id, retentionMs, bornAtMs: null, command };
+    const once = onceNamed(name, command, user);
     const { scheduler, swarm } = this.#options;
     for (;;) {
       const sinceUs = scheduler.nowUs;
@@ -306,6 +305,11 @@ export class Asker {
       });
     });
   }
+}
+
+/** Returns the command with `name` as its idempotency key. */
+export function onceNamed(name: string, command: OnceCommand["command"], user?: AskingUser): OnceCommand {
+  return { type: "once", id: ownedId(user?.name, bytesOf(name)), retentionMs, bornAtMs: null, command };
 }
 
 /**

@@ -6,14 +6,17 @@ import { namedResult, QuipuError } from "@quipu/core";
 import {
   allWindows,
   type CounterMachine,
+  type Erase,
   type Operation,
   type OutcomeValue,
   type ReadOperation,
   type Rule,
 } from "@quipu/state";
+import { eraseInSteps } from "quipudb/common/erase-customer";
 import { check } from "../failure.ts";
 import { millisecondPeriod, millisecondWindow } from "../model/windows.ts";
 import { bytesOf, outcomeText, textOf } from "../text.ts";
+import { onceNamed } from "./asker.ts";
 import {
   itemsOf,
   type MixedWorkload,
@@ -31,6 +34,7 @@ const estimate = 10;
 const pauseUsMax = 250_000;
 /** No window under the prefix `bill ` is dropped sooner. Those under `bill brief ` go after two periods. */
 const keptMsMin = 400 * 200;
+const erasingErrors: readonly string[] = ["HELD", "CONFLICT", "OVERLOADED", "INDOUBT"];
 const addToBoth = "redis.call('INCRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])";
 
 /** The workload "quotas" sends these with its own rules. The windows or their number differ from one change to the next. */
@@ -52,6 +56,7 @@ interface Usage {
   sent: number;
   /** The ends of the windows that were seen as final, by their text. */
   readonly finals: Map<string, number>;
+  /** True once erasing has begun. From then on, the key has all its windows or none. */
   isErased: boolean;
 }
 
@@ -72,6 +77,7 @@ export class BookWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #logTimesMs: () => readonly number[];
   readonly #customers: Customer[] = [];
+  readonly #erased: Usage[] = [];
 
   /** `logTimesMs` returns the log time of each shard. */
   constructor(options: WorkloadOptions, logTimesMs: () => readonly number[]) {
@@ -106,7 +112,7 @@ export class BookWorkload implements MixedWorkload {
     ]);
     await this.#checkRefund(customer, revocation, first, used);
     await (random.chance(1, 3) ? this.#scan() : this.#read(customer));
-    if (random.chance(1, 4)) await this.#erase(customer);
+    if (random.chance(1, 3)) await this.#erase(customer);
   }
 
   async finish(): Promise<void> {
@@ -118,14 +124,15 @@ export class BookWorkload implements MixedWorkload {
     const bare = `payer ${this.#customers.length}`;
     const [tag, prefix] = [`{${bare}}`, random.chance(1, 4) ? "bill brief " : "bill "];
     const anywhere = (): string => (random.chance(1, 2) ? tag : bare);
-    const sinceMs = Math.min(...this.#logTimesMs());
-    const usageOf = (key: string): Usage => {
-      return { key, sinceMs, acknowledged: 0, sent: 0, finals: new Map(), isErased: false };
-    };
-    const usage = [usageOf(`${prefix}${tag}`), usageOf(`${prefix}${anywhere()} team`)] as const;
+    const usage = [this.#newUsage(`${prefix}${tag}`), this.#newUsage(`${prefix}${anywhere()} team`)] as const;
     const customer = { tag, name: `${prefix}${tag}`, credit: `fund ${anywhere()}`, usage, left: 0 };
     this.#customers.push(customer);
     return customer;
+  }
+
+  #newUsage(key: string): Usage {
+    const sinceMs = Math.min(...this.#logTimesMs());
+    return { key, sinceMs, acknowledged: 0, sent: 0, finals: new Map(), isErased: false };
   }
 
   /** One payment, credit that starts later, and a payment whose refund may overtake it. */
@@ -146,7 +153,7 @@ export class BookWorkload implements MixedWorkload {
   }
 
   /** Adds to both keys without a hold. */
-  async #meter({ tag, usage }: Customer, id: string): Promise<void> {
+  async #meter({ tag, usage }: Pick<Customer, "tag" | "usage">, id: string): Promise<void> {
     const { asker, random } = this.#options;
     const [delta, keys] = [1 + random.below(5), usage.map(({ key }) => key)];
     const additions = keys.map((key) => ({ type: "add", ...named(key), delta }) as const);
@@ -238,13 +245,15 @@ export class BookWorkload implements MixedWorkload {
   /** Reads one key, or the whole customer. */
   async #read({ name, tag, usage }: Customer): Promise<void> {
     const { random } = this.#options;
-    if (random.chance(1, 2)) {
-      const verify = this.#expect(usage[1]);
-      return verify(await this.#ask({ type: "windows", ...named(usage[1].key), range: allWindows }));
-    }
+    if (random.chance(1, 2)) return await this.#readKey(usage[1]);
     const verifiers = usage.filter(({ key }) => key.includes(tag)).map((each) => this.#expectAmong(each));
     const reply = await this.#ask({ type: "customer", ...named(random.chance(1, 2) ? name : tag), range: allWindows });
     for (const verify of verifiers) verify(itemsOf(namedResult("customer", itemsOf(reply)).keys ?? reply));
+  }
+
+  async #readKey(usage: Usage): Promise<void> {
+    const verify = this.#expect(usage);
+    verify(await this.#ask({ type: "windows", ...named(usage.key), range: allWindows }));
   }
 
   /** Reads the windows of all customers, each page at another node. */
@@ -264,17 +273,61 @@ export class BookWorkload implements MixedWorkload {
   }
 
   async #erase(customer: Customer): Promise<void> {
-    const { asker, effects } = this.#options;
-    const { tag, credit, usage } = customer;
-    const erased = usage.filter(({ key }) => key.includes(tag));
+    const { asker, random, effects } = this.#options;
+    const { tag, name, credit, usage } = customer;
+    // These make more pages, and their windows close between the steps.
+    const more = [this.#newUsage(`${name} east`), this.#newUsage(`${name} west`)] as const;
+    await this.#meter({ tag, usage: more }, "last");
+    const erased = [...usage, ...more].filter(({ key }) => key.includes(tag));
     for (const each of erased) each.isErased = true;
-    // The parts of an expired hold end a moment after it.
-    while ((await asker.insist({ type: "erase", ...named(tag) }, "HELD")).type === "error")
-      await asker.pause(pauseUsMax);
-    if (credit.includes(tag)) customer.left = 0;
+    const step = random.chance(1, 5) ? undefined : { cursor: 0, erased: 0, count: 1 + random.below(2) };
+    const { count, isExact } = await this.#eraseUntilDone({ type: "erase", ...named(tag), step }, erased);
+    const credits = Number(credit.includes(tag));
+    const used = erased.filter((each) => each.acknowledged > 0 && keepsAll(each, this.#nowMs));
+    const [least, most] = [isExact ? credits + used.length : 0, credits + erased.length];
+    check(
+      count >= least && count <= most,
+      "books",
+      () => `${tag} had ${least} to ${most} keys, and ${count} were erased`,
+    );
+    if (credits > 0) customer.left = 0;
     // The id has outlived the customer, or the credit would be wrong at the end.
     await asker.insist({ type: "grant", ...grantOf(customer, "paid"), amount: paid, endsAtMs: null });
+    this.#erased.push(...erased);
     effects.count("customer erased");
+  }
+
+  /** Sends each step to another node, and reads keys in between. The count is exact unless an attempt was interrupted. */
+  async #eraseUntilDone(first: Erase, keys: readonly Usage[]): Promise<{ count: number; isExact: boolean }> {
+    const { asker, random, effects } = this.#options;
+    const hasKey = random.chance(2, 3);
+    let [refusals, isExact] = [0, true];
+    const send = async (command: Erase): Promise<{ readonly outcome: OutcomeValue }> => {
+      if (command !== first) {
+        await asker.pause(pauseUsMax / 5);
+        if (random.chance(1, 2)) await this.#readKey(keys[random.below(keys.length)] as Usage);
+      }
+      // An idempotency key repeats a refusal.
+      const name = `erasing ${refusals} of ${textOf(first.key)}`;
+      const outcome = await asker.ask(hasKey ? onceNamed(name, command) : command);
+      if (outcome instanceof QuipuError) throw outcome;
+      const isExpected = outcome.type !== "error" || erasingErrors.includes(outcome.code);
+      check(isExpected, "reply-differs", () => `${name} got ${outcomeText(outcome)}`);
+      if (outcome.type === "integer" && command !== first) effects.count("customer erased in steps");
+      return { outcome };
+    };
+    for (; ; await asker.pause(pauseUsMax)) {
+      const outcome = await eraseInSteps(first, send).then(
+        (answer) => answer.outcome,
+        (error: unknown) => {
+          if (!(error instanceof QuipuError)) throw error;
+        },
+      );
+      if (outcome?.type === "integer") return { count: numberOf(outcome), isExact };
+      // The parts of an expired hold end a moment after it.
+      if (outcome?.type === "error" && outcome.code === "HELD") refusals += 1;
+      else isExact = false;
+    }
   }
 
   async #ask(read: ReadOperation): Promise<OutcomeValue> {
@@ -301,11 +354,10 @@ export class BookWorkload implements MixedWorkload {
   #expect(usage: Usage): (result: OutcomeValue | undefined, nowMs?: number) => void {
     const [{ key, acknowledged }, finals] = [usage, [...usage.finals]];
     return (result, nowMs = this.#nowMs) => {
-      if (usage.isErased) return;
       const { sinceMs, windows } = namedResult("keyWindows", result === undefined ? [] : itemsOf(result));
-      const isYoung = !key.startsWith("bill brief ") && nowMs < usage.sinceMs + keptMsMin;
-      const completeAfterMs = isYoung ? 0 : sinceMs === undefined ? Infinity : numberOf(sinceMs);
+      const completeAfterMs = keepsAll(usage, nowMs) ? 0 : sinceMs === undefined ? Infinity : numberOf(sinceMs);
       const listed = windows === undefined ? [] : itemsOf(windows);
+      if (usage.isErased && listed.length === 0) return;
       const text = (problem: string) => () => `${key} ${problem}: ${listed.map(outcomeText).join(" ")}`;
       const texts = new Set(listed.map(outcomeText));
       let dropped = 0;
@@ -334,13 +386,20 @@ export class BookWorkload implements MixedWorkload {
       if (!isInDoubt(info)) this.#checkCredit(customer, info);
       for (const usage of customer.usage) {
         const result = read({ type: "windows", ...named(usage.key), range: allWindows });
-        if (isInDoubt(result)) continue;
-        this.#expect(usage)(result, nowMs);
-        const isEmpty = outcomeText(result).endsWith("[]]");
-        check(isEmpty || !usage.isErased, "books", () => `${usage.key} was erased, and has ${outcomeText(result)}`);
+        if (!isInDoubt(result)) this.#expect(usage)(result, nowMs);
       }
     }
+    for (const { key } of this.#erased) {
+      const result = read({ type: "windows", ...named(key), range: allWindows });
+      const isEmpty = isInDoubt(result) || outcomeText(result).endsWith("[]]");
+      check(isEmpty, "books", () => `${key} was erased, and has ${outcomeText(result)}`);
+    }
   }
+}
+
+/** True if no window of the key can have been dropped yet. */
+function keepsAll({ key, sinceMs }: Usage, nowMs: number): boolean {
+  return !key.startsWith("bill brief ") && nowMs < sinceMs + keptMsMin;
 }
 
 /** True if a read was refused, because its answer depends on a jump of the clocks that is not trusted yet. */
