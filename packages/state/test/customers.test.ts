@@ -265,7 +265,7 @@ describe("erasing", () => {
     ["a stream that has booked all it held", [partOf("job", { "r{a}": 5 })]],
   ])("changes nothing beside %s on a window that has closed without KEEP", (_, parts) => {
     const first = new ShardBench();
-    for (const each of [windowRule("r", 1_000), { type: "settleWindows", database: null, version: 1 } as const])
+    for (const each of [windowRule("r", 1_000, {}), { type: "settleWindows", database: null, version: 1 } as const])
       first.run(each);
     for (const each of [add("c{a}", 5), hold("job", 9_000, { "r{a}": 5 }), ...parts]) first.run(each);
     first.tick(1_000);

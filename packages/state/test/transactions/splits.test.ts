@@ -1,9 +1,10 @@
-/** Transactions over shards, one of which is split meanwhile. */
+/** Transactions over shards and other work of several commands, while a shard is split. */
 import type { Lsn } from "@quipu/core";
 import { keySlot, type Slots, SlotSet, slotCount } from "@quipu/routing";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { expect, test } from "vitest";
 import { bytes, type Plain } from "../bench.ts";
+import { erase, windowsOf, withUsage } from "../support/book-bench.ts";
 import { hold, release, settle } from "../support/hold-commands.ts";
 import { add, decide, finish, get, id, prepare, set, ShardBench, workOf } from "./shard-bench.ts";
 
@@ -153,4 +154,33 @@ test("the participants are stored once, however many slots a branch has, and bot
       expect([...half.restored().machine.transactions]).toMatchObject([{ participants }]);
     }
   }
+});
+
+test.each([2, 4, 5])("erasing goes on after a restart, and in the new shard after step %d", (steps) => {
+  let shard = withUsage();
+  const keys = Array.from({ length: 30 }, (_, number) => `u{a}${number}`);
+  for (const key of keys) shard.run(add(key, 1));
+  shard.tick(1_000);
+  for (const key of keys.slice(10)) shard.run(add(key, 2));
+  const before = keys.map((key) => windowsOf(shard, key));
+  let reply: Plain = ["0", "0"];
+  for (let done = 0; Array.isArray(reply); done++) {
+    if (done === steps - 1) shard = shard.restored();
+    if (done === steps) shard = split(shard, "{a}");
+    for (const [at, key] of keys.entries()) expect([before[at], []]).toContainEqual(windowsOf(shard, key));
+    const step = { cursor: Number(reply[0]), erased: Number(reply[1]), count: 10 };
+    const command = { type: "erase", database: 0, key: bytes("{a}"), step } as const;
+    reply = shard.run({ type: "once", id: bytes("id"), retentionMs: 9_000, bornAtMs: null, command });
+  }
+  expect([reply, shard.machine.epoch, keys.flatMap((key) => windowsOf(shard, key))]).toEqual(["30", 2, []]);
+});
+
+test("a hold on a counter that is gone prevents erasing in the shard that gets its key", () => {
+  const shard = new ShardBench();
+  for (const each of [set("{a}", "5", 10), set("{b}", "5", 10), hold("{a}job", 9_000, { "{a}": 1, "{b}": 1 })])
+    shard.run(each);
+  shard.tick(10);
+  const child = split(shard, "{b}");
+  expect([shard.run(erase("{a}")), child.run(erase("{b}"))]).toEqual(["HELD", "HELD"]);
+  expect(shard.machine["state"].counters.outlivingIn(0, slotOf("{b}"))).toEqual([]);
 });
