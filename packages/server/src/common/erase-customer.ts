@@ -4,6 +4,9 @@ import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import { type Erase, firstEraseStep, isPastChecks, type OnceCommand } from "@quipu/state";
 import { errorOf, fieldsOf, numberOf } from "./outcome-values.ts";
 
+/** The keys of each page after the first: some milliseconds. */
+const stepKeysMax = 512;
+
 /** Does {@link eraseInSteps} with a handler. All steps have the same idempotency key. */
 export function eraseCustomer(
   handler: RequestHandler,
@@ -25,7 +28,8 @@ export async function eraseInSteps<Reply extends Pick<Answer, "outcome">>(
     const [{ outcome }, { step = firstEraseStep }] = [answer, command];
     if (outcome.type === "array") {
       const { cursor = outcome, erased = outcome } = fieldsOf("eraseStep", outcome);
-      command = { ...first, step: { ...step, cursor: numberOf(cursor), erased: numberOf(erased) } };
+      const count = Math.min(step.count, stepKeysMax);
+      command = { ...first, step: { cursor: numberOf(cursor), erased: numberOf(erased), count } };
     } else if (outcome.type !== "error") return answer;
     // The keys of the page have many windows.
     else if (outcome.code === "TOO_MANY_STEPS" && step.count > 1)

@@ -27,7 +27,7 @@ export interface EraseStep {
   readonly count: number;
 }
 
-/** A page of this many keys takes about 10 ms. */
+/** The first page is large, because a customer whose slot fits into it is erased atomically. */
 export const firstEraseStep: EraseStep = { cursor: 0, erased: 0, count: 2_048 };
 /** The size of the keys after which a page ends, whatever its count. */
 const pageBytesMax = 256 * 1024;
