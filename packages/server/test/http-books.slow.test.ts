@@ -264,7 +264,10 @@ test("a user needs the right to the whole prefix of a customer", async () => {
   }
 });
 
-test("a prefix without KEEP gets an error instead of an empty file", async () => {
-  const { statusCode, body } = await http.application.inject("/v1/windows.csv?prefix=usage:");
-  expect([statusCode, body]).toEqual([400, expect.stringContaining("no rule with KEEP")]);
-});
+test.each(["prefix=usage:", "key=usage:a"])(
+  "without KEEP, %s gets an error instead of an empty file",
+  async (query) => {
+    const { statusCode, body } = await http.application.inject(`/v1/windows.csv?${query}`);
+    expect([statusCode, body]).toEqual([400, expect.stringContaining("no rule with KEEP")]);
+  },
+);

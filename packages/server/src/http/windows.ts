@@ -127,6 +127,13 @@ async function readPage(handler: RequestHandler, query: z.infer<typeof pageQuery
   return { items: itemsOf(keys), cursor: numberOf(cursor) === 0 ? null : integerText(cursor) };
 }
 
+/** A file has no place for `sinceMs`, so without this a key that keeps nothing would look like one without usage. */
+function requireKept({ items }: Page): void {
+  if (items.map(keyWindowsOf).some(({ sinceMs, windows }) => sinceMs !== null || windows.length > 0)) return;
+  const advice = "check the key and the database, or set a rule as in Q.RULE SET use: EVERY month KEEP 13";
+  throw new QuipuError("INVALID_ARGUMENT", `no rule with KEEP covers this key, so its usage is not kept; ${advice}`);
+}
+
 /** The characters of CSV that one turn formats: about 500 windows. */
 const chunkLength = 64 * 1024;
 /** About the memory of a window in an outcome. */
@@ -185,6 +192,7 @@ export const windowRoutes: readonly Route[] = [
     async handle(call) {
       // Read the first page before replying, so that an error can still set the status. A later one aborts the connection.
       const first = await readPage(call.handler, call.query);
+      if (call.query.key !== undefined) requireKept(first);
       const body = Readable.from(csvChunks(call, first), { highWaterMark: 1 });
       // Otherwise a HEAD request would read all pages.
       call.reply.raw.once("close", () => body.destroy());
