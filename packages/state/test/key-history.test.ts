@@ -11,6 +11,7 @@ import { versionAt } from "../src/access/version.ts";
 import { type KeyChange, KeyHistory } from "../src/history/key-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { notedKeysMax } from "../src/operations/databases.ts";
+import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
@@ -264,6 +265,33 @@ test("a change of rules beside a transaction on another slot hides no change", (
   const [part, whole] = [historyOf("a", false), historyOf("a", true)];
   for (const history of [part, whole]) for (const { position, record } of log) history.apply(position, record);
   expect((part.isTied ? whole : part).value).toBe(7);
+});
+
+test("a transaction from before the backup leaves no part of a large set in another slot", () => {
+  const feed = new Feed();
+  const conditions = { ifAbsent: false, ifPresent: false, ifGreater: false, ifLess: false };
+  const addMembers = (from: number, length: number): Operation => {
+    const members = Array.from({ length }, (_, at) => ({ score: at, member: bytesOf(`member ${from + at}`) }));
+    return {
+      type: "addMembers",
+      database: 0,
+      key: bytesOf("b"),
+      of: "zset",
+      members,
+      conditions,
+      countsChanged: false,
+    };
+  };
+  logged(feed, [addMembers(0, 2_000), steps.prepare(1, [addMembers(2_000, 1)])], 1_000);
+  const [history, stored] = [historyOf("a", false), new ByteWriter()];
+  for (const entry of feed.machine.snapshot()) writeEntry(stored, entry.key, entry.value);
+  eachEntry(stored.bytes(), (entry) => history.load(entry));
+  history.finishLoad();
+  for (const command of [steps.finish(1, true), steps.prepare(2, [addMembers(0, 100)]), add("a", 7)]) {
+    const { position, record } = logged(feed, [command], 1_000);
+    history.apply(position, record);
+  }
+  expect([history.isTied, history.value]).toEqual([false, 7]);
 });
 
 test("records that are void or come twice change nothing", () => {

@@ -1,11 +1,13 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
 import type { Int64 } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
+import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
-import type { Branch, Reservation } from "@quipu/tables/transactions/branch";
+import type { Branch, EntryChange, Reservation } from "@quipu/tables/transactions/branch";
 import { redoEntries } from "../access/key-changes.ts";
 import { presentLock } from "../access/present-lock.ts";
 import { createCounter } from "../access/windows.ts";
@@ -113,8 +115,14 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
   }
-  if (reservation.mode === "write") redoEntries(state, reservation.entries);
+  if (reservation.mode === "write") redoEntries(state, ownEntries(state, reservation.entries));
   return undefined;
+}
+
+/** A machine with one slot lacks the keys of the others, so their changes would leave it with parts of large sets. */
+function ownEntries({ onlySlot }: State, entries: readonly EntryChange[]): readonly EntryChange[] {
+  if (onlySlot === undefined) return entries;
+  return entries.filter(({ database, key }) => database === systemDatabase || keySlot(key) === onlySlot);
 }
 
 /** Removes the key if it has expired, and lets its grants end. They only stayed because it was reserved. */
