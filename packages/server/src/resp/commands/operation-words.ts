@@ -226,6 +226,8 @@ export class OperationList {
     refuseTooManyFields(this.#repeatedKeyBytes);
     const plan = found.entry.action.plan(found.words, this.#context);
     if (this.#owner === "transaction") refuseIfOnlyAlone(found.entry);
+    // Erasing takes several commands, and a batch is one.
+    if (plan.operation.type === "erase") throw new Refusal("ERR Q.ERASE is not possible in a batch; send it alone");
     this.push(plan.operation, plannedReplyOf(plan));
     return found.end;
   }
