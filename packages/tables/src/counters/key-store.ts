@@ -130,6 +130,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** Called before a live key gets a new value or version, or is removed alone. */
   onChange: ((id: number) => void) | undefined = undefined;
   departed: CopiedEntries | undefined = undefined;
+  /** True from a flush until its counters with holds have been removed. */
+  #mayHaveFlushedHolds = false;
   // These sizes include departed entries.
   #size = 0;
   #storedBytes = 0;
@@ -215,6 +217,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
    */
   flush(clientDatabase: number): void {
     this.heldNames.flush(clientDatabase);
+    this.#mayHaveFlushedHolds = true;
     for (const database of databasesBehind(clientDatabase)) {
       if (database < this.#slotLists.length) this.#slotLists[database] = undefined;
       const count = this.databaseSize(database);
@@ -567,8 +570,9 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** Returns the open holds on the counters of a slot that are gone. They are the same on all replicas, except for their order. */
   outlivingIn(database: number, slot: number): readonly HeldKey[] {
     // Each replica removes flushed counters at its own pace, and their holds are counted only then.
-    for (let id = 0; this.departed?.flushed !== undefined && id < this.idLimit; id++)
-      if (this.#held.holds(id) > 0 && this.slot(id) === slot) this.#tidy(id);
+    if (this.#mayHaveFlushedHolds && this.departed?.flushed !== undefined)
+      for (let id = 0; id < this.idLimit; id++) if (this.#held.holds(id) > 0) this.#tidy(id);
+    this.#mayHaveFlushedHolds = false;
     return this.outliving.inSlot(database, slot);
   }
 
