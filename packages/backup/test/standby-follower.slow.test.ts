@@ -8,7 +8,7 @@ import { locationOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
 import type { StateFile } from "@quipu/store";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { recordsOf } from "../src/format/backup.ts";
 import {
   type ArchivedPiece,
@@ -384,23 +384,20 @@ describe("a standby cluster", () => {
     const files = disk.paths().filter((path) => path.startsWith("store/") && path !== "store/shard-0");
     expect(files).toHaveLength(1);
     disk.flipBit(files[0] as string, 8 * 20);
-    const source = sourceOf(cluster, 2);
-    const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
-    const [fatal, waits, ignore] = [[] as unknown[], [] as string[], (): void => undefined];
-    const standby = new Standby({
-      directory: { location, exists: () => false, scratchStore: () => undefined },
-      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
-      ...{ log: { info: ignore, warn: ignore }, serve: ignore },
-      onWaiting: (what: string) => waits.push(what),
-      onFatal: (error: unknown) => fatal.push(error),
-    } as unknown as StandbyOptions);
-    standby.open();
-    await cluster.until(() => standby.follower !== undefined || fatal.length > 0);
-    expect(fatal).toEqual([]);
-    expect(waits[0]).toContain("damaged");
-    expect(standby.follower?.shards[0]?.machine.statistics.keys).toBe(1);
-    await during(cluster, standby.close());
+    expect((await copyFrom(cluster, sourceOf(cluster, 2)))[0]).toContain("damaged");
   });
+
+  test.each(["LOG_FULL", "LOG_APPEND_UNKNOWN", "DISK_FULL"] as const)(
+    "waits for its first copy while the node cannot find the end of its log: %s",
+    async (code) => {
+      const cluster = new PlacedCluster(3, { shards: 1 });
+      await cluster.startAll();
+      await cluster.add(1, "stock");
+      // As when it has to complete a switch, which writes to the metadata.
+      vi.spyOn(cluster.host(2).up.logOf(0).log, "tail").mockRejectedValueOnce(new QuipuError(code, "not now"));
+      expect(await copyFrom(cluster, sourceOf(cluster, 2))).toEqual([expect.stringContaining("shard 0: not now")]);
+    },
+  );
 
   test("counts as behind while its node is cut off, and after a restart", async () => {
     const cluster = new PlacedCluster(3, { shards: 1 });
@@ -648,3 +645,22 @@ test("while the primary cluster doubts the time, its standby does not answer by 
   const restarted = await Replica.on(standby.stored, cluster);
   expect(await restarted.ask("read", get("lease"))).toContain("OVERLOADED");
 });
+
+/** Lets a new standby copy a cluster with one key. Returns what it has waited for. */
+async function copyFrom(cluster: PlacedCluster, source: ReturnType<typeof sourceOf>): Promise<readonly string[]> {
+  const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+  const [fatal, waits, ignore] = [[] as unknown[], [] as string[], (): void => undefined];
+  const standby = new Standby({
+    directory: { location, exists: () => false, scratchStore: () => undefined },
+    link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+    ...{ log: { info: ignore, warn: ignore }, serve: ignore },
+    onWaiting: (what: string) => waits.push(what),
+    onFatal: (error: unknown) => fatal.push(error),
+  } as unknown as StandbyOptions);
+  standby.open();
+  await cluster.until(() => standby.follower !== undefined || fatal.length > 0);
+  expect(fatal).toEqual([]);
+  expect(standby.follower?.shards[0]?.machine.statistics.keys).toBe(1);
+  await during(cluster, standby.close());
+  return waits;
+}

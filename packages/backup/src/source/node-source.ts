@@ -7,7 +7,6 @@ import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore 
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { prepareEndHash, readSome } from "../archive/log-reader.ts";
 import { ancestorsOf, ChunkBuilder, type FollowedCluster, mergedAway, type OpenedState } from "../format/backup.ts";
-import { withSubject } from "../replay/replay.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
@@ -176,7 +175,7 @@ export class NodeBackupSource implements FollowedCluster {
     const { logOf, clock } = this.#options;
     const asked = logOf(shard)
       .tail()
-      .catch((error: unknown) => Promise.reject(withSubject(`shard ${shard}`, error) as Error));
+      .catch((error: unknown) => Promise.reject(unreadable(shard, error)));
     // A hung disk can hold up the answer too.
     while ((await withTimeout(clock, tailCheckMs, asked)) === undefined) replica();
     const { tail } = await asked;
@@ -202,6 +201,13 @@ export class NodeBackupSource implements FollowedCluster {
     const what = `the log time of shard ${shard} is ${Math.ceil(behindMs / 1_000)} s behind that of another shard`;
     throw new QuipuError("OVERLOADED", `${what}, after a start or a wrong clock. It catches up by itself; retry`);
   }
+}
+
+/** Whatever ails the log is this node's trouble. With most other codes, a reader would give up, or blame its own store. */
+function unreadable(shard: number, cause: unknown): Error {
+  if (!(cause instanceof QuipuError)) return cause as Error;
+  const code = cause.code === "NOQUORUM" ? cause.code : "OVERLOADED";
+  return new QuipuError(code, `shard ${shard}: ${cause.message}`, { cause });
 }
 
 function stalled(shard: number): QuipuError {
