@@ -21,7 +21,7 @@ test("one shard refuses them in every kind of transaction, as several shards hav
 
 test("a batch refuses Q.ERASE, because it could run only its first step", async () => {
   const ask = await (await openSecured()).client(adminSecret);
-  const [session = ""] = /[0-9a-f]{12}-[0-9a-f]{32}/.exec(await ask("Q.SESSION")) ?? [];
+  const [session = ""] = /[0-9a-f]{12}-[0-9a-f]{32}/.exec(String(await ask("Q.SESSION"))) ?? [];
   expect(await ask("Q.BATCH", session, "1", "1", "Q.ERASE", "{a}")).toBe(
     "-ERR Q.ERASE is not possible in a batch; send it alone",
   );
