@@ -122,7 +122,8 @@ export class Healing {
 
   /** Fails the run if healing takes too long. Called after each event. */
   checkTime(): void {
-    if (this.#step === "sick") return;
+    // The last phase has limits of its own, and its time is not that of the healing.
+    if (this.#step === "sick" || this.#step === "done") return;
     const { scheduler, hosts, load, standing, chains, histories, growth, swarm } = this.#options;
     const needsTrim = swarm.merges > 0 || this.#hasDamagedLogs;
     const msMax = healingMsMax + this.#quietMs + (needsTrim && swarm.isFollowed ? keptForStandbyMs : 0);
