@@ -104,6 +104,7 @@ export class History extends RecordHistory {
       () => `record ${lsn}: ${this.reference.remainingCommands} commands left`,
     );
     this.reference.endRecord();
+    this.model.endRecord();
   }
 
   #countEffect(command: Command, reply: string): void {

@@ -73,6 +73,10 @@ export class NaiveModel {
     return reply;
   }
 
+  endRecord(): void {
+    this.#model.endRecord();
+  }
+
   /** Returns the version of a key in database 0, as `lsn-index`. */
   versionOf(key: string): string {
     return this.#model.state.version(0, key);

@@ -116,6 +116,13 @@ export class Model {
     return reply;
   }
 
+  /** Ends what the record's commands have freed of closed grants. */
+  endRecord(): void {
+    const { state } = this;
+    state.position = `${this.#lsn}-${this.#index}`;
+    for (const counter of state.counters.values()) endGrants(state, counter);
+  }
+
   /** Applies a whole record, and returns its replies. */
   applyRecord(record: ModelRecord, commands: readonly AnyCommand[]): Expected[] {
     const { state } = this;
@@ -123,8 +130,7 @@ export class Model {
     const before = new Map(state.counters);
     this.beginRecord(record);
     const replies = commands.map((command) => this.apply(command));
-    state.position = `${this.#lsn}-${this.#index}`;
-    for (const counter of state.counters.values()) endGrants(state, counter);
+    this.endRecord();
     // A record that changes the rules raises no warnings; the next change of a counter raises them.
     const isWatched = state.rules.version === version;
     this.warnings = isWatched ? warningsOf(state, record.lsn, before) : [];
