@@ -55,8 +55,8 @@ export class SicknessTrial {
   #sinceMs: number;
   #usualMs = 0;
   #isSpare = false;
-  /** The alarm that the last look found. */
-  #lastAlarm: string | undefined;
+  /** True if the last look found an alarm. */
+  #hasAlarm = false;
 
   constructor(options: SicknessTrialOptions) {
     this.#options = options;
@@ -109,12 +109,9 @@ export class SicknessTrial {
 
   /** A leadership that moves to its preferred node leaves the shard without a leader for some milliseconds. */
   #lasts(alarm: string | undefined): boolean {
-    const before = this.#lastAlarm;
-    this.#lastAlarm = alarm;
-    if (before === undefined || alarm === undefined) return false;
-    // While the planner moves one leadership after another, two looks may each meet a different move.
-    const [one, other] = [before, alarm].map((each) => /shard (\d+) has no leader; an election/.exec(each)?.[1]);
-    return one === undefined || other === undefined || one === other;
+    const hadAlarm = this.#hasAlarm;
+    this.#hasAlarm = alarm !== undefined;
+    return hadAlarm && this.#hasAlarm;
   }
 
   #beginWrites(): void {
