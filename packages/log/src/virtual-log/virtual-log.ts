@@ -497,6 +497,7 @@ class ChainedLog implements VirtualLog {
       if (segments.some((segment) => segment.name === this.#next?.name)) this.#next = undefined;
       for (const segment of segments) if (!before.includes(segment)) this.#replication.watch(segment);
       for (const reader of this.#readers) reader.follow();
+      // A newer chain may have come while this one was being adopted.
       this.#noteSuccessor();
     };
     // If the last segment stays, appends continue without a pause.

@@ -1,6 +1,6 @@
 /**
- * What the operations on all keys of a customer share (docs/design/books.md#customers). Their `key` is the customer's name.
- * They find its keys by walking their common slot, so they cannot be undone, and are in no transaction over shards.
+ * Finds the keys of a customer by walking their common slot (docs/design/books.md#customers). An operation that does so
+ * has the customer's name as its `key`. It names no other keys, so it cannot be in a transaction over shards.
  */
 import { stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
