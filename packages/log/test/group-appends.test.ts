@@ -155,6 +155,28 @@ describe.each(bothEngines)("%s:", (engine) => {
       expect(ends.filter((end) => end === "ok").length).toBeGreaterThanOrEqual(50);
     });
 
+    test("every member names a leader throughout a hand-over, but not for long if it fails", async () => {
+      const cluster = await openAt({ engine, seed: 17, delayMsMax: 30 });
+      const old = await cluster.untilLeader();
+      const next = cluster.follower();
+      const groups = [...cluster.nodes.keys()].map((member) => cluster.group(member));
+      await cluster.until(() => groups.every(({ leadership }) => leadership.leader === old));
+      const named = new Set<number | undefined>();
+      cluster.group(old).transferLeadership(next);
+      await cluster.until(() => {
+        for (const { namedLeadership } of groups) named.add(namedLeadership.leader);
+        return groups.every(({ leadership }) => leadership.leader === next);
+      });
+      expect(named).toEqual(new Set([old, next]));
+
+      cluster.group(next).transferLeadership(old);
+      await cluster.until(() => cluster.group(old).leadership.leader === undefined);
+      cluster.isolate(old);
+      expect(cluster.group(old).namedLeadership.leader).toBe(next);
+      await cluster.forMs(600);
+      expect(cluster.group(old).namedLeadership.leader).toBeUndefined();
+    });
+
     test("an append of a leader that was deposed is not acknowledged, and not in the log", async () => {
       const cluster = await openAt({ engine, seed: 18 });
       const old = await cluster.untilLeader();

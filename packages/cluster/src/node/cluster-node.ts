@@ -486,7 +486,8 @@ export class ClusterNode {
 
   /**
    * Returns the leadership of a shard's log, as this node knows it. If no consensus group stores the log, returns that
-   * of the metadata group. The leader is unknown if the shard's replicas are on other nodes.
+   * of the metadata group. The leader is unknown if the shard's replicas are on other nodes. During a hand-over it is
+   * the previous one.
    */
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
     if (this.#datastore !== undefined) return this.#leadershipFor(this.#datastore.topology.leaderOf(shard));
@@ -496,7 +497,7 @@ export class ClusterNode {
     if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
     const group = ofLog ?? this.metadataGroup;
     invariant(group !== undefined, "a node with open logs has a metadata group");
-    return group.leadership;
+    return group.namedLeadership;
   }
 
   /** In a datastore, the leaders follow from the metadata, so its position serves as their term. */

@@ -39,7 +39,7 @@ import { closedError, noLeaderError } from "./operation.ts";
 import { type GroupWriter, Persister } from "./persister.ts";
 import { replaceLeader } from "./quick-election.ts";
 import { Quiescence } from "./quiescence.ts";
-import type { GroupSettings } from "./settings.ts";
+import { type GroupSettings, raftSettings } from "./settings.ts";
 import { logBytesOf, Trimming } from "./trimming.ts";
 
 /** A group as seen by status pages, membership policy and the simulator. */
@@ -52,6 +52,12 @@ export interface ConsensusGroup {
    */
   readonly leadership: Leadership;
   readonly configuration: Configuration;
+  /**
+   * The leadership to report to operators and clients. A hand-over leaves the group without a leader for some
+   * milliseconds, which is no fault: the previous leader and its term are named until the successor is known, for at most
+   * an election timeout.
+   */
+  readonly namedLeadership: Leadership;
   inspect(): CoreView;
   entry(index: LogIndex): Entry | undefined;
   /**
@@ -129,6 +135,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   /** The tick in which this member heard that the log has a successor. */
   #supersededTicks = Infinity;
   #leadership: Leadership;
+  /** The leadership that a later term ended while this member still had a leader, and the tick until which it is named. */
+  #handedOver: { readonly term: Term; readonly leader: MemberId; readonly untilTicks: number } | undefined;
   #configuration: Configuration;
   /**
    * The maximum size of the entries that a leader sends at once. A message is written to the write-ahead log in one
@@ -196,6 +204,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   get leadership(): Leadership {
     return this.#leadership;
+  }
+
+  get namedLeadership(): Leadership {
+    if (this.#handedOver === undefined || this.#nowTicks >= this.#handedOver.untilTicks) return this.#leadership;
+    const { term, leader } = this.#handedOver;
+    return this.#nodeHeartbeats.isDown(leader) ? this.#leadership : { role: this.#leadership.role, term, leader };
   }
 
   get configuration(): Configuration {
@@ -463,8 +477,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         for (const handler of this.#onSnapshotNeeded) handler(effect.from, effect.atLeast);
         return;
       case "role":
-        this.#leadership = { role: effect.role, term: effect.term, leader: effect.leader };
-        this.#forwards.onLeadership();
+        this.#changeLeadership({ role: effect.role, term: effect.term, leader: effect.leader });
         return;
       case "configuration":
         this.#configuration = effect.configuration;
@@ -473,6 +486,15 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       default:
         unreachable(effect);
     }
+  }
+
+  #changeLeadership(next: Leadership): void {
+    const { term, leader } = this.#leadership;
+    if (next.leader !== undefined) this.#handedOver = undefined;
+    else if (leader !== undefined && next.term > term)
+      this.#handedOver = { term, leader, untilTicks: this.#nowTicks + raftSettings(this.settings).electionTicks };
+    this.#leadership = next;
+    this.#forwards.onLeadership();
   }
 
   #persist(effect: PersistEffect<Message>): void {
