@@ -10,6 +10,7 @@ import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
 import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
 import { benchmarkClusterPostgres, benchmarkClusterSdk } from "./bench/groups/cluster-sdk.ts";
 import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
+import { benchmarkOrdinary } from "./bench/groups/ordinary.ts";
 import { benchmarkOutbox } from "./bench/groups/outbox.ts";
 import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
@@ -77,6 +78,7 @@ const groups = {
   "cluster-sdk": [benchmarkClusterSdk, "the SDK on a cluster, beside etcd, ZooKeeper and Redis with replicas"],
   "cluster-postgres": [benchmarkClusterPostgres, "the SDK on a cluster, beside rows in PostgreSQL"],
   "cluster-cpu": [benchmarkClusterCpu, "processor time of a cluster for each increment"],
+  ordinary: [benchmarkOrdinary, "three nodes that are idle or get 200 and 2,000 adds a second, beside bare Node.js"],
   "cluster-failover": [benchmarkClusterFailover, "time without a write when a node is killed"],
   "sick-nodes": [benchmarkSickNodes, "a hung, slow or full disk, a starved process and a bad link, beside etcd"],
   "hand-overs": [benchmarkHandOvers, "changes of leader in a healthy cluster at full load"],
@@ -162,6 +164,9 @@ For sick-nodes and hand-overs, which take none of the last three:
   --systems  ${sickSystems.map(({ name }) => name).join(",")} (default: all)
   --minutes  of hand-overs, for each system (default 10)
 
+For ordinary, which always has three nodes, and needs a C compiler:
+  --beside   the directory of another built checkout, whose idle nodes are measured too
+
 Needs Linux' /proc and what scripts/install-peers.sh installs: Redis, etcd, ZooKeeper and PostgreSQL.
 `;
 
@@ -207,6 +212,7 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[] |
       rows: { type: "string" },
       systems: { type: "string" },
       minutes: { type: "string", default: "10" },
+      beside: { type: "string" },
       help: { type: "boolean", default: false },
     },
   });
@@ -229,13 +235,15 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[] |
   if (!Number.isSafeInteger(pairs) || pairs < 1) usage("--pairs: a whole number, 1 or more");
   if (!(scale > 0)) usage("--scale: a number above 0");
   if (![1, 3, 5].includes(nodes)) usage("--nodes: 1, 3 or 5");
-  return { only, writes: values.write, pairs, scale, nodes, rows, systems, minutes };
+  return { only, writes: values.write, pairs, scale, nodes, rows, systems, minutes, beside: values.beside };
 }
 
 const { only, writes, ...options } = readArguments();
 // Exit normally on a signal, so that the servers that this process started end with it. The handlers stay, because npm
 // repeats a Ctrl-C, which would otherwise interrupt the cleanup.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) process.on(signal, () => process.exit(130));
+// Each server and each directory has a listener for the exit.
+process.setMaxListeners(0);
 
 const refusal = writes ? refusalOfPage(options) : undefined;
 if (refusal !== undefined) usage(refusal);

@@ -1,39 +1,56 @@
-/** Three processes that only pass bytes on and sync them (bare-node.ts): the floor for one caller of a cluster in Node.js. */
-import { type ChildProcess, fork } from "node:child_process";
+/** Three processes that do only what any replicated counter must (bare-node.ts): the floor for a cluster in Node.js. */
 import { once } from "node:events";
 import { connect } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { TemporaryDirectory } from "@quipu/processes";
+import { freePort, freePorts, ServerProcess, TemporaryDirectory } from "@quipu/processes";
+import { build } from "esbuild";
 import type { CountingClient } from "./clients/counting-client.ts";
+import { incrCommand } from "./fixed-rate.ts";
+import type { Peer } from "./peers/services.ts";
 
-const program = fileURLToPath(new URL("./bare-node.ts", import.meta.url));
+const source = fileURLToPath(new URL("./bare-node.ts", import.meta.url));
+const startTimeoutMs = 30_000;
 
-/** Calls `use` with a function that opens a client. It takes one call at a time, and counts nothing. */
-export async function withBareCluster(
-  use: (open: () => Pick<CountingClient, "increment" | "close">) => Promise<void>,
-): Promise<void> {
+/**
+ * The first port is the leader's. Syncs are fastest `inline`, on the event loop, if the disk is fast, and `pooled`, in
+ * other threads, if it is slow.
+ */
+export async function startBareCluster(
+  syncs: "inline" | "pooled" = "inline",
+  environment: Readonly<Record<string, string>> = {},
+): Promise<Peer> {
   const directory = new TemporaryDirectory("bench");
-  const children: ChildProcess[] = [];
-  const start = async (...ports: readonly number[]): Promise<number> => {
-    const child = fork(program, [join(directory.path, `log-${children.length}`), ...ports.map(String)]);
-    children.push(child);
-    return (await once(child, "message"))[0] as number;
-  };
-  try {
-    const port = await start(await start(), await start());
-    await use(() => {
-      const socket = connect({ port, host: "127.0.0.1", noDelay: true });
-      return {
-        async increment(key) {
-          socket.write(key);
-          await once(socket, "data");
-        },
-        close: () => Promise.resolve(void socket.destroy()),
-      };
-    });
-  } finally {
-    for (const child of children) child.kill("SIGKILL");
-    directory.remove();
+  // A loader of TypeScript would add its memory and its threads to the floor.
+  const outfile = join(directory.path, "bare-node.mjs");
+  await build({ entryPoints: [source], outfile });
+  const [ports, leaderPort] = [await freePorts(3), await freePort()];
+  const nodes: ServerProcess[] = [];
+  for (const [number, port] of ports.entries()) {
+    const words = [outfile, join(directory.path, `log-${number}`), syncs, number, port, leaderPort].map(String);
+    const node = new ServerProcess({ name: "bare node", program: process.execPath, arguments: words, environment });
+    nodes.push(node);
+    await node.untilReady(() => node.stdout !== "", startTimeoutMs);
   }
+  return {
+    name: "bare Node.js",
+    ports,
+    pids: () => nodes.map(({ pid }) => pid),
+    async stop() {
+      await Promise.all(nodes.map((node) => node.stop("SIGKILL")));
+      directory.remove();
+    },
+  };
+}
+
+/** A client of the leader, for one call at a time. */
+export function openBare([port = 0]: readonly number[]): Pick<CountingClient, "increment" | "close"> {
+  const socket = connect({ port, host: "127.0.0.1", noDelay: true });
+  return {
+    async increment(key) {
+      socket.write(incrCommand(key));
+      await once(socket, "data");
+    },
+    close: () => Promise.resolve(void socket.destroy()),
+  };
 }

@@ -1,4 +1,5 @@
 /** CPU time and memory of processes, from /proc (Linux). */
+import { readdirSync, readFileSync } from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 
 /** User and system CPU seconds of these processes, their running children, and ended children that they waited for. */
@@ -24,6 +25,22 @@ export async function cpuSecondsOfOne(pid: number): Promise<number> {
   if (fields === undefined) throw new Error(`no process ${pid}: its CPU time is lost`);
   // proc(5): utime, stime, cutime and cstime are fields 14 to 17; this array begins with field 3.
   return fields.slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0) / clockTicksPerSecond;
+}
+
+/**
+ * CPU seconds of these processes to the nanosecond, for those that use only a few clock ticks. It counts neither their
+ * children nor threads that have ended.
+ */
+export function exactCpuSecondsOf(pids: readonly number[]): number {
+  const files = pids.flatMap((pid) =>
+    readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`),
+  );
+  return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "latin1"), 10), 0) / 1e9;
+}
+
+/** The time in which the cores of this virtual machine had work, but its host ran other machines. */
+export function stolenSeconds(): number {
+  return Number(readFileSync("/proc/stat", "latin1").split(/\s+/, 9)[8]) / clockTicksPerSecond;
 }
 
 async function childrenByParent(): Promise<ReadonlyMap<number, readonly number[]>> {

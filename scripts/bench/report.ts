@@ -13,6 +13,8 @@ export interface BenchOptions {
   readonly systems: readonly string[] | undefined;
   /** The duration of `hand-overs`. */
   readonly minutes: number;
+  /** The directory of another built checkout, with whose idle nodes `ordinary` compares ours. */
+  readonly beside: string | undefined;
 }
 
 /** Everything that {@link print} has printed. */
@@ -33,6 +35,11 @@ export function thousands({ minimum, median, maximum }: Spread): string {
 
 export function withRange({ minimum, median, maximum }: Spread, digits: number): string {
   return `${median.toFixed(digits)} (${minimum.toFixed(digits)}–${maximum.toFixed(digits)})`;
+}
+
+/** The cell of a target that is the highest ratio. */
+export function verdict(ratio: number, target: number): string {
+  return `≤ ${target}${ratio > target ? ": **missed**" : ""}`;
 }
 
 export function heading(title: string, theirs: string): void {

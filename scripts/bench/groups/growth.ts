@@ -4,7 +4,7 @@
  */
 import { SeededRandom } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
-import { withBareCluster } from "../bare-cluster.ts";
+import { openBare, startBareCluster } from "../bare-cluster.ts";
 import type { CountingClient } from "../clients/counting-client.ts";
 import { openQuipu } from "../clients/quipu.ts";
 import { openRedis } from "../clients/redis.ts";
@@ -12,7 +12,7 @@ import { interleaved, spread } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { startRedisWithReplicas } from "../peers/services.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
-import { type BenchOptions, print, withRange } from "../report.ts";
+import { type BenchOptions, print, verdict, withRange } from "../report.ts";
 
 const callersPerNode = 64;
 const keyCount = 100_000;
@@ -124,12 +124,8 @@ async function compare(
   print(`| ${kind} | ${figures.join(" | ")} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
 }
 
-function verdict(ratio: number, target: number): string {
-  return `≤ ${target}${ratio > target ? ": **missed**" : ""}`;
-}
-
 async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
-  const redis = await startRedisWithReplicas(0);
+  const [redis, bare] = [await startRedisWithReplicas(0), await startBareCluster()];
   const row = async (what: string, open: () => Promise<OneCaller> | OneCaller, target?: number): Promise<void> => {
     const { ours, theirs, ratio } = await interleaved(
       pairs,
@@ -143,8 +139,9 @@ async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOpti
     print("\n### One caller, p50 in ms: median (range)\n");
     print("| three processes | ms | one Redis with fsync | ratio | target |\n|---|--:|--:|--:|--:|");
     await row("Quipu", () => openQuipu(three.ports), 2.5);
-    await withBareCluster((open) => row("the floor: they only pass bytes on and sync them", open));
+    await row("the floor: they only pass bytes on and sync them", () => openBare(bare.ports));
   } finally {
+    await bare.stop();
     await redis.stop();
   }
 }

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import type { ClusterShardStatus } from "@quipu/cluster";
-import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
+import { ChildServer, LocalCluster, type LocalClusterOptions } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePort } from "@quipu/platform/process/free-port";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import { slotCount } from "@quipu/routing";
@@ -37,12 +37,16 @@ export function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): 
   return `postgres://postgres@${endpointsOf(ports)}/postgres?schema=${schema}`;
 }
 
-/** Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. */
+/**
+ * Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. `launch`
+ * is only for a cluster with its own log.
+ */
 export async function startCluster(
   nodes = 3,
   engine?: Engine,
   shards = 1,
   settings: readonly string[] = [],
+  launch: Pick<LocalClusterOptions, "program" | "environment"> = {},
 ): Promise<QuipuCluster> {
   const directory = new TemporaryDirectory("bench");
   const extraArguments = [
@@ -61,7 +65,12 @@ export async function startCluster(
     servers.set("n1", await ChildServer.prepare({ dataDirectory: path.join(directory.path, "n1"), extraArguments }));
   } else {
     const initial = Math.min(nodes, initialMembersMax);
-    const cluster = await LocalCluster.prepare({ directory: directory.path, nodes: initial, extraArguments });
+    const cluster = await LocalCluster.prepare({
+      directory: directory.path,
+      nodes: initial,
+      extraArguments,
+      ...launch,
+    });
     while (cluster.nodes.length < nodes) await cluster.prepareJoiner();
     for (const { name, server } of cluster.nodes) servers.set(name, server);
   }
