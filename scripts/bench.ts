@@ -40,10 +40,11 @@ import type { BenchServer, SingleServers } from "./bench/groups/single-servers.t
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
 import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
+import { benchmarkDatastoreThroughput, benchmarkThroughput } from "./bench/groups/throughput.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
 import { benchmarkBudgetEnds, benchmarkBudgets } from "./bench/groups/budgets.ts";
-import { benchmarkOtherTransfers, benchmarkTransfers } from "./bench/groups/transfers.ts";
+import { benchmarkOtherTransfers, benchmarkPayments, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
 import { hasSection, refusalOfPage, untilQuiet, writePage, writeSection } from "./bench/page.ts";
@@ -88,6 +89,8 @@ const groups = {
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
   growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
   "growth-planned": [benchmarkPlannedGrowth, "the same with the planner's shards; one caller beside Redis"],
+  throughput: [benchmarkThroughput, "additions of three, six and nine nodes, each with the same share of a core"],
+  "throughput-datastore": [benchmarkDatastoreThroughput, "the same on PostgreSQL"],
   "full-cluster": [benchmarkFullCluster, "keys and memory of three full nodes that become six, and then nine"],
   "full-datastore": [benchmarkFullDatastore, "the same on PostgreSQL"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
@@ -107,6 +110,7 @@ const groups = {
   budgets: [benchmarkBudgets, "jobs against credit and three limits, beside Lua in Redis"],
   "budgets-ends": [benchmarkBudgetEnds, "the wait while a million windows or grants end"],
   transfers: [benchmarkTransfers, "transactions, beside PostgreSQL"],
+  payments: [benchmarkPayments, "transfers with idempotency keys, refusals and busy accounts, beside PostgreSQL"],
   "transfers-others": [benchmarkOtherTransfers, "transactions, beside etcd and Redis' MULTI"],
   holds: [
     benchmarkHolds,

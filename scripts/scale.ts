@@ -1,11 +1,12 @@
 /**
- * `npm run scale`: the tables and the plot of docs/design/scale.md, from a model of a cluster whose costs were measured. It
+ * `npm run scale`: the tables and the plots of docs/design/scale.md, from a model of a cluster whose costs were measured. It
  * starts no server; `npm run bench -- --only scale` compares the model with real nodes.
  */
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { readSection } from "./bench/page.ts";
 import { freeShareOf } from "./scale/background.ts";
-import { drawChart, type Line } from "./scale/chart.ts";
+import { type Axis, drawChart, type Line } from "./scale/chart.ts";
 import { backgroundCosts, scaleCosts } from "./scale/costs.ts";
 import { evenOutAfterLoss } from "./scale/evening-out.ts";
 import { type ModelClusterResult, runModelCluster } from "./scale/model-cluster.ts";
@@ -91,7 +92,40 @@ function draw(lines: readonly Line[]): void {
   writeFileSync(file, drawChart(nodes, { title: "additions per second", ticks: rates }, all));
 }
 
+/** Returns the column "beside three" of a group's table in docs/benchmarks-health.md. */
+function measuredBy(group: string): Line["points"] {
+  const rows = readSection(group).matchAll(/^\| (\d+) \|[^|]+\| ([\d.]+) /gm);
+  return [...rows].map(([, nodes, ratio]) => [Number(nodes), Number(ratio)]);
+}
+
+function drawMeasured(): void {
+  const counts = [3, 6, 9];
+  const rates = counts.map((nodes) => run(nodes, shardsPerNode * nodes, true)?.perSecond ?? 0);
+  const model = counts.map((nodes, at) => [nodes, (rates[at] ?? 0) / (rates[0] ?? 1)] as const);
+  const lines: readonly Line[] = [
+    { name: "measured, own log", colour: "#27c", dashes: "none", points: measuredBy("throughput") },
+    { name: "measured, on PostgreSQL", colour: "#2a6", dashes: "none", points: measuredBy("throughput-datastore") },
+    { name: "the model, with whole cores", colour: "#000", dashes: "5 4", points: model },
+    {
+      name: "goal: 2.4 with nine",
+      colour: "#e90",
+      dashes: "1 4",
+      points: [
+        [3, 1],
+        [9, 2.4],
+      ],
+    },
+  ];
+  const axis = (title: string, ticks: readonly number[]): Axis => ({
+    title,
+    ticks: ticks.map((at) => [at, String(at)]),
+  });
+  const chart = drawChart(axis("nodes", counts), axis("throughput beside three nodes", [0.5, 1, 2, 3, 4]), lines);
+  writeFileSync(path.resolve(import.meta.dirname, "../docs/design/scale-measured.svg"), chart);
+}
+
 draw([...compare(true), ...compare(false)]);
+if (measuredBy("throughput").length > 0) drawMeasured();
 
 print("\nA node is lost for good; shards of 640 MiB, and nodes that copy 32 MiB/s\n");
 print("| nodes | shards | copies | every shard has three replicas again after |\n|--:|--:|--:|--:|");

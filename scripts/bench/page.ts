@@ -50,6 +50,11 @@ export function hasSection(group: string): boolean {
   return sectionOf(group).test(readFileSync(healthPage, "utf8"));
 }
 
+/** The tables of one group in docs/benchmarks-health.md. */
+export function readSection(group: string): string {
+  return sectionOf(group).exec(readFileSync(healthPage, "utf8"))?.[0] ?? "";
+}
+
 /** Replaces the tables of one group in docs/benchmarks-health.md by everything that was printed since the last call. */
 export function writeSection(group: string): void {
   const etcd = etcdMissing() === undefined ? ` and etcd ${/[\d.]+/.exec(output("etcd", "--version"))?.[0]}` : "";

@@ -164,7 +164,7 @@ async function medianMs(client: OneCaller, seconds: number): Promise<number> {
 }
 
 /** Includes the largest share of the keys that a node leads, because a cluster in which one does all is cheap, too. */
-async function describe(cluster: QuipuCluster): Promise<string> {
+export async function describe(cluster: QuipuCluster): Promise<string> {
   const shards = await cluster.shards();
   const ledBy = (name: string): number =>
     shards

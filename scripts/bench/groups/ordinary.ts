@@ -14,6 +14,7 @@ import { type Peer, startEtcd } from "../peers/services.ts";
 import { exactCpuSecondsOf, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print, verdict, withRange } from "../report.ts";
 import { prepareSlowSyncs } from "../slow-syncs.ts";
+import { resume, suspend } from "../suspension.ts";
 
 const connections = 60;
 const keyCount = 100_000;
@@ -60,12 +61,9 @@ export async function benchmarkOrdinary(options: BenchOptions): Promise<void> {
   /** Only the system that is measured runs, so that none pays for the background work of another. */
   const suspended = (peer: Peer): Peer => {
     peers.push(peer);
-    signal(peer, "SIGSTOP");
+    suspend(peer);
     return peer;
   };
-  // A suspended node would not notice that this process has ended.
-  const resumeAll = (): void => peers.forEach((peer) => signal(peer, "SIGCONT"));
-  process.once("exit", resumeAll);
   const warm = (peer: Peer, seconds: number) => measure(peer, warmUpPerSecond, seconds * scale);
   try {
     const quipu = suspended(await startCluster(3, undefined, 1, [], { environment }));
@@ -100,9 +98,10 @@ export async function benchmarkOrdinary(options: BenchOptions): Promise<void> {
       await compare(slowBare, perSecond, `, syncs ${slowSyncMs} ms slower`, [["cores"], ...latencyTargets]);
     }
   } finally {
-    process.off("exit", resumeAll);
-    resumeAll();
-    for (const peer of peers) await peer.stop();
+    for (const peer of peers) {
+      resume(peer);
+      await peer.stop();
+    }
     directory.remove();
   }
 }
@@ -116,7 +115,7 @@ const random = new SeededRandom(7);
 
 /** Lets a suspended system run for one measurement. */
 async function measure(peer: Peer, perSecond: number, seconds: number): Promise<Run> {
-  signal(peer, "SIGCONT");
+  resume(peer);
   const isIdle = perSecond === 0;
   const pool = new ConnectionPool(peer.ports, isIdle ? 0 : connections, () =>
     incrCommand(`c:${random.below(keyCount)}`),
@@ -131,12 +130,8 @@ async function measure(peer: Peer, perSecond: number, seconds: number): Promise<
     return { cores, megabytes, p50Ms: quantile(0.5), p99Ms: quantile(0.99) };
   } finally {
     pool.close();
-    signal(peer, "SIGSTOP");
+    suspend(peer);
   }
-}
-
-function signal(peer: Peer, name: "SIGSTOP" | "SIGCONT"): void {
-  for (const pid of peer.pids()) process.kill(pid, name);
 }
 
 /** Compares the first run of each round with the one at the index `other`. */

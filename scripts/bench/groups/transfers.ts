@@ -1,6 +1,6 @@
 /**
- * Groups `transfers` and `transfers-others`: 64 callers move money between two of 1,000 accounts. Three shards beside etcd's transactions and
- * PostgreSQL with a synchronous replica; a single process beside redis' MULTI.
+ * Groups `transfers`, `payments` and `transfers-others`: 64 callers move money between two of 1,000 accounts. Three shards
+ * beside etcd's transactions and PostgreSQL with a synchronous replica; a single process beside redis' MULTI.
  */
 import { interleaved } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
@@ -28,6 +28,12 @@ export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
   ]);
 }
 
+export async function benchmarkPayments(options: BenchOptions): Promise<void> {
+  await compare({ client: "postgres", peer: await startPostgresWithReplica(), arePayments: true }, options, [
+    ["own idempotency keys, a tenth refused, zipfian accounts", {}, "≥ 1.5"],
+  ]);
+}
+
 export async function benchmarkOtherTransfers(options: BenchOptions): Promise<void> {
   await compare({ client: "etcd", peer: await startEtcd() }, options, [["accounts on all shards", {}, "≥ 5"]]);
   await besideMulti(options);
@@ -38,7 +44,7 @@ async function compare(theirs: TransferLoad, options: BenchOptions, variants: re
   let cluster: QuipuCluster | undefined;
   try {
     cluster = await startCluster(options.nodes, undefined, shards);
-    const ours: TransferLoad = { client: "sdk", peer: cluster };
+    const ours: TransferLoad = { ...theirs, client: "sdk", peer: cluster };
     // Only Quipu needs this warm-up: a cross-shard transfer runs much code on three nodes, which Node.js has to compile
     // first.
     await perSecond(ours, { scale: warmUpScale });

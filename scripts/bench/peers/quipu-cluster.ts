@@ -6,6 +6,7 @@ import { ChildServer, LocalCluster, type LocalClusterOptions } from "@quipu/conn
 import { freePort } from "@quipu/platform/process/free-port";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import { slotCount } from "@quipu/routing";
+import { resume, suspend } from "../suspension.ts";
 import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;
@@ -136,12 +137,12 @@ export class QuipuCluster implements Peer {
 
   /** Stops all processes, so that they take no processor time from another cluster. */
   suspend(): void {
-    for (const server of this.#running()) server.signal("SIGSTOP");
+    suspend(this);
   }
 
   /** Resolves when all nodes serve again. */
   async resume(): Promise<void> {
-    for (const server of this.#running()) server.signal("SIGCONT");
+    resume(this);
     await this.untilWhole();
   }
 

@@ -34,10 +34,8 @@ export function openEtcdBank(ports: readonly number[]): TransferClient {
       const [first, second] = from < to ? [from, to] : [to, from];
       return locks.hold(first, () => locks.hold(second, () => move(from, to, amount)));
     },
-    total: async (accounts) => {
-      const balances = await Promise.all(accounts.map((account) => client.get(account).string()));
-      return balances.reduce((sum, balance) => sum + BigInt(balance ?? "0"), 0n);
-    },
+    balances: (accounts) =>
+      Promise.all(accounts.map(async (account) => BigInt((await client.get(account).string()) ?? "0"))),
     close: async () => client.close(),
   };
 }

@@ -8,8 +8,7 @@ export function openRedisBank(ports: readonly number[]): TransferClient {
     open: (accounts, balance) =>
       redis.mset(new Map(accounts.map((account) => [account, balance]))).then(() => undefined),
     transfer: (from, to, amount) => redis.multi().decrby(from, amount).incrby(to, amount).exec(),
-    total: async (accounts) =>
-      (await redis.mget(...accounts)).reduce((sum, balance) => sum + BigInt(balance ?? "0"), 0n),
+    balances: async (accounts) => (await redis.mget(...accounts)).map((balance) => BigInt(balance ?? "0")),
     close: () => redis.quit(),
   };
 }

@@ -15,6 +15,8 @@ export interface TransferLoad {
   readonly protocol?: CommitProtocolName;
   /** All transfers go to one account. */
   readonly isHot?: boolean;
+  /** Transfers as applications make them: each has an idempotency key, a tenth are refused, and accounts are zipfian. */
+  readonly arePayments?: boolean;
 }
 
 export interface TransferReport {
@@ -28,13 +30,14 @@ export interface TransferReport {
 const program = fileURLToPath(new URL("../transfer-load.ts", import.meta.url));
 
 export async function runTransfers(load: TransferLoad, seconds: number): Promise<TransferReport> {
-  const { client, peer, callers = 64, tag = "", protocol, isHot = false } = load;
+  const { client, peer, callers = 64, tag = "", protocol, isHot = false, arePayments = false } = load;
   const { stdout } = await promisify(execFile)(process.execPath, [
     ...["--conditions=@quipu/source", "--import", "tsx", program],
     ...["--client", client, "--ports", peer.ports.join(","), "--pids", peer.pids().join(",")],
     ...["--callers", String(callers), "--seconds", String(seconds), "--tag", tag],
     ...(protocol === undefined ? [] : ["--protocol", protocol]),
     ...(isHot ? ["--hot"] : []),
+    ...(arePayments ? ["--payments", "--prefix", "payer"] : []),
   ]);
   return JSON.parse(stdout) as TransferReport;
 }

@@ -5,13 +5,18 @@ import { openPostgresBank } from "./postgres.ts";
 import { openQuipuBank } from "./quipu.ts";
 import { openRedisBank } from "./redis.ts";
 
+/** A transfer as applications make it. Resolves to false if the payer has too little. A retry of `id` gets the first result. */
+export type Pay = (id: string, from: string, to: string, amount: number) => Promise<boolean>;
+
 export interface TransferClient {
   /** Gives each account its opening balance. */
   open(accounts: readonly string[], balance: number): Promise<void>;
   /** Resolves once the store acknowledged both changes. */
   transfer(from: string, to: string, amount: number): Promise<unknown>;
-  /** The sum of all accounts, while no transfer is in progress. */
-  total(accounts: readonly string[]): Promise<bigint>;
+  /** Forbids negative balances of the accounts with this prefix. Only Quipu and PostgreSQL have it. */
+  preparePayments?(prefix: string): Promise<Pay>;
+  /** The balances, while no transfer is in progress. */
+  balances(accounts: readonly string[]): Promise<readonly bigint[]>;
   close(): Promise<unknown>;
 }
 
