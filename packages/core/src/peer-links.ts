@@ -56,6 +56,8 @@ export interface PeerLinksOptions {
   readonly admit?: (hello: PeerSelf) => string | undefined;
   /** Returns true if this node or the named one is just starting or stopping, so that a missing link is no problem. */
   readonly isInTransit?: (name: string) => boolean;
+  /** Returns true while nothing happens in the cluster. Links are then only kept alive, and measured less often. */
+  readonly isResting?: () => boolean;
   /**
    * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
    * cluster.

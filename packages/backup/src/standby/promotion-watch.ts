@@ -4,7 +4,14 @@
  */
 import { SystemEntry } from "@quipu/cluster";
 import { type Clock, type Lineage, QuipuError, sleep } from "@quipu/core";
-import { Controller, type ControllerMonitor, machinesOf, type RequestHandler, type WriteGate } from "@quipu/shard";
+import {
+  Controller,
+  type ControllerMonitor,
+  machinesOf,
+  type RequestHandler,
+  type WriteGate,
+  longRestMs,
+} from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { z } from "zod";
 import { timeText } from "../common/context.ts";
@@ -90,6 +97,7 @@ export class PromotionWatch {
     reconcile();
     const controller = new Controller(this.#options, {
       name: "promotion watch",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile,
     });

@@ -26,6 +26,8 @@ export interface DevOptions {
 
 /** The interval between status updates. The nodes exchange their status about as often. */
 const refreshMs = 500;
+/** The same while the output is no terminal, and all nodes are ready. The end of a node is noticed at once. */
+const quietRefreshMs = 10_000;
 /** The time that a node stays down before it is restarted: long enough to see that the others continue without it. */
 const restartDelayMs = 1_000;
 
@@ -93,6 +95,9 @@ class DevCluster {
   readonly #screen: Screen;
   #isStopping = false;
   #lastEvents = "";
+  /** The node that gave the last status. Only this one is asked while all nodes are ready. */
+  #asked: LocalNode | undefined;
+  #nextRefresh: NodeJS.Timeout | undefined;
 
   readonly #provisioner: Provisioner | undefined;
 
@@ -135,6 +140,7 @@ class DevCluster {
   /** Called when the start failed: stops the status refresh, which would keep the process alive. */
   abandon(): void {
     this.#isStopping = true;
+    clearTimeout(this.#nextRefresh);
     this.#screen.end();
   }
 
@@ -144,6 +150,8 @@ class DevCluster {
       // A node that the autoscaler has removed is not restarted.
       if (this.#isStopping || !this.#cluster.nodes.includes(node)) return;
       this.#screen.note(`${node.name} ended (${signal ?? `code ${code}`}); restarting it`);
+      this.#asked = undefined;
+      if (this.#nextRefresh !== undefined) this.#refresh();
       setTimeout(() => {
         if (this.#isStopping) return;
         const restarted = node.server.restart();
@@ -157,11 +165,19 @@ class DevCluster {
   }
 
   #refresh(): void {
+    clearTimeout(this.#nextRefresh);
+    this.#nextRefresh = undefined;
     if (this.#isStopping) return;
     void this.#status().then((cluster) => {
       if (this.#isStopping) return;
       if (cluster !== undefined) this.#show(cluster);
-      setTimeout(() => this.#refresh(), refreshMs);
+      const isWhole =
+        cluster?.nodes.every(({ isReachable, isReady }) => isReachable && isReady) === true &&
+        cluster.leader !== null &&
+        this.#cluster.nodes.every(({ server }) => server.isRunning);
+      if (!isWhole) this.#asked = undefined;
+      const isQuiet = isWhole && !this.#screen.isLive && this.#provisioner === undefined;
+      this.#nextRefresh = setTimeout(() => this.#refresh(), isQuiet ? quietRefreshMs : refreshMs);
     });
   }
 
@@ -171,13 +187,14 @@ class DevCluster {
    */
   async #status(): Promise<ClusterStatus | undefined> {
     let found: ClusterStatus | undefined;
-    const answers = this.#cluster.nodes.map(async (node) => {
+    const answers = (this.#asked === undefined ? this.#cluster.nodes : [this.#asked]).map(async (node) => {
       const cluster = (await this.#cluster.status([node]))?.cluster ?? undefined;
       found ??= cluster;
       if (cluster === undefined || cluster.leader === null) throw new Error("it knows no leader");
-      return cluster;
+      return [node, cluster] as const;
     });
-    return await Promise.any(answers).catch(() => found);
+    [this.#asked, found] = await Promise.any(answers).catch(() => [undefined, found] as const);
+    return found;
   }
 
   #show(cluster: ClusterStatus): void {

@@ -160,6 +160,7 @@ async function openMember(
   const rollbackCheck = new RollbackCheck({
     hub: own,
     clock: options.clock,
+    monitor: options.monitor,
     register,
     tag: options.random.uint32(),
     durableFrames: () => wal.wal.durableFrames,

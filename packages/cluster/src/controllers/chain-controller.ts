@@ -3,7 +3,7 @@
  * drops segments that no node needs any more. If a segment approaches a limit of its datastore, it
  * starts a new one on the same engine.
  */
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import type { ShardLog } from "../logs/shard-log.ts";
 
@@ -28,6 +28,7 @@ export class ChainController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "log chains",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });
@@ -60,10 +61,12 @@ export class ChainController {
 
   /**
    * True if this pass should check the tail for an unfinished switch. A node is told of new chains, so it checks rarely,
-   * and only a single own log. The check would wake quiesced groups, or cost requests to a datastore, and the next
+   * only a single own log, and not while it rests. The check would wake quiesced groups, or cost requests to a datastore, and the next
    * caller notices the switch anyway.
    */
   #mayAskTail(chain: ShardLog): boolean {
-    return chain.groups !== undefined && this.#options.logs.size === 1 && this.#passes % passesPerTail === 0;
+    const { logs, monitor } = this.#options;
+    if (chain.groups === undefined || logs.size > 1 || monitor?.activity.isResting === true) return false;
+    return this.#passes % passesPerTail === 0;
   }
 }

@@ -10,7 +10,7 @@
  */
 import { type CoreView, isJoint, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { PeerHub } from "@quipu/log";
-import { Controller } from "@quipu/shard";
+import { Controller, longRestMs } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import { type ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
@@ -69,6 +69,7 @@ export class LeaderSpread {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "leader spread",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

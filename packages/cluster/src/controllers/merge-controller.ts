@@ -12,7 +12,7 @@
 import { nodeOf } from "@quipu/consensus";
 import { lsn, QuipuError, type Random } from "@quipu/core";
 import type { AnnouncedMerge, ShardMap } from "@quipu/routing";
-import { Controller, submit } from "@quipu/shard";
+import { Controller, submit, longRestMs } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { shardOfGroup } from "../metadata/group-numbers.ts";
@@ -69,6 +69,7 @@ export class MergeController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "merges",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -3,7 +3,7 @@
  * of the metadata group. Each pass derives its work from the topology, so the next leader continues it.
  */
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import { Controller } from "@quipu/shard";
+import { Controller, longRestMs } from "@quipu/shard";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { nextNodeStep } from "../topology/node-life.ts";
 import { isDeparting } from "../topology/node-registry.ts";
@@ -24,6 +24,7 @@ export class NodeController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "drains and removals",
+      restMs: longRestMs,
       intervalMs: () =>
         options.topology.registry?.nodes.some(isDeparting) === true ? departureIntervalMs : checkIntervalMs,
       reconcile: () => this.#reconcile(),

@@ -8,7 +8,7 @@
  */
 import { type Configuration, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { PeerHub } from "@quipu/log";
-import { Controller } from "@quipu/shard";
+import { Controller, longRestMs } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
 import { groupOf, isClusterEngine, metadataGroup, staticLearnersOf } from "../metadata/group-numbers.ts";
@@ -49,6 +49,7 @@ export class PlacementController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "placement",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -7,7 +7,7 @@
  *
  * The replica controller then starts the survivor's replicas, and deletes the others.
  */
-import { Controller } from "@quipu/shard";
+import { Controller, longRestMs } from "@quipu/shard";
 import { liveShards } from "../topology/state.ts";
 import { type RecoveredStateOptions, storeRecoveredStates } from "./recovered-state.ts";
 
@@ -33,6 +33,7 @@ export class RecoveryController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "shard recovery",
+      restMs: longRestMs,
       intervalMs: retryMs,
       reconcile: () => this.#begin(),
     });

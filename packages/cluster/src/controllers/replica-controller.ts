@@ -8,7 +8,7 @@
  *            delete the state → delete the groups
  */
 import { membersOf, nodeOf } from "@quipu/consensus";
-import { Controller } from "@quipu/shard";
+import { Controller, longRestMs } from "@quipu/shard";
 import type { ShardLog } from "../logs/shard-log.ts";
 import { storedUpTo } from "../logs/stored-positions.ts";
 import { staticLearnersOf, staticMembersOf } from "../metadata/group-numbers.ts";
@@ -41,6 +41,7 @@ export class ReplicaController {
     const { topology } = options;
     this.#loop = new Controller(options, {
       name: "replicas",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

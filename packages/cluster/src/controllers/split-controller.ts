@@ -14,7 +14,7 @@
 import { QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { Controller, submit } from "@quipu/shard";
+import { Controller, submit, longRestMs } from "@quipu/shard";
 import { firstPositionAbove } from "../topology/log-beginning.ts";
 import { newestBaseOf } from "../topology/chain-changes.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
@@ -51,6 +51,7 @@ export class SplitController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "splits",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -6,10 +6,10 @@
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
-import type { VotersClocks } from "@quipu/shard";
+import { Controller, type ControllerContext, type VotersClocks } from "@quipu/shard";
 import { clocksAgreeMsMax } from "@quipu/state";
 
-export interface WallClocksOptions {
+export interface WallClocksOptions extends Pick<ControllerContext, "monitor"> {
   readonly hub: Pick<PeerHub, "member" | "near" | "send" | "handle">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
   /** Returns the members of the cluster, or undefined if they are not known. */
@@ -21,7 +21,8 @@ export interface WallClocksOptions {
 }
 
 const roundMs = 1_000;
-/** The time for which a clock reading stays valid: until five consecutive messages are lost. */
+const restMs = 2_500;
+/** The time for which a clock reading stays valid: until five consecutive messages are lost, or two of a resting node. */
 const heardMsMax = 5_000;
 
 export class WallClocks implements VotersClocks {
@@ -32,20 +33,22 @@ export class WallClocks implements VotersClocks {
   readonly #heard: Map<MemberId, { readonly offsetMs: number; readonly atMs: number }> = new Map();
   /** The cluster's voters, updated once a second. */
   #voters: readonly MemberId[] = [];
-  #cancelTimer: (() => void) | undefined;
+  readonly #loop: Controller;
 
   constructor(options: WallClocksOptions) {
     this.#options = options;
-    const { hub, clock } = options;
+    const { hub, clock, monitor } = options;
     hub.handle("wallTime", (from, { wallMs }) => {
       const atMs = clock.monotonicMs();
       this.#heard.set(from, { offsetMs: wallMs - atMs, atMs });
     });
-    this.#broadcast();
+    const reconcile = (): void => this.#broadcast();
+    reconcile();
+    this.#loop = new Controller({ clock, monitor }, { name: "wall clocks", intervalMs: roundMs, restMs, reconcile });
   }
 
   close(): void {
-    this.#cancelTimer?.();
+    void this.#loop.close();
   }
 
   /**
@@ -86,6 +89,5 @@ export class WallClocks implements VotersClocks {
     this.#voters =
       configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
     onRound();
-    this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast(), "periodic");
   }
 }

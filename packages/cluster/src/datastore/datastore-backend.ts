@@ -94,7 +94,7 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const network = amongMembers(options.network, datastore);
     const mutes = mutedWhileOut(options.gate);
     this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member, mutes });
-    this.#ticks = startTicks(clock, routeTicks, () => this.hub.tick(silenceTicks));
+    this.#ticks = startTicks(clock, routeTicks, (count) => this.hub.tick(silenceTicks, count));
     this.#links = new ShardLinks(this.hub);
     datastore.shareMetadata(this.#links.of(metadataShard));
     this.opened = this.#open();

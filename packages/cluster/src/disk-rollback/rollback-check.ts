@@ -17,9 +17,10 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, invariant, QuipuError } from "@quipu/core";
 import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
 import type { DiskWatermark as DiskWatermarkReport, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
+import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import { type DiskStart, type DiskWatermark, isRolledBack, type WatermarkRegister } from "./watermark-register.ts";
 
-export interface RollbackCheckOptions {
+export interface RollbackCheckOptions extends Pick<ControllerContext, "monitor"> {
   /** The unfiltered hub of this member. The check takes over its messages. */
   readonly hub: PeerHub;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
@@ -62,7 +63,7 @@ const askMs = 25;
 const askAgainMs = 200;
 /**
  * The interval of repeating the check. A machine that is rolled back while it runs, memory included, is detected within
- * this time.
+ * this time of its next work.
  */
 const repeatMs = 1_000;
 /**
@@ -97,7 +98,8 @@ export class RollbackCheck {
   #isSettled = false;
   #isClosed = false;
   readonly #beganMs: number;
-  #cancelTimer: () => void = () => undefined;
+  readonly #loop: Controller | undefined;
+  #pauseMs = askMs;
   #onRollback: (found: Rollback) => void = () => undefined;
   #onSettled: () => void = () => undefined;
 
@@ -111,13 +113,17 @@ export class RollbackCheck {
     this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
     hub.handle("diskWatermark", (from, watermark) => void this.#onWatermark(from, watermark));
     hub.handle("diskWatermarkSeen", (from, seen) => this.#onSeen(from, seen));
-    if (options.hasPeers) this.#poll();
-    else this.#settled();
+    if (options.hasPeers) {
+      const [{ clock, monitor }, reconcile] = [options, (): void => this.#poll()];
+      reconcile();
+      const task = { name: "disk watermarks", intervalMs: () => this.#pauseMs, restMs: longRestMs, reconcile };
+      this.#loop = new Controller({ clock, monitor }, task);
+    } else this.#settled();
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#cancelTimer();
+    void this.#loop?.close();
     this.#onSettled();
   }
 
@@ -130,20 +136,18 @@ export class RollbackCheck {
   }
 
   /**
-   * Sends the watermark to unconfirmed peers and schedules the next pass. Once all have confirmed, sends it to all,
+   * Sends the watermark to unconfirmed peers and sets the pause until the next pass. Once all have confirmed, sends it to all,
    * less often.
    */
   #poll(): void {
-    if (this.#isClosed) return;
-    const { hub, clock, isMember } = this.#options;
+    const { hub, isMember } = this.#options;
     if (isMember() && !this.#hasBegun) void this.#begin();
     const peers = hub.peers();
     const silent = peers.filter((peer) => !this.#confirmed.has(peer));
     for (const peer of silent.length > 0 ? silent : hub.near()) this.#sendWatermark(peer);
     this.#settle();
     const isCalm = this.#isSettled && peers.length > 0 && silent.length === 0;
-    const pauseMs = isCalm ? repeatMs : this.#isSettled && this.#hasBegun ? askAgainMs : askMs;
-    this.#cancelTimer = clock.setTimer(pauseMs, () => this.#poll(), "periodic");
+    this.#pauseMs = isCalm ? repeatMs : this.#isSettled && this.#hasBegun ? askAgainMs : askMs;
   }
 
   /** Stores this start durably. If the disk is full, the next pass retries. */
@@ -263,8 +267,8 @@ class ConfirmedHub implements PeerHub {
     return this.#hub.isLinkedWithAll(member);
   }
 
-  tick(silenceTicks: number): void {
-    this.#hub.tick(silenceTicks);
+  tick(silenceTicks: number, count: number): void {
+    this.#hub.tick(silenceTicks, count);
   }
 
   send(to: MemberId, message: PeerMessage): void {

@@ -99,6 +99,11 @@ export class HealthWatch {
     return this.#aside !== undefined;
   }
 
+  /** True if a part is slow, however briefly. The nodes then compare their reports at the usual pace. */
+  get isSlow(): boolean {
+    return nodeParts.some((part) => (this.#readingOf(part)?.delayMs ?? 0) >= slowMs);
+  }
+
   /** The figures that other nodes compare with their own. */
   get report(): Pick<NodeReport, "delaysMs" | "lagMs" | "sickness"> {
     const delaysMs = Object.fromEntries(nodeParts.map((part) => [part, this.#readingOf(part)?.delayMs]));

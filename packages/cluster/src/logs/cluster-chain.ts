@@ -240,6 +240,7 @@ class ClusterChain {
         if (identity.present.state === "new") await identity.store({ ...identity.present, state: "member" });
       },
       onFatal,
+      onWoken: options.monitor?.activity.stir,
       onConfiguration: (configuration, group) => {
         this.singleNode.onConfiguration(configuration);
         onlyVoter.onConfiguration(identity.present, configuration, group);

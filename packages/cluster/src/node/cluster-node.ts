@@ -58,7 +58,7 @@ import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
 import { copyOf, type ShardCopy } from "../shards/shard-copy.ts";
 import { registeredAs } from "../topology/datastore-nodes.ts";
-import { everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
+import { awaitsReplicas, everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import { publishedOf } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
 import {
@@ -230,6 +230,7 @@ export class ClusterNode {
     const { topology, engines: groups } = opening;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
     const chainOf = (shard: number) => opening.chainOf(shard);
+    this.#controllers.push(topology.watch(() => this.monitor?.activity.stir()));
     this.#controllers.push(new ChainController({ ...this.#context, chainOf }));
     const votersClocks = this.#exchangeClocks(backend);
     const recoveredAt = (shard: number): number | undefined => topology.placementOf(shard).recoveredAt;
@@ -455,6 +456,23 @@ export class ClusterNode {
   /** Refuses all writes with `reason`, until this is called with undefined. Reads continue. */
   suspend(reason: QuipuError | undefined): void {
     this.#backend?.suspend(reason);
+  }
+
+  /** True if all replicas serve, all groups are quiesced, and no change of nodes, shards or logs is in progress. */
+  get isSettled(): boolean {
+    const [topology, shards] = [this.topology, this.#shards];
+    if (topology === undefined || shards === undefined || this.#log?.opening.engines.isQuiesced() === false)
+      return false;
+    const { splits = [], merges = [] } = topology.map ?? {};
+    const isInPlace = (placement: Placement): boolean =>
+      !awaitsReplicas(placement) && placement.split === undefined && placement.recovery === undefined;
+    return (
+      splits.length + merges.length === 0 &&
+      (topology.registry?.nodes ?? []).every(({ state }) => state === "active") &&
+      shards.all().every(({ isServing }) => isServing) &&
+      shards.map.shards.every((shard) => isInPlace(topology.placementOf(shard))) &&
+      [...this.#logs.values()].every(({ log }) => log.chain().next === undefined)
+    );
   }
 
   /** True if no other node belongs to the cluster. */

@@ -93,7 +93,7 @@ export interface NodeContext {
   readonly failpoints?: ClusterFailpoints;
 }
 
-/** Starts a controller that runs exactly as often as the node reports. */
+/** Starts a controller that runs exactly as often as the node reports, or every `restMs` while the node rests. */
 export function everyReport(
   {
     clock,
@@ -103,6 +103,8 @@ export function everyReport(
   }: Pick<NodeContext, "monitor" | "onFatal" | "paces"> & Pick<ControllerContext, "clock">,
   name: string,
   reconcile: () => Promise<void> | void,
+  restMs?: number,
 ): Controller {
-  return new Controller({ clock, monitor, onFatal }, { name, intervalMs: paces?.reportMs ?? reportMs, reconcile });
+  const intervalMs = paces?.reportMs ?? reportMs;
+  return new Controller({ clock, monitor, onFatal }, { name, intervalMs, restMs, reconcile });
 }

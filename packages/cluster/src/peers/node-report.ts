@@ -135,6 +135,8 @@ export const nodeReportSchema = z.object({
   refusing: z.array(count).max(shardsMax).optional(),
   /** The shards whose voters, as this node's log has them, are mostly members that no longer exist. Absent if there are none. */
   lost: z.array(count).max(shardsMax).optional(),
+  /** True if nothing has happened on the node lately. The nodes rest while all of them are calm. */
+  isCalm: z.literal(true).optional(),
   /** The node's load. Absent until the node serves. */
   work: workReportSchema.optional(),
   /** The address of the node's RESP server. `http` is that of its HTTP server. */

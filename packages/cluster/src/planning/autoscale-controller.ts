@@ -4,7 +4,7 @@
  * topology whenever the result changes, and at regular intervals.
  */
 import type { Clock, Logger } from "@quipu/core";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import { defaultAutoscaleSettings, recommend, type Recommendation } from "../autoscaler/autoscaler.ts";
 import type { NodeReport } from "../peers/node-report.ts";
 import type { AutoscalePolicy } from "../topology/planning.ts";
@@ -39,6 +39,7 @@ export class AutoscaleController {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "autoscaler",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

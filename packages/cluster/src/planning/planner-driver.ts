@@ -5,7 +5,7 @@
 import { membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import { Draft, type PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
@@ -84,6 +84,7 @@ export class PlannerDriver {
     const { checkIntervalMs = checkIntervalMsDefault } = options;
     this.#loop = new Controller(options, {
       name: "planner",
+      restMs: longRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -16,10 +16,11 @@ export class ShardLoads {
   #measured: ReadonlyMap<number, Measured> = new Map();
   #lastMs = 0;
 
-  /** Takes a sample. `answered` has the total number of commands by shard. Call it several times per second. */
-  measure(nowMs: number, answered: ReadonlyMap<number, number>): void {
+  /** Takes a sample of the total number of commands by shard. Returns true if there were any since the last one. */
+  measure(nowMs: number, answered: ReadonlyMap<number, number>): boolean {
     const elapsedMs = nowMs - this.#lastMs;
-    if (elapsedMs <= 0) return;
+    if (elapsedMs <= 0) return false;
+    let hasAnswered = false;
     const kept = 0.5 ** (elapsedMs / halfLifeMs);
     const measured = new Map<number, Measured>();
     for (const [shard, commands] of answered) {
@@ -27,10 +28,12 @@ export class ShardLoads {
       // A new incarnation of the replica counts from zero.
       const isNewIncarnation = last === undefined || commands < last.commands;
       const now = isNewIncarnation ? 0 : ((commands - last.commands) * 1000) / elapsedMs;
+      hasAnswered ||= now > 0;
       measured.set(shard, { commands, perSecond: kept * (last?.perSecond ?? 0) + (1 - kept) * now });
     }
     this.#measured = measured;
     this.#lastMs = nowMs;
+    return hasAnswered;
   }
 
   /** The rounded commands per second of each shard that has any load. */

@@ -4,7 +4,7 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Network, type PeerAddress, type PeerLinks, type PeerSelf, QuipuError } from "@quipu/core";
-import type { Controller } from "@quipu/shard";
+import { type Controller, longRestMs } from "@quipu/shard";
 import { type ClusterAnswer, leaderAnswerSchema } from "../admin/answer.ts";
 import { type LeaderRequest, leaderRequestSchema } from "../admin/execute.ts";
 import type { ClusterMembership } from "../bootstrap/membership.ts";
@@ -63,6 +63,7 @@ export class ClusterPeers {
         peers: new Map([...peers].filter(([name]) => name !== own)),
         onControl: (from, message) => this.#control.receive(from, message),
         onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
+        isResting: () => this.#options.monitor?.activity.isResting === true,
         admit: (hello) => this.#registryController.refusalOf(hello),
         isInTransit: (name) => this.#registryController.isInTransit(name),
       },
@@ -72,20 +73,22 @@ export class ClusterPeers {
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
       this.reports.set(from, report);
+      if (report.isCalm !== true) this.#options.monitor?.activity.wake();
       this.#registryController.takeReport(from, report);
     };
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
     this.#registryController.start(transport);
     if (this.#own.datastore !== undefined) return;
     const joins = new AbandonedJoins(this.#options);
-    this.#joins = everyReport(this.#options, "abandoned joins", () => {
+    const reconcile = (): Promise<void> => {
       const node = this.#options.node();
       const isLeading = node?.isServing === true && node.leadsCluster;
       const present = isLeading ? this.reportsNow : undefined;
       return joins
         .reconcile(isLeading ? this.#registryController.nodeRegistry : undefined, (name) => present?.has(name) === true)
         .catch((error: unknown) => this.#joins?.failed(error));
-    });
+    };
+    this.#joins = everyReport(this.#options, "abandoned joins", reconcile, longRestMs);
   }
 
   /** Stops the background work, and fails the open requests. It does not wait for a step in progress. */
@@ -133,6 +136,13 @@ export class ClusterPeers {
   /** The reports of all reachable peers. */
   get othersNow(): readonly NodeReport[] {
     return this.peers.flatMap(({ name, reachable }) => (reachable ? (this.reports.get(name) ?? []) : []));
+  }
+
+  /** True if every peer has a direct link, and its last report says that it is calm. */
+  get areCalm(): boolean {
+    return this.peers.every(({ name, reachable, through }) => {
+      return reachable && through === undefined && this.reports.get(name)?.isCalm === true;
+    });
   }
 
   /** The names of the peers to which this node has a direct link. */
@@ -224,6 +234,7 @@ export class ClusterPeers {
   }
 
   #onReachable(name: string, isReachable: boolean): void {
+    this.#options.monitor?.activity.stir();
     const own = isReachable ? this.#options.ownReport() : undefined;
     if (own !== undefined) this.#control.sendReport([name], own);
   }

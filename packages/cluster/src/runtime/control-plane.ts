@@ -7,7 +7,7 @@
  */
 import { membersOf } from "@quipu/consensus";
 import { clusterText, type Disk, type PeerAddress, QuipuError, type Sickness, waitUntil } from "@quipu/core";
-import { Controller, type Shard, type WriteGate } from "@quipu/shard";
+import { Controller, type Shard, shortRestMs, type WriteGate } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
@@ -106,13 +106,8 @@ export class ControlPlane {
 
   /** Starts the reports to the other nodes, and the watch over this node's health. */
   start(): void {
-    const { clock, node } = this.#options;
-    const reports = everyReport(this.#options, "node reports", () => {
-      this.#loads.measure(clock.monotonicMs(), node()?.openShards?.commandsAnswered ?? new Map());
-      this.#removal.check(this.#startMode.name, node(), this.isServing, this.peers?.reports.values() ?? []);
-      this.peers?.sendReport();
-      this.peers?.measure();
-    });
+    const { node, monitor } = this.#options;
+    const reports = everyReport(this.#options, "node reports", () => this.#report(), shortRestMs);
     let told = "";
     const health = everyReport(this.#options, "health", async () => {
       this.#health.check(this.peers ?? { peers: [], othersNow: [] });
@@ -120,9 +115,21 @@ export class ControlPlane {
       const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
       if (trouble !== told) this.peers?.sendReport(true);
       told = trouble;
+      if (trouble !== "" || this.#health.isSlow) monitor?.activity.stir();
       if (this.#health.isAside) await node()?.handOver();
     });
     this.#controllers = [...this.#controllers, reports, health];
+  }
+
+  #report(): void {
+    const [{ clock, monitor }, node, { isServing }] = [this.#options, this.#options.node(), this];
+    const hasAnswered = this.#loads.measure(clock.monotonicMs(), node?.openShards?.commandsAnswered ?? new Map());
+    const isWell = this.#isReady && isServing && this.dropOut.shortage === undefined;
+    if (hasAnswered || !isWell || node?.isSettled !== true) monitor?.activity.stir();
+    monitor?.activity.endRound(this.peers?.areCalm ?? true);
+    this.#removal.check(this.#startMode.name, node, isServing, this.peers?.reports.values() ?? []);
+    this.peers?.sendReport();
+    this.peers?.measure();
   }
 
   /**
@@ -187,6 +194,7 @@ export class ControlPlane {
   announce(endpoints: ClientAddresses, isReady: boolean): void {
     this.#endpoints = endpoints;
     this.#isReady = isReady;
+    this.#options.monitor?.activity.stir();
     this.peers?.sendReport(true);
   }
 
@@ -266,6 +274,7 @@ export class ControlPlane {
       shortage: this.dropOut.shortage,
       refusing: refusing.length === 0 ? undefined : refusing,
       lost: lost.length === 0 ? undefined : lost,
+      isCalm: monitor?.activity.isCalm === true ? true : undefined,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),
@@ -311,6 +320,7 @@ export class ControlPlane {
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
+    this.#options.monitor?.activity.stir();
     const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
       ...{ node, clock, waitingFor },

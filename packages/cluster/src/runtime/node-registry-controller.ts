@@ -19,7 +19,7 @@ import {
   type PeerSelf,
   type PeerStatus,
 } from "@quipu/core";
-import type { Controller } from "@quipu/shard";
+import { type Controller, longRestMs } from "@quipu/shard";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
@@ -107,7 +107,7 @@ export class NodeRegistryController {
 
   /** Starts to follow the node registry. It needs the links, which are opened with {@link refusalOf}. */
   start(transport: PeerLinks): void {
-    this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport));
+    this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport), longRestMs);
     this.#watch = this.#own.datastore?.watch(() => this.#connect(transport));
     if (this.#watch !== undefined) this.#connect(transport);
   }

@@ -53,7 +53,7 @@ export interface PeerHub {
   /** True if the member has a direct link in both directions to every other one, as far as is known. */
   isLinkedWithAll(member: MemberId): boolean;
   /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
-  tick(silenceTicks: number): void;
+  tick(silenceTicks: number, count: number): void;
   /**
    * Sends a message, as a best effort. A message to this member itself is also delivered, without the network, and
    * never before this returns.
@@ -127,8 +127,8 @@ class FramingPeerHub implements PeerHub {
     return this.#routes.isLinkedWithAll(member);
   }
 
-  tick(silenceTicks: number): void {
-    this.#routes.tick(silenceTicks);
+  tick(silenceTicks: number, count: number): void {
+    this.#routes.tick(silenceTicks, count);
   }
 
   send(to: MemberId, message: PeerMessage): void {

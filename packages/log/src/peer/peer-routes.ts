@@ -37,6 +37,7 @@ export class PeerRoutes {
   /** The relay for each member that cannot be reached directly. Empty in normal operation. */
   #relays: ReadonlyMap<MemberId, MemberId> = new Map();
   #nowTicks = 0;
+  #reportedTicks = 0;
   /** The last report that this member sent. */
   #lastReport: Links = { type: "links", hears: [], reaches: [] };
   /** Number of times the latest change must still be reported: as many as may be lost. */
@@ -98,10 +99,11 @@ export class PeerRoutes {
     return [...all].every((other) => links.hears.includes(other) && links.reaches.includes(other));
   }
 
-  /** Advances time by one tick. A member that is silent for `silenceTicks` no longer counts as heard. */
-  tick(silenceTicks: number): void {
-    this.#nowTicks++;
-    if (this.#nowTicks % Math.max(1, Math.floor(silenceTicks / reportsPerSilence)) !== 0) return;
+  /** Advances time by `count` ticks. A member that is silent for `silenceTicks` no longer counts as heard. */
+  tick(silenceTicks: number, count: number): void {
+    this.#nowTicks += count;
+    if (this.#nowTicks - this.#reportedTicks < Math.floor(silenceTicks / reportsPerSilence)) return;
+    this.#reportedTicks = this.#nowTicks;
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks > silenceTicks) this.#heard.delete(member);
     }

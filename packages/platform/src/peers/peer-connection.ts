@@ -28,6 +28,8 @@ export interface ConnectionServices {
   readonly clock: Clock;
   readonly settings: PeerSettings;
   readonly flusher: Flusher;
+  /** See {@link PeerLinksOptions.isResting}. */
+  readonly isResting?: (() => boolean) | undefined;
 }
 
 const nothing = new Uint8Array(0);
@@ -173,7 +175,7 @@ export class PeerConnection {
     const hasSent = this.#hasSent;
     this.#hasSent = false;
     // A node that was paused skips its next heartbeat, but answers a ping at once.
-    if (hasSent && this.#silentBeats <= 2) return;
+    if ((hasSent || this.#services.isResting?.() === true) && this.#silentBeats <= 2) return;
     const payload = Buffer.allocUnsafe(8);
     payload.writeDoubleLE(nowMs);
     this.#pingedMs ??= nowMs;

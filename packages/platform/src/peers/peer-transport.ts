@@ -268,6 +268,7 @@ export class PeerTransport implements PeerLinks {
       settings: this.#settings,
       acceptsAnyName,
       flusher: new Flusher(clock),
+      isResting: this.#options.isResting,
       refusals: new RefusalLog(log, clock, this.#options.isInTransit),
       newHello: () => this.#newHello(),
       refusalOf: (own, other) => this.#refusalOf(own, other),
@@ -341,6 +342,8 @@ export class PeerTransport implements PeerLinks {
     const { name, address, problem, connection } = link;
     const accepted = this.#incoming.get(name);
     const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
+    // A busy connection has pings only from the side that has accepted it, and that of a resting node only from the other.
+    const pinging = this.#options.isResting?.() === true ? connection : accepted?.connection;
     return {
       name,
       address,
@@ -349,8 +352,7 @@ export class PeerTransport implements PeerLinks {
       member: hello?.member,
       cluster: hello?.cluster,
       queuedBytes: connection?.queuedBytes ?? 0,
-      // A busy connection has pings only from the side that has accepted it.
-      roundTripMs: connection && (accepted?.connection.roundTripMs ?? connection.roundTripMs),
+      roundTripMs: connection && (pinging?.roundTripMs ?? connection.roundTripMs),
       problem,
       ...this.#trafficOf(name),
     };

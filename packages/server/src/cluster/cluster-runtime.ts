@@ -49,7 +49,7 @@ import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch"
 import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
-import { defaultSnapshotSettings, Controller, type RequestHandler, Router } from "@quipu/shard";
+import { defaultSnapshotSettings, Controller, type RequestHandler, Router, longRestMs } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
@@ -316,7 +316,12 @@ class ClusterRuntime implements NodeRuntime {
         ),
       tellOthers: () => peers.sendReport(true),
     });
-    const task = { name: "scan coverage", intervalMs: masterCheckMs, reconcile: () => coverage.check() };
+    const task = {
+      name: "scan coverage",
+      restMs: longRestMs,
+      intervalMs: masterCheckMs,
+      reconcile: () => coverage.check(),
+    };
     this.#scans = { coverage, checks: new Controller({ clock, monitor: this.#options.monitor }, task) };
     // With one shard there is no router, and only one master.
     return this.#start.derived((handler) =>

@@ -38,6 +38,8 @@ export interface HttpServerOptions extends RouteServices {
   readonly watched?: () => WatchedShards | undefined;
   /** The RESP server, for clients that send Redis commands over HTTP. If undefined, they are refused. */
   readonly resp?: Pick<RespServer, "accept" | "memory"> | undefined;
+  /** Returns true while nothing happens in the cluster. */
+  readonly isResting?: (() => boolean) | undefined;
   /** The time that close() waits for requests that are in progress or incomplete. */
   readonly closeWaitMs?: number;
 }
@@ -92,6 +94,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
       handler,
       watched,
       status: () => status(),
+      isResting: options.isResting,
       transactions,
       clock,
       writeTimes,

@@ -16,6 +16,14 @@ const requestSecondsBuckets = [0.000_5, 0.001, 0.002, 0.005, 0.01, 0.025, 0.05, 
  * the same values, by type.
  */
 const misnamedGauges = ["nodejs_active_handles_total", "nodejs_active_requests_total", "nodejs_active_resources_total"];
+/**
+ * For these, prom-client wakes the process every 10 ms, which costs an idle node more than all its work.
+ * `nodejs_eventloop_lag_seconds` remains.
+ */
+const sampledGauges = ["min", "max", "mean", "stddev", "p50", "p90", "p99"].map(
+  (figure) => `nodejs_eventloop_lag_${figure}_seconds`,
+);
+const neverMs = 2 ** 30;
 
 export class Metrics {
   /** The histograms in which the node records the durations of writes. */
@@ -34,8 +42,8 @@ export class Metrics {
   constructor() {
     const registry = this.#registry;
     const { stages, syncs, requests, requestSeconds } = recordedMetrics;
-    collectDefaultMetrics({ register: registry });
-    for (const name of misnamedGauges) registry.removeSingleMetric(name);
+    collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: neverMs });
+    for (const name of [...misnamedGauges, ...sampledGauges]) registry.removeSingleMetric(name);
     registerHistograms(registry, syncs, [[{}, this.#syncs]]);
     const ofStages = Object.entries(this.writeTimes.stages).map(([stage, times]) => [{ stage }, times] as const);
     registerHistograms(registry, stages, ofStages);

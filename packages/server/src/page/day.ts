@@ -45,7 +45,7 @@ export class Day {
 
   sample(status: NodeStatus, run: (steps: Generator<void>) => void = (steps) => void [...steps]): void {
     const atMs = this.#options.clock.wallMs();
-    if (this.#status?.ready === true) {
+    if (this.#status?.ready === true && this.#status !== status) {
       const news = eventsBetween(this.#status, status).map((text) => ({ atMs, text }));
       if (news.length > 0) this.#events = [...news, ...this.#events].slice(0, eventsMax);
     }

@@ -36,6 +36,10 @@ interface FollowedCounter extends KeyName {
   archive: "unread" | "reading" | "read";
   /** The monotonic time before which the archive is not read again. */
   readAtMs: number;
+  /** The value at the last sample. Undefined if it is no number. */
+  value?: number | undefined;
+  /** The sum of the shards' log positions at that time. */
+  positions?: number;
 }
 
 export interface CounterCurve {
@@ -61,9 +65,13 @@ export class FollowedCounters {
     yield* this.#scarce.advance();
     const busiest = this.#options.watched()?.busiestKeys?.(busiestMax) ?? [];
     for (const wanted of [...this.#scarce.found, ...busiest]) this.#counter(wanted);
+    const positions = positionsOf(this.#options.handler);
     for (const counter of [...this.#counters.values()]) {
-      yield;
-      this.#follow(counter, atMs);
+      if (counter.positions !== positions) {
+        yield;
+        [counter.value, counter.positions] = [this.#valueOf(counter), positions];
+      }
+      if (counter.value !== undefined) counter.known.curve.add(atMs, [[counter.value, 1]]);
     }
   }
 
@@ -89,12 +97,12 @@ export class FollowedCounters {
     return known;
   }
 
-  #follow({ database, key, known }: FollowedCounter, atMs: number): void {
+  #valueOf({ database, key }: KeyName): number | undefined {
     const watched = this.#options.watched();
     const machine = watched?.machineOf(watched.map.shardOf(keySlot(key)));
     const value = describedInteger(machine?.read({ type: "describe", database, key }));
     // Converting to a double is precise enough for a chart.
-    if (value !== undefined) known.curve.add(atMs, [[Number(value), 1]]);
+    return value === undefined ? undefined : Number(value);
   }
 
   /** Reads earlier values from the archive, once for each counter, unless the node has already sampled it for a day. */
@@ -119,6 +127,11 @@ export class FollowedCounters {
       },
     );
   }
+}
+
+/** Returns a number that changes whenever one of the node's shards does. */
+function positionsOf(handler: RequestHandler): number {
+  return machinesOf(handler).reduce((sum, { appliedLsn }) => sum + (appliedLsn % 2 ** 32), 0);
 }
 
 /**
@@ -225,7 +238,7 @@ export class ScarceCounters {
     const { clock, handler } = this.#options;
     const nowMs = clock.monotonicMs();
     if (this.#searching === undefined) {
-      const positions = machinesOf(handler).reduce((sum, { appliedLsn }) => sum + appliedLsn, 0);
+      const positions = positionsOf(handler);
       if (nowMs < this.#nextAtMs || positions === this.#searched) return;
       this.#searching = positions;
       this.#nextAtMs = nowMs + everyMs;

@@ -40,6 +40,8 @@ import { SearchRound } from "./search-round.ts";
 const everyMs = 1_000;
 /** The interval while no page is open, which is enough to record the last day. */
 const restMs = 5_000;
+/** An idle node takes a new status only at every so many ticks, because that costs more than all its other work. */
+const restingTicks = 12;
 /** The length of one slice of the sampling of counters. */
 const samplingMsMax = 0.25;
 /** The number of events that are sent, for a chart and a short list. */
@@ -50,6 +52,8 @@ const readersMax = 2_000;
 export interface OverviewsOptions extends SurveyOptions, DayOptions {
   /** Returns the node's status without hashes of the state, which would take long. */
   readonly status: () => NodeStatus;
+  /** Returns true while nothing happens in the cluster. */
+  readonly isResting?: (() => boolean) | undefined;
   /** Returns the open transactions, as for `GET /v1/transactions`. */
   readonly transactions: () => OpenTransactions | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
@@ -69,6 +73,7 @@ export class Overviews {
   /** The sections of the last tick, by user name and rights. */
   readonly #texts = new Map<string, Texts>();
   #status: NodeStatus | undefined;
+  #skipped = 0;
   #sampling: Generator<void> | undefined;
   #tickedAtMs = Number.NEGATIVE_INFINITY;
   #cancel: () => void;
@@ -145,9 +150,16 @@ export class Overviews {
   #tick(): void {
     this.#cancel();
     const { clock, status } = this.#options;
-    this.#cancel = clock.setTimer(this.#readers.size > 0 ? everyMs : restMs, () => this.#tick());
+    this.#cancel = clock.setTimer(
+      this.#readers.size > 0 ? everyMs : restMs,
+      () => this.#tick(),
+      this.#readers.size > 0 ? undefined : "periodic",
+    );
     this.#tickedAtMs = clock.monotonicMs();
-    this.#status = status();
+    const isResting = this.#readers.size === 0 && this.#options.isResting?.() === true;
+    const isLoaded = this.#status?.cluster?.shards.some(({ commandsPerSecond }) => commandsPerSecond > 0) === true;
+    if (this.#status === undefined || !isResting || isLoaded || ++this.#skipped % restingTicks === 0)
+      this.#status = status();
     this.#texts.clear();
     this.day.sample(this.#status, (steps) => this.#runSliced((this.#sampling = steps)));
     this.#survey.advance();

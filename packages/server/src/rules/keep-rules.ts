@@ -14,6 +14,7 @@ import {
   missingRules,
   presentMsOf,
   type RulesPort,
+  longRestMs,
 } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
 import { renewedWindow } from "./rule-words.ts";
@@ -35,7 +36,7 @@ export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => v
   };
   const loop: Controller = new Controller(
     { clock: port.clock, monitor },
-    { name: "rules", intervalMs: checkIntervalMs, reconcile },
+    { name: "rules", restMs: longRestMs, intervalMs: checkIntervalMs, reconcile },
   );
   return () => void loop.close();
 }

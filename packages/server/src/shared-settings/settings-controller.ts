@@ -6,7 +6,7 @@
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { Controller, type ControllerMonitor, machinesOf } from "@quipu/shard";
+import { Controller, type ControllerMonitor, machinesOf, longRestMs } from "@quipu/shard";
 import {
   type Configuration,
   settings as rows,
@@ -135,7 +135,12 @@ export class SettingsController implements RuntimeSettings {
       await sleep(this.#clock, checkIntervalMs);
     }
     if (this.#isClosed) return;
-    const options = { name: "settings", intervalMs: checkIntervalMs, reconcile: () => this.#reconcile(runtime) };
+    const options = {
+      name: "settings",
+      restMs: longRestMs,
+      intervalMs: checkIntervalMs,
+      reconcile: () => this.#reconcile(runtime),
+    };
     this.#loop = new Controller({ clock: this.#clock, monitor }, options);
   }
 

@@ -4,7 +4,7 @@
  * refuses those that would take more.
  */
 import type { Log } from "@quipu/platform/process/log";
-import { Controller, type ControllerMonitor, type RulesPort } from "@quipu/shard";
+import { Controller, type ControllerMonitor, type RulesPort, longRestMs } from "@quipu/shard";
 import { defaultLimits, type StateResource } from "@quipu/state";
 import { mayBeExhausted, measureUsers, type PoolLimits, roomLeft } from "./usage.ts";
 import type { ListedUser, Users } from "./users.ts";
@@ -49,7 +49,7 @@ export class LimitController {
         isInCharge() ? check.run(users.list()).catch((error: unknown) => loop.failed(error)) : undefined;
       const loop: Controller = new Controller(
         { clock, monitor },
-        { name: "user limits", intervalMs: checkIntervalMs, reconcile },
+        { name: "user limits", restMs: longRestMs, intervalMs: checkIntervalMs, reconcile },
       );
       return loop;
     });

@@ -8,7 +8,14 @@
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { SystemEntry } from "@quipu/cluster";
 import { type Clock, namePattern, QuipuError } from "@quipu/core";
-import { Controller, type ControllerMonitor, machinesOf, presentMsOf, type RequestHandler } from "@quipu/shard";
+import {
+  Controller,
+  type ControllerMonitor,
+  machinesOf,
+  presentMsOf,
+  type RequestHandler,
+  longRestMs,
+} from "@quipu/shard";
 import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
@@ -115,7 +122,7 @@ export class Users {
   follow(handler: RequestHandler, clock: Pick<Clock, "setTimer">, monitor?: ControllerMonitor): () => void {
     this.#handler = handler;
     this.#reload();
-    const options = { name: "users", intervalMs: checkIntervalMs, reconcile: () => this.#reload() };
+    const options = { name: "users", restMs: longRestMs, intervalMs: checkIntervalMs, reconcile: () => this.#reload() };
     const loop = new Controller({ clock, monitor }, options);
     return () => void loop.close();
   }

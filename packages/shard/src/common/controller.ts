@@ -3,11 +3,17 @@
  * one, so nobody waits for its error. The monitor keeps that error, for `quipu status`, the metrics and the log.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { Activity } from "./activity.ts";
 
 /** A controller that has been failing for this long needs an operator. Elections and restarts take less. */
 const failingMsMax = 60_000;
 /** A series of failures ends after this long without another one. Some work is retried only every few passes. */
 const quietMs = 15_000;
+
+/** The `restMs` of a controller that finds no work on an idle node. Its passes then only guard against a missed event. */
+export const longRestMs = 10_000;
+/** The `restMs` of a controller that watches something outside the process. */
+export const shortRestMs = 5_000;
 
 /** The part of a node that its controllers use. */
 export interface ControllerContext {
@@ -25,6 +31,11 @@ export interface ControllerOptions {
   readonly name: string;
   /** The time between the end of one pass and the start of the next, or a function that returns it each time. */
   readonly intervalMs: number | (() => number);
+  /**
+   * The interval while the node rests. Give it only if all work follows from events that stir the node's {@link Activity},
+   * or can wait this long. After such an event, the next pass comes within `intervalMs`.
+   */
+  readonly restMs?: number | undefined;
   /** Runs one pass. It throws or rejects if it could not do its work. */
   readonly reconcile: () => Promise<void> | void;
 }
@@ -76,6 +87,7 @@ export class Controller {
   failed(error: unknown, shard?: number, pauseMs: number = 0): void {
     // Closing a node makes the work in progress fail.
     if (this.#isClosed) return;
+    this.#context.monitor?.activity.stir();
     const text = error instanceof Error ? error.message : String(error);
     this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
@@ -94,14 +106,34 @@ export class Controller {
 
   #schedule(): void {
     if (this.#isClosed) return;
-    const { clock, random } = this.#context;
-    const { intervalMs: interval, reconcile } = this.#options;
+    const { clock, random, monitor } = this.#context;
+    const { intervalMs: interval, restMs } = this.#options;
+    if (restMs !== undefined && monitor?.activity.isResting === true) return this.#rest(monitor.activity, restMs);
     const intervalMs = typeof interval === "number" ? interval : interval();
     const half = Math.ceil(intervalMs / 2);
-    const run = (): void => {
-      this.#running = this.attempt(reconcile).then(() => this.#schedule());
+    const delayMs = random === undefined ? intervalMs : half + random.below(half);
+    this.#cancelTimer = clock.setTimer(delayMs, () => this.#run(), "periodic");
+  }
+
+  #rest(activity: Activity, restMs: number): void {
+    const endThen = (next: () => void) => (): void => {
+      this.#cancelTimer?.();
+      next();
     };
-    this.#cancelTimer = clock.setTimer(random === undefined ? intervalMs : half + random.below(half), run, "periodic");
+    const cancelTimer = this.#context.clock.setTimer(
+      restMs,
+      endThen(() => this.#run()),
+      "periodic",
+    );
+    const cancelWait = activity.untilWoken(endThen(() => this.#schedule()));
+    this.#cancelTimer = (): void => {
+      cancelTimer();
+      cancelWait();
+    };
+  }
+
+  #run(): void {
+    this.#running = this.attempt(this.#options.reconcile).then(() => this.#schedule());
   }
 }
 
@@ -120,8 +152,9 @@ export interface ControllerStatus {
 /** Called whenever `needsAttention` changes. */
 export type ControllerListener = (status: ControllerStatus) => void;
 
-/** The failures of all controllers of one node. */
+/** What all controllers of one node share: their failures, and the knowledge whether the node is idle. */
 export class ControllerMonitor {
+  readonly activity: Activity = new Activity();
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #listener: ControllerListener;
   readonly #byName = new Map<string, ControllerHealth>();

@@ -547,7 +547,10 @@ export class Shard {
       onApplyFailure: (failure) => this.#applyFailed(failure),
       onMismatch: (failure) => this.#mismatched(failure),
       agreedUpTo: () => this.#agreement.agreedUpTo,
-      onApplied: (position) => this.#agreement.applied(position),
+      onApplied: (position) => {
+        this.#agreement.applied(position);
+        this.#options.onApplied?.();
+      },
       onFatal: (error) => this.#fail(error),
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
     });

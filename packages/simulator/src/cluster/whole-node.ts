@@ -27,7 +27,7 @@ import {
 import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
+import { ControllerMonitor, type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { claimChecker } from "@quipu/state/testing";
 import { keepRules } from "quipudb/rules/keep-rules";
@@ -55,6 +55,7 @@ export class WholeNode implements NodeUnderTest {
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #copies: NodeCopies | undefined;
   readonly #gate = new WriteGate();
+  readonly #monitor: ControllerMonitor;
   readonly #capacity: CapacityWatch | undefined;
   readonly #shortUntilMs = { memory: -Infinity, disk: -Infinity };
   #isStopping = false;
@@ -63,8 +64,9 @@ export class WholeNode implements NodeUnderTest {
     this.#options = options;
     const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
     const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
+    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined));
     this.#control = new ControlPlane({
-      ...{ cluster, clock, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
+      ...{ cluster, clock, monitor, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
       // The control plane logs an error only for a bug.
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
       machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
@@ -90,6 +92,7 @@ export class WholeNode implements NodeUnderTest {
         : (options.fullness()[resource] ?? 10);
     this.#capacity = new CapacityWatch({
       clock,
+      monitor,
       gate: this.#gate,
       log: { info: write, warn: write, error: write },
       isSpared: (capacities, ceilings) => this.#control.dropOut.check(capacities, ceilings),
@@ -124,6 +127,7 @@ export class WholeNode implements NodeUnderTest {
       store,
       clock,
       random,
+      monitor: this.#monitor,
       settings: settingsOf(swarm),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,

@@ -12,7 +12,7 @@ import {
   type DatastoreMember,
 } from "@quipu/cluster";
 import { type Clock, type Network, QuipuError, SeededRandom } from "@quipu/core";
-import { type ControllerMonitor, WriteGate } from "@quipu/shard";
+import { ControllerMonitor, WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { clockOfProcess } from "./clocks.ts";
@@ -36,7 +36,7 @@ export class OperatedCluster extends PlacedCluster {
   useOf: ((host: number) => { readonly memory?: number; readonly disk?: number }) | undefined;
   /** The memory of the hosts that have more or less than 1 GiB. */
   readonly mebibytesByHost: Map<number, number> = new Map();
-  /** The monitor of the control planes that start from now on. */
+  /** The monitor of the nodes that start from now on. By default, each has its own. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
   readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
@@ -113,6 +113,7 @@ export class OperatedCluster extends PlacedCluster {
     const clock = clockOfProcess(this.clock, incarnation);
     const isInitial = this.#initialMembers.includes(number);
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
+    const monitor = this.monitor ?? new ControllerMonitor(clock, () => undefined);
     const control = new ControlPlane({
       ...gate,
       wasEvicted: host.fatal.at(-1) instanceof Evicted,
@@ -136,7 +137,7 @@ export class OperatedCluster extends PlacedCluster {
         cpuMs: () => 0,
       },
       node: () => host.node,
-      monitor: this.monitor,
+      monitor,
       shards: undefined,
       paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
       version: "test",
@@ -145,15 +146,21 @@ export class OperatedCluster extends PlacedCluster {
       onFatal: (error) => host.fatal.push(error),
     });
     this.#processes.set(number, { control, incarnation });
-    if (gate.gate !== undefined && this.useOf !== undefined) this.#watchCapacity(number, control, gate.gate, clock);
+    if (gate.gate !== undefined && this.useOf !== undefined)
+      this.#watchCapacity(number, control, gate.gate, { clock, monitor });
     await this.begin(control, host);
     control.start();
     control.announce(endpoints, false);
-    await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock });
+    await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock, monitor });
     control.announce(endpoints, true);
   }
 
-  #watchCapacity(number: number, { dropOut }: ControlPlane, gate: WriteGate, clock: Clock): void {
+  #watchCapacity(
+    number: number,
+    { dropOut }: ControlPlane,
+    gate: WriteGate,
+    ports: { clock: Clock; monitor: ControllerMonitor },
+  ): void {
     const [bytes, nothing] = [2 ** 30, (): void => undefined];
     const read = async () => {
       const { memory = 10, disk = 10 } = this.useOf?.(number) ?? {};
@@ -162,7 +169,7 @@ export class OperatedCluster extends PlacedCluster {
       return { ...ofMemory, diskBytes: bytes, freeDiskBytes: (bytes * (100 - disk)) / 100 };
     };
     const log = { info: nothing, warn: nothing, error: nothing };
-    void new CapacityWatch({ clock, gate, log, read, isSpared: (...use) => dropOut.check(...use) }).check();
+    void new CapacityWatch({ ...ports, gate, log, read, isSpared: (...use) => dropOut.check(...use) }).check();
   }
 
   /** The control plane of a running node. */

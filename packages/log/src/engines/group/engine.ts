@@ -33,6 +33,8 @@ export interface GroupEngines {
    * Rewrites the logs of groups that keep old segments of the write-ahead log alive: call it when a new segment begins.
    */
   rewritePinned(): void;
+  /** True if all groups are quiesced. */
+  isQuiesced(): boolean;
   /** Number of ticks skipped because the process was suspended for a while. */
   pauses(): number;
   close(): Promise<void>;
@@ -55,7 +57,7 @@ const groupMessageTypes = [
 export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   const { wal, hub, clock } = options;
   const settings = checkedSettings(options.settings, wal.frameBytesMax);
-  const groups = new NodeGroups(options, settings);
+  const groups = new NodeGroups(options, settings, () => ticks.hasten());
   const preparations = new Preparations(options, settings, groups);
   for (const type of groupMessageTypes) {
     hub.handle(type, (from, message) => {
@@ -66,12 +68,16 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     });
   }
   const { electionTicks } = raftSettings(settings);
-  const ticks = startTicks(clock, settings, () => {
+  // While no group needs them, the ticks come only as often as two node heartbeats fit into the time of a silence.
+  const restTicks = Math.max(1, Math.floor(electionTicks / 2));
+  const onTick = (count: number): void => {
     // A relay is found as fast as a silent leader is replaced.
-    hub.tick(electionTicks);
-    groups.tick();
+    hub.tick(electionTicks, count);
+    groups.tick(count);
     preparations.tick();
-  });
+    if (groups.isQuiesced) groups.nodeHeartbeats.beforeRest();
+  };
+  const ticks = startTicks(clock, settings, onTick, () => (groups.isQuiesced ? restTicks : 1));
   const engineOf = (engine: GroupEngine): LogletEngine => ({
     prepare: (request) => preparations.prepare(engine, request),
     open: async (parameters) => groups.open(engine, decodeGroupParameters(parameters)),
@@ -87,6 +93,7 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     rewritePinned(): void {
       for (const group of wal.pinningGroups()) groups.get(group)?.rewrite();
     },
+    isQuiesced: () => groups.isQuiesced,
     pauses: () => ticks.pauses(),
     close(): Promise<void> {
       ticks.stop();
@@ -103,39 +110,61 @@ export interface TickSettings {
   readonly pauseMs: number;
 }
 
+export interface Ticks {
+  /** Ends a wait for several ticks, so that the next one comes on time. */
+  hasten(): void;
+  stop(): void;
+  pauses(): number;
+}
+
 /**
  * The clock of all cores: one tick per timer, never two to catch up. After a process was suspended, its timers fire
  * before it has read the messages that its peers sent meanwhile; this must not start elections.
+ *
+ * `ticksToWait` may ask for one timer in place of several. `onTick` then gets the number of ticks that have passed.
  */
 export function startTicks(
   clock: Clock,
   { tickMs, pauseMs }: TickSettings,
-  onTick: () => void,
-): { readonly stop: () => void; readonly pauses: () => number } {
+  onTick: (count: number) => void,
+  ticksToWait: () => number = () => 1,
+): Ticks {
   let pauses = 0;
   let isStopped = false;
   let wasPause = false;
   let lastMs = clock.monotonicMs();
+  let awaited = 1;
+  /** True while the timer is set for several ticks. */
+  let isResting = false;
   let cancel = clock.setTimer(tickMs, onTimer, "periodic");
 
   function onTimer(): void {
+    isResting = false;
     // Run after all input that is already waiting.
     clock.endOfTurn(() => {
       if (isStopped) return;
-      const nowMs = clock.monotonicMs();
+      const elapsedMs = clock.monotonicMs() - lastMs;
+      lastMs += elapsedMs;
       // Never skip two ticks in a row: for a process that is always late, time would stop, and its callers would wait
       // forever.
-      const isPause = !wasPause && nowMs - lastMs > tickMs + pauseMs;
-      wasPause = isPause;
-      lastMs = nowMs;
-      cancel = clock.setTimer(tickMs, onTimer, "periodic");
+      wasPause = !wasPause && elapsedMs > awaited * tickMs + pauseMs;
+      const count = Math.max(1, Math.min(awaited, Math.round(elapsedMs / tickMs)));
       // Skip one tick, so that the core waits one more: a message may be about to arrive.
-      if (isPause) pauses++;
-      else onTick();
+      if (wasPause) pauses++;
+      else onTick(count);
+      awaited = wasPause ? 1 : ticksToWait();
+      isResting = awaited > 1;
+      if (!isStopped) cancel = clock.setTimer(awaited * tickMs, onTimer, "periodic");
     });
   }
 
   return {
+    hasten: () => {
+      if (!isResting || isStopped) return;
+      isResting = false;
+      cancel();
+      cancel = clock.setTimer(tickMs, onTimer, "periodic");
+    },
     stop: () => {
       isStopped = true;
       cancel();

@@ -40,7 +40,9 @@ export class NodeGroups {
   readonly #due: Set<AnyGroup> = new Set();
   /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
   readonly #wakeful: Set<AnyGroup> = new Set();
+  /** The ticks since all groups got one. */
   #ticks = 0;
+  readonly #onBusy: () => void;
   readonly #loglets: WeakMap<AnyGroup, GroupLoglet> = new WeakMap();
   /** The operation in progress for each group. */
   readonly #turns: Map<number, Promise<unknown>> = new Map();
@@ -49,7 +51,9 @@ export class NodeGroups {
   readonly #gone: Set<number> = new Set();
   #isClosed = false;
 
-  constructor(options: GroupEnginesOptions, settings: GroupSettings) {
+  /** Calls `onBusy` when a group needs every tick again. */
+  constructor(options: GroupEnginesOptions, settings: GroupSettings, onBusy: () => void) {
+    this.#onBusy = onBusy;
     this.#options = options;
     this.#settings = settings;
     const silenceTicks = raftSettings(settings).electionTicks;
@@ -68,11 +72,19 @@ export class NodeGroups {
     });
   }
 
-  tick(): void {
-    this.nodeHeartbeats.tick();
+  /** True if no group needs every tick. */
+  get isQuiesced(): boolean {
+    for (const group of this.#wakeful) if (group.isOpen && !group.quiesce.isAgreed) return false;
+    return this.#due.size === 0;
+  }
+
+  /** `count` ticks have passed. A group gets only one of them, because it was quiesced until the last. */
+  tick(count: number): void {
+    this.nodeHeartbeats.tick(count);
     this.#wakeDue();
-    this.#ticks += 1;
-    if (this.#ticks % this.#settings.joinTicks === 0) {
+    this.#ticks += count;
+    if (this.#ticks >= this.#settings.joinTicks) {
+      this.#ticks = 0;
       const { hub } = this.#options;
       hub.keepNear(
         nearMembers(
@@ -86,6 +98,7 @@ export class NodeGroups {
 
   #wakeLater(which: (group: AnyGroup) => boolean): void {
     for (const group of this.all()) if (which(group)) this.#due.add(group);
+    if (this.#due.size > 0) this.#onBusy();
   }
 
   /**
@@ -105,6 +118,8 @@ export class NodeGroups {
   #addWakeful(group: number): void {
     const driven = this.#groups.get(group);
     if (driven !== undefined) this.#wakeful.add(driven);
+    this.#onBusy();
+    this.#options.onWoken?.();
   }
 
   #tickAll(): void {

@@ -43,6 +43,9 @@ export class NodeHeartbeats {
   /** The tick in which a group last sent each member a message. */
   readonly #sentTicks: Map<MemberId, number> = new Map();
   #nowTicks = 0;
+  /** The tick of the last heartbeats, and their number so far. */
+  #beatTicks = 0;
+  #beats = 0;
 
   constructor(options: NodeHeartbeatOptions) {
     this.#options = options;
@@ -90,19 +93,29 @@ export class NodeHeartbeats {
     this.#options.onGone(member);
   }
 
-  tick(): void {
+  /** Advances time by `count` ticks. */
+  tick(count: number): void {
     const { hub, everyTicks, silenceTicks } = this.#options;
-    this.#nowTicks++;
-    if (this.#nowTicks % everyTicks === 0) {
-      if (this.#nowTicks % (everyTicks * busyLinkEvery) === 0) this.#sentTicks.clear();
-      for (const peer of hub.near()) {
-        const isBusy = this.#nowTicks - (this.#sentTicks.get(peer) ?? -Infinity) <= everyTicks;
-        if (!isBusy) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
-      }
+    this.#nowTicks += count;
+    if (this.#nowTicks - this.#beatTicks >= everyTicks) {
+      if (++this.#beats % busyLinkEvery === 0) this.#sentTicks.clear();
+      this.#beat(hub.near().filter((peer) => this.#nowTicks - (this.#sentTicks.get(peer) ?? -Infinity) > everyTicks));
     }
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks > silenceTicks) this.#lose(member, atTicks);
     }
+  }
+
+  /** Sends the heartbeats now, unless that was just done: the next tick will come late. */
+  beforeRest(): void {
+    if (this.#beatTicks === this.#nowTicks && this.#sentTicks.size === 0) return;
+    this.#sentTicks.clear();
+    this.#beat(this.#options.hub.near());
+  }
+
+  #beat(peers: readonly MemberId[]): void {
+    this.#beatTicks = this.#nowTicks;
+    for (const peer of peers) this.#options.hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
   }
 
   #onNodeHeartbeat(from: MemberId, incarnation: number): void {

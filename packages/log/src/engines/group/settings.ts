@@ -174,8 +174,8 @@ export const groupSettings: GroupSettings = {
   rewriteBytesMax: mebibyte,
   waitingInputsMax: 4096,
   readBytesMax: mebibyte,
-  // 5 s: ten elections, as in dragonboat. A group with more frequent requests stays awake.
-  quiesceAfterTicks: 100,
+  // 1 s: to quiesce and to wake takes fewer messages than the heartbeats of that time.
+  quiesceAfterTicks: 20,
   // 300 elections per second: those of a thousand groups take about three seconds, and a small part of a node's time.
   wakesPerTick: 16,
   // 2 s: several elections and a pause.
