@@ -23,8 +23,10 @@ const slowSyncMs = 2;
 const secondsPerRun = 5;
 /** Processes that were suspended first do what became due meanwhile, and may elect a leader. */
 const leadInSeconds = 1;
-/** An idle system gets longer for that, because it would be a larger part of its figure. */
-const idleLeadInSeconds = 2;
+/** A system is idle only after that, and after the checkpoint that follows its last change. */
+const idleLeadInSeconds = 15;
+/** Long enough to contain the rarest periodic work. */
+const idleSeconds = 10;
 const warmUpPerSecond = 3000;
 /** Quipu has far more code for V8 to compile than the bare program. */
 const warmUpSeconds = { quipu: 60, bare: 5 };
@@ -81,7 +83,7 @@ export async function benchmarkOrdinary(options: BenchOptions): Promise<void> {
     print(`\n### An ordinary day of three nodes, with ${connections} connections: median (range)\n`);
     print("| load | figure | Quipu | beside | its figure | ratio | target | stolen cores, at most | rounds repeated |");
     print("|---|---|--:|---|--:|--:|--:|--:|--:|");
-    const idle = await inTurns([...checkouts, etcd], 0, options);
+    const idle = await idleTogether([...checkouts, etcd], options);
     if (beside !== undefined) printRows("idle", "the other checkout", idle, 1, [["cores"]]);
     printRows("idle", etcd.name, idle, checkouts.length, [["cores"]]);
 
@@ -111,27 +113,39 @@ function inTurns(peers: readonly Peer[], perSecond: number, options: BenchOption
   return undisturbedRounds(options.pairs, runs);
 }
 
+/** Idle systems hardly disturb each other, but would need their long lead-in after each suspension. */
+async function idleTogether(peers: readonly Peer[], { pairs, scale }: BenchOptions): Promise<UndisturbedRounds<Run>> {
+  const idle = (peer: Peer): Promise<Run> => usageDuring(peer, () => pause(idleSeconds * scale * 1000, []));
+  peers.forEach(resume);
+  await pause(idleLeadInSeconds * scale * 1000);
+  const measured = await undisturbedRounds(pairs, [() => Promise.all(peers.map(idle))]);
+  peers.forEach(suspend);
+  return { ...measured, rounds: measured.rounds.map((round) => round.flat()) };
+}
+
 const random = new SeededRandom(7);
 
 /** Lets a suspended system run for one measurement. */
 async function measure(peer: Peer, perSecond: number, seconds: number): Promise<Run> {
   resume(peer);
-  const isIdle = perSecond === 0;
-  const pool = new ConnectionPool(peer.ports, isIdle ? 0 : connections, () =>
-    incrCommand(`c:${random.below(keyCount)}`),
-  );
+  const pool = new ConnectionPool(peer.ports, connections, () => incrCommand(`c:${random.below(keyCount)}`));
   try {
-    await (isIdle ? pause(idleLeadInSeconds * 1000) : pool.run(perSecond, leadInSeconds));
-    const [cpuSecondsBefore, startMs] = [exactCpuSecondsOf(peer.pids()), performance.now()];
-    const latenciesMs = await (isIdle ? pause(seconds * 1000, []) : pool.run(perSecond, seconds));
-    const cores = (1000 * (exactCpuSecondsOf(peer.pids()) - cpuSecondsBefore)) / (performance.now() - startMs);
-    const megabytes = (await Promise.all(peer.pids().map(residentMegabytes))).reduce((sum, each) => sum + each);
-    const quantile = (share: number): number => latenciesMs[Math.floor(latenciesMs.length * share)] ?? Number.NaN;
-    return { cores, megabytes, p50Ms: quantile(0.5), p99Ms: quantile(0.99) };
+    await pool.run(perSecond, leadInSeconds);
+    return await usageDuring(peer, () => pool.run(perSecond, seconds));
   } finally {
     pool.close();
     suspend(peer);
   }
+}
+
+/** `load` resolves to the sorted latencies of its requests. */
+async function usageDuring(peer: Peer, load: () => Promise<ArrayLike<number>>): Promise<Run> {
+  const [cpuSecondsBefore, startMs] = [exactCpuSecondsOf(peer.pids()), performance.now()];
+  const latenciesMs = await load();
+  const cores = (1000 * (exactCpuSecondsOf(peer.pids()) - cpuSecondsBefore)) / (performance.now() - startMs);
+  const megabytes = (await Promise.all(peer.pids().map(residentMegabytes))).reduce((sum, each) => sum + each);
+  const quantile = (share: number): number => latenciesMs[Math.floor(latenciesMs.length * share)] ?? Number.NaN;
+  return { cores, megabytes, p50Ms: quantile(0.5), p99Ms: quantile(0.99) };
 }
 
 /** Compares the first run of each round with the one at the index `other`. */
