@@ -39,6 +39,8 @@ export class PeerConnection {
   readonly startedMs: number;
   /** The monotonic time at which the last bytes arrived. */
   heardMs: number;
+  /** The monotonic time at which this side last sent a ping. */
+  lastPingMs: number = -Infinity;
   /** Counts this connection alone, until {@link PeerConnection.open} adds it to the totals of a node. */
   traffic: Traffic = newTraffic();
   readonly #services: ConnectionServices;
@@ -179,6 +181,7 @@ export class PeerConnection {
     const payload = Buffer.allocUnsafe(8);
     payload.writeDoubleLE(nowMs);
     this.#pingedMs ??= nowMs;
+    this.lastPingMs = nowMs;
     this.post(linkKind.ping, payload);
   }
 

@@ -343,7 +343,8 @@ export class PeerTransport implements PeerLinks {
     const accepted = this.#incoming.get(name);
     const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
     // A busy connection has pings only from the side that has accepted it, and that of a resting node only from the other.
-    const pinging = this.#options.isResting?.() === true ? connection : accepted?.connection;
+    const isAcceptedNewer = (accepted?.connection.lastPingMs ?? -Infinity) >= (connection?.lastPingMs ?? -Infinity);
+    const pinging = isAcceptedNewer ? accepted?.connection : connection;
     return {
       name,
       address,
