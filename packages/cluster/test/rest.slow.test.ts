@@ -4,11 +4,11 @@ import { expect, test, vi } from "vitest";
 
 const nodes = [1, 2, 3];
 
-async function resting(hosts = 3): Promise<OperatedCluster> {
-  const cluster = new OperatedCluster(hosts);
+async function resting(hosts = 3, shards = 2): Promise<OperatedCluster> {
+  const cluster = new OperatedCluster(hosts, { shards, settings: { checkpoints: { intervalMs: 5_000 } } });
   await cluster.startAll();
-  await cluster.count(1, cluster.keyOf(1));
-  await cluster.run(30_000);
+  await cluster.count(1, cluster.keyOf(shards - 1));
+  await cluster.run(42_000);
   expect(areResting(cluster)).toEqual([true, true, true]);
   return cluster;
 }
@@ -57,4 +57,38 @@ test("a leader that falls silent is replaced without a request, and the others s
   await cluster.until(() => nodes.some((node) => node !== leader && cluster.leads(1, node)), 1_300);
   await cluster.run(10_000);
   expect(areResting(cluster)).toEqual([false, false, false]);
+});
+
+test("seven nodes with one shard do not keep each other awake", async () => {
+  const cluster = await resting(7, 1);
+  for (let second = 0; second < 20; second++) {
+    await cluster.run(1_000);
+    expect(areResting(cluster)).toEqual([true, true, true]);
+  }
+});
+
+test.each([0, 100, 200])("a silence is noticed as fast as by a busy node (%i ms later)", async (laterMs) => {
+  const cluster = await resting();
+  const leader = nodes.find((node) => cluster.leads(1, node)) ?? 0;
+  await cluster.run(laterMs);
+  const heardMs = new Map<number, number>();
+  cluster.passes = (from, to) => from !== leader || heardMs.set(to, cluster.clock.monotonicMs()).size > 0;
+  const follower = (leader % 3) + 1;
+  await cluster.until(() => heardMs.has(follower));
+  await cluster.run(10);
+  cluster.passes = (from) => from !== leader;
+  await cluster.until(() => !cluster.host(follower).up.isQuiesced);
+  const silentMs = cluster.clock.monotonicMs() - (heardMs.get(follower) ?? 0);
+  expect(silentMs).toBeGreaterThanOrEqual(500);
+  expect(silentMs).toBeLessThanOrEqual(570);
+});
+
+test.each([0, 2_500])("the others stay ready while they replace the leader (%i ms later)", async (laterMs) => {
+  const cluster = await resting(3, 1);
+  await cluster.run(laterMs);
+  const leader = nodes.find((node) => cluster.leads(0, node)) ?? 0;
+  const others = nodes.filter((node) => node !== leader);
+  cluster.passes = () => false;
+  await cluster.until(() => others.every((node) => !cluster.host(node).up.knowsLeader));
+  expect(others.map((node) => cluster.control(node).isServing)).toEqual([true, true]);
 });

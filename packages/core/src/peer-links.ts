@@ -56,7 +56,7 @@ export interface PeerLinksOptions {
   readonly admit?: (hello: PeerSelf) => string | undefined;
   /** Returns true if this node or the named one is just starting or stopping, so that a missing link is no problem. */
   readonly isInTransit?: (name: string) => boolean;
-  /** Returns true while nothing happens in the cluster. Links are then only kept alive, and measured less often. */
+  /** Returns true while nothing happens in the cluster. Links are then pinged from their other end, which is cheaper. */
   readonly isResting?: () => boolean;
   /**
    * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a

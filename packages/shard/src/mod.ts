@@ -4,6 +4,7 @@ export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer
 export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
 export { isTemporary, notYet, recordNotUnderstood, replicaStopped, stopping, isDamage } from "./common/log-errors.ts";
 export type { ClusterFailpoint } from "./common/failpoint.ts";
+export { Activity } from "./common/activity.ts";
 export {
   Controller,
   type ControllerContext,

@@ -23,8 +23,8 @@ const slowSyncMs = 2;
 const secondsPerRun = 5;
 /** Processes that were suspended first do what became due meanwhile, and may elect a leader. */
 const leadInSeconds = 1;
-/** A system is idle only after that, and after the checkpoint that follows its last change. */
-const idleLeadInSeconds = 15;
+/** After such trouble, Quipu stays alert for half a minute. */
+const idleLeadInSeconds = 45;
 /** Long enough to contain the rarest periodic work. */
 const idleSeconds = 10;
 const warmUpPerSecond = 3000;

@@ -27,7 +27,7 @@ export interface DevOptions {
 /** The interval between status updates. The nodes exchange their status about as often. */
 const refreshMs = 500;
 /** The same while the output is no terminal, and all nodes are ready. The end of a node is noticed at once. */
-const quietRefreshMs = 10_000;
+const quietRefreshMs = 2_000;
 /** The time that a node stays down before it is restarted: long enough to see that the others continue without it. */
 const restartDelayMs = 1_000;
 

@@ -124,7 +124,7 @@ export class CapacityWatch {
       shortages = shortageBits.memory | shortageBits.disk;
       this.#controller.alarm(advice.filters);
     }
-    if (shortages !== 0) this.#options.monitor?.activity.stir();
+    if (shortages !== 0) this.#options.monitor?.activity.alert();
     gate.shortages = shortages;
     gate.diskRoomBytes = this.roomOf("disk");
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;

@@ -51,7 +51,7 @@ export class ChainController {
   async #maintain(view: LogView, chain: ShardLog): Promise<void> {
     const { log } = view;
     if (this.#passes % passesPerTail === 0) await chain.groups?.dropAbandoned();
-    if (log.chain().next !== undefined || this.#mayAskTail(chain)) await log.finishSealedChain();
+    if (log.chain().next !== undefined || this.#mayAskTail(view, chain)) await log.finishSealedChain();
     await log.dropTrimmed();
     // If another node was faster, passing `segment` makes this a no-op.
     const { segment } = view;
@@ -61,12 +61,11 @@ export class ChainController {
 
   /**
    * True if this pass should check the tail for an unfinished switch. A node is told of new chains, so it checks rarely,
-   * only a single own log, and not while it rests. The check would wake quiesced groups, or cost requests to a datastore, and the next
-   * caller notices the switch anyway.
+   * and only a single own log. The check would cost requests to a datastore, and the next caller notices the switch
+   * anyway. A group that is quiesced is not sealed, and is left asleep.
    */
-  #mayAskTail(chain: ShardLog): boolean {
-    const { logs, monitor } = this.#options;
-    if (chain.groups === undefined || logs.size > 1 || monitor?.activity.isResting === true) return false;
+  #mayAskTail({ group }: LogView, chain: ShardLog): boolean {
+    if (chain.groups === undefined || this.#options.logs.size > 1 || group?.isQuiesced === true) return false;
     return this.#passes % passesPerTail === 0;
   }
 }

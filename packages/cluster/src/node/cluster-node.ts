@@ -230,7 +230,7 @@ export class ClusterNode {
     const { topology, engines: groups } = opening;
     this.#logs = new Map([...logs].map(([shard, opened]) => [shard, new LogView(opened, groups)]));
     const chainOf = (shard: number) => opening.chainOf(shard);
-    this.#controllers.push(topology.watch(() => this.monitor?.activity.stir()));
+    this.#controllers.push(topology.watch(() => this.monitor?.activity.alert()));
     this.#controllers.push(new ChainController({ ...this.#context, chainOf }));
     const votersClocks = this.#exchangeClocks(backend);
     const recoveredAt = (shard: number): number | undefined => topology.placementOf(shard).recoveredAt;
@@ -458,11 +458,20 @@ export class ClusterNode {
     this.#backend?.suspend(reason);
   }
 
-  /** True if all replicas serve, all groups are quiesced, and no change of nodes, shards or logs is in progress. */
+  /** True if no group of this node is awake. */
+  get isQuiesced(): boolean {
+    return this.#log?.opening.engines.isQuiesced() !== false;
+  }
+
+  /** The sum of the terms of this node's groups, which changes with every election. */
+  get terms(): number {
+    return this.#log?.opening.engines.groups().reduce((sum, { leadership }) => sum + leadership.term, 0) ?? 0;
+  }
+
+  /** True if all replicas serve, and no change of nodes, shards or logs is in progress. */
   get isSettled(): boolean {
     const [topology, shards] = [this.topology, this.#shards];
-    if (topology === undefined || shards === undefined || this.#log?.opening.engines.isQuiesced() === false)
-      return false;
+    if (topology === undefined || shards === undefined) return false;
     const { splits = [], merges = [] } = topology.map ?? {};
     const isInPlace = (placement: Placement): boolean =>
       !awaitsReplicas(placement) && placement.split === undefined && placement.recovery === undefined;

@@ -206,7 +206,7 @@ const receiversMax = 8;
 /**
  * Returns the receivers of a node's next report. In a small cluster, these are all nodes. In a large one, they are a few
  * nodes in rotation and always the leader, so that the number of reports grows linearly with the cluster and not
- * quadratically. With 100 nodes, each hears from every other within seven seconds.
+ * quadratically. With 100 nodes, each hears from every other within seven seconds, unless they rest.
  *
  * `others` are node names, always in the same order. `turn` must grow by one with each call.
  */

@@ -234,7 +234,7 @@ export class ClusterPeers {
   }
 
   #onReachable(name: string, isReachable: boolean): void {
-    this.#options.monitor?.activity.stir();
+    this.#options.monitor?.activity.alert();
     const own = isReachable ? this.#options.ownReport() : undefined;
     if (own !== undefined) this.#control.sendReport([name], own);
   }

@@ -65,6 +65,8 @@ export class ControlPlane {
   #admin: AdminContext | undefined;
   #endpoints: ClientAddresses | undefined;
   #isReady = false;
+  /** The sum of the groups' terms at the last report. */
+  #terms: number | undefined;
   /** The monotonic time at which a leader was last known. */
   #leaderKnownMs = Number.NEGATIVE_INFINITY;
 
@@ -106,7 +108,7 @@ export class ControlPlane {
 
   /** Starts the reports to the other nodes, and the watch over this node's health. */
   start(): void {
-    const { node, monitor } = this.#options;
+    const { clock, node, monitor } = this.#options;
     const reports = everyReport(this.#options, "node reports", () => this.#report(), shortRestMs);
     let told = "";
     const health = everyReport(this.#options, "health", async () => {
@@ -115,7 +117,9 @@ export class ControlPlane {
       const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
       if (trouble !== told) this.peers?.sendReport(true);
       told = trouble;
-      if (trouble !== "" || this.#health.isSlow) monitor?.activity.stir();
+      // Nothing else may look for seconds, and an election must not find the node's patience used up.
+      if (node()?.knowsLeader === true) this.#leaderKnownMs = clock.monotonicMs();
+      if (trouble !== "" || this.#health.isSlow) monitor?.activity.alert();
       if (this.#health.isAside) await node()?.handOver();
     });
     this.#controllers = [...this.#controllers, reports, health];
@@ -125,7 +129,10 @@ export class ControlPlane {
     const [{ clock, monitor }, node, { isServing }] = [this.#options, this.#options.node(), this];
     const hasAnswered = this.#loads.measure(clock.monotonicMs(), node?.openShards?.commandsAnswered ?? new Map());
     const isWell = this.#isReady && isServing && this.dropOut.shortage === undefined;
-    if (hasAnswered || !isWell || node?.isSettled !== true) monitor?.activity.stir();
+    const terms = node?.terms;
+    if (!isWell || node?.isSettled !== true || terms !== this.#terms) monitor?.activity.alert();
+    else if (hasAnswered || !node.isQuiesced) monitor?.activity.stir();
+    this.#terms = terms;
     monitor?.activity.endRound(this.peers?.areCalm ?? true);
     this.#removal.check(this.#startMode.name, node, isServing, this.peers?.reports.values() ?? []);
     this.peers?.sendReport();
@@ -194,7 +201,7 @@ export class ControlPlane {
   announce(endpoints: ClientAddresses, isReady: boolean): void {
     this.#endpoints = endpoints;
     this.#isReady = isReady;
-    this.#options.monitor?.activity.stir();
+    this.#options.monitor?.activity.alert();
     this.peers?.sendReport(true);
   }
 
@@ -320,7 +327,7 @@ export class ControlPlane {
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
     log.info({ request }, "an operator asks");
-    this.#options.monitor?.activity.stir();
+    this.#options.monitor?.activity.alert();
     const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
       ...{ node, clock, waitingFor },

@@ -101,6 +101,9 @@ export class PeerRoutes {
 
   /** Advances time by `count` ticks. A member that is silent for `silenceTicks` no longer counts as heard. */
   tick(silenceTicks: number, count: number): void {
+    // What was heard since the last call may have come just now.
+    if (count > 1)
+      for (const heard of this.#heard.values()) if (heard.atTicks === this.#nowTicks) heard.atTicks += count - 1;
     this.#nowTicks += count;
     if (this.#nowTicks - this.#reportedTicks < Math.floor(silenceTicks / reportsPerSilence)) return;
     this.#reportedTicks = this.#nowTicks;

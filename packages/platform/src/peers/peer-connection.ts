@@ -52,8 +52,9 @@ export class PeerConnection {
   #silentBeats = 0;
   /** True if a datagram or control message was sent or received since the last heartbeat. */
   #isUsed = true;
-  /** True if a datagram was sent since the last heartbeat. The other side then needs no ping. */
+  /** True if a datagram was sent since the last heartbeat, and if one was received. */
   #hasSent = false;
+  #hasReceived = false;
   #beatsUnused = 0;
   #roundTripMs: number | undefined;
   /** The time of the first ping since the last pong. */
@@ -174,10 +175,12 @@ export class PeerConnection {
       this.destroy(`received nothing for ${Math.round(nowMs - this.heardMs)} ms`);
       return;
     }
-    const hasSent = this.#hasSent;
-    this.#hasSent = false;
+    // One side's pings are enough. Those of a busy sender would measure its own queue. Those of a resting sender cost
+    // nothing, because they share a packet with its node heartbeat.
+    const leavesToOther = this.#services.isResting?.() === true ? this.#hasReceived : this.#hasSent;
+    this.#hasSent = this.#hasReceived = false;
     // A node that was paused skips its next heartbeat, but answers a ping at once.
-    if ((hasSent || this.#services.isResting?.() === true) && this.#silentBeats <= 2) return;
+    if (leavesToOther && this.#silentBeats <= 2) return;
     const payload = Buffer.allocUnsafe(8);
     payload.writeDoubleLE(nowMs);
     this.#pingedMs ??= nowMs;
@@ -202,6 +205,7 @@ export class PeerConnection {
       else if (parser.kind === linkKind.pong) this.#pong(parser.payload);
       else {
         this.#use(parser.kind);
+        this.#hasReceived ||= parser.kind === linkKind.datagram;
         this.#owner.onFrame(parser.kind, parser.payload);
       }
       if (this.#isClosed) return;

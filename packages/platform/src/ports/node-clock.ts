@@ -9,7 +9,7 @@ import type { Clock } from "@quipu/core";
 export const timerDelayMsMax: number = 2 ** 31 - 1;
 
 /** Periodic timers fire at multiples of the first of these that divides their delay, or else of the shortest. */
-const beatsMs = [5_000, 2_500, 500, 250, 100] as const;
+const beatsMs = [500, 250, 100] as const;
 const beatMsMin = 50;
 
 interface Beat {

@@ -87,7 +87,7 @@ export class Controller {
   failed(error: unknown, shard?: number, pauseMs: number = 0): void {
     // Closing a node makes the work in progress fail.
     if (this.#isClosed) return;
-    this.#context.monitor?.activity.stir();
+    this.#context.monitor?.activity.alert();
     const text = error instanceof Error ? error.message : String(error);
     this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
@@ -154,12 +154,13 @@ export type ControllerListener = (status: ControllerStatus) => void;
 
 /** What all controllers of one node share: their failures, and the knowledge whether the node is idle. */
 export class ControllerMonitor {
-  readonly activity: Activity = new Activity();
+  readonly activity: Activity;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #listener: ControllerListener;
   readonly #byName = new Map<string, ControllerHealth>();
 
-  constructor(clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
+  constructor(clock: Pick<Clock, "monotonicMs">, listener: ControllerListener, activity: Activity = new Activity()) {
+    this.activity = activity;
     this.#clock = clock;
     this.#listener = listener;
   }

@@ -27,7 +27,14 @@ import {
 import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
-import { ControllerMonitor, type RequestHandler, KeyEvents, type ReplicaHandler, WriteGate } from "@quipu/shard";
+import {
+  Activity,
+  ControllerMonitor,
+  type RequestHandler,
+  KeyEvents,
+  type ReplicaHandler,
+  WriteGate,
+} from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
 import { claimChecker } from "@quipu/state/testing";
 import { keepRules } from "quipudb/rules/keep-rules";
@@ -64,7 +71,8 @@ export class WholeNode implements NodeUnderTest {
     this.#options = options;
     const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
     const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
-    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined));
+    // Nodes rest as early as possible, so that it happens between faults.
+    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined, new Activity(0)));
     this.#control = new ControlPlane({
       ...{ cluster, clock, monitor, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
       // The control plane logs an error only for a bug.

@@ -7,7 +7,7 @@ import type { GroupEngine } from "@quipu/protocol";
 import type { LogletEngine } from "../../loglet.ts";
 import type { ConsensusGroup } from "./group.ts";
 import type { GroupMessage } from "./group-host.ts";
-import { NodeGroups } from "./node-groups.ts";
+import { NodeGroups, type TickTimer } from "./node-groups.ts";
 import type { GroupEnginesOptions } from "./options.ts";
 import { decodeGroupParameters } from "./parameters.ts";
 import { Preparations } from "./preparations.ts";
@@ -57,7 +57,7 @@ const groupMessageTypes = [
 export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   const { wal, hub, clock } = options;
   const settings = checkedSettings(options.settings, wal.frameBytesMax);
-  const groups = new NodeGroups(options, settings, () => ticks.hasten());
+  const groups = new NodeGroups(options, settings, { hasten: () => ticks.hasten(), pending: () => ticks.pending() });
   const preparations = new Preparations(options, settings, groups);
   for (const type of groupMessageTypes) {
     hub.handle(type, (from, message) => {
@@ -77,7 +77,9 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     preparations.tick();
     if (groups.isQuiesced) groups.nodeHeartbeats.beforeRest();
   };
-  const ticks = startTicks(clock, settings, onTick, () => (groups.isQuiesced ? restTicks : 1));
+  const ticksToWait = (): number =>
+    groups.isQuiesced ? Math.min(restTicks, groups.nodeHeartbeats.ticksUntilSilence) : 1;
+  const ticks: Ticks = startTicks(clock, settings, onTick, ticksToWait);
   const engineOf = (engine: GroupEngine): LogletEngine => ({
     prepare: (request) => preparations.prepare(engine, request),
     open: async (parameters) => groups.open(engine, decodeGroupParameters(parameters)),
@@ -110,9 +112,7 @@ export interface TickSettings {
   readonly pauseMs: number;
 }
 
-export interface Ticks {
-  /** Ends a wait for several ticks, so that the next one comes on time. */
-  hasten(): void;
+export interface Ticks extends TickTimer {
   stop(): void;
   pauses(): number;
 }
@@ -159,6 +159,7 @@ export function startTicks(
   }
 
   return {
+    pending: () => (awaited === 1 ? 0 : Math.min(awaited - 1, Math.floor((clock.monotonicMs() - lastMs) / tickMs))),
     hasten: () => {
       if (!isResting || isStopped) return;
       isResting = false;

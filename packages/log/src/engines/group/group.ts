@@ -58,6 +58,8 @@ export interface ConsensusGroup {
    * an election timeout.
    */
   readonly namedLeadership: Leadership;
+  /** True while the group is idle and its time stands still. */
+  readonly isQuiesced: boolean;
   inspect(): CoreView;
   entry(index: LogIndex): Entry | undefined;
   /**
@@ -218,6 +220,10 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   get refusal(): "DISK_FULL" | undefined {
     return this.#persister.full ? "DISK_FULL" : undefined;
+  }
+
+  get isQuiesced(): boolean {
+    return this.quiesce.isQuiesced;
   }
 
   get isOpen(): boolean {

@@ -28,6 +28,14 @@ const madeShareMax = 7 / 8;
 /** Number of node heartbeats that may be lost before a node counts as dead. */
 const nodeHeartbeatsPerSilence = 4;
 
+/** The timer of the ticks, which waits for several at once while all groups are quiesced. */
+export interface TickTimer {
+  /** Ends a wait for several ticks, so that the next one comes on time. */
+  readonly hasten: () => void;
+  /** Returns the number of ticks that have passed in the current wait. */
+  readonly pending: () => number;
+}
+
 export class NodeGroups {
   readonly nodeHeartbeats: NodeHeartbeats;
   readonly #options: GroupEnginesOptions;
@@ -42,7 +50,7 @@ export class NodeGroups {
   readonly #wakeful: Set<AnyGroup> = new Set();
   /** The ticks since all groups got one. */
   #ticks = 0;
-  readonly #onBusy: () => void;
+  readonly #timer: TickTimer;
   readonly #loglets: WeakMap<AnyGroup, GroupLoglet> = new WeakMap();
   /** The operation in progress for each group. */
   readonly #turns: Map<number, Promise<unknown>> = new Map();
@@ -51,9 +59,8 @@ export class NodeGroups {
   readonly #gone: Set<number> = new Set();
   #isClosed = false;
 
-  /** Calls `onBusy` when a group needs every tick again. */
-  constructor(options: GroupEnginesOptions, settings: GroupSettings, onBusy: () => void) {
-    this.#onBusy = onBusy;
+  constructor(options: GroupEnginesOptions, settings: GroupSettings, timer: TickTimer) {
+    this.#timer = timer;
     this.#options = options;
     this.#settings = settings;
     const silenceTicks = raftSettings(settings).electionTicks;
@@ -62,6 +69,7 @@ export class NodeGroups {
       clock: options.clock,
       everyTicks: Math.max(1, Math.floor(silenceTicks / nodeHeartbeatsPerSilence)),
       silenceTicks,
+      pendingTicks: timer.pending,
       onGone: (member) => this.#wakeLater((group) => group.quiesce.needs(member)),
       onBack: (member) => this.#wakeLater((group) => group.quiesce.missed(member)),
     });
@@ -98,7 +106,7 @@ export class NodeGroups {
 
   #wakeLater(which: (group: AnyGroup) => boolean): void {
     for (const group of this.all()) if (which(group)) this.#due.add(group);
-    if (this.#due.size > 0) this.#onBusy();
+    if (this.#due.size > 0) this.#timer.hasten();
   }
 
   /**
@@ -118,7 +126,7 @@ export class NodeGroups {
   #addWakeful(group: number): void {
     const driven = this.#groups.get(group);
     if (driven !== undefined) this.#wakeful.add(driven);
-    this.#onBusy();
+    this.#timer.hasten();
     this.#options.onWoken?.();
   }
 

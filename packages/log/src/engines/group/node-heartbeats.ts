@@ -11,6 +11,8 @@ import type { PeerHub } from "../../peer/peer-hub.ts";
 export interface NodeHeartbeatOptions {
   readonly hub: PeerHub;
   readonly clock: Pick<Clock, "wallMs">;
+  /** Returns the number of ticks that have passed since the last call of `tick`. */
+  readonly pendingTicks: () => number;
   /** Interval between two node heartbeats. */
   readonly everyTicks: number;
   /** A node that is silent for this long counts as dead. */
@@ -53,6 +55,17 @@ export class NodeHeartbeats {
     options.hub.handle("nodeHeartbeat", (from, { incarnation }) => this.#onNodeHeartbeat(from, incarnation));
   }
 
+  get #exactTicks(): number {
+    return this.#nowTicks + this.#options.pendingTicks();
+  }
+
+  /** The number of ticks after which the first member counts as dead, unless it is heard again. */
+  get ticksUntilSilence(): number {
+    let earliest = Infinity;
+    for (const { atTicks } of this.#heard.values()) earliest = Math.min(earliest, atTicks);
+    return earliest + this.#options.silenceTicks + 1 - this.#nowTicks;
+  }
+
   /** Identifies the live process of a member. Returns undefined if the member is silent. */
   incarnationOf(member: MemberId): number | undefined {
     return this.#heard.get(member)?.incarnation;
@@ -79,7 +92,7 @@ export class NodeHeartbeats {
   /** Records that a message for a group has come from the member, whether this node has the group or not. */
   heardFrom(member: MemberId): void {
     const heard = this.#heard.get(member);
-    if (heard !== undefined) heard.atTicks = this.#nowTicks;
+    if (heard !== undefined) heard.atTicks = this.#exactTicks;
   }
 
   markDown(member: MemberId): void {
@@ -121,10 +134,10 @@ export class NodeHeartbeats {
   #onNodeHeartbeat(from: MemberId, incarnation: number): void {
     const heard = this.#heard.get(from);
     if (heard?.incarnation === incarnation) {
-      heard.atTicks = this.#nowTicks;
+      heard.atTicks = this.#exactTicks;
       return;
     }
-    this.#heard.set(from, { incarnation, atTicks: this.#nowTicks });
+    this.#heard.set(from, { incarnation, atTicks: this.#exactTicks });
     this.#silentSince.delete(from);
     this.#down.delete(from);
     if (heard !== undefined) this.#options.onGone(from);
