@@ -59,12 +59,15 @@ test("a leader that falls silent is replaced without a request, and the others s
   expect(areResting(cluster)).toEqual([false, false, false]);
 });
 
-test("seven nodes with one shard do not keep each other awake", async () => {
-  const cluster = await resting(7, 1);
-  for (let second = 0; second < 20; second++) {
-    await cluster.run(1_000);
-    expect(areResting(cluster)).toEqual([true, true, true]);
+test("the controllers of nodes that do not rest yet leave the group of a single shard asleep", async () => {
+  const cluster = new OperatedCluster(3, { shards: 1 });
+  await cluster.startAll();
+  await cluster.run(12_000);
+  for (let step = 0; step < 20; step++) {
+    await cluster.run(500);
+    expect(nodes.map((node) => cluster.host(node).up.isQuiesced)).toEqual([true, true, true]);
   }
+  expect(areResting(cluster)).toEqual([false, false, false]);
 });
 
 test.each([0, 100, 200])("a silence is noticed as fast as by a busy node (%i ms later)", async (laterMs) => {
