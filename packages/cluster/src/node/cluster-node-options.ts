@@ -177,7 +177,6 @@ export function shardExtras(options: ClusterNodeOptions): Partial<ShardOptions> 
     },
     onApplyFailure: options.onApplyFailure ?? ((_, failure): void => options.onFatal(failure)),
     ...{ onDivergence, recovered, isStoreMissing, onGivenUp, writeTimes, gate },
-    onApplied: options.monitor?.activity.stir,
     replica: { ...(options.datastore === undefined ? {} : datastoreReplicaLimits), ...settings?.replica },
     checkpoints: settings?.checkpoints,
     snapshots: settings?.snapshots,

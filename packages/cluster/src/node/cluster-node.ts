@@ -259,6 +259,7 @@ export class ClusterNode {
         topology.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
+      onRecord: this.monitor?.activity.stir,
       linkOf: (shard) => backend.linkOf(shard),
       checkpointLinkOf: (shard) => this.#datastore?.checkpointLinkOf(shard),
       common: {

@@ -67,6 +67,8 @@ export interface NodeShardsOptions {
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
+  /** Called after each record that a replica has applied. */
+  readonly onRecord?: (() => void) | undefined;
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
 }
 
@@ -561,6 +563,7 @@ export class NodeShards implements ShardSet {
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
+        this.#options.onRecord?.();
         this.#keySampler.applied(record);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
         if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);

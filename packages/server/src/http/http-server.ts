@@ -8,7 +8,7 @@ import { listenFailure } from "@quipu/platform/process/listen-failure";
 import { SendingTurns, type WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
-import { Overviews } from "../page/overviews.ts";
+import { Overviews, type OverviewsOptions } from "../page/overviews.ts";
 import type { RespServer } from "../resp/resp-server.ts";
 import { createApplication, type HttpApplication } from "./application.ts";
 import { registerBackup } from "./backup.ts";
@@ -38,8 +38,8 @@ export interface HttpServerOptions extends RouteServices {
   readonly watched?: () => WatchedShards | undefined;
   /** The RESP server, for clients that send Redis commands over HTTP. If undefined, they are refused. */
   readonly resp?: Pick<RespServer, "accept" | "memory"> | undefined;
-  /** Returns true while nothing happens in the cluster. */
-  readonly isResting?: (() => boolean) | undefined;
+  /** Tells whether anything happens in the cluster. */
+  readonly activity?: OverviewsOptions["activity"];
   /** The time that close() waits for requests that are in progress or incomplete. */
   readonly closeWaitMs?: number;
 }
@@ -94,7 +94,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
       handler,
       watched,
       status: () => status(),
-      isResting: options.isResting,
+      activity: options.activity,
       transactions,
       clock,
       writeTimes,

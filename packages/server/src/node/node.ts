@@ -142,8 +142,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     const { startHttpServer } = await import("../http/http-server.ts");
     const operations = operationsOf(runtime, promotion, settings, () => phase);
     const options = { ...shared, ...operations, status, metrics, clients, tls, history, events, probes, aside };
-    const isResting = (): boolean => monitor.activity.isResting;
-    servers.push(await startHttpServer({ ...options, isResting, resp: resp.plain }, held));
+    servers.push(await startHttpServer({ ...options, activity: monitor.activity, resp: resp.plain }, held));
   };
   // Open the ports before the state is loaded, which takes long: they report what the node is waiting for, and health
   // checks would kill a node that does not answer.

@@ -19,7 +19,14 @@ import type {
 } from "@quipu/page";
 import { exactText } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
-import { type BusyKey, machinesOf, type RequestHandler, summariesOf, type WatchedShards } from "@quipu/shard";
+import {
+  type Activity,
+  type BusyKey,
+  machinesOf,
+  type RequestHandler,
+  summariesOf,
+  type WatchedShards,
+} from "@quipu/shard";
 import {
   isWithinShare,
   type KeyName,
@@ -52,8 +59,8 @@ const readersMax = 2_000;
 export interface OverviewsOptions extends SurveyOptions, DayOptions {
   /** Returns the node's status without hashes of the state, which would take long. */
   readonly status: () => NodeStatus;
-  /** Returns true while nothing happens in the cluster. */
-  readonly isResting?: (() => boolean) | undefined;
+  /** Tells whether anything happens in the cluster. */
+  readonly activity?: Pick<Activity, "isResting"> | undefined;
   /** Returns the open transactions, as for `GET /v1/transactions`. */
   readonly transactions: () => OpenTransactions | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
@@ -156,7 +163,7 @@ export class Overviews {
       this.#readers.size > 0 ? undefined : "periodic",
     );
     this.#tickedAtMs = clock.monotonicMs();
-    const isResting = this.#readers.size === 0 && this.#options.isResting?.() === true;
+    const isResting = this.#readers.size === 0 && this.#options.activity?.isResting === true;
     const isLoaded = this.#status?.cluster?.shards.some(({ commandsPerSecond }) => commandsPerSecond > 0) === true;
     if (this.#status === undefined || !isResting || isLoaded || ++this.#skipped % restingTicks === 0)
       this.#status = status();

@@ -100,8 +100,6 @@ export interface ShardOptions {
    * Called for logs when the machine has thrown and the replica has stopped. The shard recovers by itself when it can.
    */
   readonly onApplyFailure?: (shard: number, failure: ApplyFailure) => void;
-  /** Called after each record that the replica has applied. */
-  readonly onApplied?: (() => void) | undefined;
   /** Called for a broken invariant or a failed disk. The shard has already stopped, and the owner ends the process. */
   readonly onFatal: (error: unknown) => void;
   /** Tests only. */

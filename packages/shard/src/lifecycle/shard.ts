@@ -547,10 +547,7 @@ export class Shard {
       onApplyFailure: (failure) => this.#applyFailed(failure),
       onMismatch: (failure) => this.#mismatched(failure),
       agreedUpTo: () => this.#agreement.agreedUpTo,
-      onApplied: (position) => {
-        this.#agreement.applied(position);
-        this.#options.onApplied?.();
-      },
+      onApplied: (position) => this.#agreement.applied(position),
       onFatal: (error) => this.#fail(error),
       ...(this.#isOnlyCopy ? {} : { onGap: (upTo) => this.#lacks(undefined, upTo) }),
     });

@@ -113,8 +113,8 @@ export interface TickSettings {
 }
 
 export interface Ticks extends TickTimer {
-  stop(): void;
-  pauses(): number;
+  readonly stop: () => void;
+  readonly pauses: () => number;
 }
 
 /**
