@@ -371,4 +371,4 @@ export function stringOfBytes(bytes: Uint8Array): string {
 }
 
 /** An array for each length of a short text. V8 takes arguments from an array much faster than from bytes. */
-const codesByLength: readonly number[][] = Array.from({ length: 64 }, (_, length) => Array.from({ length }, () => 0));
+const codesByLength: readonly number[][] = Array.from({ length: 128 }, (_, length) => Array.from({ length }, () => 0));

@@ -154,7 +154,7 @@ export class UndoJournal {
     }
     for (const [id, { before }] of this.#counters.saved) if (before !== null) counters.restore(id, before);
     for (const [id, { before }] of this.#holds.saved) {
-      if (before !== null) holds.putImage(holds.database(id), holds.name(id), before);
+      if (before !== null) holds.putImage(holds.database(id), holds.briefName(id), before);
     }
     for (const [bucket, { before }] of this.#removals.saved) counters.removals.set(bucket, before.lsn, before.index);
     this.#publications.length = this.#publishedCounts.at(-1) as number;

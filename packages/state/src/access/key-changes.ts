@@ -43,7 +43,7 @@ export function changesInJournal(state: State): Map<string, KeyChanges & { reado
     // A hold is removed only when it is due, and that happens without this transaction too.
     const image = holds.image(id);
     if (image === null) continue;
-    const [database, name] = [holds.database(id), holds.name(id)];
+    const [database, name] = [holds.database(id), holds.briefName(id)];
     const counter = keyOfReceipt(name);
     under({ database, key: counter ?? name }).holds.push({ name: counter === undefined ? null : name, image });
   }

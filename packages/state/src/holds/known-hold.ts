@@ -4,6 +4,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import {
   type FoundHold,
+  type HoldContent,
   holdExpired,
   holdReleased,
   holdSettled,
@@ -89,12 +90,13 @@ export interface MayBeInBatch {
 
 /**
  * True if a batch must refuse the hold. A batch is not a cross-shard transaction, so it accepts a hold only if all its
- * counters are in the slot of its id. This also applies on a single shard, where a split could separate them. The hold
- * must have its content.
+ * counters are in the slot of its id. This also applies on a single shard, where a split could separate them.
  */
-export function isTooWideForBatch(hold: FoundHold, { key, isInBatch }: KeyName & MayBeInBatch): boolean {
+export function isTooWideForBatch(
+  { amounts, spread }: HoldContent,
+  { key, isInBatch }: KeyName & MayBeInBatch,
+): boolean {
   if (isInBatch !== true) return false;
-  const { amounts, spread } = hold.content();
   const slot = keySlot(key);
   return partsOf(spread) > 0 || amounts.some((amount) => keySlot(amount.key) !== slot);
 }

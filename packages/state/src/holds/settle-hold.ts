@@ -63,7 +63,7 @@ export function settleHold(state: State, operation: Settle): OutcomeValue {
   spendOnHold(state, hold);
   if (!mayChangeAll(hold, operation)) return forbiddenHold(name);
   const content = hold.content();
-  if (isTooWideForBatch(hold, operation)) return failure("CROSS_SLOT");
+  if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
   if (!isAsAssumed(hold, content.spread, operation)) return spreadHold(name);
   const wanted = amounts ?? totalsOf(content.amounts);
   if (step === undefined) return settle(state, operation, hold, content, wanted);
@@ -194,7 +194,12 @@ function outcomeOf(word: OutcomeValue, bookings: readonly Booking[], indexes: re
 /** If there are `indexes`, each comes before its value. */
 function withIndexes(values: readonly OutcomeValue[], indexes: readonly number[]): readonly OutcomeValue[] {
   if (indexes.length === 0) return values;
-  return values.flatMap((value, at) => (at < indexes.length ? [integer(indexes[at] as number), value] : value));
+  const items: OutcomeValue[] = [];
+  values.forEach((value, at) => {
+    if (at < indexes.length) items.push(integer(indexes[at] as number));
+    items.push(value);
+  });
+  return items;
 }
 
 /** Computes the bookings, or returns an error if one is not possible. */

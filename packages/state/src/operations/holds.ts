@@ -210,11 +210,11 @@ export const release: WriteKind<Release> = {
     if (!isOpen && found.state !== holdExpired) return endedHold(key, found);
     spendOnHold(state, found);
     if (!mayChangeAll(found, operation)) return forbiddenHold(key);
-    const { amounts, spread } = found.content();
-    if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
-    if (!isAsAssumed(found, spread, operation)) return spreadHold(key);
+    const content = found.content();
+    if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
+    if (!isAsAssumed(found, content.spread, operation)) return spreadHold(key);
     // A counter that was removed meanwhile gets nothing back.
-    const count = isOpen ? holds.giveBack(found.id, amounts) : 0;
+    const count = isOpen ? holds.giveBack(found.id, content.amounts) : 0;
     holds.finish(operation, found, holdReleased, state.clockMs);
     return integer(count);
   },
@@ -252,7 +252,7 @@ export const extend: WriteKind<Extend> = {
     if (found.state !== holdOpen) return endedHold(key, found);
     spendOnHold(state, found);
     if (!mayChangeAll(found, operation)) return forbiddenHold(key);
-    if (isTooWideForBatch(found, operation)) return failure("CROSS_SLOT");
+    if (isTooWideForBatch(found.content(), operation)) return failure("CROSS_SLOT");
     holds.extend(found.id, wanted);
     return integer(holds.endsAtMs(found.id));
   },

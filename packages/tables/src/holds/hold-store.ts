@@ -251,6 +251,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#table.key(id);
   }
 
+  /** Like {@link HoldStore.name}, for a caller that does not keep it for long. */
+  briefName(id: number): Uint8Array {
+    return this.#table.key(id, fromSlab);
+  }
+
   openedAtMs(id: number): number {
     return this.#words.double(id, fieldOpenedAtMs);
   }
@@ -458,7 +463,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     // An entry must not end before one that it hides: an expired one, or an old part whose name a split has used again.
     // Any other open hold hides none, so the start of a record reads no file.
     const mayHide = !this.isOpen(id) || this.isPart(id);
-    const hidden = mayHide ? this.closed.find(this.database(id), this.name(id)) : undefined;
+    const hidden = mayHide ? this.closed.find(this.database(id), this.briefName(id)) : undefined;
     this.tracker.beforeChange(id);
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
@@ -490,7 +495,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     while (this.#justClosed.length > 0) {
       const id = this.#justClosed.pop() as number;
       if (!this.isPresent(id) || this.isOpen(id)) continue;
-      this.closed.add(this.database(id), this.name(id), this.found(id));
+      this.closed.add(this.database(id), this.briefName(id), this.found(id));
       this.#remove(id);
     }
   }
@@ -557,7 +562,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** The whole entry, to be restored by {@link HoldStore.putImage}; null if there is none. */
   image(id: number): Uint8Array | null {
     if (!this.isPresent(id)) return null;
-    return this.lostNames.has(id) ? this.storeValueWith(id, this.content(id)) : this.storeValue(id);
+    if (this.lostNames.has(id)) return this.storeValueWith(id, this.content(id));
+    const writer = this.#writeValue(id);
+    const image = fromSlab(writer.length);
+    image.set(writer.bytes());
+    return image;
   }
 
   /** Removes the hold with this name, if there is one, and gives its amounts back. */
@@ -576,8 +585,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Adds an entry as it was. There must be none with this name. An open hold takes its amounts. */
   putImage(database: number, name: Uint8Array, image: Uint8Array): void {
     this.#reader.reset(image);
-    const id = this.#read(database, name, this.#reader);
-    if (this.isOpen(id)) this.take(id, this.content(id).amounts);
+    const { id, amounts } = this.#read(database, name, this.#reader);
+    if (this.isOpen(id)) this.take(id, amounts);
     else this.#justClosed.push(id);
   }
 
@@ -601,10 +610,14 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   storeValue(id: number): Uint8Array {
+    return this.#writeValue(id).copy();
+  }
+
+  #writeValue(id: number): ByteWriter {
     const writer = this.#startValue(id);
-    if (this.hasContent(id)) writer.raw(this.#contents.get(id));
+    if (this.hasContent(id)) writer.raw(this.#contents.get(id, fromSlab));
     else if (this.state(id) === grantReceipt) writer.bytesWithLength(this.#receipts.get(id));
-    return writer.copy();
+    return writer;
   }
 
   /** The value of the entry with another content. */
@@ -645,7 +658,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Reads what {@link HoldStore.storeValue} has written. Does not take the amounts. */
-  #read(database: number, name: Uint8Array, reader: ByteReader): number {
+  #read(
+    database: number,
+    name: Uint8Array,
+    reader: ByteReader,
+  ): { readonly id: number; readonly amounts: readonly HeldAmount[] } {
     const user = readOwnerPrefix(reader);
     const first = reader.u8();
     const state = holdStateOf(first & ~twoTimesFlag);
@@ -653,15 +670,15 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const openedAtMs = reader.varint();
     const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
     const id = this.#insert(database, name, state, { openedAtMs, fingerprint, user });
-    if (this.hasContent(id)) {
-      const start = reader.position;
-      const content = holdContentCodec.read(reader);
+    const start = reader.position;
+    const content = this.hasContent(id) ? holdContentCodec.read(reader) : undefined;
+    if (content !== undefined) {
       this.summaries.set(id, content);
       if (state === holdOpen) this.#flagShare(id, content);
       this.#setContent(id, reader.source.subarray(start, reader.position), content);
     } else if (state === grantReceipt) this.#receipts.set(id, reader.bytes());
     this.#ends.set(id, end);
-    return id;
+    return { id, amounts: content?.amounts ?? [] };
   }
 
   /** Rebuilds the sums at the counters, which are not stored. */

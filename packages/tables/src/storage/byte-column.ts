@@ -80,11 +80,14 @@ function wordsOf(length: number): number {
   return (length + 3) >>> 2;
 }
 
-const slabBytes = 2_048;
+const slabBytes = 8_192;
 let slab = new Uint8Array(0);
 let slabUsed = 0;
 
-/** Returns new bytes of which views are cheap. The first view of a short array of its own takes V8 a microsecond. */
+/**
+ * Returns new bytes for a short time. With an array of their own, V8 takes a microsecond for the first view, and as long
+ * to allocate more than 64 bytes.
+ */
 export function fromSlab(length: number): Uint8Array {
   if (slabUsed + length > slab.length) [slab, slabUsed] = [new Uint8Array(Math.max(slabBytes, length)), 0];
   slabUsed += length;

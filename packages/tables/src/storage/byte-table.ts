@@ -394,8 +394,8 @@ export class ByteTable implements KeyOrder {
   }
 
   /** A copy of the key. */
-  key(id: number): Uint8Array {
-    const key = new Uint8Array(this.keyLength(id));
+  key(id: number, allocate?: (length: number) => Uint8Array): Uint8Array {
+    const key = allocate?.(this.keyLength(id)) ?? new Uint8Array(this.keyLength(id));
     this.copyKey(id, key, 0);
     return key;
   }
