@@ -51,6 +51,8 @@ import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { type FoundWindows, rangeOptions, rangeWords, scanWindows, type WindowRange } from "./windows.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
+const optionsOfHold = { ...changeOptions, ...holdOptions };
+
 export interface ListOptions {
   /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
@@ -242,7 +244,7 @@ export class Client {
    * before)
    */
   async hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
-    checkOptions(options, { ...changeOptions, ...holdOptions });
+    checkOptions(options, optionsOfHold);
     return await openHold(this.#lanes, amounts, options);
   }
 

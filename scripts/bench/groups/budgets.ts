@@ -31,10 +31,10 @@ export async function jobsPerSecond(client: JobClient, customers: number, second
 }
 
 const variants = [
-  { name: "one server", nodes: 1, shards: 1, isTagged: true, target: "≥ 1" },
+  { name: "one server", nodes: 1, shards: 1, isTagged: true, target: "≥ 1.5" },
   { name: "three nodes, one shard", nodes: 3, shards: 1, isTagged: true, target: "≥ 0.5" },
-  { name: "three nodes, three shards, with a hash tag", nodes: 3, shards: 3, isTagged: true, target: "≥ 0.5" },
-  { name: "the same without a hash tag", nodes: 3, shards: 3, isTagged: false, target: "–" },
+  { name: "three nodes, three shards, with a hash tag", nodes: 3, shards: 3, isTagged: true, target: "≥ 0.8" },
+  { name: "the same without a hash tag", nodes: 3, shards: 3, isTagged: false, target: "≥ 0.3" },
 ] as const;
 
 export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<void> {
