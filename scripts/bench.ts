@@ -87,7 +87,7 @@ const groups = {
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
-  growth: [benchmarkGrowth, "processor time for an addition on three, six and nine nodes"],
+  growth: [benchmarkGrowth, "processor time and records for an addition on three, six and nine nodes"],
   "growth-planned": [benchmarkPlannedGrowth, "the same with the planner's shards; one caller beside Redis"],
   throughput: [benchmarkThroughput, "additions of three, six and nine nodes, each with the same share of a core"],
   "throughput-datastore": [benchmarkDatastoreThroughput, "the same on PostgreSQL"],

@@ -13,6 +13,7 @@ import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { startRedisWithReplicas } from "../peers/services.ts";
 import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, verdict, withRange } from "../report.ts";
+import { measureWindow } from "../scale/window.ts";
 
 const callersPerNode = 64;
 const keyCount = 100_000;
@@ -40,13 +41,15 @@ export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
       for (const each of [three, second]) await warmUp("ioredis on any node", each, options.scale / 2);
       // With six shards, a node's record for each has half the commands. So it has with half the callers.
       await compare("ioredis on any node", [three, second], three, undefined, options, callersPerNode / 2);
+      await withCluster(6, "one each", options, async (six) => {
+        await compare("SDK", [six], three, 1.2, options);
+        await compare("SDK", [six], [three, second], 1.1, options);
+        await warmUp("ioredis on any node", six, options.scale / 2);
+        await compare("ioredis on any node", [six], three, 1.5, options);
+        await compareRecords(six, three, options);
+      });
     });
     await withCluster(9, "one each", options, (nine) => compare("SDK", [nine], three, 1.3, options));
-    await withCluster(6, "one each", options, async (six) => {
-      await compare("SDK", [six], three, 1.2, options);
-      await warmUp("ioredis on any node", six, options.scale / 2);
-      await compare("ioredis on any node", [six], three, 1.5, options);
-    });
   });
 }
 
@@ -109,7 +112,7 @@ async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
 async function compare(
   kind: Kind,
   large: readonly [QuipuCluster, ...QuipuCluster[]],
-  small: QuipuCluster,
+  small: QuipuCluster | readonly [QuipuCluster, ...QuipuCluster[]],
   target: number | undefined,
   { pairs, scale }: BenchOptions,
   callers: number = callersPerNode,
@@ -117,11 +120,32 @@ async function compare(
   const runOn = (clusters: readonly QuipuCluster[], count?: number) => async () =>
     spread(await Promise.all(clusters.map((each) => microsecondsEach(kind, each, secondsPerRun * scale, count))))
       .median;
-  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large, callers), runOn([small]));
-  const what = large.length > 1 ? `${large.length} separate clusters at once` : await describe(large[0]);
+  const base = "ports" in small ? ([small] as const) : small;
+  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large, callers), runOn(base));
+  const what = await describeAll(large);
   const name = callers === callersPerNode ? what : `${what}, ${callers} callers for each node`;
-  const figures = [name, withRange(ours, 1), await describe(small), withRange(theirs, 1), withRange(ratio, 2)];
+  const figures = [name, withRange(ours, 1), await describeAll(base), withRange(theirs, 1), withRange(ratio, 2)];
   print(`| ${kind} | ${figures.join(" | ")} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
+}
+
+/** Prints a row with the records for 1,000 additions in the place of the times. Each record is applied by three replicas. */
+async function compareRecords(large: QuipuCluster, small: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
+  const countOn = (cluster: QuipuCluster) => async (): Promise<number> => {
+    const seconds = secondsPerRun * scale;
+    const [{ recordsApplied, commands }] = await Promise.all([
+      measureWindow(cluster, { callers: 0, keys: 0 }, seconds / 2),
+      microsecondsEach("ioredis on any node", cluster, seconds),
+    ]);
+    return (1000 * recordsApplied) / 3 / commands;
+  };
+  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), countOn(large), countOn(small));
+  const figures = [await describe(large), withRange(ours, 1), await describe(small), withRange(theirs, 1)];
+  const judged = [withRange(ratio, 2), verdict(ratio.median, 1.2)];
+  print(`| ioredis on any node: records for 1,000 additions, not µs | ${[...figures, ...judged].join(" | ")} |`);
+}
+
+async function describeAll(clusters: readonly [QuipuCluster, ...QuipuCluster[]]): Promise<string> {
+  return clusters.length > 1 ? `${clusters.length} separate clusters at once` : await describe(clusters[0]);
 }
 
 async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
