@@ -7,11 +7,19 @@ import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from
 import { ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import type { Expectation } from "./connection.ts";
 import type { Link } from "./link.ts";
-import { get, itemsOf, type Operation, type OperationResult, readResult, transaction } from "./operations.ts";
+import {
+  get,
+  itemsOf,
+  type Operation,
+  type OperationResult,
+  readResult,
+  transaction,
+  type TransactionWords,
+} from "./operations.ts";
 import { batchBodyBytesMax, batchWordsMax, operationsPerBatchMax } from "./options.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import type { Session } from "./session.ts";
-import { encodeWords, repliesOfEach, type Sharer } from "./sharing.ts";
+import { repliesOfEach } from "./sharing.ts";
 
 export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;
@@ -23,12 +31,6 @@ export interface Lane {
   /** Sends what can be sent, at the end of the turn. */
   wake(): void;
 }
-
-/**
- * How a call is sent: in a batch of the session; as a complete command outside the session; or as a part of a
- * transaction that several calls share, which are all "additions" or all on "holds".
- */
-export type Sending = "session" | "command" | "additions" | "holds";
 
 /** The life of a batch. It goes from "queued" to "sent" and back until it is divided or settled. */
 type Phase =
@@ -62,15 +64,11 @@ export class Batch {
   bytes = 0;
   /** The sum of {@link Operation.stepShare}. */
   stepShare = 0;
-  /** The sum of {@link Operation.weight}. */
-  #weight = 0;
   phase: Phase = { type: "queued" };
   /** Undefined until it is chosen, and again when the batch has given up its number. */
   form: Form | undefined = undefined;
-  /** Its calls, if they are of a kind that is sent as one transaction (`sharing.ts`). */
-  sharers: Sharer[] | undefined = undefined;
-  /** True if they only add, and so need no order with other such calls. */
-  commutes = false;
+  /** Its transactions, if they are of the kind that is sent as one (`sharing.ts`). */
+  sharers: TransactionWords[] | undefined = undefined;
   /** The batch of which this one is a part. */
   whole: Batch | undefined = undefined;
   /** The latest attempt. Undefined if the batch was never sent. */
@@ -119,7 +117,7 @@ export class Batch {
 
   /** True if the batch is sent as a single transaction or command. */
   get isAlone(): boolean {
-    return this.form?.type === "command" || this.sharers !== undefined || this.#asked[0] === transaction;
+    return this.form?.type === "command" || this.#asked[0] === transaction;
   }
 
   /** See {@link Operation.waitsForKeys}. */
@@ -128,11 +126,7 @@ export class Batch {
   }
 
   takes({ stepShare = 0 }: Operation): boolean {
-    return !this.isAlone && !this.isFull && this.stepShare + stepShare <= 1;
-  }
-
-  get isFull(): boolean {
-    return this.#weight >= operationsPerBatchMax;
+    return !this.isAlone && this.#asked.length < operationsPerBatchMax && this.stepShare + stepShare <= 1;
   }
 
   get operations(): number {
@@ -151,7 +145,7 @@ export class Batch {
 
   /** Keeps this batch behind `earlier`, which has a call on one of its slots. */
   follow(earlier: Batch): void {
-    if (earlier === this || !earlier.holdsUp(this.lane, this.commutes)) return;
+    if (earlier === this || !earlier.holdsUp(this.lane, this.sharers !== undefined)) return;
     (this.#awaited ??= new Set()).add(earlier);
     (earlier.#waitingLanes ??= new Set()).add(this.lane);
   }
@@ -160,7 +154,7 @@ export class Batch {
   release(): boolean {
     if (this.#awaited === undefined) return true;
     for (const earlier of this.#awaited) {
-      if (earlier.holdsUp(this.lane, this.commutes)) return false;
+      if (earlier.holdsUp(this.lane, this.sharers !== undefined)) return false;
       this.#awaited.delete(earlier);
     }
     this.#awaited = undefined;
@@ -169,11 +163,11 @@ export class Batch {
 
   /**
    * True if later calls on its slots must be held in `lane`. A queue keeps the order of its batches that are not held,
-   * but the transactions of a shared batch may have to be sent again. Only additions among themselves need not wait for that.
+   * but the transactions of a shared batch may have to be sent again. Only other sharers need not wait for that.
    */
-  holdsUp(lane: Lane, commutes: boolean): boolean {
+  holdsUp(lane: Lane, isSharer: boolean): boolean {
     if (this.isSettled) return false;
-    return this.lane !== lane || this.#awaited !== undefined || (!(commutes && this.commutes) && this.mayBeDivided);
+    return this.lane !== lane || this.#awaited !== undefined || (!isSharer && this.mayBeDivided);
   }
 
   /** True if the batch is shared, or may still be. */
@@ -195,22 +189,8 @@ export class Batch {
     this.#rejects.push(reject);
     this.words += words;
     this.stepShare += operation.stepShare ?? 0;
-    this.#weight += operation.weight ?? 1;
     if (operation === get) this.#readKeys?.push(key);
     else this.#readKeys = undefined;
-  }
-
-  /** Ends the collecting of operations. */
-  seal(body: Uint8Array): void {
-    this.body = body;
-    const command = this.isShared ? undefined : this.sharers?.[0]?.command;
-    if (command !== undefined) this.#becomeCommand(command());
-  }
-
-  #becomeCommand(words: readonly string[]): void {
-    this.body = encodeWords(words);
-    this.words = words.length;
-    this.form = { type: "command" };
   }
 
   /** Gives each transaction a batch of its own. They take the place of this one, which ends with the last of them. */
@@ -218,11 +198,10 @@ export class Batch {
     const { lane, sequence, deadlineMs, sharers = [] } = this;
     const rejects = this.#rejects.splice(0);
     const parts = this.#resolves.splice(0).map((resolve, at) => {
-      const sharer = sharers[at] as Sharer;
+      const { words, body } = sharers[at] as TransactionWords;
       const part = new Batch(lane, sequence + at / sharers.length, deadlineMs);
-      part.push(this.#asked[at] as Operation, "", 1 + sharer.words, resolve, rejects[at] as Reject);
-      if (sharer.command === undefined) part.body = Buffer.concat([transaction.word, sharer.body]);
-      else part.#becomeCommand(sharer.command());
+      part.push(transaction, "", 1 + words, resolve, rejects[at] as Reject);
+      part.body = Buffer.concat([transaction.word, body]);
       part.whole = this;
       part.lastRefusal = this.lastRefusal;
       return part;
@@ -242,8 +221,7 @@ export class Batch {
   }
 
   #answer(replies: readonly ReplyValue[]): void {
-    const { sharers, form } = this;
-    const own = sharers === undefined || form?.type === "command" ? replies : repliesOfEach(sharers, replies[0]);
+    const own = this.sharers === undefined ? replies : repliesOfEach(this.sharers, replies[0]);
     for (let index = 0; index < this.#resolves.length; index++) {
       const result = readResult(this.#asked[index] as Operation, own[index], this.#isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
@@ -350,8 +328,6 @@ const utf8BytesPerUnitMax = 3;
 /** The most held batches that others overtake. It limits the work of a turn, however long the queue is. */
 const passedMax = 256;
 
-const firstListOf: Readonly<Record<Sending, number>> = { session: 0, command: 0, additions: 2, holds: 4 };
-
 /** The list for a batch that accepts more operations, and for its words. */
 class OpenBatch {
   batch: Batch | undefined = undefined;
@@ -359,33 +335,31 @@ class OpenBatch {
 
   seal(): void {
     if (this.batch === undefined) return;
-    this.batch.seal(this.words.take());
+    this.batch.body = this.words.take();
     this.batch = undefined;
   }
 }
 
 /**
- * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Some accept more
- * operations until they are full or sent: one for the calls that are held, one for the others, and the same for each
- * kind of calls that share a transaction.
+ * Batches that wait to be sent: new ones in the order of the calls, and those to be repeated. Four accept more
+ * operations until they are full or sent: one for the calls that are held, one for the others, and the same for
+ * transactions that share their steps.
  */
 export class BatchQueue {
   /** The queued batches, in ascending order of sequence. */
   readonly #waiting: Batch[] = [];
-  /** At {@link firstListOf} the one for calls that are not held, and behind it the one for those that are. */
-  readonly #lists = Array.from({ length: 6 }, () => new OpenBatch());
+  readonly #free = new OpenBatch();
+  readonly #held = new OpenBatch();
+  readonly #freeSharers = new OpenBatch();
+  readonly #heldSharers = new OpenBatch();
+  readonly #lists = [this.#free, this.#held, this.#freeSharers, this.#heldSharers];
   /** The one that {@link select} has chosen. */
-  #open = this.#lists[0] as OpenBatch;
+  #open = this.#free;
   /** The number of held batches at the head of #waiting that {@link next} has passed. */
   #passed = 0;
 
   get length(): number {
     return this.#waiting.length;
-  }
-
-  /** True if the open batch of the calls that are not held is full. */
-  get hasFull(): boolean {
-    return this.#lists[0]?.batch?.isFull === true;
   }
 
   /** The writer for the words of the open batch. */
@@ -407,12 +381,11 @@ export class BatchQueue {
   }
 
   /** Like {@link openFor}, for a transaction that shares a batch of at most `sharersMax`. */
-  openForSharer(sharersMax: number, commutes: boolean, begin: () => Batch): Batch {
+  openForSharer(sharersMax: number, begin: () => Batch): Batch {
     const open = this.#open.batch;
     if (open !== undefined && !open.isSettled && open.operations < sharersMax) return open;
     const batch = this.#begin(begin);
     batch.sharers = [];
-    batch.commutes = commutes;
     batch.words = 1;
     this.words.raw(transaction.word);
     return batch;
@@ -432,13 +405,10 @@ export class BatchQueue {
   }
 
   /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
-  select(lane: Lane, earlier: readonly Batch[], sending: Sending): void {
-    const first = firstListOf[sending];
-    const free = (this.#open = this.#lists[first] as OpenBatch);
-    // A batch keeps the order of its own calls.
+  select(lane: Lane, earlier: readonly Batch[], isSharer: boolean): void {
+    this.#open = isSharer ? this.#freeSharers : this.#free;
     for (const each of earlier)
-      if (each !== free.batch && each.holdsUp(lane, sending === "additions"))
-        this.#open = this.#lists[first + 1] as OpenBatch;
+      if (each.holdsUp(lane, isSharer)) this.#open = isSharer ? this.#heldSharers : this.#held;
     for (const each of earlier) if ((this.#open.batch?.sequence ?? Infinity) < each.sequence) this.#open.seal();
   }
 

@@ -51,8 +51,6 @@ import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { type FoundWindows, rangeOptions, rangeWords, scanWindows, type WindowRange } from "./windows.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
-const optionsOfHold = { ...changeOptions, ...holdOptions };
-
 export interface ListOptions {
   /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
@@ -244,7 +242,7 @@ export class Client {
    * before)
    */
   async hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
-    checkOptions(options, optionsOfHold);
+    checkOptions(options, { ...changeOptions, ...holdOptions });
     return await openHold(this.#lanes, amounts, options);
   }
 

@@ -12,16 +12,7 @@
 import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
 import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import {
-  Attempt,
-  type AttemptOwner,
-  Batch,
-  BatchQueue,
-  type Form,
-  type Lane,
-  type Reject,
-  type Sending,
-} from "./batch.ts";
+import { Attempt, type AttemptOwner, Batch, BatchQueue, type Form, type Lane, type Reject } from "./batch.ts";
 import type { Connection } from "./connection.ts";
 import { Backoff, type Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
@@ -47,6 +38,12 @@ const deadlineSpread = 1 / 16;
 
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
+
+/**
+ * How a call is sent: in a batch of the session; as a complete command outside the session; or as a part of a
+ * transaction that several calls share.
+ */
+export type Sending = "session" | "command" | "sharer";
 
 export class Dispatcher implements AttemptOwner, Lane {
   readonly route: Route;
@@ -125,14 +122,12 @@ export class Dispatcher implements AttemptOwner, Lane {
       reject(new QuipuError("OVERLOADED", refusal));
       return undefined;
     }
-    // The server works on a full batch while the callers fill the next one.
-    if (this.#queue.hasFull) this.#flush();
     if (!this.#flushScheduled) this.wake();
     const isCommand = sending === "command";
-    this.#queue.select(this, earlier, sending);
+    this.#queue.select(this, earlier, sending === "sharer");
     const batch =
-      sending === "additions" || sending === "holds"
-        ? this.#queue.openForSharer(this.#sharingLimit.value, sending === "additions", this.#newBatch)
+      sending === "sharer"
+        ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
         : this.#queue.openFor(operation, words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
     if (isCommand) batch.form = { type: "command" };
     for (const each of earlier) batch.follow(each);

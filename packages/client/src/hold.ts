@@ -7,14 +7,13 @@
  * A hold that is not settled when the scope ends is released. If the process dies, the hold expires after `forMs`.
  */
 /// <reference lib="esnext.disposable" preserve="true" />
+import crypto from "node:crypto";
 import { checkOptions, namedResult, type OptionNames, QuipuError } from "@quipu/core";
 import { checkKey, checkRecord, checkText, isLonger } from "./arguments.ts";
-import type { Resolve } from "./batch.ts";
 import {
   type ChangeOptions,
   changeOptions,
   digitsOf,
-  enqueue,
   needsOwnRequest,
   outerWords,
   sendAlone,
@@ -25,7 +24,6 @@ import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
 import { holdInfoOf } from "./reads.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
-import { encodeWords } from "./sharing.ts";
 
 /** The amount to add to each counter, by key; negative to take from it. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -55,18 +53,13 @@ export const holdOptions: OptionNames<Omit<HoldOptions, keyof ChangeOptions>> = 
   upTo: true,
 };
 
-/** Returns an operation on a hold, which changes several counters and a table of its own. */
-function onHold(name: string, read: Operation["read"]): Operation {
-  return { ...operation(name, read), weight: 32 };
-}
-
 /** Q.HOLD. Its result is the held amounts, in the order of the request. */
-export const holdCommand: Operation = onHold("Q.HOLD", (reply) => {
+export const holdCommand: Operation = operation("Q.HOLD", (reply) => {
   const amounts = integersIn(reply);
   return amounts.every((amount) => typeof amount === "bigint") ? amounts : invalidReply;
 });
 
-export const settleCommand: Operation = onHold("Q.SETTLE", (reply) => {
+export const settleCommand: Operation = operation("Q.SETTLE", (reply) => {
   const { state, rest } = namedResult("settle", itemsOf(reply));
   const [values, pastWindows, unbooked]: [bigint[], PastWindow[], [string, bigint][]] = [[], [], []];
   for (const item of rest) {
@@ -84,9 +77,9 @@ export const settleCommand: Operation = onHold("Q.SETTLE", (reply) => {
     : invalidReply;
 });
 
-const growCommand: Operation = onHold("Q.GROW", holdCommand.read);
+const growCommand: Operation = operation("Q.GROW", holdCommand.read);
 
-export const releaseCommand: Operation = onHold("Q.RELEASE", (reply) =>
+export const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
   typeof reply === "number" ? undefined : invalidReply,
 );
 
@@ -110,13 +103,10 @@ export class Hold implements AsyncDisposable {
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #amounts: Map<string, bigint>;
   readonly #lanes: Lanes;
-  /** True if its counters are known to be in the slot of its id. */
-  readonly #isTogether: boolean;
   #isOver = false;
 
   /** Use {@link Client.hold} or {@link Client.heldAs}. */
-  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
-    this.#isTogether = isTogether;
+  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes) {
     this.id = id;
     this.amounts = this.#amounts = amounts;
     this.#lanes = lanes;
@@ -203,40 +193,19 @@ export class Hold implements AsyncDisposable {
     more: Amounts = {},
   ): Promise<Result> {
     checkOptions(options, changeOptions);
-    const others = Object.keys(more).filter((key) => !this.amounts.has(key));
-    const keys = [...this.amounts.keys(), ...others];
-    const all = [command.name, this.id, ...words] as const;
-    if (needsOwnRequest(options) || (this.#isTogether && areTogether(this.id, others)))
-      return sendChange(this.#lanes, command, all, options, keys);
+    const keys = [...this.amounts.keys(), ...Object.keys(more).filter((key) => !this.amounts.has(key))];
+    const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
     // A session detects a retry only within one shard.
-    const once = (): readonly string[] => ["Q.ONCE", this.#lanes.uniqueId(), ...all];
-    if (this.amounts.size === 0) return sendAlone(this.#lanes, command, [this.id, ...keys], once());
-    return sendSpread(this.#lanes, command, [this.id, ...keys], all, once);
+    const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
+    const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
+    return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, keys);
   }
 }
 
-/** Sends a call whose keys are in several slots: in a transaction with others of its turn, or else as `command`. */
-function sendSpread<Result>(
-  lanes: Lanes,
-  operation: Operation,
-  keys: readonly string[],
-  words: readonly string[],
-  command: () => readonly string[],
-): Promise<Result> {
-  return new Promise((resolve, reject) => {
-    if (lanes.hasSeveralLeaders) {
-      const body = encodeWords([`*${words.length}`, ...words]);
-      const sharer = { keys, words: 1 + words.length, body, asked: [operation], command };
-      if (lanes.share(sharer, resolve as Resolve, reject)) return;
-    }
-    enqueue(lanes, operation, keys, command(), true, resolve as Resolve, reject);
-  });
-}
-
 /** True if the keys have the same hash slot, and so are certainly on the same shard. */
-function areTogether(first: string, others: readonly string[]): boolean {
-  const slot = slotOf(first);
-  return others.every((key) => slotOf(key) === slot);
+function areTogether(keys: readonly string[]): boolean {
+  const slot = slotOf(keys[0] ?? "");
+  return keys.every((key, at) => at === 0 || slotOf(key) === slot);
 }
 
 /**
@@ -257,27 +226,27 @@ export function amountWords(amounts: Amounts): readonly string[] {
   return words;
 }
 
-export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOptions): Promise<Hold> {
-  const { forMs, id: given, owner, upTo = false } = terms;
+export async function openHold(
+  lanes: Lanes,
+  amounts: Amounts,
+  { forMs, id: given, owner, upTo = false, ...terms }: HoldOptions,
+): Promise<Hold> {
   if (terms.idempotencyKey !== undefined && given === undefined) {
     const text =
       "a hold with an idempotencyKey needs an id too: with a random one, a repetition would be another request";
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
   const keys = Object.keys(amounts);
-  const id = given ?? newId(keys[0] ?? "", lanes.uniqueId());
+  const id = given ?? newId(keys[0] ?? "");
   checkText(id, "the id of a hold");
   if (owner !== undefined) checkText(owner, "the owner of a hold");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
-  const isTogether = areTogether(id, keys);
   // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
-  const held: readonly bigint[] = await (needsOwnRequest(terms) || isTogether
+  const held: readonly bigint[] = await (needsOwnRequest(terms) || areTogether([id, ...keys])
     ? sendChange<readonly bigint[]>(lanes, holdCommand, words, terms, keys)
-    : sendSpread<readonly bigint[]>(lanes, holdCommand, [id, ...keys], words, () => words));
-  const byKey = new Map<string, bigint>();
-  keys.forEach((key, index) => byKey.set(key, held[index] as bigint));
-  return new Hold(id, byKey, lanes, isTogether);
+    : sendAlone<readonly bigint[]>(lanes, holdCommand, [id, ...keys], words));
+  return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), lanes);
 }
 
 /** The maximum length of the start of a generated id. An id has at most 255 bytes, and the random suffix takes 37. */
@@ -287,10 +256,11 @@ const idStartBytesMax = 218;
  * Generates the id of a hold. It begins with the key, so that user rights and prefix rules apply to it. If possible it
  * also has the key's slot, so that a hold on one counter needs only one shard.
  */
-function newId(key: string, suffix: string): string {
+function newId(key: string): string {
+  const suffix = crypto.randomUUID();
   for (const start of [key, `${key}:{${key}}`]) {
     const id = `${start}:${suffix}`;
-    if (!isLonger(start, idStartBytesMax) && areTogether(id, [key])) return id;
+    if (!isLonger(start, idStartBytesMax) && areTogether([id, key])) return id;
   }
   return `${startOf(key)}:${suffix}`;
 }

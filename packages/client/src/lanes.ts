@@ -8,16 +8,15 @@
  * Order: a lane keeps the order of its own calls on a slot. If the last call on a slot is still open in another lane,
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
-import crypto from "node:crypto";
 import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
-import type { Batch, Reject, Resolve, Sending } from "./batch.ts";
+import type { Batch, Reject, Resolve } from "./batch.ts";
 import type { ClusterNode } from "./discovery.ts";
-import { Dispatcher, OpenOperations } from "./dispatcher.ts";
-import { type Operation, transaction } from "./operations.ts";
+import { Dispatcher, OpenOperations, type Sending } from "./dispatcher.ts";
+import { type Operation, transaction, type TransactionWords } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
-import { mayShare, type Sharer } from "./sharing.ts";
+import { mayShare } from "./sharing.ts";
 import { Turns } from "./turns.ts";
 
 export type Key = string | Uint8Array;
@@ -86,26 +85,16 @@ export class Lanes {
     return batch?.lane.words;
   }
 
-  uniqueId(): string {
-    return this.#options.ports.uniqueId?.() ?? crypto.randomUUID();
-  }
-
-  /** True if several nodes lead shards. Only then do calls share transactions. */
-  get hasSeveralLeaders(): boolean {
-    return this.#leaders > 1;
-  }
-
   /**
-   * Accepts a call that can share its steps with others (`sharing.ts`). Returns false if it cannot, or if it is
+   * Accepts a transaction that can share its steps with others (`sharing.ts`). Returns false if it cannot, or if it is
    * on one slot or the cluster has one leader: then it keeps its order with those others.
    */
-  share(sharer: Sharer, resolve: Resolve, reject: Reject): boolean {
-    const { keys, words, body, asked, command } = sharer;
-    const slots = this.hasSeveralLeaders && mayShare(sharer) ? slotsOf(keys) : undefined;
+  share(sharer: TransactionWords, resolve: Resolve, reject: Reject): boolean {
+    const { keys, words, body } = sharer;
+    const slots = this.#leaders > 1 && mayShare(sharer) ? slotsOf(keys) : undefined;
     if (typeof slots !== "object") return false;
-    const sending = command === undefined ? "additions" : "holds";
-    const batch = this.#batchFor(transaction, slots, words, body.length, sending, reject);
-    batch?.push(command === undefined ? transaction : (asked[0] as Operation), "", words, resolve, reject);
+    const batch = this.#batchFor(transaction, slots, words, body.length, "sharer", reject);
+    batch?.push(transaction, "", words, resolve, reject);
     batch?.sharers?.push(sharer);
     batch?.lane.words.raw(body);
     return true;
@@ -120,7 +109,8 @@ export class Lanes {
     sending: Sending,
     reject: Reject,
   ): Batch | undefined {
-    const earlier = slots === undefined ? noBatches : this.#openOn(slots, sending === "additions");
+    const isSharer = sending === "sharer";
+    const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
     const isSpread = operation === transaction && typeof slots === "object";
     const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
     const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, reject);
@@ -138,7 +128,7 @@ export class Lanes {
 
   #setLast(slot: number, batch: Batch): void {
     const { batches } = this.#open;
-    if (!batch.commutes) {
+    if (batch.sharers === undefined) {
       if (this.#passedOfSlot.size > 0) this.#passedOfSlot.delete(slot);
     } else {
       const last = batches.get(this.#lastOfSlot[slot] as number);
@@ -175,15 +165,15 @@ export class Lanes {
   }
 
   /** Returns the unsettled batches that a call on these slots has to follow. */
-  #openOn(slots: number | readonly number[], commutes: boolean): readonly Batch[] {
+  #openOn(slots: number | readonly number[], isSharer: boolean): readonly Batch[] {
     if (typeof slots !== "number") {
       let all: Set<Batch> | undefined;
-      for (const slot of slots) for (const each of this.#openOn(slot, commutes)) (all ??= new Set()).add(each);
+      for (const slot of slots) for (const each of this.#openOn(slot, isSharer)) (all ??= new Set()).add(each);
       return all === undefined ? noBatches : [...all];
     }
     const { batches } = this.#open;
     const last = this.#lastOfSlot[slots] as number;
-    const passed = commutes || this.#passedOfSlot.size === 0 ? undefined : this.#passedOfSlot.get(slots);
+    const passed = isSharer || this.#passedOfSlot.size === 0 ? undefined : this.#passedOfSlot.get(slots);
     if (passed !== undefined) return [...passed, last].flatMap((sequence) => batches.get(sequence) ?? []);
     const batch = batches.get(last);
     return batch === undefined ? noBatches : [batch];

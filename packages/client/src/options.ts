@@ -18,8 +18,8 @@ export const batchesInFlightMax = 16;
 export const aloneInFlightMax = 256;
 
 /**
- * The maximum number of additions in a batch: about what a server applies in a millisecond. Larger batches only add
- * latency. Other operations count with their weight.
+ * The maximum number of operations in a batch: about what a server applies in a millisecond. Larger batches only add
+ * latency.
  */
 export const operationsPerBatchMax = 1024;
 

@@ -1,53 +1,32 @@
 /**
- * Lets the calls of one turn share their steps. Transactions that only add are sent as one transaction, and so are calls
- * on holds over several slots. The shards then prepare, decide and remember one instead of many. If that is refused, it
- * has changed nothing, and each call is sent alone (`Dispatcher`). So each still fails by itself.
+ * Lets the transactions of one turn share their steps. Those that only add are sent as one transaction, so the shards
+ * prepare, decide and remember one instead of many. If that is refused, it has changed nothing, and each of them is sent
+ * alone (`Dispatcher`). So each still fails by itself.
  */
-import { Buffer } from "node:buffer";
-import { type ReplyValue, RespWriter } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol";
 import { add, itemsOf, type TransactionWords } from "./operations.ts";
-
-/** A call as a part of a transaction. */
-export interface Sharer extends TransactionWords {
-  /** Set for a call on a hold, which is one operation. Returns the complete command that it is when sent alone. */
-  readonly command?: () => readonly string[];
-}
-
-const writer = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
-
-/** Returns the words as bulk strings. */
-export function encodeWords(words: readonly string[]): Uint8Array {
-  for (const word of words) writer.bulkText(word);
-  return writer.take();
-}
 
 /** The most transactions in one batch. Beyond some dozens, nearly all the work is that for each key. */
 const sharersMax = 128;
 /** The size of a transaction that is worth sharing. Together they stay far below the limits of one transaction. */
-const countersMax = 8;
+const additionsMax = 8;
 const bodyBytesMax = 1024;
 /** After so many transactions without a refusal, a batch may have one more. */
 const successesPerSharer = 32;
 
-/** True for a small call on a hold, and for a small transaction that has nothing but additions, of three words each. */
-export function mayShare({ asked, keys, words, body, command }: Sharer): boolean {
-  if (body.length > bodyBytesMax) return false;
-  // The first key of a hold is its id.
-  if (command !== undefined) return keys.length <= 1 + countersMax;
-  return asked.length <= countersMax && words === 3 * asked.length && asked.every((operation) => operation === add);
+/** True for a small transaction that has nothing but additions, of three words each. */
+export function mayShare({ asked, words, body }: TransactionWords): boolean {
+  const isSmall = asked.length <= additionsMax && body.length <= bodyBytesMax;
+  return isSmall && words === 3 * asked.length && asked.every((operation) => operation === add);
 }
 
-/** Divides the reply to a shared batch among its calls. Each of them gets an error. */
+/** Divides the reply to a shared batch among its transactions. Each of them gets an error. */
 export function repliesOfEach(
-  sharers: readonly Sharer[],
+  sharers: readonly TransactionWords[],
   reply: ReplyValue | undefined,
 ): readonly (ReplyValue | undefined)[] {
-  if (!Array.isArray(reply)) return sharers.map(() => reply);
-  const items = itemsOf(reply);
   let end = 0;
-  return sharers.map(({ asked, command }) =>
-    command === undefined ? items.slice(end, (end += asked.length)) : items[end++],
-  );
+  return sharers.map(({ asked }) => (Array.isArray(reply) ? itemsOf(reply).slice(end, (end += asked.length)) : reply));
 }
 
 /**

@@ -159,12 +159,10 @@ describe("order on keys", () => {
       command,
     });
     router.submit(caller, 1, { type: "write", command: transfer(a, b) });
-    // With the same atomicity, the two would be one transaction.
-    router.submit(caller, 2, { type: "write", command: { ...transfer(b, c), atomicity: "each" } });
-    let runsOfTurn = 0;
-    shards.clock.endOfTurn(() => (runsOfTurn = runner.runs));
+    router.submit(caller, 2, { type: "write", command: transfer(b, c) });
+    expect(runner.runs).toBe(1);
     await shards.clock.settle();
-    expect([runsOfTurn, runner.runs]).toEqual([1, 2]);
+    expect(runner.runs).toBe(2);
     router.submit(caller, 3, { type: "write", command: once("one", transfer(a, b)) });
     router.submit(caller, 4, { type: "write", command: once("two", transfer(b, c)) });
     expect(runner.runs).toBe(4);

@@ -120,7 +120,6 @@ export type Effect =
   | "ended session refused"
   | "SDK call acknowledged"
   | "SDK transactions shared"
-  | "SDK settlements shared"
   | "SDK transaction sent again alone"
   | "SDK calls in order on two nodes"
   | "SDK call in doubt applied";

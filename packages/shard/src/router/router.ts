@@ -47,7 +47,7 @@ import type { RecordTimes } from "../requests/write-times.ts";
 import { Copier } from "../transactions/flat-transaction.ts";
 import { askHold, isHoldCommand, lastingHold } from "../transactions/hold-shares.ts";
 import type { TransactionRunner } from "../transactions/coordinator.ts";
-import { isSmallScript, onlyAdds, type Settle } from "../transactions/shared-transactions.ts";
+import { isSmallScript, type Settle } from "../transactions/shared-transactions.ts";
 import { commutes, holdsCheckedMax, slotsWithHolds } from "./command-order.ts";
 import { slotMany, slotNone } from "./cross-shard-order.ts";
 import {
@@ -76,7 +76,7 @@ import {
 } from "./reach.ts";
 import { ReplyQueue, type ReplyQueueOwner } from "./reply-queue.ts";
 import { askingAgain, joinShares, resend, sendAgain, type Routes } from "./sending-again.ts";
-import { isSmallRead, type PipelineCommand, type PipelineKind, SharedPipeline } from "./shared-pipeline.ts";
+import { isSmallRead, type PipelineKind, SharedPipeline } from "./shared-pipeline.ts";
 import { divideMulti, type MultiWays, runDivided, spreadTogether } from "./whole-in-multi.ts";
 import { type CoverageOf, type Spread, spreadCovered } from "./whole-operations.ts";
 
@@ -206,10 +206,6 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     if (replyQueue.hasCrossShard && command.type === "runScript" && isSmallScript(command)) {
       if (this.#joinsPipeline("scripts", replyQueue, tag, command, reach)) return;
     }
-    // A shard without a leader would fail the commands that do not need it, too.
-    if (onlyAdds(command) && !reach.shards.some((shard) => this.#shards.isLeaderless?.(shard))) {
-      if (this.#joinsPipeline(command.atomicity, replyQueue, tag, command, reach)) return;
-    }
     if (only !== undefined) {
       const slot = slotOf(reach);
       // The next transfer of a pipeline is likely to be over shards, and must not wait for this one.
@@ -224,17 +220,11 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   }
 
   /** Adds a command to the caller's open pipeline, or starts one if it spans shards. Returns false if it does neither. */
-  #joinsPipeline(
-    kind: PipelineKind,
-    replyQueue: ReplyQueue,
-    tag: number,
-    command: PipelineCommand,
-    reach: Reach,
-  ): boolean {
+  #joinsPipeline(kind: PipelineKind, replyQueue: ReplyQueue, tag: number, command: Operation, reach: Reach): boolean {
     let pipeline = this.#pipelines.get(replyQueue);
     if (pipeline?.takes(kind) !== true) {
       if (onlyShard(reach) !== undefined) return false;
-      pipeline = new SharedPipeline(kind, replyQueue, this.#transactions, this.#clock);
+      pipeline = new SharedPipeline(kind, replyQueue, this.#transactions);
       this.#pipelines.set(replyQueue, pipeline);
     }
     pipeline.add(replyQueue.take(tag, slotNone), reach.slots, this.#parked.keep(command));
@@ -309,9 +299,7 @@ export class Router implements RequestHandler, ReplyQueueOwner {
 
   #localReply(caller: Caller, tag: number): void {
     const replyQueue = this.#replyQueueOf(caller);
-    const index = replyQueue.take(tag, slotNone);
-    if (replyQueue.hasCrossShard) this.#pipelines.get(replyQueue)?.pass(index);
-    replyQueue.localReply(index);
+    replyQueue.localReply(replyQueue.take(tag, slotNone));
     replyQueue.flush();
   }
 

@@ -23,8 +23,6 @@ import { type AssumedRun, isSharedScript, shareScript } from "./script-shares.ts
 /** The coordinator's assumption about one command, until the shards have voted: see `revise`. */
 export interface Assumption {
   readonly probed: Probed;
-  /** True if `probed` is the head of a hold, which was read before. The shards refuse the work if it is out of date. */
-  readonly isRead?: boolean | undefined;
   /** For each operation after the probes, true if it must not be executed. Empty if all are executed. */
   readonly withheld: readonly boolean[];
   /** True if the keys that the command names are on one shard in this attempt. */
@@ -109,8 +107,8 @@ export function flatten(
       throw refused("a transaction over several shards has no commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
     }
     if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
+    const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index);
-    const probes = isProbed && assumption.isRead !== true ? probesOf(operation) : [];
     const shares = isSharedScript(operation)
       ? shareScript(operation, assumption.run)
       : sharesOf(operation, assumption.probed, assumption.isOnOneShard === true);

@@ -57,13 +57,6 @@ function failedBy(error: unknown): AttemptFailure {
   throw error;
 }
 
-/** True for a transaction that ends or changes holds, and besides only opens some. Any error refuses all of it. */
-function isOnlyOnHolds(command: Operation | TransactionCommand): command is TransactionCommand {
-  if (command.type !== "transaction" || command.atomicity !== "all") return false;
-  const others = command.operations.filter(({ type }) => type !== "hold");
-  return others.length > 0 && others.every(({ type }) => type === "settle" || type === "release");
-}
-
 export class Request {
   readonly #options: RequestOptions;
   readonly #command: Operation | TransactionCommand;
@@ -174,9 +167,6 @@ export class Request {
       const head = await this.#headOf(this.#command);
       if (head === undefined || head.type === "error" || this.#isAnswered) return { type: "again", because: "loss" };
       this.#revised = [{ probed: [head], withheld: [] }];
-    } else if (!this.#isJoint && isOnlyOnHolds(this.#command)) {
-      this.#revised = await this.#readHolds(this.#command.operations);
-      if (this.#isAnswered) return { type: "again", because: "loss" };
     }
     const flat = this.#flattenAgain(false);
     const isJoint = (this.#isJoint ||= hasAssumptions(flat));
@@ -223,27 +213,6 @@ export class Request {
     return lastingHold(known, steps.stampNowMs([slot])) === undefined ? await steps.ask(askHold(command)) : known;
   }
 
-  /**
-   * Reads the holds of a transaction, so that it needs no probes, and only two phases. Assumes nothing
-   * if one of them is not found.
-   */
-  async #readHolds(operations: readonly Operation[]): Promise<readonly Assumption[]> {
-    const { steps } = this.#options;
-    const heads = new Map<Operation, OutcomeValue | undefined>();
-    const isLasting = (hold: HoldCommand): boolean =>
-      lastingHold(heads.get(hold), steps.stampNowMs([keySlot(hold.key)])) !== undefined;
-    const holds = operations.filter(isHoldCommand);
-    for (const hold of holds) heads.set(hold, steps.handlerOf(keySlot(hold.key)).machine?.read(askHold(hold)));
-    const missing = holds.filter((hold) => !isLasting(hold));
-    const answers = await steps.askEach(missing.map(askHold));
-    for (const [at, hold] of missing.entries()) heads.set(hold, answers[at]);
-    if (!missing.every(isLasting)) heads.clear();
-    return operations.map((operation) => {
-      const head = heads.get(operation);
-      return head === undefined ? nothingAssumed : { probed: [head], isRead: true, withheld: [] };
-    });
-  }
-
   /** Builds the operations for the next vote, from the findings of the last one and the present shards. */
   #flattenAgain(isSameAttempt: boolean): FlatTransaction {
     const { limits, steps } = this.#options;
@@ -253,9 +222,9 @@ export class Request {
     return (this.#flat = flatten(this.#command, limits, (index) => {
       const { operation, assumption } = commands[index] as FlatTransaction["commands"][number];
       const shards = new Set(slotsOf(operation).map((slot) => steps.shardOf(slot)));
-      const { probed, isRead, withheld, run } = revised?.[index] ?? assumption;
+      const { probed, withheld, run } = revised?.[index] ?? assumption;
       // In another attempt a script runs again, because it may have read the time.
-      return { probed, isRead, withheld, isOnOneShard: shards.size === 1, run: isSameAttempt ? run : undefined };
+      return { probed, withheld, isOnOneShard: shards.size === 1, run: isSameAttempt ? run : undefined };
     }));
   }
 
@@ -327,12 +296,6 @@ export class Request {
       case "changed":
         return await this.#refuse(changed);
       case "refused": {
-        if (!this.#isJoint && isOnlyOnHolds(this.#command)) {
-          // Only probes see a hold at the place of its command in the transaction.
-          this.#revised = this.#flat.commands.map(() => nothingAssumed);
-          this.#isJoint = true;
-          return false;
-        }
         // Since the coordinator read the hold, it was created or has expired, or a transaction has reserved its counters.
         if (attemptFailure.code === "CONFLICT") return false;
         if (!this.#isJoint && this.#mayHideOther(attemptFailure)) {

@@ -47,11 +47,6 @@ function areAdditions(operations: readonly Operation[]): boolean {
   );
 }
 
-/** True for a small transaction that only adds, and has no conditions. */
-export function onlyAdds(command: Command): command is TransactionCommand {
-  return command.type === "transaction" && mayShare(command) && command.operations[0]?.type === "add";
-}
-
 /**
  * True for a small script, for the transaction that the router makes of several (`shared-pipeline.ts`), and for a small
  * transaction that only adds.

@@ -2,7 +2,7 @@
  * The steps of a transaction, and the log rounds in which they happen, as described in docs/design/commit-protocols.md.
  */
 import { QuipuError, SeededRandom } from "@quipu/core";
-import type { CommitProtocol, OnceCommand, Operation, TransactionCommand } from "@quipu/state";
+import type { CommitProtocol, OnceCommand, Operation } from "@quipu/state";
 import { expect, test } from "vitest";
 import { Coordinator, type ReplicaHandler } from "../../src/mod.ts";
 import { bytes } from "./random-commands.ts";
@@ -14,13 +14,12 @@ const roundMs = 100;
 /** Steps by round, as `round: step shard, …`; a line `answer` marks the moment when the client gets its reply. */
 async function traceOf(
   protocol: CommitProtocol,
-  command: Operation | OnceCommand | TransactionCommand,
+  command: Operation | OnceCommand,
   unitMs = roundMs,
-  before?: Operation,
 ): Promise<readonly string[]> {
   const shards = testShards(3);
   const { clock } = shards;
-  let startMs = clock.nowMs;
+  const startMs = clock.nowMs;
   const trace: string[][] = [];
   const note = (text: string): void => void (trace[Math.round((clock.nowMs - startMs) / unitMs)] ??= []).push(text);
   const slow = (shard: number): ReplicaHandler => {
@@ -39,13 +38,10 @@ async function traceOf(
     protocol,
     limits: { tidyMs: 1 },
   });
-  for (const each of before === undefined ? [command] : [before, command]) {
-    [startMs, trace.length] = [clock.nowMs, 0];
-    coordinator.run(each, (result) => note(result instanceof QuipuError ? result.message : "answer"));
-    for (let passed = 0; passed < 10 * roundMs; passed++) {
-      clock.advance(1);
-      await clock.settle();
-    }
+  coordinator.run(command, (result) => note(result instanceof QuipuError ? result.message : "answer"));
+  for (let passed = 0; passed < 10 * roundMs; passed++) {
+    clock.advance(1);
+    await clock.settle();
   }
   expect(shards.inProgress()).toEqual([]);
   coordinator.close();
@@ -114,12 +110,4 @@ test("a transaction that only reads", async () => {
       "1: finish 0, finish 1, finish 2, answer",
     ]
   `);
-});
-
-test("a transaction that only settles holds needs no more rounds than others", async () => {
-  const [name, amounts] = [{ database, key: bytes("{b}job") }, keys.map((key) => ({ key, delta: 1 }))];
-  const hold = { type: "hold", ...name, lifetimeMs: 600_000, owner: null, upTo: false, amounts, spread: null } as const;
-  const operations = [{ type: "settle", ...name, amounts, counters: [], indexes: [], parts: 0 }] as const;
-  const settle = { type: "transaction", atomicity: "all", watches: [], conditions: [], operations } as const;
-  expect(await traceOf("two", settle, roundMs, hold)).toEqual(await traceOf("two", write));
 });

@@ -35,11 +35,8 @@ async function runAll(
       deliver: (at: number, outcome: OutcomeValue) => note(at, replyText(outcome)),
       fail: (at: number, error: Error) => note(at, error.message),
     });
-    for (const [at, command] of scripts.slice(first, first + pipelined).entries()) {
-      // The QUEUED of a MULTI.
-      if (command.type === "transaction") router.submit(caller, -1, { type: "localReply" });
+    for (const [at, command] of scripts.slice(first, first + pipelined).entries())
       router.submit(caller, first + at, { type: "write", command });
-    }
   }
   for (; replies.includes(""); clock.advance(1)) await clock.settle();
   coordinator.close();
@@ -94,17 +91,4 @@ test.each(["all", "each"] as const)("the additions of one turn share their steps
 test("a transaction that is refused costs the others of its turn nothing", async () => {
   const [good, bad] = [additions("all", 1), additions("all", 2n ** 62n, 2n ** 62n)];
   expect((await runAll([good, good, bad, good])).replies).toEqual(["1", "2", "OVERFLOW", "3"]);
-});
-
-test.each(["all", "each"] as const)("the additions of one pipeline are one transaction: %s", async (atomicity) => {
-  const replies = Array.from({ length: 20 }, (_, at) => String(at + 1));
-  const pipeline = replies.map(() => additions(atomicity, -1));
-  expect(await runAll(pipeline, 20)).toEqual({ replies, prepared: 1 });
-});
-
-test("a pipeline of additions keeps its order around a refusal, and around other commands", async () => {
-  const [good, bad] = [additions("all", 1), additions("all", 2n ** 62n, 2n ** 62n)];
-  const read: Operation = { type: "get", database: 0, key: bytes("a") };
-  const { replies } = await runAll([good, good, bad, good, read, good, additions("each", 1), good], 8);
-  expect(replies).toEqual(["1", "2", "OVERFLOW", "3", "3", "4", "5", "6"]);
 });

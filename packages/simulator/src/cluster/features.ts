@@ -216,7 +216,6 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "ended session refused": runs("users"),
   "SDK call acknowledged": runs("sdk"),
   "SDK transactions shared": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,
-  "SDK settlements shared": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,
   "SDK transaction sent again alone": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,
   "SDK calls in order on two nodes": (swarm) => runs("sdk")(swarm) && swarm.nodes > 3 && swarm.shards > 1,
   "SDK call in doubt applied": runs("sdk"),
