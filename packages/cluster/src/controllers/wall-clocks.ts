@@ -6,10 +6,10 @@
 import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
-import { Controller, type ControllerContext, type VotersClocks } from "@quipu/shard";
+import type { VotersClocks } from "@quipu/shard";
 import { clocksAgreeMsMax } from "@quipu/state";
 
-export interface WallClocksOptions extends Pick<ControllerContext, "monitor"> {
+export interface WallClocksOptions {
   readonly hub: Pick<PeerHub, "member" | "near" | "send" | "handle">;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
   /** Returns the members of the cluster, or undefined if they are not known. */
@@ -21,8 +21,7 @@ export interface WallClocksOptions extends Pick<ControllerContext, "monitor"> {
 }
 
 const roundMs = 1_000;
-const restMs = 2_500;
-/** The time for which a clock reading stays valid: until five consecutive messages are lost, or two of a resting node. */
+/** The time for which a clock reading stays valid: until five consecutive messages are lost. */
 const heardMsMax = 5_000;
 
 export class WallClocks implements VotersClocks {
@@ -33,22 +32,20 @@ export class WallClocks implements VotersClocks {
   readonly #heard: Map<MemberId, { readonly offsetMs: number; readonly atMs: number }> = new Map();
   /** The cluster's voters, updated once a second. */
   #voters: readonly MemberId[] = [];
-  readonly #loop: Controller;
+  #cancelTimer: (() => void) | undefined;
 
   constructor(options: WallClocksOptions) {
     this.#options = options;
-    const { hub, clock, monitor } = options;
+    const { hub, clock } = options;
     hub.handle("wallTime", (from, { wallMs }) => {
       const atMs = clock.monotonicMs();
       this.#heard.set(from, { offsetMs: wallMs - atMs, atMs });
     });
-    const reconcile = (): void => this.#broadcast();
-    reconcile();
-    this.#loop = new Controller({ clock, monitor }, { name: "wall clocks", intervalMs: roundMs, restMs, reconcile });
+    this.#broadcast();
   }
 
   close(): void {
-    void this.#loop.close();
+    this.#cancelTimer?.();
   }
 
   /**
@@ -89,5 +86,6 @@ export class WallClocks implements VotersClocks {
     this.#voters =
       configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
     onRound();
+    this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast(), "periodic");
   }
 }
