@@ -1,4 +1,5 @@
 /** An idle cluster does almost nothing, and reacts as fast as a busy one. All times are those of a manual clock. */
+import { decodePeerFrame } from "@quipu/protocol";
 import { OperatedCluster } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 
@@ -32,7 +33,7 @@ test("an idle node sets few timers, and sends few frames", async () => {
   const perNodeAndSecond = (count: number): number => count / nodes.length / 20;
   // The delivery of a message takes a timer here too.
   expect(perNodeAndSecond(timers.mock.calls.length)).toBeLessThanOrEqual(36);
-  expect(perNodeAndSecond(frames)).toBeLessThanOrEqual(12);
+  expect(perNodeAndSecond(frames)).toBeLessThanOrEqual(13);
   expect(areResting(cluster)).toEqual([true, true, true]);
 });
 
@@ -75,7 +76,11 @@ test.each([0, 100, 200])("a silence is noticed as fast as by a busy node (%i ms 
   const leader = nodes.find((node) => cluster.leads(1, node)) ?? 0;
   await cluster.run(laterMs);
   const heardMs = new Map<number, number>();
-  cluster.passes = (from, to) => from !== leader || heardMs.set(to, cluster.clock.monotonicMs()).size > 0;
+  cluster.passes = (from, to, frame) => {
+    if (from === leader && decodePeerFrame(frame)?.message.type === "nodeHeartbeat")
+      heardMs.set(to, cluster.clock.monotonicMs());
+    return true;
+  };
   const follower = (leader % 3) + 1;
   await cluster.until(() => heardMs.has(follower));
   await cluster.run(10);

@@ -157,3 +157,22 @@ test("the groups of a node that is gone wake one after another", async () => {
   await cluster.until(() => groupsOf(left as number).every(({ leadership }) => leadership.leader !== leader), 10_000);
   expect(cluster.node(left as never).fatal).toEqual([]);
 });
+
+test.each(bothEngines)(
+  "%s: a leader that wakes does not take a member for active that died meanwhile",
+  async (engine) => {
+    const cluster = await TestCluster.open({ engine, seed: 4, settings });
+    const [leader, lost] = [await cluster.untilLeader(), cluster.follower()];
+    await cluster.until(() => cluster.group(leader).isQuiesced);
+    await cluster.forMs(500);
+    cluster.crash(lost);
+    await cluster.forMs(2_000);
+    expect(cluster.group(leader).isQuiesced).toBe(true);
+    await cluster.until(cluster.node(leader).log.tail());
+    for (let passedMs = 0; passedMs < 1_500; passedMs += 50) {
+      const { progress } = cluster.group(leader).inspect();
+      expect(progress.find(({ member }) => member === lost)?.active).toBe(false);
+      await cluster.forMs(50);
+    }
+  },
+);

@@ -81,6 +81,8 @@ export class Quiescence {
   #quietTicks = 0;
   #leadership: Leadership | undefined;
   #delivered = 0;
+  /** The group's time stands still while it is quiesced, so this tick comes only after it has woken. */
+  #correctsUntilTicks = 0;
 
   constructor({ host, nodeHeartbeats, isIdle }: QuiescenceOptions) {
     const { electionTicks, heartbeatTicks } = raftSettings(host.settings);
@@ -178,10 +180,10 @@ export class Quiescence {
 
   /**
    * Marks failed members as inactive in `view`. The core of a quiesced leader does not notice failures; the node
-   * heartbeats do.
+   * heartbeats do. After it wakes, it needs up to two election timeouts to catch up.
    */
   corrected(view: CoreView): CoreView {
-    if (this.#state.type !== "quiesced" || view.role !== "leader") return view;
+    if (this.#host.nowTicks >= this.#correctsUntilTicks || view.role !== "leader") return view;
     const progress = view.progress.map((each) => (this.#isAbsent(each.member) ? { ...each, active: false } : each));
     return { ...view, progress };
   }
@@ -240,6 +242,7 @@ export class Quiescence {
 
   #quiesce(absent: readonly MemberId[]): void {
     this.#state = { type: "quiesced", leader: this.#host.member, incarnation: undefined, absent };
+    this.#correctsUntilTicks = this.#host.nowTicks + 2 * this.#electionTicks;
   }
 
   /**

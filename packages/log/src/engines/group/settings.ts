@@ -174,8 +174,9 @@ export const groupSettings: GroupSettings = {
   rewriteBytesMax: mebibyte,
   waitingInputsMax: 4096,
   readBytesMax: mebibyte,
-  // 1 s: to quiesce and to wake takes fewer messages than the heartbeats of that time.
-  quiesceAfterTicks: 20,
+  // 2 s: every member has repeated how far its snapshots reach by then. To quiesce and to wake takes far fewer messages
+  // than the heartbeats of that time.
+  quiesceAfterTicks: 40,
   // 300 elections per second: those of a thousand groups take about three seconds, and a small part of a node's time.
   wakesPerTick: 16,
   // 2 s: several elections and a pause.
