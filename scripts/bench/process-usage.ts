@@ -1,5 +1,5 @@
 /** CPU time and memory of processes, from /proc (Linux). */
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { readdir, readFile } from "node:fs/promises";
 
 /** User and system CPU seconds of these processes, their running children, and ended children that they waited for. */
@@ -27,15 +27,13 @@ export async function cpuSecondsOfOne(pid: number): Promise<number> {
   return fields.slice(11, 15).reduce((sum, ticks) => sum + Number(ticks), 0) / clockTicksPerSecond;
 }
 
-/**
- * CPU seconds of these processes to the nanosecond, for those that use only a few clock ticks. It counts neither their
- * children nor threads that have ended.
- */
-export function exactCpuSecondsOf(pids: readonly number[]): number {
-  const files = pids.flatMap((pid) =>
-    readdirSync(`/proc/${pid}/task`).map((id) => `/proc/${pid}/task/${id}/schedstat`),
+/** CPU seconds of these processes, read at one moment. It includes threads that have ended, and no children. */
+export function ownCpuSecondsOf(pids: readonly number[]): number {
+  const stats = pids.map((pid) => readFileSync(`/proc/${pid}/stat`, "latin1"));
+  return (
+    stats.flatMap((stat) => fieldsOf(stat).slice(11, 13)).reduce((sum, ticks) => sum + Number(ticks), 0) /
+    clockTicksPerSecond
   );
-  return files.reduce((sum, file) => sum + Number.parseInt(readFileSync(file, "latin1"), 10), 0) / 1e9;
 }
 
 /** The time in which the cores of this virtual machine had work, but its host ran other machines. */
@@ -61,11 +59,14 @@ async function childrenByParent(): Promise<ReadonlyMap<number, readonly number[]
  */
 async function statFields(pid: number): Promise<readonly string[] | undefined> {
   try {
-    const stat = await readFile(`/proc/${pid}/stat`, "latin1");
-    return stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    return fieldsOf(await readFile(`/proc/${pid}/stat`, "latin1"));
   } catch {
     return undefined;
   }
+}
+
+function fieldsOf(stat: string): readonly string[] {
+  return stat.slice(stat.lastIndexOf(")") + 2).split(" ");
 }
 
 /** Resident memory in MB (10^6 bytes). */

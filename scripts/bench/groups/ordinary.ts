@@ -11,7 +11,7 @@ import { ConnectionPool, incrCommand } from "../fixed-rate.ts";
 import { spread, type UndisturbedRounds, undisturbedRounds } from "../pairs.ts";
 import { startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startEtcd } from "../peers/services.ts";
-import { exactCpuSecondsOf, residentMegabytes } from "../process-usage.ts";
+import { ownCpuSecondsOf, residentMegabytes } from "../process-usage.ts";
 import { type BenchOptions, print, verdict, withRange } from "../report.ts";
 import { prepareSlowSyncs } from "../slow-syncs.ts";
 import { resume, suspend } from "../suspension.ts";
@@ -140,9 +140,9 @@ async function measure(peer: Peer, perSecond: number, seconds: number): Promise<
 
 /** `load` resolves to the sorted latencies of its requests. */
 async function usageDuring(peer: Peer, load: () => Promise<ArrayLike<number>>): Promise<Run> {
-  const [cpuSecondsBefore, startMs] = [exactCpuSecondsOf(peer.pids()), performance.now()];
+  const [cpuSecondsBefore, startMs] = [ownCpuSecondsOf(peer.pids()), performance.now()];
   const latenciesMs = await load();
-  const cores = (1000 * (exactCpuSecondsOf(peer.pids()) - cpuSecondsBefore)) / (performance.now() - startMs);
+  const cores = (1000 * (ownCpuSecondsOf(peer.pids()) - cpuSecondsBefore)) / (performance.now() - startMs);
   const megabytes = (await Promise.all(peer.pids().map(residentMegabytes))).reduce((sum, each) => sum + each);
   const quantile = (share: number): number => latenciesMs[Math.floor(latenciesMs.length * share)] ?? Number.NaN;
   return { cores, megabytes, p50Ms: quantile(0.5), p99Ms: quantile(0.99) };

@@ -9,7 +9,7 @@ import { CpuQuota } from "../cpu-quota.ts";
 import { spread, undisturbedRounds } from "../pairs.ts";
 import { type Engine, type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { startPostgresWithReplica } from "../peers/services.ts";
-import { exactCpuSecondsOf } from "../process-usage.ts";
+import { ownCpuSecondsOf } from "../process-usage.ts";
 import { type BenchOptions, print, thousands, withRange } from "../report.ts";
 import { describe } from "./growth.ts";
 
@@ -105,10 +105,10 @@ async function measure({ cluster, quotas }: Site, seconds: number): Promise<Run>
     await pause(500 * leadInSeconds);
     for (const quota of quotas) quota.limit(coresPerNode);
     await pause(500 * leadInSeconds);
-    const [before, cpuSecondsBefore, startMs] = [additions(), exactCpuSecondsOf(cluster.pids()), performance.now()];
+    const [before, cpuSecondsBefore, startMs] = [additions(), ownCpuSecondsOf(cluster.pids()), performance.now()];
     await pause(1000 * seconds);
     const elapsed = (performance.now() - startMs) / 1000;
-    const cores = (exactCpuSecondsOf(cluster.pids()) - cpuSecondsBefore) / elapsed;
+    const cores = (ownCpuSecondsOf(cluster.pids()) - cpuSecondsBefore) / elapsed;
     const perSecond = (additions() - before) / elapsed;
     for (const quota of quotas) quota.limit(undefined);
     return { perSecond, used: cores / coresPerNode / quotas.length };
