@@ -93,6 +93,30 @@ test("a slow node steps aside, and serves again as soon as the others need it", 
   await countFor(cluster, slow, key, 1_000);
 });
 
+test("in a datastore, a leader with a slow disk steps aside and returns, unless all disks are slow", async () => {
+  const cluster = new DatastoreCluster(3);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2, 3);
+  const key = cluster.keyOf(0);
+  await countFor(cluster, 1, key, 2_000);
+  const slow = cluster.hosts.find(({ up }) => up.leads(0))?.number ?? 0;
+  const others = [1, 2, 3].filter((host) => host !== slow);
+  const well = others[0] ?? 0;
+  const heals = [slow, ...others].map((host) => slowDown(cluster, host, 75));
+  for (let second = 0; second < 10; second++) {
+    await countFor(cluster, well, key, 1_000);
+    expect(servingOf(cluster)).toEqual([1, 2, 3]);
+  }
+  for (const heal of heals.slice(1)) heal();
+  await countFor(cluster, well, key, 2_000);
+  expect(cluster.control(slow).sickness).toEqual({ part: "disk", text: "takes 75 ms for a sync" });
+  expect([servingOf(cluster), cluster.host(slow).up.leads(0)]).toEqual([others, false]);
+  heals[0]?.();
+  await countFor(cluster, well, key, 7_000);
+  expect(servingOf(cluster)).toEqual([1, 2, 3]);
+  cluster.allFine();
+});
+
 test("nobody steps aside if all replicas of a shard are slow, even if other nodes are fast", async () => {
   const cluster = await started(5);
   await cluster.place(1, [1, 2, 3]);

@@ -16,6 +16,7 @@ test.each([
   ["starved process", false],
   ["bad link", false],
   ["hung disk", true],
+  ["slow disk", true],
   ["starved process", true],
   ["bad link", true],
   ["lost datastore", true],

@@ -49,6 +49,8 @@ const backoffResetMs = 300_000;
 const unreachableMs = 1_000_000;
 /** A read of the datastore takes up to so many turns of the event loop, which are long in a busy process. */
 const turnsPerRead = 4;
+/** The intervals of the disk probe. After a slow one they are short, so that a few unlucky syncs take no node out. */
+const probeMs = { usually: 1_000, whileSlow: 100 } as const;
 
 interface Lag extends Sickness {
   readonly delayMs: number;
@@ -62,6 +64,8 @@ export class HealthWatch {
   readonly syncs: CallTimes;
   readonly datastoreReads: CallTimes;
   readonly #options: HealthWatchOptions;
+  /** Times whole probes of the disk, which can also hang before their sync. */
+  readonly #probes: CallTimes;
   readonly #links = new LinkDelays();
   /** Undefined until the node has peers. */
   #pauses: ProcessPauses | undefined;
@@ -79,6 +83,7 @@ export class HealthWatch {
   constructor(options: HealthWatchOptions) {
     this.#options = options;
     this.syncs = new CallTimes(options.clock, "a sync");
+    this.#probes = new CallTimes(options.clock, "a sync");
     this.datastoreReads = new CallTimes(options.clock, "a read");
     this.#beginTrial();
   }
@@ -148,7 +153,11 @@ export class HealthWatch {
     const upTo = shards.reduce((sum, { machine }) => sum + (machine.appliedLsn % 2 ** 32), 0);
     if (upTo === this.#probedUpTo) return;
     this.#probedUpTo = upTo;
-    await this.syncs.time(probeDisk(disk));
+    await this.#probes.time(probeDisk(disk, this.syncs));
+  }
+
+  get probeIntervalMs(): number {
+    return (this.syncs.reading?.delayMs ?? 0) < slowMs ? probeMs.usually : probeMs.whileSlow;
   }
 
   /** Makes the successor of an evicted node stand aside for the next seconds. */
@@ -164,14 +173,20 @@ export class HealthWatch {
   get #ofDisk(): Reading | undefined {
     const shards = this.#options.node()?.openShards?.all() ?? [];
     const delayMs = Math.round(Math.max(0, ...shards.map(({ parts }) => parts.replica?.readingMs ?? 0)));
-    const { reading } = this.syncs;
+    const reading = this.#isInDatastore ? this.#ofProbes : this.syncs.reading;
     // All replicas make the same reads, so that the others show what is usual.
     if (delayMs > (reading?.delayMs ?? 0) && reading?.lag === undefined) {
       const lag = `has not finished a read for ${Math.floor(delayMs / 1000)} s`;
       return { delayMs, lag: delayMs >= laggingMs ? lag : undefined };
     }
-    // No change waits for a sync of a node in a datastore, so it may be slow.
-    return reading?.isHung === true || !this.#isInDatastore ? reading : reading && { delayMs: reading.delayMs };
+    return reading;
+  }
+
+  get #ofProbes(): Reading | undefined {
+    const { reading } = this.#probes;
+    if (reading?.isHung === undefined) return this.#beyondPauses(this.syncs.reading, 1);
+    // A single probe may wait for a large checkpoint, and no change waits for the probe.
+    return reading.isHung ? reading : { delayMs: reading.delayMs };
   }
 
   #readingOf(part: NodePart): Reading | undefined {
@@ -181,10 +196,14 @@ export class HealthWatch {
     const problem = this.#options.node()?.logProblem;
     if (problem !== undefined)
       return { delayMs: unreachableMs, lag: `has failed: ${problem.slice(0, 200)}`, isHung: true };
-    const { reading } = this.datastoreReads;
+    return this.#beyondPauses(this.datastoreReads.reading, turnsPerRead);
+  }
+
+  /** Returns the reading without its lag if the process's own pauses explain it, for calls that take so many turns. */
+  #beyondPauses(reading: Reading | undefined, turns: number): Reading | undefined {
     if (reading === undefined || reading.isHung === true) return reading;
     const { delayMs } = reading;
-    return delayMs - turnsPerRead * (this.#pauses?.longestMs ?? 0) >= slowMs ? reading : { delayMs };
+    return delayMs - turns * (this.#pauses?.longestMs ?? 0) >= slowMs ? reading : { delayMs };
   }
 
   /** A starved process makes all other parts seem slow, so it comes first. */

@@ -28,14 +28,14 @@ export function timedDisk(disk: Disk, { time }: CallTimes): Disk {
 
 const probePath = "probe";
 
-/** Writes a byte and syncs it, for a node in a datastore, which has no commits to time. A failure is no delay. */
-export async function probeDisk(disk: Disk): Promise<void> {
+/** Writes a byte and times its sync, for a node in a datastore, which has no commits to time. A failure is no delay. */
+export async function probeDisk(disk: Disk, { time }: CallTimes): Promise<void> {
   try {
     const file = await disk.open(probePath, { create: (await disk.exists(probePath)) ? "no" : "new" });
     try {
       // `writeAndSync` may block the event loop.
       await file.write(new Uint8Array(1), 0);
-      await file.sync();
+      await time(file.sync());
     } finally {
       await file.close();
     }

@@ -172,7 +172,11 @@ export class ControlPlane {
   async enterDatastore(entry: Omit<DatastoreEntry, "health">): Promise<DatastoreMember> {
     const { member, name } = await this.#startMode.enterDatastore({ ...entry, health: this.#health });
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
-    const probes = { name: "disk probe", intervalMs: probeIntervalMs, reconcile: () => this.#health.probe(entry.disk) };
+    const probes = {
+      name: "disk probe",
+      intervalMs: () => this.#health.probeIntervalMs,
+      reconcile: () => this.#health.probe(entry.disk),
+    };
     const { clock, monitor, onFatal } = this.#options;
     this.#controllers = [...this.#controllers, new Controller({ clock, monitor, onFatal }, probes)];
     this.#options.log.info({ cluster: clusterText(member.cluster), node: member.node, name }, "in the cluster");

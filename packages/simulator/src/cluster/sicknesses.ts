@@ -14,15 +14,10 @@ export interface SicknessesOptions {
   readonly hosts: readonly ClusterHost[];
 }
 
-/** Draws a sickness for five runs in eighteen: a hung disk twice as often, since it may hit a majority. No change waits for a slow disk in a datastore. */
+/** Draws a sickness for five or six runs in eighteen: a hung disk twice as often, since it may hit a majority. */
 export function drawSickness(random: Random, isInDatastore: boolean): SicknessName | "none" {
-  const names = [
-    "hung disk",
-    "hung disk",
-    "starved process",
-    "bad link",
-    isInDatastore ? "lost datastore" : "slow disk",
-  ] as const;
+  const names: SicknessName[] = ["hung disk", "hung disk", "starved process", "bad link", "slow disk"];
+  if (isInDatastore) names.push("lost datastore");
   return names[random.below(18)] ?? "none";
 }
 
