@@ -1,7 +1,7 @@
 /** An idle cluster does almost nothing, and reacts as fast as a busy one. All times are those of a manual clock. */
 import { decodePeerFrame } from "@quipu/protocol";
-import { OperatedCluster } from "@quipu/simulator/testing";
-import { expect, test, vi } from "vitest";
+import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
+import { describe, expect, test, vi } from "vitest";
 
 const nodes = [1, 2, 3];
 
@@ -99,4 +99,48 @@ test.each([0, 2_500])("the others stay ready while they replace the leader (%i m
   cluster.passes = () => false;
   await cluster.until(() => others.every((node) => !cluster.host(node).up.knowsLeader));
   expect(others.map((node) => cluster.control(node).isServing)).toEqual([true, true]);
+});
+
+/** Like {@link resting}, with nodes that watch their room. A test sets the use of their disks, in percent. */
+async function restingWithGates(kind: "own log" | "datastore") {
+  const cluster = kind === "datastore" ? new DatastoreCluster(3) : new OperatedCluster(3, { shards: 1 });
+  const disks = new Map<number, number>();
+  Object.assign(cluster, { hasGates: true, useOf: (host: number) => ({ disk: disks.get(host) ?? 10 }) });
+  await (cluster instanceof DatastoreCluster ? cluster.startEach(...nodes) : cluster.startAll());
+  await cluster.count(1, cluster.keyOf(0));
+  await cluster.until(() => areResting(cluster).every(Boolean), 60_000);
+  await cluster.run(5_100);
+  const reportOf3 = () => cluster.control(1).peers?.reports.get("n3");
+  return { cluster, disks, reportOf3 };
+}
+
+describe.each(["own log", "datastore"] as const)("trouble on a resting node reaches the others (%s)", (kind) => {
+  test("a full disk, and its end", async () => {
+    const { cluster, disks, reportOf3 } = await restingWithGates(kind);
+    disks.set(3, 97);
+    await cluster.until(() => reportOf3()?.shortage?.effect === "droppedOut", 1_600);
+    disks.delete(3);
+    await cluster.until(() => reportOf3()?.ready === true && reportOf3()?.shortage === undefined, 15_000);
+    await cluster.until(() => areResting(cluster).every(Boolean), 60_000);
+    cluster.allFine();
+  });
+
+  test("a damaged file", async () => {
+    const { cluster, reportOf3 } = await restingWithGates(kind);
+    const { monitor } = cluster.host(3).up;
+    // Let a report pass, so that the next regular one is far away.
+    const last = reportOf3();
+    await cluster.until(() => reportOf3() !== last);
+    monitor?.healthOf("state files").failed("a bad block", 0, true);
+    await cluster.until(() => reportOf3()?.failing?.includes("state files"), 600);
+  });
+
+  test("a disk that hangs, from the first write on", async () => {
+    const { cluster, reportOf3 } = await restingWithGates(kind);
+    cluster.host(3).complete = () => undefined;
+    const noticed = async (): Promise<void> => {
+      for (; reportOf3()?.sickness?.part !== "disk"; await cluster.run(200)) await cluster.count(1, cluster.keyOf(0));
+    };
+    expect(await timeOf(cluster, noticed())).toBeLessThanOrEqual(5_000);
+  });
 });

@@ -9,10 +9,12 @@ import { type DataDirectory, takeDataDirectory } from "../src/data-directory/dat
 import { DirectoryWatch } from "../src/data-directory/directory-watch.ts";
 import { NodeDisk } from "../src/ports/node-disk.ts";
 import { silentLog } from "../src/process/log.ts";
+import { Activity, ControllerMonitor } from "@quipu/shard";
+import { ManualClock } from "@quipu/shard/testing";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine } from "@quipu/store";
 import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { storeCounters } from "@quipu/testkit/fixtures/stored-counters";
 
 const root = temporaryDirectory();
@@ -131,6 +133,16 @@ test.each([
   rmSync(path.join(directory, files[place] ?? ""));
   expect((await second())?.message).toContain(`${files[place]} is gone`);
   await data.release();
+});
+
+test("an idle server looks as often as a busy one, so that its first write is refused", () => {
+  const [clock, activity] = [new ManualClock(), new Activity(0)];
+  activity.endRound(true);
+  const findLost = vi.fn(() => new Promise<undefined>(() => undefined));
+  const watch = new DirectoryWatch(clock, silentLog, new ControllerMonitor(clock, () => undefined, activity));
+  watch.start({ data: { path: root, findLost }, disk: { findLost }, onChange: () => undefined });
+  clock.advance(1_000);
+  expect([activity.isResting, findLost.mock.calls.length]).toEqual([true, 1]);
 });
 
 test("reports when the files are back", async () => {

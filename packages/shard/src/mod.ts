@@ -12,7 +12,6 @@ export {
   ControllerMonitor,
   type ControllerStatus,
   longRestMs,
-  shortRestMs,
 } from "./common/controller.ts";
 export { type ChannelQuery, type ChannelStart, Subscriber, type Subscription } from "./events/channels.ts";
 export { EventLink } from "./events/event-messages.ts";

@@ -4,7 +4,7 @@
  */
 import type { Clock, Logger } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
-import { Controller, type ControllerMonitor, type MachineSizes, type WriteGate, shortRestMs } from "@quipu/shard";
+import { Controller, type ControllerMonitor, type MachineSizes, type WriteGate } from "@quipu/shard";
 import { shortageBits, shortageMs } from "@quipu/state";
 import { diskReserveBytes } from "@quipu/store";
 import { datastoreShareMax } from "../datastore/datastore.ts";
@@ -76,7 +76,6 @@ export class CapacityWatch {
     options.gate.collectGarbage = options.collectGarbage;
     this.#controller = new Controller(options, {
       name: "capacity",
-      restMs: shortRestMs,
       intervalMs: checkIntervalMs,
       reconcile: () => this.check(),
     });
@@ -124,7 +123,6 @@ export class CapacityWatch {
       shortages = shortageBits.memory | shortageBits.disk;
       this.#controller.alarm(advice.filters);
     }
-    if (shortages !== 0) this.#options.monitor?.activity.alert();
     gate.shortages = shortages;
     gate.diskRoomBytes = this.roomOf("disk");
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;

@@ -7,7 +7,7 @@
  */
 import { membersOf } from "@quipu/consensus";
 import { clusterText, type Disk, type PeerAddress, QuipuError, type Sickness, waitUntil } from "@quipu/core";
-import { Controller, type Shard, shortRestMs, type WriteGate } from "@quipu/shard";
+import { Controller, type Shard, type WriteGate } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import { AdminContext, type AdminOptions } from "../admin/admin-context.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
@@ -47,7 +47,8 @@ export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerA
 const leaderlessMsMax = 3_000;
 /** A shard is stalled if a record has been waiting this long. */
 const stalledMs = 3_000;
-const probeIntervalMs = 1_000;
+/** The interval of reports while the node rests. Trouble ends the rest. */
+const restingReportMs = 5_000;
 /** The wait of `init` for the new cluster to serve. It ends before the operator's request times out. */
 const firstStart = { timeoutMs: 15_000, pollMs: 25 };
 
@@ -76,7 +77,11 @@ export class ControlPlane {
     this.#removal = new RemovalWatch(gate, { clock, monitor, onFatal });
     this.#health = new HealthWatch(options);
     const reports = (): readonly NodeReport[] => this.peers?.othersNow ?? [];
-    this.dropOut = new DropOut({ ...options, reports, onChange: () => this.peers?.sendReport(true) });
+    const onChange = (): void => {
+      monitor?.activity.alert();
+      this.peers?.sendReport(true);
+    };
+    this.dropOut = new DropOut({ ...options, reports, onChange });
     this.#startMode = new StartMode({
       ...options,
       signal: this.#signal,
@@ -109,7 +114,7 @@ export class ControlPlane {
   /** Starts the reports to the other nodes, and the watch over this node's health. */
   start(): void {
     const { clock, node, monitor } = this.#options;
-    const reports = everyReport(this.#options, "node reports", () => this.#report(), shortRestMs);
+    const reports = everyReport(this.#options, "node reports", () => this.#report(), restingReportMs);
     let told = "";
     const health = everyReport(this.#options, "health", async () => {
       this.#health.check(this.peers ?? { peers: [], othersNow: [] });

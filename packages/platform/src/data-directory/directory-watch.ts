@@ -6,7 +6,7 @@
  * process compares the paths with the open files once a second, and once more before it reports a clean stop.
  */
 import { type Clock, DiskError, QuipuError } from "@quipu/core";
-import { Controller, type ControllerMonitor, longRestMs } from "@quipu/shard";
+import { Controller, type ControllerMonitor } from "@quipu/shard";
 import type { WatchedDisk } from "../ports/node-disk.ts";
 import type { Log } from "../process/log.ts";
 import type { DataDirectory } from "./data-directory.ts";
@@ -45,12 +45,7 @@ export class DirectoryWatch {
 
   start(watched: WatchedDirectory): void {
     this.#watched = watched;
-    const options = {
-      name: "data directory",
-      restMs: longRestMs,
-      intervalMs: checkIntervalMs,
-      reconcile: () => this.check(),
-    };
+    const options = { name: "data directory", intervalMs: checkIntervalMs, reconcile: () => this.check() };
     this.#controller = new Controller({ clock: this.#clock, monitor: this.#monitor }, options);
   }
 

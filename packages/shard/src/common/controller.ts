@@ -12,8 +12,6 @@ const quietMs = 15_000;
 
 /** The `restMs` of a controller that finds no work on an idle node. Its passes then only guard against a missed event. */
 export const longRestMs = 10_000;
-/** The `restMs` of a controller that watches something outside the process. */
-export const shortRestMs = 5_000;
 
 /** The part of a node that its controllers use. */
 export interface ControllerContext {
@@ -32,8 +30,8 @@ export interface ControllerOptions {
   /** The time between the end of one pass and the start of the next, or a function that returns it each time. */
   readonly intervalMs: number | (() => number);
   /**
-   * The interval while the node rests. Give it only if all work follows from events that stir the node's {@link Activity},
-   * or can wait this long. After such an event, the next pass comes within `intervalMs`.
+   * The interval while the node rests. Give it only if all work follows from events that stir the node's {@link Activity}:
+   * after such an event, the next pass comes within `intervalMs`. A watch over something outside the process has none.
    */
   readonly restMs?: number | undefined;
   /** Runs one pass. It throws or rejects if it could not do its work. */
@@ -87,7 +85,6 @@ export class Controller {
   failed(error: unknown, shard?: number, pauseMs: number = 0): void {
     // Closing a node makes the work in progress fail.
     if (this.#isClosed) return;
-    this.#context.monitor?.activity.alert();
     const text = error instanceof Error ? error.message : String(error);
     this.#health?.failed(shard === undefined ? text : `shard ${shard}: ${text}`, pauseMs);
   }
@@ -171,7 +168,7 @@ export class ControllerMonitor {
   }
 
   healthOf(name: string): ControllerHealth {
-    const health = this.#byName.get(name) ?? new ControllerHealth(name, this.#clock, this.#listener);
+    const health = this.#byName.get(name) ?? new ControllerHealth(name, this.#clock, this.#listener, this.activity);
     this.#byName.set(name, health);
     return health;
   }
@@ -182,6 +179,7 @@ export class ControllerHealth {
   readonly #name: string;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #listener: ControllerListener;
+  readonly #activity: Activity;
   #failures = 0;
   #lastError: string | null = null;
   /** The monotonic times of the first and the last failure of the current series, and its end if no more follow. */
@@ -190,8 +188,9 @@ export class ControllerHealth {
   #inProgress = 0;
   #needsAttention = false;
 
-  constructor(name: string, clock: Pick<Clock, "monotonicMs">, listener: ControllerListener) {
+  constructor(name: string, clock: Pick<Clock, "monotonicMs">, listener: ControllerListener, activity: Activity) {
     this.#name = name;
+    this.#activity = activity;
     this.#clock = clock;
     this.#listener = listener;
   }
@@ -207,6 +206,7 @@ export class ControllerHealth {
 
   /** If `isUrgent`, the series needs attention at once. It ends early when `isCured` returns true. */
   failed(text: string, pauseMs: number, isUrgent: boolean = false, isCured?: () => boolean): void {
+    this.#activity.alert();
     this.#endSeriesIfQuiet();
     this.#isCured = isCured;
     const nowMs = this.#clock.monotonicMs();
