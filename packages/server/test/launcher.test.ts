@@ -1,20 +1,27 @@
-/** The `quipu` command gives a node with little memory a smaller heap, however that limit is set. */
+/** The `quipu` command gives a node with little memory a smaller heap, however that limit is set, and every node enough threads. */
 import { execFileSync } from "node:child_process";
 import { writeFileSync } from "node:fs";
 import path from "node:path";
+import { readsAtOnceMax } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
 
 const directory = temporaryDirectory();
 const config = path.join(directory, "quipu.yaml");
-writeFileSync(path.join(directory, "node"), '#!/bin/sh\necho "$1"\n', { mode: 0o755 });
+writeFileSync(path.join(directory, "node"), '#!/bin/sh\necho "$1=$UV_THREADPOOL_SIZE"\n', { mode: 0o755 });
 
-/** Returns the size of the young generation with which Node.js is started, in MiB. */
-function youngOf(flags: readonly string[], variables: Readonly<Record<string, string>> = {}): number {
+/** Returns what Node.js is started with: the size of the young generation in MiB, and that of the thread pool. */
+function sizesOf(flags: readonly string[], variables: Readonly<Record<string, string>> = {}): readonly number[] {
   const env = { PATH: `${directory}:/usr/bin:/bin`, ...variables };
   const flag = execFileSync(path.resolve(import.meta.dirname, "../bin/quipu"), ["start", ...flags], { env });
-  return Number(flag.toString().split("=")[1]);
+  return flag.toString().split("=").slice(1).map(Number);
 }
+
+const youngOf = (...parameters: Parameters<typeof sizesOf>): number | undefined => sizesOf(...parameters)[0];
+
+test.each(["512", "4096"])("with %s MiB, reads of old idempotency keys leave four threads to the log", (mebibytes) => {
+  expect(sizesOf(["--memory-mebibytes", mebibytes])[1]).toBe(readsAtOnceMax + 4);
+});
 
 test("it reads the limit from a flag or a variable", () => {
   expect(youngOf(["--memory-mebibytes", "1024"])).toBe(16);

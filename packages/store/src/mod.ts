@@ -23,3 +23,4 @@ export { filesFrom } from "./format/reader.ts";
 export { type StateFile, storeDirectory, newNameHash, unsyncedBytesMax } from "./format/state-file.ts";
 export { isPatchFor, type Patch, type PatchRequest, readPatch } from "./repair/patches.ts";
 export { type FetchPatch, StoreRepair } from "./checkpoint/repair.ts";
+export { readsAtOnceMax } from "./files/read-slots.ts";

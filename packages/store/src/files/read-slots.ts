@@ -4,7 +4,7 @@
  * A disk serves several reads in the time of one. But each takes a thread of Node's pool, which has four more than this
  * (`bin/quipu`), so that reads that hang leave threads for the log.
  */
-const readsAtOnceMax = 32;
+export const readsAtOnceMax = 32;
 
 export class ReadSlots {
   #free = readsAtOnceMax;
