@@ -113,3 +113,15 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(wrong).toMatchObject({ status: 400, body: { code: "INVALID_ARGUMENT" } });
   });
 });
+
+test("a waiter gets an answer with its token when the server closes", async () => {
+  const replica = await memoryReplica();
+  const { application, send } = await testApplication(replica);
+  const wanted = { name: "job", forMs: "60000" };
+  await send("POST", "/v1/locks", wanted);
+  const waiter = send("POST", "/v1/locks", { ...wanted, waitMs: "3000" });
+  await until(async () => JSON.stringify((await send("GET", "/v1/locks")).body).includes("waiting"));
+  await application.close();
+  expect(JSON.stringify((await waiter).body)).toMatch(/INDOUBT.*token 2 .*is stopping/);
+  replica.close();
+});

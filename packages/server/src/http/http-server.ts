@@ -1,4 +1,5 @@
 /** The HTTP server: counters, status and metrics on one port. */
+import { QuipuError } from "@quipu/core";
 import { keyRuleRoutes } from "./key-rules.ts";
 import type { ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -76,7 +77,7 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   addRoutes(application, options, "counters", [...counterRoutes, summaryRoute()]);
   addRoutes(application, options, "customers", [...customerRoutes, ...windowRoutes]);
   addRoutes(application, options, "holds", holdRoutes);
-  addRoutes(application, options, "locks", lockRoutes);
+  addRoutes(application, { ...options, aside: asideOrClosing(application, options) }, "locks", lockRoutes);
   addRoutes(application, options, "transactions", transactionRoutes);
   registerStatus(application, options);
   addRoutes(application, options, "node", clusterRoutes);
@@ -109,6 +110,16 @@ export async function createHttpApplication(options: HttpServerOptions): Promise
   if (options.resp !== undefined) await registerUpstash(application, options.resp);
   await application.ready();
   return application;
+}
+
+/** Returns the reason for which a wait for a lock ends early. Otherwise it would hold up the close, and then be cut off. */
+function asideOrClosing(application: HttpApplication, { aside }: HttpServerOptions): () => QuipuError | undefined {
+  let closing: QuipuError | undefined;
+  application.addHook("preClose", (done) => {
+    closing = new QuipuError("SHUTTING_DOWN", "the server is stopping");
+    done();
+  });
+  return () => aside?.() ?? closing;
 }
 
 function routeOf(request: FastifyRequest): string {
