@@ -109,3 +109,4 @@ export { nodeStatusSchema } from "./status/node-status.ts";
 export { chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";
 export type { SurvivingLog } from "./logs/surviving-log.ts";
+export type { Readiness } from "./runtime/control-plane.ts";

@@ -116,6 +116,28 @@ test("a node that has dropped out returns while the others need it, and leaves a
   cluster.allFine();
 });
 
+test("a node that has dropped out returns while another one is stopping", async () => {
+  const { cluster, use, createFor } = await started(3);
+  use[3] = { disk: 97 };
+  await createFor(1, 6_000);
+  expect(cluster.control(3).isServing).toBe(false);
+  cluster.giveNotice(2);
+  await cluster.until(() => cluster.control(3).isServing, 3_000);
+});
+
+test("in a datastore, a stopping node hands over a shard whose other replica has dropped out", async () => {
+  const { cluster, use, createFor, effectOn } = await started(3, "datastore", true);
+  await cluster.until(() => cluster.placement(1)?.phase === "placed" && cluster.serving(1).length === 2);
+  const [stopping = 0, full = 0] = cluster.serving(1);
+  use[full] = { memory: 95 };
+  await createFor(stopping, 3_000);
+  expect(effectOn(full)).toBe("droppedOut");
+  cluster.giveNotice(stopping);
+  await cluster.result(cluster.control(stopping).startMode.datastore?.member.membership.handOverShards());
+  expect(cluster.serving(1)).toContain(6 - stopping - full);
+  cluster.allFine();
+});
+
 test("a node does not return if that would exceed its memory, even if the others need it", async () => {
   const { cluster, use, createFor, effectOn } = await started(3);
   use[3] = { memory: 95 };

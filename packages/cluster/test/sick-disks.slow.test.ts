@@ -117,6 +117,32 @@ test("in a datastore, a leader with a slow disk steps aside and returns, unless 
   cluster.allFine();
 });
 
+test("in a datastore, a few slow syncs take no node out", async () => {
+  const cluster = new DatastoreCluster(2);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2);
+  const key = cluster.keyOf(0);
+  await countFor(cluster, 1, key, 2_000);
+  await cluster.run(3_000);
+  slowDown(cluster, 2, 60);
+  for (let writes = 0; writes < 4; writes++) {
+    await cluster.count(1, key);
+    for (let ms = 0; ms < 1_400; ms += 100, await cluster.run(100)) expect(servingOf(cluster)).toEqual([1, 2]);
+  }
+});
+
+test("a slow node serves again while another one is stopping, so that a balancer always has one", async () => {
+  const cluster = new DatastoreCluster(2);
+  cluster.hasGates = true;
+  await cluster.startEach(1, 2);
+  slowDown(cluster, 2, 75);
+  await countFor(cluster, 1, cluster.keyOf(0), 8_000);
+  expect(servingOf(cluster)).toEqual([1]);
+  cluster.giveNotice(1);
+  await countFor(cluster, 1, cluster.keyOf(0), 600);
+  expect(servingOf(cluster)).toContain(2);
+});
+
 test("nobody steps aside if all replicas of a shard are slow, even if other nodes are fast", async () => {
   const cluster = await started(5);
   await cluster.place(1, [1, 2, 3]);

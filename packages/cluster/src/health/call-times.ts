@@ -6,6 +6,8 @@ import { laggingMs, patienceMs, type Reading, slowMs } from "./gauge.ts";
 const recentMs = 2_000;
 
 export class CallTimes {
+  /** The number of calls in the current series of slow ones. */
+  slowCalls = 0;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #call: string;
   /** The start times of the calls in progress, oldest first. */
@@ -54,5 +56,6 @@ export class CallTimes {
     this.#lastMs = nowMs - sinceMs;
     this.#endedMs = nowMs;
     this.#slowSinceMs = this.#lastMs < slowMs ? undefined : (beganMs ?? sinceMs);
+    this.slowCalls = this.#slowSinceMs === undefined ? 0 : beganMs === undefined ? 1 : this.slowCalls + 1;
   }
 }

@@ -16,7 +16,7 @@ import type { Capacity, Ceilings } from "../controllers/capacity-watch.ts";
 import { stateBytesMaxOf } from "../controllers/memory-account.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ClusterOptions, NodeContext } from "../peers/node-context.ts";
-import type { NodeReport, Shortage } from "../peers/node-report.ts";
+import { canStandIn, type NodeReport, type Shortage } from "../peers/node-report.ts";
 
 export interface DropOutOptions extends Pick<NodeContext, "clock" | "log" | "node"> {
   /** Undefined if no other node can ever join. */
@@ -294,7 +294,7 @@ function shardsOf({ openShards, topology }: ClusterNode): readonly number[] {
 function canGoOn(node: ClusterNode, others: readonly NodeReport[], isAble: (report: NodeReport) => boolean): boolean {
   const { topology, openShards } = node;
   if (topology === undefined || openShards === undefined) return false;
-  const ready = others.filter((report) => report.ready);
+  const ready = others.filter(canStandIn);
   const able = new Set(ready.filter(isAble).map(({ member }) => nodeOf(member as MemberId)));
   const suffice = (nodes: readonly number[]): boolean =>
     nodes.filter((each) => able.has(each)).length > (topology.isInDatastore ? 0 : nodes.length / 2);

@@ -11,7 +11,7 @@ import { type Disk, type NodePart, nodeParts, QuipuError, type Sickness, sicknes
 import type { WriteGate } from "@quipu/shard";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeContext } from "../peers/node-context.ts";
-import type { NodeReport } from "../peers/node-report.ts";
+import { canStandIn, type NodeReport } from "../peers/node-report.ts";
 import { CallTimes } from "./call-times.ts";
 import { laggingMs, type Reading, slowMs } from "./gauge.ts";
 import { LinkDelays } from "./link-delays.ts";
@@ -49,7 +49,9 @@ const backoffResetMs = 300_000;
 const unreachableMs = 1_000_000;
 /** A read of the datastore takes up to so many turns of the event loop, which are long in a busy process. */
 const turnsPerRead = 4;
-/** The intervals of the disk probe. After a slow one they are short, so that a few unlucky syncs take no node out. */
+/** Fewer slow probes in a row may be bad luck. */
+const slowProbesMin = 5;
+/** The intervals of the disk probe. After a slow one they are short, so that a series is soon complete. */
 const probeMs = { usually: 1_000, whileSlow: 100 } as const;
 
 interface Lag extends Sickness {
@@ -137,9 +139,9 @@ export class HealthWatch {
       return this.#change(before && lag, nowMs);
     }
     // Of two nodes with different troubles, only one can be far worse off (K2).
-    const well = reports.filter(
-      ({ ready, delaysMs, lagMs = 0 }) => ready && Math.max(delaysMs?.[lag.part] ?? 0, lagMs) * fasterBy <= lag.delayMs,
-    );
+    const well = reports
+      .filter(canStandIn)
+      .filter(({ delaysMs, lagMs = 0 }) => Math.max(delaysMs?.[lag.part] ?? 0, lagMs) * fasterBy <= lag.delayMs);
     // An idle or a silent node does not show that this one is worse off.
     const isOutdone = well.some((report) => report.delaysMs?.[lag.part] !== undefined && !earlier.includes(report));
     const isCutOff = present?.part === "datastore" && this.#readingOf("datastore")?.isHung === true;
@@ -183,10 +185,10 @@ export class HealthWatch {
   }
 
   get #ofProbes(): Reading | undefined {
-    const { reading } = this.#probes;
-    if (reading?.isHung === undefined) return this.#beyondPauses(this.syncs.reading, 1);
+    const [whole, sync] = [this.#probes.reading, this.syncs.reading];
     // A single probe may wait for a large checkpoint, and no change waits for the probe.
-    return reading.isHung ? reading : { delayMs: reading.delayMs };
+    if (whole?.isHung !== undefined) return whole.isHung ? whole : { delayMs: whole.delayMs };
+    return this.syncs.slowCalls < slowProbesMin ? sync && { delayMs: sync.delayMs } : this.#beyondPauses(sync, 1);
   }
 
   #readingOf(part: NodePart): Reading | undefined {

@@ -84,6 +84,8 @@ export const nodeReportSchema = z.object({
   member: count,
   incarnation: count,
   ready: z.boolean(),
+  /** True if the node was told to stop, and serves only until its load balancer has noticed. */
+  isStopping: z.literal(true).optional(),
   /**
    * The phase of the node's first shard that does not serve, if there is one: loading, replaying, serving, fetching,
    * failed or stopped.
@@ -174,6 +176,11 @@ export function stoppedReplicas(node: ClusterNode | undefined): readonly Stopped
     const command = commandId === undefined ? null : commandIdText(commandId);
     return [{ shard, position: String(position), command, what, damage }];
   });
+}
+
+/** True if a sick or full node may leave its work to the node with this report. */
+export function canStandIn({ ready, isStopping }: NodeReport): boolean {
+  return ready && isStopping !== true;
 }
 
 /** True if the node with this report or status has left its shards to the others, because it is full. */

@@ -174,14 +174,19 @@ function placeOnFew(draft: Draft, shard: DraftShard): void {
 /** Plans the repair of one replica of the shard. Further repairs follow in later plans. */
 function repair(draft: Draft, shard: DraftShard): void {
   const { nodes } = shard;
-  const lost = nodes.find((node) => draft.availabilityOf(node) === "lost");
+  const nodesThatAre = (availability: DraftNode["availability"]): readonly number[] =>
+    nodes.filter((node) => draft.availabilityOf(node) === availability);
+  const [away, draining] = [nodesThatAre("away"), nodesThatAre("draining")];
+  // If all running replicas are about to go, there is no time to wait for the others.
+  const isStranded = draining.length > 0 && away.length + draining.length === nodes.length;
+  const lost = nodesThatAre("lost")[0] ?? (isStranded ? away[0] : undefined);
   if (lost === undefined && !isSettled(draft, shard)) {
     // Wait: a replica is being copied, or a node is down and may come back.
     shard.hasStepOrIsBusy = true;
     return;
   }
   const isFull = (node: number): boolean => draft.find(node)?.isFull === true;
-  const leaving = lost ?? nodes.find((node) => draft.availabilityOf(node) === "draining") ?? nodes.find(isFull);
+  const leaving = lost ?? draining[0] ?? nodes.find(isFull);
   const staying = leaving === undefined ? nodes : without(nodes, leaving);
   const why =
     leaving === undefined

@@ -43,6 +43,9 @@ export interface ControlPlaneOptions
 /** The addresses at which a node serves clients. */
 export type ClientAddresses = Readonly<Record<"resp" | "http" | "cluster", PeerAddress>>;
 
+/** A "stopping" node still serves its shards, but load balancers are leaving it, and no node may count on it. */
+export type Readiness = "unready" | "ready" | "stopping";
+
 /** A node that has known no leader for this long stops counting as serving. It is longer than an election takes. */
 const leaderlessMsMax = 3_000;
 /** A shard is stalled if a record has been waiting this long. */
@@ -65,7 +68,7 @@ export class ControlPlane {
   /** Created at the first request of an operator. */
   #admin: AdminContext | undefined;
   #endpoints: ClientAddresses | undefined;
-  #isReady = false;
+  #readiness: Readiness = "unready";
   /** The sum of the groups' terms at the last report. */
   #terms: number | undefined;
   /** The monotonic time at which a leader was last known. */
@@ -207,9 +210,9 @@ export class ControlPlane {
   }
 
   /** Tells the other nodes at once where this node serves clients, and whether it is ready for them. */
-  announce(endpoints: ClientAddresses, isReady: boolean): void {
+  announce(endpoints: ClientAddresses, readiness: Readiness): void {
     this.#endpoints = endpoints;
-    this.#isReady = isReady;
+    this.#readiness = readiness;
     this.#options.monitor?.activity.alert();
     this.peers?.sendReport(true);
   }
@@ -227,6 +230,10 @@ export class ControlPlane {
     const nowMs = this.#options.clock.monotonicMs();
     if (node.knowsLeader) this.#leaderKnownMs = nowMs;
     return nowMs - this.#leaderKnownMs < leaderlessMsMax && view.isMember;
+  }
+
+  get #isReady(): boolean {
+    return this.#readiness !== "unready";
   }
 
   get #stalled(): readonly number[] {
@@ -267,6 +274,7 @@ export class ControlPlane {
       member: view.member,
       incarnation: shard.status.identity?.incarnation ?? 0,
       ready: isReady && isServing,
+      isStopping: this.#readiness === "stopping" ? true : undefined,
       phase: (shards.all().find((each) => !each.isServing) ?? shard).status.phase,
       role: view.role,
       term: view.term,

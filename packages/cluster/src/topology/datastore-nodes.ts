@@ -138,7 +138,10 @@ function withoutNode(placement: Placement, { node, name }: RegisteredNode): Plac
 /** True if a shard is served by no staying node except this one, although there are others that could take it. */
 export function isOnlyReplica(state: TopologyState, node: number): boolean {
   const stays = (each: RegisteredNode): boolean =>
-    each.node !== node && each.state !== "draining" && each.process?.isSuspected !== true;
+    each.node !== node &&
+    each.state !== "draining" &&
+    each.process?.isSuspected !== true &&
+    each.process?.isAside !== true;
   const others = (state.registry?.nodes ?? []).filter(stays).map((each) => each.node);
   const isAlone = (placement: Placement): boolean => {
     const serving = placement.phase === "copying" && placement.origin.length > 0 ? placement.origin : placement.nodes;
@@ -206,5 +209,5 @@ function fittestOf(nodes: readonly RegisteredNode[]): RegisteredNode | undefined
   const trusted = nodes.filter(({ process }) => process?.isSuspected !== true);
   const inState = (wanted: RegisteredNode["state"]) =>
     trusted.find(({ state, process }) => state === wanted && process?.isAside !== true);
-  return inState("active") ?? inState("joining") ?? trusted[0] ?? nodes[0];
+  return inState("active") ?? inState("joining") ?? inState("draining") ?? trusted[0] ?? nodes[0];
 }

@@ -30,6 +30,7 @@ import {
   stoppedReplicas,
   watchedShards,
   MustRejoin,
+  type Readiness,
 } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import {
@@ -199,8 +200,8 @@ class ClusterRuntime implements NodeRuntime {
     return loadingText(all.reduce((sum, { entriesLoaded }) => sum + entriesLoaded, 0));
   }
 
-  announce(endpoints: NodeEndpoints, isReady: boolean): void {
-    this.#control.announce(endpoints, isReady);
+  announce(endpoints: NodeEndpoints, readiness: Readiness): void {
+    this.#control.announce(endpoints, readiness);
   }
 
   status(isHashed: boolean = false): RuntimeStatus {

@@ -4,7 +4,7 @@
  */
 import path from "node:path";
 import { PromotionWatch } from "@quipu/backup";
-import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus } from "@quipu/cluster";
+import { CapacityWatch, type ListenAddress, type NodeEndpoints, type NodeStatus, type Readiness } from "@quipu/cluster";
 import { DiskError, isLoopback, QuipuError, withTimeout, sleep, version } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
 import { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
@@ -154,7 +154,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   [endPinned, onAside] = [resp.endPinned, () => endClients({ servers, events, gate, clock })];
   metrics.watchClients(clientFigures(options, runtime, { resp: [resp.plain, resp.cluster], ...clients, ...shared }));
   endpoints = { ...endpoints, resp: at(resp.plain.port), cluster: at(resp.cluster.port) };
-  runtime.announce(endpoints, false);
+  runtime.announce(endpoints, "unready");
   closers.add("the archive and the webhook", () => outlets.close());
   closers.add("the settings", () => settings.close());
   const settled = runtime.serving.then(() =>
@@ -167,10 +167,10 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
     resp.serve();
     phase = "serving";
   });
-  runtime.announce(endpoints, true);
-  const beginStop = (isServing: boolean): void => {
+  runtime.announce(endpoints, "ready");
+  const beginStop = (readiness: Readiness): void => {
     phase = "stopping";
-    runtime.announce(endpoints, isServing);
+    runtime.announce(endpoints, readiness);
   };
   const stop = stopOf(options, beginStop, { runtime, probes, clock, closers, watch });
   return { dataDirectory: runtime.dataDirectory, endpoints, status, ...stop };
@@ -186,20 +186,19 @@ interface StopParts {
 
 function stopOf(
   { configuration, log }: NodeOptions,
-  begin: (isServing: boolean) => void,
+  begin: (readiness: Readiness) => void,
   { runtime, probes, clock, closers, watch }: StopParts,
 ): Pick<QuipuServer, "giveNotice" | "close"> {
   return {
     giveNotice: async () => {
-      // Only /readyz changes. For the other nodes and for cluster clients, this one still serves its shards.
-      begin(true);
+      begin("stopping");
       // A balancer needs another node to turn to.
       const ms = runtime.peers.some(({ reachable }) => reachable) ? Math.round(probes.noticeMs(performance.now())) : 0;
       if (ms > 0) log.info({ ms }, "no longer ready; serving on until the load balancer has noticed");
       await Promise.all([runtime.handOverShards?.(), ms > 0 && sleep(clock, ms)]);
     },
     close: async () => {
-      begin(false);
+      begin("unready");
       await closers.closeAll();
       if (watch.lost !== undefined) throw watch.lost;
       log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");

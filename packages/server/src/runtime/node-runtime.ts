@@ -10,6 +10,7 @@ import type {
   DatastoreArchiving,
   NodeEndpoints,
   NodeStatus,
+  Readiness,
 } from "@quipu/cluster";
 import type { Lineage, PeerStatus, QuipuError } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
@@ -59,7 +60,7 @@ export interface NodeRuntime {
    * Tells the runtime the addresses and readiness of the RESP and HTTP servers, so that it can report them to other
    * nodes.
    */
-  announce(endpoints: NodeEndpoints, isReady: boolean): void;
+  announce(endpoints: NodeEndpoints, readiness: Readiness): void;
   /**
    * Returns the RESP addresses of the serving nodes, for the SDK. Absent or undefined if this process is the only node.
    */

@@ -12,7 +12,13 @@ import {
   standbyDirectory,
   StandbyFiles,
 } from "@quipu/backup";
-import { type ClusterAnswer, type ClusterRequest, type NodeEndpoints, shardStatus } from "@quipu/cluster";
+import {
+  type ClusterAnswer,
+  type ClusterRequest,
+  type NodeEndpoints,
+  shardStatus,
+  type Readiness,
+} from "@quipu/cluster";
 import { type Lineage, type PeerStatus, QuipuError } from "@quipu/core";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { type DataDirectory, takeDataDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
@@ -129,7 +135,7 @@ class StandbyRuntime implements NodeRuntime {
   #promoted: NodeRuntime | undefined;
   /** True once clients reach the promoted runtime. */
   #isPrimary = false;
-  #announced: { readonly endpoints: NodeEndpoints; readonly isReady: boolean } | undefined;
+  #announced: { readonly endpoints: NodeEndpoints; readonly readiness: Readiness } | undefined;
 
   constructor(options: RuntimeOptions, parts: NoticeOptions) {
     this.dataDirectory = parts.directory.path;
@@ -160,7 +166,7 @@ class StandbyRuntime implements NodeRuntime {
     const trustClock = configuration.trustClock || hasRunEvenly(ports.clock);
     const runtime = await openClusterRuntime({ ...options, configuration: { ...configuration, trustClock } });
     this.#promoted = runtime;
-    if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.isReady);
+    if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.readiness);
     await runtime.serving;
     this.#isPrimary = true;
     options.onPromoted?.();
@@ -218,9 +224,9 @@ class StandbyRuntime implements NodeRuntime {
     };
   }
 
-  announce(endpoints: NodeEndpoints, isReady: boolean): void {
-    this.#announced = { endpoints, isReady };
-    this.#promoted?.announce(endpoints, isReady);
+  announce(endpoints: NodeEndpoints, readiness: Readiness): void {
+    this.#announced = { endpoints, readiness };
+    this.#promoted?.announce(endpoints, readiness);
   }
 
   get peers(): readonly PeerStatus[] {

@@ -123,7 +123,7 @@ export class WholeNode implements NodeUnderTest {
     const control = this.#control;
     if (!swarm.isInDatastore) await control.startMode.begin(disk);
     control.start();
-    control.announce(endpoints, false);
+    control.announce(endpoints, "unready");
     const member = await this.#enter();
     entered(member, control.startMode.name);
     const gate = this.#gate;
@@ -177,7 +177,7 @@ export class WholeNode implements NodeUnderTest {
     const inDatastore = member.datastore && member.archiving;
     const options = { ...this.#options, archive: archive && { ...archive, node: member.node, inDatastore } };
     this.#copies = new NodeCopies(options, this, gate, () => this.#leads(0));
-    control.announce(endpoints, true);
+    control.announce(endpoints, "ready");
   }
 
   #enter(): Promise<ClusterMember | DatastoreMember> {
@@ -219,7 +219,7 @@ export class WholeNode implements NodeUnderTest {
 
   async stop(): Promise<void> {
     this.#isStopping = true;
-    this.#control.announce(endpoints, false);
+    this.#control.announce(endpoints, "unready");
     if (this.clientPort !== undefined) await this.clientPort.close();
     this.#control.close();
     this.#stopKeepingRules?.();

@@ -82,6 +82,11 @@ export class OperatedCluster extends PlacedCluster {
     super.crash(number);
   }
 
+  /** Tells the other nodes that this one will stop soon, as a server does after SIGTERM. */
+  giveNotice(number: number): void {
+    this.control(number).announce(endpoints, "stopping");
+  }
+
   override async stop(number: number): Promise<void> {
     const control = this.control(number);
     control.close();
@@ -150,9 +155,9 @@ export class OperatedCluster extends PlacedCluster {
       this.#watchCapacity(number, control, gate.gate, { clock, monitor });
     await this.begin(control, host);
     control.start();
-    control.announce(endpoints, false);
+    control.announce(endpoints, "unready");
     await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock, monitor });
-    control.announce(endpoints, true);
+    control.announce(endpoints, "ready");
   }
 
   #watchCapacity(
