@@ -1,4 +1,5 @@
 /** A full minority drops out and stops nobody. If all nodes are nearly full, new keys are refused and every copy stays. */
+import type { Shard } from "@quipu/shard";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import { CounterMachine } from "@quipu/state";
 import { expect, onTestFinished, test, vi } from "vitest";
@@ -116,13 +117,38 @@ test("a node that has dropped out returns while the others need it, and leaves a
   cluster.allFine();
 });
 
-test("a node that has dropped out returns while another one is stopping", async () => {
+test("a node that has dropped out returns while another one is stopping, and causes no refusal yet", async () => {
   const { cluster, use, createFor } = await started(3);
   use[3] = { disk: 97 };
   await createFor(1, 6_000);
   expect(cluster.control(3).isServing).toBe(false);
   cluster.giveNotice(2);
-  await cluster.until(() => cluster.control(3).isServing, 3_000);
+  await createFor(1, 3_000);
+  expect(cluster.control(3).isServing).toBe(true);
+  await createFor(1, 4_000);
+  expect(cluster.control(3).isServing).toBe(true);
+});
+
+test("a full node that has returned in vain causes no refusal", async () => {
+  const { cluster, use, createFor, effectOn } = await started(3);
+  use[3] = { disk: 97 };
+  await createFor(1, 6_000);
+  const isReady = vi.spyOn(cluster.control(2), "isServing", "get").mockReturnValue(false);
+  await cluster.until(() => cluster.control(3).dropOut.shortage?.missingMebibytes === 0);
+  isReady.mockRestore();
+  cluster.control(2).peers?.sendReport(true);
+  await createFor(1, 6_000);
+  expect(effectOn(3)).toBe("droppedOut");
+});
+
+test("in a datastore, a full node does not leave a shard to a replica that has stopped", async () => {
+  const { cluster, use, effectOn } = await started(2, "datastore");
+  const failure = { position: 1, what: "a record" } as Shard["failure"];
+  vi.spyOn(cluster.host(2).up.openShards?.find(1) ?? expect.unreachable(), "failure", "get").mockReturnValue(failure);
+  await cluster.run(600);
+  use[1] = { disk: 97 };
+  await cluster.run(3_000);
+  expect(effectOn(1)).toBe("refusesKeys");
 });
 
 test("in a datastore, a stopping node hands over a shard whose other replica has dropped out", async () => {

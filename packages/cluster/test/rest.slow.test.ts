@@ -132,7 +132,7 @@ describe.each(["own log", "datastore"] as const)("trouble on a resting node reac
     const last = reportOf3();
     await cluster.until(() => reportOf3() !== last);
     monitor?.healthOf("state files").failed("a bad block", 0, true);
-    await cluster.until(() => reportOf3()?.failing?.includes("state files"), 600);
+    await cluster.until(() => reportOf3()?.failing?.includes("state files") === true, 600);
   });
 
   test("a disk that hangs, from the first write on", async () => {

@@ -84,13 +84,15 @@ export class DropOut {
 
   /** Takes each measurement. Returns true if no shard has to refuse new keys for this node's memory or disk. */
   check(capacities: readonly Capacity[], ceilings: Ceilings): boolean {
-    const [node, state, before] = [this.#options.node(), this.#state, this.shortage];
+    const [node, before] = [this.#options.node(), this.shortage];
     const uses = capacities.filter((each): each is Use => each.resource !== "datastore");
     if (node?.isServing === true && this.#firstServedMs === Infinity)
       [this.#firstServedMs, this.#hasCheckedStart] = [this.#nowMs, true];
+    if (node !== undefined && this.#state.type === "returning") this.#whileReturning(node, this.#state);
+    // A node that has just returned decides in the same check, before its shards refuse anything for it.
+    const state = this.#state;
     if (state.type === "serving") this.#whileServing(node, uses, ceilings, state.fullSinceMs);
-    else if (node !== undefined && state.type === "returning") this.#whileReturning(node, state);
-    else if (node !== undefined) this.#whileAway(node, uses, ceilings, state);
+    else if (node !== undefined && state.type !== "returning") this.#whileAway(node, uses, ceilings, state);
     const isSpared = this.#state.type !== "serving" || this.#state.fullSinceMs !== undefined || this.#awaitsOthers;
     if (this.#state.type === "serving") this.shortage = shortageOf(capacities, isSpared);
     if (before?.effect !== this.shortage?.effect) this.#options.onChange();
@@ -128,7 +130,10 @@ export class DropOut {
     const { resource, usedBytes, limitBytes } = full;
     const [fullSinceMs, nowMs] = [sinceMs ?? this.#nowMs, this.#nowMs];
     const isUrgent = resource === "memory" && 2 * usedBytes > limitBytes + ceilings.memory;
-    this.#state = { type: "serving", fullSinceMs };
+    // The others have room, but one of them is about to stop, and then they need this node.
+    const isAwaited = !canGoOn(node, this.#others, (report) => hasRoom(report) && canStandIn(report));
+    this.#state = isAwaited && isUrgent ? { type: "serving" } : { type: "serving", fullSinceMs };
+    if (isAwaited) return;
     if (nowMs - fullSinceMs < patienceMs && node.isServing && !isUrgent) return;
     const isRelapse = nowMs - this.#returnedMs < backoffResetMs;
     this.#absenceMs = isRelapse ? Math.min(2 * this.#absenceMs, absenceMsMax) : absenceMsMin;
@@ -166,7 +171,7 @@ export class DropOut {
       return this.#return(node, state, "it has room again");
     }
     // A full disk refuses writes, but a process without memory is killed.
-    if (!exceeded.some(({ resource }) => resource === "memory") && !canGoOn(node, others, () => true))
+    if (!exceeded.some(({ resource }) => resource === "memory") && !canGoOn(node, others, canStandIn))
       return this.#return(node, state, "the others need it");
     if (exceeded.length === 0 && !isMinority && refuseAnyway(node, others))
       return this.#return(node, state, "the others are full too");
@@ -294,11 +299,14 @@ function shardsOf({ openShards, topology }: ClusterNode): readonly number[] {
 function canGoOn(node: ClusterNode, others: readonly NodeReport[], isAble: (report: NodeReport) => boolean): boolean {
   const { topology, openShards } = node;
   if (topology === undefined || openShards === undefined) return false;
-  const ready = others.filter(canStandIn);
-  const able = new Set(ready.filter(isAble).map(({ member }) => nodeOf(member as MemberId)));
-  const suffice = (nodes: readonly number[]): boolean =>
-    nodes.filter((each) => able.has(each)).length > (topology.isInDatastore ? 0 : nodes.length / 2);
+  const ready = others.filter((report) => report.ready);
   return shardsOf(node).every((shard) => {
+    // A replica that has stopped still votes, but in a datastore it is of no use.
+    const works = ({ stopped = [] }: NodeReport): boolean =>
+      !topology.isInDatastore || !stopped.some((each) => each.shard === shard);
+    const able = ready.filter((each) => isAble(each) && works(each)).map(({ member }) => nodeOf(member as MemberId));
+    const suffice = (nodes: readonly number[]): boolean =>
+      nodes.filter((each) => able.includes(each)).length > (topology.isInDatastore ? 0 : nodes.length / 2);
     const { phase, nodes, origin, leaving, drained } = topology.placementOf(shard);
     // A stalled shard may need this node for a reason that the topology does not show.
     if (ready.some(({ stalled }) => stalled?.includes(shard))) return false;

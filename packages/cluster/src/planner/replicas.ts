@@ -177,8 +177,8 @@ function repair(draft: Draft, shard: DraftShard): void {
   const nodesThatAre = (availability: DraftNode["availability"]): readonly number[] =>
     nodes.filter((node) => draft.availabilityOf(node) === availability);
   const [away, draining] = [nodesThatAre("away"), nodesThatAre("draining")];
-  // If all running replicas are about to go, there is no time to wait for the others.
-  const isStranded = draining.length > 0 && away.length + draining.length === nodes.length;
+  // If the only running replica is about to go, there is no time to wait for the others.
+  const isStranded = draining.length === 1 && away.length === nodes.length - 1;
   const lost = nodesThatAre("lost")[0] ?? (isStranded ? away[0] : undefined);
   if (lost === undefined && !isSettled(draft, shard)) {
     // Wait: a replica is being copied, or a node is down and may come back.
