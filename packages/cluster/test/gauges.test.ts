@@ -1,5 +1,6 @@
 /** The gauges of a node's health tell a sickness from distance, load and single accidents. */
 import type { PeerStatus } from "@quipu/core";
+import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
 import { HealthWatch, type HealthWatchOptions } from "../src/health/health-watch.ts";
 import { LinkDelays } from "../src/health/link-delays.ts";
@@ -95,4 +96,20 @@ describe("a connection to the datastore", () => {
     ["of a very busy process", 1_200, 400, false],
     ["that hangs in a very busy process", 8_000, 1_000, true],
   ])("%s", async (_, readMs, turnMs, expected) => expect(await isSlow(readMs, turnMs)).toBe(expected));
+});
+
+test.each([
+  [1, 100],
+  [100, undefined],
+])("commits of 100 ms are blamed on the disk only if the turns are short (%i ms)", async (turnMs, lagMs) => {
+  const clock = new ManualClock();
+  const options = { clock, machine: { cpuMs: () => clock.nowMs }, node: () => undefined };
+  const watch = new HealthWatch(options as unknown as HealthWatchOptions);
+  watch.check({ peers: [], othersNow: [{} as NodeReport] });
+  for (let commits = 0; commits < 40; commits++) {
+    const commit = watch.syncs.time(Promise.resolve());
+    for (let ms = 0; ms < 100; ms += turnMs) clock.advance(turnMs);
+    await commit;
+  }
+  expect(watch.report).toMatchObject({ delaysMs: { disk: 100 }, lagMs });
 });

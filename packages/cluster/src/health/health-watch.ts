@@ -175,7 +175,7 @@ export class HealthWatch {
   get #ofDisk(): Reading | undefined {
     const shards = this.#options.node()?.openShards?.all() ?? [];
     const delayMs = Math.round(Math.max(0, ...shards.map(({ parts }) => parts.replica?.readingMs ?? 0)));
-    const reading = this.#isInDatastore ? this.#ofProbes : this.syncs.reading;
+    const reading = this.#beyondPauses(this.#isInDatastore ? this.#ofProbes : this.syncs.reading, 1);
     // All replicas make the same reads, so that the others show what is usual.
     if (delayMs > (reading?.delayMs ?? 0) && reading?.lag === undefined) {
       const lag = `has not finished a read for ${Math.floor(delayMs / 1000)} s`;
@@ -188,7 +188,7 @@ export class HealthWatch {
     const [whole, sync] = [this.#probes.reading, this.syncs.reading];
     // A single probe may wait for a large checkpoint, and no change waits for the probe.
     if (whole?.isHung !== undefined) return whole.isHung ? whole : { delayMs: whole.delayMs };
-    return this.syncs.slowCalls < slowProbesMin ? sync && { delayMs: sync.delayMs } : this.#beyondPauses(sync, 1);
+    return this.syncs.slowCalls < slowProbesMin ? sync && { delayMs: sync.delayMs } : sync;
   }
 
   #readingOf(part: NodePart): Reading | undefined {
