@@ -13,6 +13,8 @@ const pieceShareMin = 1 / 64;
 const smallPieceShare = 1 / 10;
 /** A piece waits until this share of the room for it is freed. */
 const worthwhileShare = 3 / 4;
+/** A node with this many times the room of the fullest one can keep every piece. */
+const largeRoomFactor = 8;
 
 /** Returns the share of its memory for shards that the node will use, with `moreBytes` besides. */
 export function fullnessOf({ bytes, bytesMax = Infinity }: DraftNode, moreBytes: number = 0): number {
@@ -106,8 +108,9 @@ export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly 
     const slots = upperBytes(shard, withoutLargeSlots(shard, wanted, bytesMax), bytesMax);
     return bytesIn(shard, slots) >= pieceShareMin * shard.bytes ? slots : [];
   };
-  // A piece leaves only some of the nodes. A second one at the same time makes room on the others.
-  const pieceBytes = nodes.length > draft.replicas && fitting(room / 2).length > 0 ? room / 2 : room;
+  // A piece leaves only some of the nodes, unless enough of them are far larger. A second one at the same time makes room on the others.
+  const hasLargeNodes = rooms.filter((each) => each >= largeRoomFactor * room).length >= draft.replicas;
+  const pieceBytes = nodes.length > draft.replicas && !hasLargeNodes && fitting(room / 2).length > 0 ? room / 2 : room;
   if (free < Math.min(room, worthwhileShare * pieceBytes)) return { slots: [] };
   // Rather than take a small piece, wait for the room that a move makes.
   const isSmall = nodes.every(({ bytesMax = Infinity }) => room < smallPieceShare * bytesMax);

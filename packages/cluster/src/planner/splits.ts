@@ -84,10 +84,12 @@ function overloadedShards(draft: Draft): readonly DraftShard[] {
   );
 }
 
-/** True while the first shard leaves full nodes in pieces. Other moves and splits would take the memory that these need. */
+/** True while the first shard leaves full nodes, or in pieces. Other moves and splits would take the memory that these need. */
 export function isFirstShardLeaving(draft: Draft): boolean {
   const isTight = draft.nodes.some(({ node }) => isNearlyFull(draft, node));
-  return isTight && shardsToSplit(draft).some(({ shard }) => shard === systemShard);
+  const first = shardsToSplit(draft).find(({ shard }) => shard === systemShard);
+  if (first === undefined) return false;
+  return isTight || slotsIn(pieceThatFits(draft, first, first.slots).slots) < slotsIn(first.slots);
 }
 
 export function isFree(draft: Draft, shard: DraftShard): boolean {
@@ -141,7 +143,7 @@ export function planSplitForBalance(draft: Draft): void {
   const busiest = smallest(members, (node) => [-relative(of, node)]);
   if (busiest === undefined || (of === "leaderLoad" && relative(of, busiest) <= shareMax)) return;
   // The smaller parts could not move for even work anyway.
-  if (members.some(({ node }) => isNearlyFull(draft, node))) return;
+  if (members.some(({ node }) => isNearlyFull(draft, node)) || isFirstShardLeaving(draft)) return;
   const own = shards.filter((shard) =>
     of === "work" ? shard.nodes.includes(busiest.node) : shard.leader === busiest.node,
   );

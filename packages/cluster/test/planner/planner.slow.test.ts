@@ -432,6 +432,23 @@ describe("full nodes", () => {
     for (const { node } of cluster.nodes) expect(bytesOn(cluster, node)).toBeCloseTo(140 * mebibyte, -6);
   });
 
+  test("beside large nodes, a piece takes all the room, and no load is balanced before the last one", () => {
+    const cluster = new ToyCluster(6, 1);
+    cluster.fill(160 * mebibyte, 0);
+    const reasons: string[] = [];
+    for (let unfreedBytes = 0, second = 0; second < 300; second++) {
+      for (const node of cluster.nodes) {
+        const bytesMax = (node.node <= 3 ? 160 : 3_000) * mebibyte;
+        Object.assign(node, { bytesMax, splitBytesMax: bytesMax - 120 * mebibyte, unfreedBytes });
+      }
+      const { steps } = cluster.advance(1_000);
+      reasons.push(...steps.flatMap((step) => (step.type === "lead" ? [] : step.reason)));
+      if (steps.some(({ type }) => type === "split")) unfreedBytes = 40 * mebibyte;
+    }
+    expect(reasons).toEqual([expect.stringContaining("in pieces"), expect.stringContaining("3 replicas are enough")]);
+    for (const node of [1, 2, 3]) expect(bytesOn(cluster, node)).toBeCloseTo(120 * mebibyte, -6);
+  });
+
   /** Six full nodes, whose shards are all placed. */
   function sixFullNodes(): ToyCluster {
     const cluster = new ToyCluster(6, 1);
