@@ -216,7 +216,8 @@ test("a shard without a node gets one as soon as that node's other shards have s
   await countTimes(cluster, 1, key, 12);
   for (let index = 0; index < 12; index++) await cluster.count(1, large + index);
   await cluster.run(1_000);
-  cluster.memoryBytes = Math.floor((bytesOf(0, 1) + bytesOf(1, 1)) / 0.8) - 100;
+  // The shards of a small node may take three eighths of its memory. The process needs the rest.
+  cluster.memoryBytes = Math.floor((bytesOf(0, 1) + bytesOf(1, 1)) / (3 / 8)) - 100;
   cluster.lose(1);
   await cluster.startEach(2);
   expect(cluster.placement(1, 2).nodes).toEqual([]);

@@ -46,6 +46,16 @@ export function stateBytesMaxOf(limitBytes: number): number {
   return limitBytes - Math.min(loadedProcessBytes, loadedProcessShareMax * limitBytes);
 }
 
+/** Returns the size of the shards that a node with this memory can load: that of a full node's, with the copy of a split. */
+export function loadableBytesOf(memoryBytes: number): number {
+  const headroomBytes = headroomOf(memoryBytes);
+  return Math.floor(stateBytesMaxOf(memoryBytes - headroomBytes) + copyShare * headroomBytes);
+}
+
+function headroomOf(memoryBytes: number): number {
+  return Math.max((1 - memoryShareMax) * memoryBytes, Math.min(headroomBytesMin, memoryBytes / 4));
+}
+
 interface Marks {
   readonly limitBytes: number;
   /** Splits and their garbage may leave the process at this size. Beyond it, freed memory has not been reused. */
@@ -74,7 +84,7 @@ export class MemoryAccount {
   update(nowMs: number, readings: MemoryReadings, sizes: MachineSizes): MemoryUse {
     const { memoryBytes, residentBytes, heapBytes, heapBytesMax } = readings;
     const { memoryBytes: stateBytes, filterBytes, copyBytes, unfreedBytes } = sizes;
-    const headroomBytes = Math.max((1 - memoryShareMax) * memoryBytes, Math.min(headroomBytesMin, memoryBytes / 4));
+    const headroomBytes = headroomOf(memoryBytes);
     const [limitBytes, spareBytes] = [Math.round(memoryBytes - headroomBytes), copyShare * headroomBytes];
     const marks = {
       limitBytes,

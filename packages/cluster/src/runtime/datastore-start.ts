@@ -5,6 +5,7 @@ import { LogRewound } from "@quipu/log";
 import { featureLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { drawCluster } from "../bootstrap/protocol.ts";
+import { loadableBytesOf } from "../controllers/memory-account.ts";
 import { openCacheDirectory } from "../datastore/cache-directory.ts";
 import { Datastore, type DatastoreOptions, untilAnswered } from "../datastore/datastore.ts";
 import {
@@ -81,7 +82,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   };
   try {
     const { name = null, labels } = cluster;
-    const process = { generation: 1 + random.below(generationMax), memoryBytes: entry.memoryBytes, featureLevelMax };
+    const memoryBytes = loadableBytesOf(entry.memoryBytes);
+    const process = { generation: 1 + random.below(generationMax), memoryBytes, featureLevelMax };
     const request = { type: "enterNode", name, address, labels, ...process } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });

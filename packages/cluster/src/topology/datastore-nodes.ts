@@ -43,9 +43,6 @@ export type DatastoreNodeChange =
   /** With a `suspicion`, it has no effect once the member has refuted that. */
   | { readonly type: "evictNode"; readonly member: MemberId; readonly suspicion?: number };
 
-/** The share of a node's memory that orphans may fill. */
-const memoryShareMax = 0.8;
-
 export function memberOfNode({ node, process }: RegisteredNode): MemberId {
   return memberOf(node, process?.generation ?? 0);
 }
@@ -164,7 +161,7 @@ function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): Topol
   const able = (state.registry?.nodes ?? []).flatMap(({ node, state: life, process }) => {
     if (process === undefined || process.isSuspected || process.isAside === true || life === "draining") return [];
     const own = shards.filter((shard) => hasOrGets(state.placementOf(shard), node));
-    const freeBytes = own.reduce((free, shard) => free - bytesOf(shard), memoryShareMax * process.memoryBytes);
+    const freeBytes = own.reduce((free, shard) => free - bytesOf(shard), process.memoryBytes);
     return { node, freeBytes, shards: own.length };
   });
   const placements = new Map(writes.placements);

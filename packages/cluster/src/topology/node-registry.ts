@@ -34,7 +34,7 @@ export interface RegisteredNode {
 export interface NodeProcess {
   /** Random. Together with the node's number, it makes the member id. */
   readonly generation: number;
-  /** The memory that it may use. */
+  /** The memory that its shards may take. */
   readonly memoryBytes: number;
   readonly featureLevelMax: number;
   /** The lowest number that no other registered node had. It names the node's file in the archive, so those stay few. */
