@@ -13,7 +13,7 @@ import {
 } from "../src/mod.ts";
 import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
 import { NodeClock, memoryReplica } from "@quipu/testkit/fixtures/real-ports";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 const hour = { unit: "ms", count: 3_600_000, anchorMs: 0, zone: "UTC", offsets: [{ fromMs: 0, offsetMs: 0 }] } as const;
@@ -118,4 +118,23 @@ test("a change of windows first completes an earlier one that is still in progre
   expect(replicas[0]?.machine.rules.areWindowsSettled).toBe(false);
   const change = (rules: readonly Rule[]): readonly Rule[] => rules.map((rule) => ({ ...rule, prefix: bytes("web:") }));
   expect(await changeRules({ replica: router, clock }, { database: 0, change, force: false })).toBe(true);
+});
+
+test("a change that a new shard refuses for a time in doubt says so, without waiting for the doubt to end", async () => {
+  const { router, replicas, divide } = await splittingShard();
+  divide();
+  const doubting = replicas[1] ?? expect.unreachable();
+  vi.spyOn(doubting.machine, "isTimeInDoubt", "get").mockReturnValue(true);
+  vi.spyOn(doubting.machine.rules, "adopt").mockReturnValue("unsettled");
+  let nowMs = 0;
+  const setTimer = (delayMs: number, callback: () => void): (() => void) => {
+    nowMs += delayMs;
+    queueMicrotask(callback);
+    return () => undefined;
+  };
+  const port = { replica: router, clock: { monotonicMs: () => nowMs, setTimer } };
+  await expect(changeRules(port, { database: 0, change: () => list.rules, force: true })).rejects.toThrow(
+    /the rules are changed, but .* does not trust its clock yet/,
+  );
+  expect(nowMs).toBe(3_000);
 });

@@ -37,6 +37,8 @@ const attemptsMax = 16;
  * waits for.
  */
 const finishMsMax = 15_000;
+/** The limit while the time is in doubt. If the voters do not confirm the clock by then, the doubt lasts for a minute. */
+const inDoubtMsMax = 3_000;
 const pauseMs = 100;
 
 const none = new Uint8Array(0);
@@ -77,9 +79,10 @@ export async function changeRules(
   throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
 }
 
+const doubtText = "this change depends on the time, and the server does not trust its clock yet";
+
 function timeInDoubt(): QuipuError {
-  const why = "this change depends on the time, and the server does not trust its clock yet";
-  return new QuipuError("OVERLOADED", `${why}; retry within a minute`);
+  return new QuipuError("OVERLOADED", `${doubtText}; retry within a minute`);
 }
 
 /** Reads the rules of all databases, linearizably. */
@@ -150,17 +153,18 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
  * Distributes the rules to all shards. Retries while a shard has no leader, or transactions keep it from adopting them.
  */
 async function finish(port: RulesPort): Promise<void> {
-  const untilMs = port.clock.monotonicMs() + finishMsMax;
+  const sinceMs = port.clock.monotonicMs();
   for (;;) {
     const failure = await finishRules(port).then(
       () => undefined,
       (error: unknown) => String(error),
     );
     if (failure === undefined) return;
-    if (port.clock.monotonicMs() >= untilMs) {
+    const isInDoubt = machinesOf(port.replica).some((machine) => machine.isTimeInDoubt);
+    if (port.clock.monotonicMs() - sinceMs >= (isInDoubt ? inDoubtMsMax : finishMsMax)) {
       throw new QuipuError(
         "INDOUBT",
-        `the rules are changed, but not all shards have them yet (${failure}); the nodes go on trying: see Q.RULE SHOW`,
+        `the rules are changed, but not all shards have them yet (${isInDoubt ? doubtText : failure}); the nodes go on trying: see Q.RULE SHOW`,
       );
     }
     await sleep(port.clock, pauseMs);
