@@ -125,7 +125,8 @@ test("a change that a new shard refuses for a time in doubt says so, without wai
   divide();
   const doubting = replicas[1] ?? expect.unreachable();
   vi.spyOn(doubting.machine, "isTimeInDoubt", "get").mockReturnValue(true);
-  vi.spyOn(doubting.machine.rules, "adopt").mockReturnValue("unsettled");
+  // Any refusal will do.
+  Object.assign(doubting.machine.rules, { adopt: () => "unsettled" });
   let nowMs = 0;
   const setTimer = (delayMs: number, callback: () => void): (() => void) => {
     nowMs += delayMs;
