@@ -1,11 +1,12 @@
-/** A complete node whose disk hangs keeps no client. */
+/** Complete nodes in trouble: one whose disk hangs keeps no client, and one that is about to stop says so. */
+import { ControlPlane } from "@quipu/cluster";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePorts } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 
@@ -80,4 +81,19 @@ test.each(["incr", "exists"])(title, { timeout: 60_000 }, async (command) => {
   // They end like those of a dead node, and not at their deadline.
   expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|in time/);
   expect((await ask(sick, "/v1/cluster")).status).toBe(200);
+});
+
+test("a node that has been told to stop tells the others, so that a sick one does not count on it", async () => {
+  const peerPorts = await freePorts(2);
+  const nodes = await Promise.all([open(0, peerPorts, () => undefined), open(1, peerPorts, () => undefined)]);
+  const announce = vi.spyOn(ControlPlane.prototype, "announce");
+  onTestFinished(async () => {
+    announce.mockRestore();
+    await Promise.all(nodes.map((node) => node.close()));
+  });
+  const [stopping] = nodes;
+  await stopping.giveNotice();
+  expect(announce.mock.calls).toEqual([[stopping.endpoints, "stopping"]]);
+  expect((await ask(stopping, "/readyz")).status).toBe(503);
+  expect(await RawConnection.askOnce(stopping.endpoints.resp.port, "INCR", "a")).toBe(1);
 });
