@@ -161,6 +161,15 @@ describe("without a quorum", () => {
     expect(started).toBe(true);
   });
 
+  test("start waits if the datastore has no room to complete a switch of the log, and does not end the node", async () => {
+    const node = new Node(new CommonLog(), 1);
+    vi.spyOn(node.log, "tail").mockRejectedValueOnce(new QuipuError("LOG_FULL", "no space"));
+    const started = node.replica.start().then(() => "started", String);
+    await node.clock.settle();
+    node.clock.advance(1_000);
+    expect(await started).toBe("started");
+  });
+
   test("start can be stopped while it waits for a tail, and while its announcement is repeated", async () => {
     for (const connectedAtFirst of [false, true]) {
       const node = new Node(new CommonLog(), 1);

@@ -170,7 +170,7 @@ export async function untilAnswered<Result>(
     try {
       return await action();
     } catch (error) {
-      if (!(error instanceof QuipuError) || (error.code !== "LOG_FULL" && !isTemporary(error))) throw error;
+      if (!(error instanceof QuipuError) || !isTemporary(error)) throw error;
       onWaiting(error);
     }
     await sleep(clock, retryMs);

@@ -52,19 +52,16 @@ export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): 
   return new QuipuError("NOQUORUM", `${text}: its members have no leader, or cannot be reached`);
 }
 
-const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"];
+const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN", "LOG_FULL"];
 
-/** True for errors such as a missing quorum or leader, after which a retry may soon succeed. */
+/** True for errors that pass without a change on this node, such as a missing quorum or a full datastore. */
 export function isTemporary(error: unknown): boolean {
   return error instanceof QuipuError && temporaryCodes.includes(error.code);
 }
 
-/**
- * True if a datastore refuses the login or has no space. The node continues by itself once an operator has
- * repaired that.
- */
+/** True if a datastore refuses the login. The node continues by itself once an operator has repaired that. */
 export function isForOperator(error: unknown): boolean {
-  return error instanceof QuipuError && (error.code === "INVALID_CONFIGURATION" || error.code === "LOG_FULL");
+  return error instanceof QuipuError && error.code === "INVALID_CONFIGURATION";
 }
 
 export function isDamage(error: unknown): boolean {
