@@ -13,7 +13,7 @@ test("a snapshot is also deleted if its requester was gone before it was ready",
     shard: 0,
     clock: manual,
     settings: { ...defaultSnapshotSettings, idleMs: 1_000 },
-    link: { send: () => undefined },
+    link: { peers: () => [], send: () => undefined },
     make: () => new Promise((resolve) => (ready = () => resolve(offer))),
     isUseful: () => true,
     onUnreadable: () => undefined,
@@ -37,7 +37,7 @@ test("a snapshot that cannot be read any more is deleted, and the next request g
     shard: 0,
     clock: manual,
     settings: defaultSnapshotSettings,
-    link: { send: (_, message) => void answers.push(message.type) },
+    link: { peers: () => [], send: (_, message) => void answers.push(message.type) },
     make: () => {
       const { bytes, ...rest } = offered(10, 1_000, 1);
       const read = source.statistics.made > 0 ? bytes.read.bind(bytes) : (): Promise<never> => Promise.reject(lost);

@@ -58,7 +58,7 @@ class Wire {
       shard: 0,
       clock: this.clock,
       settings: this.settings,
-      link: { send: (to, message) => this.#carry(source, to, message) },
+      link: { peers: () => [], send: (to, message) => this.#carry(source, to, message) },
       make: () => {
         this.makes += 1;
         return Promise.resolve(this.offers.get(source));

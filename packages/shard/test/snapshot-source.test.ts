@@ -21,6 +21,7 @@ describe("a source of snapshots", () => {
       clock,
       settings: { ...defaultSnapshotSettings, ...settings },
       link: {
+        peers: () => [2, 3, 4, 5].map(member),
         send: (to, message) => {
           if (message.type === "snapshotChunk") world.sent.push(`${to}: ${message.position}+${message.offset}`);
           if (message.type === "snapshotRefused") world.sent.push(`${to}: ${message.reason}`);
@@ -140,5 +141,14 @@ describe("a source of snapshots", () => {
     // The member asks again, so it has lost that state.
     world.source.onRequest(member(3), anyRequest);
     expect(held()).toEqual([10, 10]);
+  });
+
+  test("holds no log for a member that has died or left the shard, but does for one that is still loading", async () => {
+    const world = served();
+    for (const from of [2, 9]) world.source.onRequest(member(from), anyRequest);
+    await world.clock.settle();
+    world.source.onProgress(member(2), 25);
+    world.clock.advance(defaultSnapshotSettings.peerTimeoutMs);
+    expect(world.source.logHolds.map(({ position }) => position)).toEqual([25]);
   });
 });

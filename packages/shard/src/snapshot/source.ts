@@ -18,7 +18,7 @@ export interface OfferedSnapshot {
 
 export interface SnapshotSourceOptions {
   readonly shard: number;
-  readonly link: Pick<ShardLink, "send">;
+  readonly link: Pick<ShardLink, "send" | "peers">;
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   readonly settings: SnapshotSettings;
   /** Creates a snapshot at this position or later; undefined if that is not possible at the moment. Never rejects. */
@@ -63,10 +63,12 @@ export class SnapshotSource {
     return { made: this.#made, chunksSent: this.#chunksSent, kept: this.#kept.length };
   }
 
-  /** The parts of the log that members need to continue after their snapshots. */
+  /** The parts of the log that members need to continue after their snapshots, unless they have died or left the shard. */
   get logHolds(): readonly LogHold[] {
-    return [...this.#transfers.values()].flatMap(({ snapshot, appliedUpTo }) =>
-      snapshot === undefined
+    const { link, clock, settings } = this.#options;
+    const [peers, activeSinceMs] = [link.peers(), clock.monotonicMs() - settings.peerTimeoutMs];
+    return [...this.#transfers].flatMap(([member, { snapshot, appliedUpTo, lastMs }]) =>
+      snapshot === undefined || (lastMs <= activeSinceMs && !peers.includes(member))
         ? []
         : { position: Math.max(snapshot.bytes.position, appliedUpTo), recordBytesBefore: snapshot.recordBytesBefore },
     );
