@@ -89,7 +89,12 @@ export class Draft {
     this.replicas = Math.min(input.replicas, this.nodes.length);
     this.shards = input.shards
       .toSorted((left, right) => left.shard - right.shard)
-      .map((shard) => ({ ...shard, nodes: this.#placementOf(shard), hasStepOrIsBusy: shard.isBusy }));
+      .map((shard) => ({
+        ...shard,
+        nodes: this.#placementOf(shard),
+        leader: this.#leaderOf(shard),
+        hasStepOrIsBusy: shard.isBusy,
+      }));
     for (const shard of this.shards) this.#count(shard);
   }
 
@@ -179,6 +184,12 @@ export class Draft {
     // Put the current leader first, so that it need not change.
     const all = this.nodes.map(({ node }) => node);
     return all.toSorted((left, right) => Number(right === leader) - Number(left === leader));
+  }
+
+  /** A recent hand-over counts as done. The reports show it only after a while. */
+  #leaderOf({ leader, placement: [preferred] = [], ledAgoMs }: PlannedShard): number | undefined {
+    const isDue = preferred !== undefined && this.availabilityOf(preferred) === "healthy";
+    return isDue && ledAgoMs < this.settings.leaderCooldownMs ? preferred : leader;
   }
 
   #count(shard: DraftShard): void {

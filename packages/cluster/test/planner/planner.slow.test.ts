@@ -40,6 +40,15 @@ describe("a cluster that nobody grows", () => {
   });
 });
 
+test("a hand-over counts before it is reported, so that no second leader follows it to the same node", () => {
+  const cluster = new ToyCluster(3, 3);
+  pin(cluster, 1, 2, 3);
+  for (const shard of cluster.shards) shard.leader = shard.shard === 0 ? 3 : 1;
+  expect(reasons(cluster)).toEqual([expect.stringContaining("n2 leads it next")]);
+  Object.assign(cluster.shards[1] ?? {}, { placement: [2, 1, 3], ledAtMs: cluster.nowMs });
+  expect(reasons(cluster)).toEqual([]);
+});
+
 describe("growth", () => {
   test("a fourth node: the shards stay on three without copying anything, and then the new one gets its part", () => {
     const cluster = new ToyCluster(3, 12);
