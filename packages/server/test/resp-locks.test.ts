@@ -199,3 +199,14 @@ describe.each(servers)("%s", (_, open) => {
     for (const [command, text] of refusals) expect(await caller.ask(command), command).toBe(`-${text}\r\n`);
   });
 });
+
+test("a waiter gets an answer with its token when the server closes", async () => {
+  const opened = await openTestServer({ limits: { closeWaitMs: 60_000 } });
+  port = opened.port;
+  [caller, other] = [await connect(), await connect()];
+  await caller.ask("Q.LOCK job 60000");
+  const waiter = other.ask("Q.LOCK job 60000 WAIT 60000");
+  await waiting(1);
+  const [reply] = await Promise.all([waiter, opened.server.close()]);
+  expect(reply).toMatch(/^-INDOUBT.*token 2 .*is stopping/);
+});

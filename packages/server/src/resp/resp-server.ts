@@ -191,6 +191,10 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     return this.#loading?.();
   }
 
+  get isClosing(): boolean {
+    return this.#closed !== undefined;
+  }
+
   get aside(): QuipuError | undefined {
     return this.#setup.options?.aside?.();
   }

@@ -134,6 +134,8 @@ export interface ServerServices {
   readonly loading: string | undefined;
   /** The error for clients while the node is sick or full. */
   readonly aside: QuipuError | undefined;
+  /** True once the server has begun to close its connections. */
+  readonly isClosing: boolean;
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: RespServerLimits;

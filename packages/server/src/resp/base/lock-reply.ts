@@ -1,5 +1,6 @@
 /** Handles Q.LOCK … WAIT on a connection. Later commands of the connection wait, as they do after BLPOP in Redis. */
 import type { RespWriter } from "@quipu/protocol";
+import { stopping } from "@quipu/shard";
 import type { OnceCommand, Operation } from "@quipu/state";
 import { isWaitingLock, type LockClient, takeWaitedLock } from "../../locks/take-lock.ts";
 import type { RespConnection } from "./connection-interface.ts";
@@ -29,7 +30,7 @@ export function replyWithLock(
   const lockClient = {
     handler: handlerOf(connection),
     mayLock: (name: Uint8Array) => client.user?.mayWrite(name) === true,
-    aside: () => server.aside,
+    aside: () => server.aside ?? (server.isClosing ? stopping() : undefined),
     clock: server.clock,
     onLeave: (left: () => void) => connection.onLeave(left),
   };
