@@ -79,10 +79,11 @@ export async function changeRules(
   throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
 }
 
-const doubtText = "this change depends on the time, and the server does not trust its clock yet";
-
 function timeInDoubt(): QuipuError {
-  return new QuipuError("OVERLOADED", `${doubtText}; retry within a minute`);
+  return new QuipuError(
+    "OVERLOADED",
+    "this change depends on the time, and the server does not trust its clock yet; retry within a minute",
+  );
 }
 
 /** Reads the rules of all databases, linearizably. */
@@ -164,7 +165,7 @@ async function finish(port: RulesPort): Promise<void> {
     if (port.clock.monotonicMs() - sinceMs >= (isInDoubt ? inDoubtMsMax : finishMsMax)) {
       throw new QuipuError(
         "INDOUBT",
-        `the rules are changed, but not all shards have them yet (${isInDoubt ? doubtText : failure}); the nodes go on trying: see Q.RULE SHOW`,
+        `the rules are changed, but not all shards have them yet (${failure}${isInDoubt ? "; the server does not trust its clock yet" : ""}); the nodes go on trying: see Q.RULE SHOW`,
       );
     }
     await sleep(port.clock, pauseMs);
