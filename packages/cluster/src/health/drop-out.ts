@@ -122,7 +122,8 @@ export class DropOut {
   }
 
   #whileServing(node: ClusterNode | undefined, uses: readonly Use[], ceilings: Ceilings, sinceMs?: number): void {
-    const full = uses.find(({ fullInSeconds }) => fullInSeconds === 0) ?? (node && this.#outgrown(node, uses));
+    const reached = uses.find(({ fullInSeconds }) => fullInSeconds === 0);
+    const full = reached ?? (node && this.#outgrown(node, uses));
     if (full === undefined || node === undefined || !canGoOn(node, this.#others, hasRoom)) {
       this.#state = { type: "serving" };
       return;
@@ -130,8 +131,10 @@ export class DropOut {
     const { resource, usedBytes, limitBytes } = full;
     const [fullSinceMs, nowMs] = [sinceMs ?? this.#nowMs, this.#nowMs];
     const isUrgent = resource === "memory" && 2 * usedBytes > limitBytes + ceilings.memory;
-    // The others have room, but one of them is about to stop, and then they need this node.
-    const isAwaited = !canGoOn(node, this.#others, (report) => hasRoom(report) && canStandIn(report));
+    // The others have room, but one of them is about to stop, and then they need this node. One that has yet to
+    // load its shards drops out anyway, and returns if they fit into its memory at all.
+    const isAwaited =
+      reached !== undefined && !canGoOn(node, this.#others, (report) => hasRoom(report) && canStandIn(report));
     this.#state = isAwaited && isUrgent ? { type: "serving" } : { type: "serving", fullSinceMs };
     if (isAwaited) return;
     if (nowMs - fullSinceMs < patienceMs && node.isServing && !isUrgent) return;
