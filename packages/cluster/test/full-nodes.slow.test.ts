@@ -164,6 +164,18 @@ test("in a datastore, a stopping node hands over a shard whose other replica has
   cluster.allFine();
 });
 
+test("in a datastore, two nodes that stop one after the other do not count on each other", async () => {
+  const { cluster } = await started(4, "datastore", true);
+  await cluster.until(() => cluster.placement(1)?.phase === "placed" && cluster.serving(1).length === 2);
+  const stopping = cluster.serving(1);
+  for (const host of stopping) {
+    cluster.giveNotice(host);
+    await cluster.result(cluster.control(host).startMode.datastore?.member.membership.handOverShards());
+  }
+  expect(cluster.serving(1).filter((host) => !stopping.includes(host))).not.toEqual([]);
+  cluster.allFine();
+});
+
 test("a node does not return if that would exceed its memory, even if the others need it", async () => {
   const { cluster, use, createFor, effectOn } = await started(3);
   use[3] = { memory: 95 };
@@ -226,18 +238,21 @@ test("the restart of a full node causes no refusal", async () => {
   await cluster.until(() => cluster.control(3).isServing, 6_000);
 });
 
-test("a starting node drops out before it loads a state that has outgrown its memory", async () => {
+const outgrown = "a starting node drops out before it loads a state that has outgrown its memory, while a peer %s";
+test.each(["stays", "is stopping"])(outgrown, async (peer) => {
   const { cluster, createFor, effectOn } = await started(3);
   await cluster.stop(3);
   await createFor(1, 4_000);
   const { useOf } = cluster;
   cluster.useOf = undefined;
   const held = cluster.holdFrames({ type: "snapshotChunk" });
+  if (peer === "is stopping") cluster.giveNotice(2);
   void cluster.start(3);
   cluster.useOf = useOf;
   const memory = { resource: "memory", usedBytes: 1e9 - 1, limitBytes: 1e9, fullInSeconds: null } as const;
+  // A node that the others need goes beyond its limit, but not beyond its memory.
   for (let checks = 0; checks < 8; checks++, await cluster.run(250))
-    cluster.control(3).dropOut.check([memory], { memory: 2e9, disk: 2e9 });
+    cluster.control(3).dropOut.check([memory], { memory: peer === "stays" ? 2e9 : 1e9, disk: 2e9 });
   held.release();
   await createFor(1, 2_000);
   expect([effectOn(3), cluster.host(3).up.openShards?.find(1)?.status.snapshotsInstalled]).toEqual(["droppedOut", 0]);

@@ -52,6 +52,8 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
   readonly isServing: () => boolean;
   /** True while this node is sick or has dropped out, and should lead nothing. */
   readonly isAside: () => boolean;
+  /** Returns the memory that this node's shards may take. */
+  readonly loadableBytes: () => number;
   /** True if the node had to wait for the datastore while it started. */
   readonly hasWaited: boolean;
   /** Called when this node finds that it was evicted, just before `onFatal` gets {@link Evicted}. */
@@ -147,23 +149,27 @@ export class Membership {
     const isNeeded = (): boolean =>
       (isOnlyReplica(topology.state, node) && !topology.planning.isPaused) ||
       liveShards(topology.state).some((shard) => needsRepair(publishedOf(topology.state, shard)));
-    if (!isNeeded()) return;
-    await this.#briefly(topology.change({ type: "drainNode", node }));
+    // Even if nothing depends on this node, the next one that stops must not count on it.
+    await this.#drain();
     await waitUntil(clock, { timeoutMs: handOverMsMax, pollMs: checkIntervalMs }, () => !isNeeded());
   }
 
   /** Gives this node's leaderships to others. Never rejects with an error of the datastore. */
   async beginStop(): Promise<void> {
-    const { datastore } = this.#options;
     for (const loop of this.#loops) void loop.close();
-    if (registeredAs(datastore.topology.registry, this.member) === undefined) return;
-    await this.#briefly(datastore.topology.change({ type: "drainNode", node: nodeOf(this.member) }));
+    await this.#drain();
   }
 
   /** Takes this node out of the cluster. If that fails, the others evict it a little later. */
   async leave(): Promise<void> {
     for (const loop of this.#loops) void loop.close();
     await this.#briefly(this.#options.datastore.topology.change({ type: "evictNode", member: this.member }));
+  }
+
+  async #drain(): Promise<void> {
+    const { topology } = this.#options.datastore;
+    if (registeredAs(topology.registry, this.member) === undefined) return;
+    await this.#briefly(topology.change({ type: "drainNode", node: nodeOf(this.member) }));
   }
 
   async #briefly(change: Promise<unknown>): Promise<void> {
@@ -183,9 +189,9 @@ export class Membership {
       return onFatal(new Evicted(`${self.name} did not answer for a while, and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
-    const isAside = this.#options.isAside();
-    if ((own.process?.isAside ?? false) !== isAside)
-      await topology.change({ type: "setAside", member: this.member, isAside });
+    const [isAside, memoryBytes] = [this.#options.isAside(), this.#options.loadableBytes()];
+    if ((own.process?.isAside ?? false) !== isAside || own.process?.memoryBytes !== memoryBytes)
+      await topology.change({ type: "updateProcess", member: this.member, isAside, memoryBytes });
     if (own.state !== "joining" || !isServing()) return;
     const { node, address, labels = [] } = own;
     await topology.change({ type: "updateNode", node, from: address, address, labels, hasServed: true });

@@ -47,7 +47,9 @@ export function repairReplicas(draft: Draft): void {
     if (waits || isOnEveryNode(draft, shard)) continue;
     if (shard.placement === undefined) placeOnFew(draft, shard);
     else if (shard.nodes.length === 0)
-      draft.remarks.push(`shard ${shard.shard} is not served, because no node has enough memory for it; add a node`);
+      draft.remarks.push(
+        `shard ${shard.shard} is not served, because no node has enough memory for it; add a node, or raise the memory limit of one`,
+      );
     else if (hasMajority(draft, shard)) repair(draft, shard);
     else
       draft.remarks.push(`shard ${shard.shard}: nothing can be moved, because half of its replicas or more are away`);

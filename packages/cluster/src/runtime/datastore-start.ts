@@ -30,8 +30,8 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
   readonly store: StateStore;
   /** True if the operator has given the nodes a secret for their links. Otherwise they use the one in the datastore. */
   readonly hasSecret: boolean;
-  /** The memory that the node may use. */
-  readonly memoryBytes: number;
+  /** Returns the memory that the node may use. The limit of a container can change. */
+  readonly memoryBytes: () => number;
   readonly health: Pick<HealthWatch, "isAside" | "datastoreReads">;
   readonly settings?: Partial<MembershipSettings> | undefined;
 }
@@ -82,8 +82,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   };
   try {
     const { name = null, labels } = cluster;
-    const memoryBytes = loadableBytesOf(entry.memoryBytes);
-    const process = { generation: 1 + random.below(generationMax), memoryBytes, featureLevelMax };
+    const loadableBytes = (): number => loadableBytesOf(entry.memoryBytes());
+    const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes(), featureLevelMax };
     const request = { type: "enterNode", name, address, labels, ...process } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });
@@ -98,7 +98,16 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const context = { clock, log, monitor, onFatal };
     const state = { reachable, isServing, isAside: (): boolean => entry.health.isAside || node()?.isFull === true };
     const onEvicted = (): void => node()?.abandon();
-    membership = new Membership({ ...context, datastore, self, settings, ...state, hasWaited, onEvicted });
+    membership = new Membership({
+      ...context,
+      datastore,
+      self,
+      settings,
+      ...state,
+      loadableBytes,
+      hasWaited,
+      onEvicted,
+    });
     writes.start(context, datastore.metadata);
     // A node that has noticed a rewind ends, and its shards must not go to this one.
     watch.start(() => datastore.topology.registry?.nodes.some((each) => each.process?.isSuspected) === true);

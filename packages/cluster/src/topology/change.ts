@@ -83,7 +83,7 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "placeOrphans":
     case "suspectNode":
     case "refuteSuspicion":
-    case "setAside":
+    case "updateProcess":
     case "evictNode":
       return changeDatastoreNode(state, change);
     case "beginUpload":

@@ -10,17 +10,18 @@
  *                                 suspected ──────────────────► not registered
  *                                             evictNode, by a peer that has waited in vain
  *
- * A shard whose last node was evicted is an *orphan*. It goes to a node with room for it as soon as there is one.
+ * A shard whose last node was evicted is an *orphan*. It goes to a node with room for it as soon as there is one (orphans.ts).
  */
 import { type MemberId, memberOf } from "@quipu/consensus";
 import { isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
 import { freeName, withNewNode, withNode } from "./node-life.ts";
 import { type NodeProcess, nodeNamed, nodeNumbered, type NodeRegistry, type RegisteredNode } from "./node-registry.ts";
+import { withOrphansPlaced } from "./orphans.ts";
 import { type Placement, replicaNodes } from "./placement.ts";
 import type { Published } from "./published.ts";
 import { publishedOf } from "./publishing.ts";
 import { copied } from "./shard-life.ts";
-import { busy, liveShards, noWrites, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
+import { busy, liveShards, noWrites, type TopologyState, type TopologyWrites } from "./state.ts";
 
 export interface EnterNode extends Pick<NodeProcess, "generation" | "memoryBytes" | "featureLevelMax"> {
   readonly type: "enterNode";
@@ -36,8 +37,13 @@ export type DatastoreNodeChange =
   /** A node also gets room when its shards shrink or move. */
   | { readonly type: "placeOrphans" }
   | { readonly type: "refuteSuspicion"; readonly member: MemberId }
-  /** A sick node leaves its leaderships to the other replicas, or takes them back. */
-  | { readonly type: "setAside"; readonly member: MemberId; readonly isAside: boolean }
+  /** A sick node leaves its leaderships to the other replicas, or takes them back. Or its memory limit has changed. */
+  | {
+      readonly type: "updateProcess";
+      readonly member: MemberId;
+      readonly isAside: boolean;
+      readonly memoryBytes: number;
+    }
   /** `suspicion` counts the suspicions of the member, from 1. */
   | { readonly type: "suspectNode"; readonly member: MemberId; readonly suspicion: number }
   /** With a `suspicion`, it has no effect once the member has refuted that. */
@@ -73,9 +79,11 @@ export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeC
     case "refuteSuspicion":
       if (!process.isSuspected) return noWrites;
       return withNode(registry, { ...node, process: { ...process, isSuspected: false } });
-    case "setAside":
-      if ((process.isAside ?? false) === change.isAside) return noWrites;
-      return withNode(registry, { ...node, process: { ...process, isAside: change.isAside || undefined } });
+    case "updateProcess": {
+      const { isAside, memoryBytes } = change;
+      if ((process.isAside ?? false) === isAside && process.memoryBytes === memoryBytes) return noWrites;
+      return withNode(registry, { ...node, process: { ...process, isAside: isAside || undefined, memoryBytes } });
+    }
     case "evictNode": {
       const isRefuted = !process.isSuspected || change.suspicion !== process.suspicions;
       if (change.suspicion !== undefined && isRefuted) return noWrites;
@@ -145,50 +153,6 @@ export function isOnlyReplica(state: TopologyState, node: number): boolean {
     return serving.includes(node) && !serving.some((each) => others.includes(each));
   };
   return others.length > 0 && liveShards(state).some((shard) => isAlone(state.placementOf(shard)));
-}
-
-export function isOrphan({ phase, nodes }: Placement): boolean {
-  return phase === "placed" && nodes.length === 0;
-}
-
-/** Adds to `writes` a node for each orphan that fits on one. The node with the fewest shards comes first. */
-function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): TopologyWrites {
-  const state = withWrites(before, writes);
-  const shards = liveShards(state);
-  const orphans = shards.filter((shard) => isOrphan(state.placementOf(shard)));
-  if (orphans.length === 0) return writes;
-  const bytesOf = (shard: number): number => publishedOf(state, shard).checkpoints.at(-1)?.memoryBytes ?? 0;
-  const able = (state.registry?.nodes ?? []).flatMap(({ node, state: life, process }) => {
-    if (process === undefined || process.isSuspected || process.isAside === true || life === "draining") return [];
-    const own = shards.filter((shard) => hasOrGets(state.placementOf(shard), node));
-    const freeBytes = own.reduce((free, shard) => free - bytesOf(shard), process.memoryBytes);
-    return { node, freeBytes, shards: own.length };
-  });
-  const placements = new Map(writes.placements);
-  for (const shard of orphans) {
-    if (parentOf(state, shard) !== undefined) continue;
-    const [target] = able
-      .filter(({ freeBytes }) => freeBytes >= bytesOf(shard))
-      .toSorted((left, right) => left.shards - right.shards || right.freeBytes - left.freeBytes);
-    if (target === undefined) continue;
-    for (const each of [shard, ...orphans.filter((other) => parentOf(state, other) === shard)]) {
-      const placement = state.placementOf(each);
-      const reason = "all its nodes had left";
-      placements.set(each, { ...placement, nodes: [target.node], revision: placement.revision + 1, reason });
-      target.freeBytes -= bytesOf(each);
-      target.shards += 1;
-    }
-  }
-  return placements.size === 0 ? writes : { ...writes, placements };
-}
-
-function hasOrGets(placement: Placement, node: number): boolean {
-  return placement.phase === "everywhere" || placement.nodes.includes(node);
-}
-
-/** Returns the shard whose nodes a new shard must have (T7, T10). */
-function parentOf(state: TopologyState, shard: number): number | undefined {
-  return publishedOf(state, shard).parent ?? state.map?.splits.find(({ child }) => child === shard)?.shard;
 }
 
 /** Returns the node that leads the cluster: the oldest of the fittest. */

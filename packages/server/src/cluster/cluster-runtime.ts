@@ -434,7 +434,7 @@ class ClusterRuntime implements NodeRuntime {
     };
     const own = {
       hasSecret: configuration.cluster?.secret !== undefined,
-      memoryBytes: Math.floor(memoryBytesOf(configuration)),
+      memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });
     this.#membership = member;

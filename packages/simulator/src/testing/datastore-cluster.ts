@@ -24,6 +24,8 @@ export class DatastoreCluster extends OperatedCluster {
   });
   /** The memory of the nodes that start from now on. */
   memoryBytes: number = 2 ** 30;
+  /** Replaces `memoryBytes` for these hosts, even while they run. */
+  readonly memoryBytesByHost: Map<number, number> = new Map();
   /** The values of `--name`, by host. */
   readonly names: Map<number, string> = new Map();
   /** Wraps the connections of the nodes that start from now on, for example to hold their requests. */
@@ -69,7 +71,8 @@ export class DatastoreCluster extends OperatedCluster {
   protected override enter(control: ControlPlane, { number, disk, store, fatal }: TestHost): Promise<DatastoreMember> {
     const service = this.datastore.connect();
     this.#services.set(number, service);
-    const { memoryBytes } = this;
+    const atStartBytes = this.memoryBytes;
+    const memoryBytes = (): number => this.memoryBytesByHost.get(number) ?? atStartBytes;
     const own = { disk, store, memoryBytes, hasSecret: false, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
