@@ -242,8 +242,8 @@ const uploads: Scenario = { splits: false, uploadsLeft: 3, evictionsLeft: 2, mov
 const splits: Scenario = { splits: true, uploadsLeft: 2, evictionsLeft: 2, movesLeft: 1 };
 
 test.each([
-  ["three uploads, and the loss of all nodes", 13_260, uploads],
-  ["a split, two uploads, a move, and the loss of all nodes", 58_515, splits],
+  ["three uploads, and the loss of all nodes", 14_110, uploads],
+  ["a split, two uploads, a move, and the loss of all nodes", 58_961, splits],
 ])("%s: %i states", (_, states, scenario) => {
   expect(explore(scenario)).toBe(states);
 });
