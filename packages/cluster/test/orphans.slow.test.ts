@@ -1,7 +1,11 @@
 /** In a datastore, a shard that has lost all its nodes gets a new one wherever there is memory for it. */
+import { SlotSet } from "@quipu/routing";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import { assert, expect, test } from "vitest";
+import { type TopologyChange, writesOf } from "../src/topology/change.ts";
+import { memberOfNode } from "../src/topology/datastore-nodes.ts";
 import { publishedOf } from "../src/topology/publishing.ts";
+import { withWrites } from "../src/topology/state.ts";
 
 /** The shards of a small node may take three eighths of its memory. The process needs the rest. */
 const memoryFor = (bytes: number): number => Math.ceil(bytes / (3 / 8));
@@ -55,4 +59,43 @@ test("an orphan that waits for memory is placed when a node's limit is raised", 
   cluster.memoryBytesByHost.set(2, 2 ** 30);
   await cluster.until(() => cluster.serving(2).join() === "2");
   expect(await cluster.count(2, cluster.keyOf(2))).toMatch(/\b13$/);
+});
+
+test("the planner counts an orphan in full while it loads, and so does not give its room away", async () => {
+  const cluster = new DatastoreCluster(2, { shards: 3 });
+  const [, , large] = await filled(cluster);
+  cluster.wrap = (service) => {
+    const get = service.blobs.get.bind(service.blobs);
+    service.blobs.get = (name) => (name.startsWith("shard/2/") ? new Promise(() => undefined) : get(name));
+    return service;
+  };
+  await cluster.startEach(2);
+  cluster.lose(1);
+  await cluster.until(() => cluster.serving(1).join() === "2");
+  await cluster.run(2_000);
+  expect(cluster.control(2).peers?.planning?.draft()?.shards[2]).toMatchObject({ nodes: [2], bytes: large });
+});
+
+test("a new shard keeps its parent's nodes until the split is over, even if an orphan needs the room", async () => {
+  const cluster = new DatastoreCluster(3, { shards: 3 });
+  const [system, small, large] = await filled(cluster);
+  cluster.memoryBytes = memoryFor(system + large + small / 2);
+  await cluster.startEach(2, 3);
+  await cluster.place(1, [2, 3]);
+  await cluster.untilMoved(1, [2, 3]);
+  let state = (cluster.host(2).up.topology ?? expect.unreachable()).state;
+  const apply = (change: TopologyChange): void => void (state = withWrites(state, writesOf(state, change)));
+  const { first } = state.map?.rangesOf(1)[0] ?? expect.unreachable();
+  apply({ type: "requestSplit", shard: 1, leaving: SlotSet.of([[first, first + 5]]), isPlanned: true });
+  apply({ type: "announceSplit", shard: 1 });
+  for (const [shard, memoryBytes] of [
+    [3, small],
+    [1, 10],
+  ] as const) {
+    const upload = { shard, node: 2, upload: publishedOf(state, shard).lastUpload + 1 };
+    apply({ type: "beginUpload", ...upload });
+    apply({ type: "publishCheckpoint", ...upload, position: 1e6, epoch: 2, bytes: 1, memoryBytes });
+  }
+  apply({ type: "evictNode", member: memberOfNode(state.registry?.nodes[0] ?? expect.unreachable()) });
+  expect([2, 3].map((shard) => state.placementOf(shard).nodes)).toEqual([[], [2, 3]]);
 });

@@ -62,7 +62,9 @@ export interface DraftNode extends PlannedNode {
 export interface DraftShard extends PlannedShard {
   /** The nodes that will have a replica when the plan is done. */
   nodes: readonly number[];
+  /** The node that will lead when the plan is done. */
   leader: number | undefined;
+  readonly reportedLeader: number | undefined;
   /** True if the shard gets no further step in this plan, because it has one or something else is in progress. */
   hasStepOrIsBusy: boolean;
 }
@@ -93,6 +95,7 @@ export class Draft {
         ...shard,
         nodes: this.#placementOf(shard),
         leader: this.#leaderOf(shard),
+        reportedLeader: shard.leader,
         hasStepOrIsBusy: shard.isBusy,
       }));
     for (const shard of this.shards) this.#count(shard);

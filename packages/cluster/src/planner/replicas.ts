@@ -155,7 +155,7 @@ function isOnEveryNode({ nodes, replicas }: Draft, { placement }: DraftShard): b
  * never have got the data, and the other then leads alone.
  */
 function hasMajority(draft: Draft, shard: DraftShard): boolean {
-  const { nodes, leader } = shard;
+  const { nodes, reportedLeader: leader } = shard;
   if (leader !== undefined && isServing(shard, leader) && draft.find(leader)?.isAlive === true) return true;
   return nodes.filter((node) => draft.find(node)?.isAlive === true).length * 2 > nodes.length;
 }

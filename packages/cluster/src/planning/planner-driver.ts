@@ -11,7 +11,7 @@ import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../plann
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
 import { planCluster } from "../planner/planner.ts";
 import { type Placement, replicaNodes } from "../topology/placement.ts";
-import { tiedTo } from "../topology/publishing.ts";
+import { publishedBytesOf, tiedTo } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
@@ -148,6 +148,8 @@ export class PlannerDriver {
         {
           ...known,
           shard,
+          // A leader that is still loading reports only a part of the shard.
+          bytes: serving.length > 0 ? known.bytes : Math.max(known.bytes, publishedBytesOf(topology.state, shard)),
           slots: map.rangesOf(shard).map(({ first, last }) => ({ first, last })),
           origin: nowMs < (memory?.mergesFromMs ?? 0) ? "operator" : originOf(register, shard),
           placement: chosenNodes(placement),

@@ -1,6 +1,6 @@
 /** Finds nodes for *orphans*: the shards of a cluster in a datastore whose last node was evicted. Pure. */
-import type { Placement } from "./placement.ts";
-import { publishedOf, tiedTo } from "./publishing.ts";
+import { hasReplicaOn, type Placement } from "./placement.ts";
+import { publishedBytesOf, publishedOf, tiedTo } from "./publishing.ts";
 import { copied } from "./shard-life.ts";
 import { liveShards, type TopologyState, type TopologyWrites, withWrites } from "./state.ts";
 
@@ -12,7 +12,7 @@ export function isOrphan({ phase, nodes }: Placement): boolean {
 export function withOrphansPlaced(before: TopologyState, writes: TopologyWrites): TopologyWrites {
   let [state, all] = [withWrites(before, writes), writes];
   const orphans = liveShards(state).filter((shard) => isOrphan(state.placementOf(shard)));
-  for (const shard of orphans.toSorted((left, right) => bytesOf(state, [right]) - bytesOf(state, [left]))) {
+  for (const shard of largestFirst(state, orphans)) {
     const room = parentOf(state, shard) === undefined ? roomFor(state, shard) : undefined;
     if (room === undefined) continue;
     const placements = new Map(all.placements);
@@ -44,14 +44,14 @@ function roomFor(state: TopologyState, orphan: number): Room | undefined {
       : { node, memoryBytes: process.memoryBytes },
   );
   const rooms = able.flatMap(({ node, memoryBytes }) => {
-    const own = liveShards(state).filter((shard) => hasOrGets(state.placementOf(shard), node));
+    const own = liveShards(state).filter((shard) => hasReplicaOn(state.placementOf(shard), node));
     const others = able.map((each) => each.node).filter((each) => each !== node);
     const displaced: number[] = [];
     let freeBytes = memoryBytes - bytesOf(state, [orphan, ...own]);
-    for (const shard of own) {
+    for (const shard of largestFirst(state, own)) {
       if (freeBytes >= 0 || !canStayOn(state, shard, others)) continue;
       displaced.push(shard);
-      freeBytes += bytesOf(state, [shard]);
+      freeBytes += publishedBytesOf(state, shard);
     }
     return freeBytes < 0 ? [] : { node, displaced, shards: own.length, freeBytes };
   });
@@ -64,7 +64,8 @@ function roomFor(state: TopologyState, orphan: number): Room | undefined {
 /** True if the shard is at rest, and has a replica on one of these nodes. */
 function canStayOn(state: TopologyState, shard: number, nodes: readonly number[]): boolean {
   const placement = state.placementOf(shard);
-  const isSplitting = (placement.split ?? state.map?.splitOf(shard) ?? tiedTo(state, shard)) !== undefined;
+  const isSplitting =
+    (placement.split ?? state.map?.splitOf(shard) ?? tiedTo(state, shard) ?? parentOf(state, shard)) !== undefined;
   return placement.phase === "placed" && !isSplitting && placement.nodes.some((node) => nodes.includes(node));
 }
 
@@ -74,12 +75,12 @@ function released(placement: Placement, node: number, orphan: number): Placement
   return copied({ ...placement, nodes, leaving: [node], revision: placement.revision + 1, reason });
 }
 
-function bytesOf(state: TopologyState, shards: readonly number[]): number {
-  return shards.reduce((sum, shard) => sum + (publishedOf(state, shard).checkpoints.at(-1)?.memoryBytes ?? 0), 0);
+function largestFirst(state: TopologyState, shards: readonly number[]): readonly number[] {
+  return shards.toSorted((left, right) => publishedBytesOf(state, right) - publishedBytesOf(state, left));
 }
 
-function hasOrGets(placement: Placement, node: number): boolean {
-  return placement.phase === "everywhere" || placement.nodes.includes(node);
+function bytesOf(state: TopologyState, shards: readonly number[]): number {
+  return shards.reduce((sum, shard) => sum + publishedBytesOf(state, shard), 0);
 }
 
 /** Returns the shard whose nodes a new shard must have (T7, T10). */

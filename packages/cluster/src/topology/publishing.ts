@@ -95,6 +95,11 @@ export function tiedTo(state: TopologyState, shard: number): number | undefined 
   return child?.shard ?? parent;
 }
 
+/** Returns the memory that the shard's last published checkpoint takes when it is loaded, or 0 if there is none. */
+export function publishedBytesOf(state: TopologyState, shard: number): number {
+  return publishedOf(state, shard).checkpoints.at(-1)?.memoryBytes ?? 0;
+}
+
 /** Returns the writes that tie a shard to the child of its announced split. None are needed with an own log. */
 export function tie(state: TopologyState, shard: number, child: number, epoch: number): TopologyWrites {
   if (state.datastore === undefined) return noWrites;

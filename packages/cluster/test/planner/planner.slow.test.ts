@@ -49,6 +49,18 @@ test("a hand-over counts before it is reported, so that no second leader follows
   expect(reasons(cluster)).toEqual([]);
 });
 
+test("a recent hand-over does not make up for a missing majority", () => {
+  const cluster = new ToyCluster(5, 2);
+  pin(cluster, 1, 2, 3);
+  cluster.lose(2, 0);
+  cluster.lose(3, 100 * minuteMs);
+  Object.assign(cluster.shards[1] ?? {}, { leader: undefined, ledAtMs: cluster.nowMs });
+  expect(planCluster(cluster.picture)).toEqual({
+    steps: [],
+    remarks: [expect.stringContaining("nothing can be moved")],
+  });
+});
+
 describe("growth", () => {
   test("a fourth node: the shards stay on three without copying anything, and then the new one gets its part", () => {
     const cluster = new ToyCluster(3, 12);
