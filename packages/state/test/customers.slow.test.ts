@@ -1,6 +1,7 @@
 /** One period for all keys of a customer, new periods, and erasing. */
+import { Budget } from "@quipu/core";
 import fc from "fast-check";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
@@ -172,6 +173,33 @@ describe("a new period", () => {
       return bench.machine.stateHash();
     });
     expect(hashes[0]).toBe(hashes[1]);
+  });
+
+  test("that waits behind a command on all keys gives the same state on a replica that has restarted", () => {
+    const first = withUsage();
+    first.step(prepare(1, [set("xu{a}", "1")]));
+    first.step(prepare(2, [set("other", "1")]));
+    expect(first.run(windowRule("v", 1_000, {}, 2))).toBe("waits");
+    // The change of rules keeps its place in the queue of this key, but gets none there after a restart.
+    first.step(finish(1, true));
+    const hashes = [first.restored(), first].map((bench) => {
+      expect(bench.run(newPeriod("{a}", "x"))).toBe("waits");
+      return bench.machine.stateHash();
+    });
+    expect(hashes[0]).toBe(hashes[1]);
+  });
+
+  test("that waits ahead of a command on all keys takes the same steps on a replica that has restarted", () => {
+    const first = withUsage();
+    for (const [at, key] of ["xu{a}", "other", "third"].entries()) first.step(prepare(at + 1, [set(key, "1")]));
+    for (const each of [newPeriod("{a}", "x"), windowRule("v", 1_000, {}, 2)]) expect(first.run(each)).toBe("waits");
+    first.step(finish(2, true));
+    const [ofRestored, ofFirst] = [first.restored(), first].map((bench) => {
+      using spend = vi.spyOn(Budget.prototype, "spend");
+      bench.step(finish(1, true));
+      return spend.mock.calls.flat();
+    });
+    expect(ofRestored).toEqual(ofFirst);
   });
 
   test("is refused for a name without a period, if it would miss the one that the customer has", () => {

@@ -72,10 +72,11 @@ export function namesWithPeriod(state: State, { database, key }: KeyName): reado
 /** True if a transaction over shards is in the way. The command has waited for those that were there when it came. */
 export function isBusy({ intents, budget }: State, name: KeyName, admitsAdditions: boolean): boolean {
   if (intents.size === 0) return false;
-  budget.spend(checkSteps * intents.size);
-  for (const intent of intents.all())
-    if (intent.isOwned && ofCustomer.covers(name, intent) && !(admitsAdditions && intent.admits("add"))) return true;
-  return false;
+  // The entries that only have a queue differ between replicas, and must not count.
+  const owned = [...intents.all()].filter(({ isOwned }) => isOwned);
+  if (owned.length === 0) return false;
+  budget.spend(checkSteps * owned.length);
+  return owned.some((intent) => ofCustomer.covers(name, intent) && !(admitsAdditions && intent.admits("add")));
 }
 
 /** Returns the sorted keys of the entries that are no periods. */

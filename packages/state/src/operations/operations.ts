@@ -148,7 +148,7 @@ export function isOnCustomer(operation: Operation): boolean {
 export function coveredIntents({ intents }: State, operation: Operation): readonly KeyIntents[] {
   const kind = kindOf(operation);
   if (kind.covers === undefined) return [];
-  const covered = [...intents.all()].filter((intent) => kind.covers?.(operation, intent));
+  const covered = [...intents.all()].filter((intent) => intent.isClaimed && kind.covers?.(operation, intent));
   // A waiting command is stored with these keys, and the order of the table differs between replicas.
   return covered.sort((left, right) => compareBytes(left.key, right.key));
 }

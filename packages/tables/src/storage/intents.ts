@@ -81,6 +81,8 @@ export class Waiting {
   readonly tickets: Ticket[] = [];
   /** Id among the entries of the table. */
   entry = -1;
+  /** True for a command on whole databases. It has a ticket for each key that had an entry when it was queued or loaded. */
+  needsEverything = false;
 
   constructor(fields: WaitingFields, storeKey: Uint8Array) {
     this.fields = fields;
@@ -126,6 +128,16 @@ export class KeyIntents {
   /** True if a transaction has an intent on the key; false if commands only wait for it. */
   get isOwned(): boolean {
     return this.#owner !== undefined;
+  }
+
+  /**
+   * True if a transaction or a waiting command needs this very key. Only such entries are the same on all replicas: one
+   * that a command on whole databases keeps alive is missing after a restart.
+   */
+  get isClaimed(): boolean {
+    let ticket = this.first;
+    while (ticket?.waiting.needsEverything === true) ticket = ticket.next;
+    return this.isOwned || ticket !== undefined;
   }
 
   /** The owner with the earliest intent on the key. */

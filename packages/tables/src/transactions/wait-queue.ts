@@ -135,6 +135,7 @@ export class WaitQueue implements EndingTable {
   #enqueue(waiting: Waiting, needs: Needs): void {
     const { everything } = this.#intents;
     const { dueMs, transaction, implied } = waiting.fields;
+    waiting.needsEverything = needs.everything;
     if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write");
     if (needs.everything) join(waiting, everything, "write");
     else if (everything.first !== undefined) join(waiting, everything, "read");
