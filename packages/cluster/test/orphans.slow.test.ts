@@ -26,6 +26,17 @@ async function filled(cluster: DatastoreCluster): Promise<readonly [number, numb
   return [bytesOf(0), bytesOf(1), bytesOf(2)];
 }
 
+/** Puts the small shard on hosts 2 and 3, which have no room for the large one beside it. */
+async function crowded(): Promise<{ readonly cluster: DatastoreCluster; readonly small: number }> {
+  const cluster = new DatastoreCluster(3, { shards: 3 });
+  const [system, small, large] = await filled(cluster);
+  cluster.memoryBytes = memoryFor(system + large + small / 2);
+  await cluster.startEach(2, 3);
+  await cluster.place(1, [2, 3]);
+  await cluster.untilMoved(1, [2, 3]);
+  return { cluster, small };
+}
+
 test("a large orphan is placed before a small one takes its room", async () => {
   const cluster = new DatastoreCluster(3, { shards: 3 });
   const [system, small, large] = await filled(cluster);
@@ -37,12 +48,7 @@ test("a large orphan is placed before a small one takes its room", async () => {
 });
 
 test("an orphan takes the room of a second replica", async () => {
-  const cluster = new DatastoreCluster(3, { shards: 3 });
-  const [system, small, large] = await filled(cluster);
-  cluster.memoryBytes = memoryFor(system + large + small / 2);
-  await cluster.startEach(2, 3);
-  await cluster.place(1, [2, 3]);
-  await cluster.untilMoved(1, [2, 3]);
+  const { cluster } = await crowded();
   cluster.lose(1);
   await cluster.until(() => cluster.serving(1).length === 1 && cluster.serving(2).length === 1);
   expect(cluster.serving(1)).not.toEqual(cluster.serving(2));
@@ -77,12 +83,7 @@ test("the planner counts an orphan in full while it loads, and so does not give 
 });
 
 test("a new shard keeps its parent's nodes until the split is over, even if an orphan needs the room", async () => {
-  const cluster = new DatastoreCluster(3, { shards: 3 });
-  const [system, small, large] = await filled(cluster);
-  cluster.memoryBytes = memoryFor(system + large + small / 2);
-  await cluster.startEach(2, 3);
-  await cluster.place(1, [2, 3]);
-  await cluster.untilMoved(1, [2, 3]);
+  const { cluster, small } = await crowded();
   let state = (cluster.host(2).up.topology ?? expect.unreachable()).state;
   const apply = (change: TopologyChange): void => void (state = withWrites(state, writesOf(state, change)));
   const { first } = state.map?.rangesOf(1)[0] ?? expect.unreachable();

@@ -64,6 +64,7 @@ export interface DraftShard extends PlannedShard {
   nodes: readonly number[];
   /** The node that will lead when the plan is done. */
   leader: number | undefined;
+  /** Only a leader that a node has reported shows that the shard has a majority. */
   readonly reportedLeader: number | undefined;
   /** True if the shard gets no further step in this plan, because it has one or something else is in progress. */
   hasStepOrIsBusy: boolean;
