@@ -59,9 +59,12 @@ export interface DataDirectory {
 /**
  * Creates the directory if needed and locks it. Rejects with DATA_DIRECTORY_IN_USE, whose message names the process
  * that uses it. With `restoresAgain`, the remains of an interrupted restore are accepted, and the caller must remove
- * them.
+ * them. `memoryBytes` is the memory of the node, which sizes the buffers of the store.
  */
-export async function takeDataDirectory(directory: string, restoresAgain: boolean = false): Promise<DataDirectory> {
+export async function takeDataDirectory(
+  directory: string,
+  { restoresAgain = false, memoryBytes }: { readonly restoresAgain?: boolean; readonly memoryBytes?: number } = {},
+): Promise<DataDirectory> {
   const absolute = path.resolve(directory);
   try {
     makeDirectories(absolute);
@@ -84,7 +87,7 @@ export async function takeDataDirectory(directory: string, restoresAgain: boolea
     await guard.close();
     throw unusable(absolute, error);
   }
-  const store = new ThreadedStore(absolute);
+  const store = new ThreadedStore(absolute, memoryBytes);
   const release = async (): Promise<void> => {
     // Remove the description before releasing the lock, because the next process writes its own.
     rmSync(path.join(absolute, holderFile), { force: true });

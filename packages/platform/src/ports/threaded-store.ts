@@ -7,7 +7,7 @@ import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
-import { type StateFile, StateStore, storeDirectory, Workspace } from "@quipu/store";
+import { type StateFile, StateStore, storeDirectory, storeSettingsFor, Workspace } from "@quipu/store";
 import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
 import { readDisk } from "../process/machine.ts";
 import { NodeClock } from "./node-clock.ts";
@@ -43,11 +43,12 @@ export class ThreadedStore extends StateStore {
   readonly #disk: NodeDisk;
   readonly #thread: JobThread;
 
-  /** The store is in a subdirectory of `root`, which must exist. */
-  constructor(root: string) {
+  /** The store is in a subdirectory of `root`, which must exist. A node with little memory gets smaller buffers. */
+  constructor(root: string, memoryBytes: number = Infinity) {
     const [disk, thread] = [new NodeDisk(root), new JobThread(root)];
     const spare = new SpareFile(root);
     super(disk, {
+      settings: storeSettingsFor(memoryBytes),
       readRoom: async () => ({ ...(await readDisk(root)), spareBytes: await spare.bytesFor(storeDirectory) }),
       runJob: async (job, signal) => {
         if (!hasThread || bytesOfJob(job) < threadBytesMin) return await runJob(disk, job, signal);

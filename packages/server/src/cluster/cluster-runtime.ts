@@ -155,7 +155,7 @@ class ClusterRuntime implements NodeRuntime {
   async open(): Promise<void> {
     const { configuration, ports, closers, watch } = this.#options;
     // Take the directory first: its lock keeps a second process away from everything else in it.
-    const taken = await takeDataDirectory(configuration.dataDirectory);
+    const taken = await takeDataDirectory(configuration.dataDirectory, { memoryBytes: memoryBytesOf(configuration) });
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the watch over the data directory", () => watch.stop());

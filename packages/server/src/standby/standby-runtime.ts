@@ -34,7 +34,7 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
-import { type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
+import { memoryBytesOf, type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
 import { datastoreTargetOf } from "./datastore-target.ts";
 import path from "node:path";
 import { hasRunEvenly } from "../runtime/boot-time.ts";
@@ -56,7 +56,10 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   const target = datastoreTargetOf(options, endpoints, path.join(real.path, standbyDirectory), release);
   const directory = { ...real, ...target, location: { ...real.location, clock: ports.clock } };
   const files = new StandbyFiles(directory);
-  taken = await takeDataDirectory(directory.path, files.isBecomingPrimary);
+  taken = await takeDataDirectory(directory.path, {
+    restoresAgain: files.isBecomingPrimary,
+    memoryBytes: memoryBytesOf(configuration),
+  });
   closers.add("the data directory", release);
   // Both clusters have the same users, so this server's token is valid there.
   const token = process.env["QUIPU_TOKEN"] ?? configuration.adminSecrets[0];

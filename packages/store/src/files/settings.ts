@@ -21,6 +21,16 @@ export const defaultStoreSettings: StoreSettings = {
   scrubIntervalMsMin: 60_000,
 };
 
+/** A checkpoint has up to four buffers. Together they take at most a sixty-fourth of the memory. */
+const runMemoryShareMax = 1 / 256;
+
+/** Returns the settings for a node with this much memory. */
+export function storeSettingsFor(memoryBytes: number): StoreSettings {
+  const { runBytes, smallFileBytes } = defaultStoreSettings;
+  const fittingBytes = Math.max(smallFileBytes, Math.floor(runMemoryShareMax * memoryBytes));
+  return { ...defaultStoreSettings, runBytes: Math.min(runBytes, fittingBytes) };
+}
+
 /** Deliberate bugs, which the simulator must catch (docs/testing.md). */
 export type StoreFailpoint =
   | "manifest-not-synced"
