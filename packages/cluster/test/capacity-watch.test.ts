@@ -96,7 +96,7 @@ test("the room of an idle node is what its state may still grow by", async () =>
 test("the copy of a split refuses no keys, is collected when the original is freed, and then counts as free", async () => {
   const { gate, replica, shortagesAt, collectGarbage } = watched();
   await shortagesAt({ residentBytes: 840 }, 500);
-  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(55 * mebibyte), unfreedBytes: 0 });
+  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(50 * mebibyte), unfreedBytes: 0 });
   replica.machine.copyBytes = 50 * mebibyte;
   expect(await shortagesAt({ residentBytes: 890 })).toBe(0);
   Object.assign(replica.machine, { copyBytes: 0, unfreedBytes: 50 * mebibyte });
@@ -107,6 +107,16 @@ test("the copy of a split refuses no keys, is collected when the original is fre
   await shortagesAt({});
   expect([gate.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([0, 1]);
   expect(gate.memory?.shardBytesMax).toBeCloseTo(510 * mebibyte);
+});
+
+test("a copy and new keys do not take the same room", async () => {
+  const { gate, replica, shortagesAt } = watched();
+  const stateOf = (mebibytes: number): Promise<number> =>
+    shortagesAt({ memoryBytes: 512, residentBytes: 200 + mebibytes + replica.machine.copyBytes / mebibyte }, mebibytes);
+  await stateOf(100);
+  replica.machine.copyBytes = gate.memory?.copyBytesMax ?? 0;
+  // Of the room of 60 MiB, the copy has taken half.
+  expect([await stateOf(100), await stateOf(129), await stateOf(131)]).toEqual([0, 0, shortageBits.memory]);
 });
 
 test("garbage is collected near the end of the memory, and again only if the process has grown since", async () => {

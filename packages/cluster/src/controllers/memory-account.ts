@@ -93,7 +93,8 @@ export class MemoryAccount {
     };
     // An idle node must not take so much that load would end it, so it counts as large as it would be under load.
     const stateBytesMax = stateBytesMaxOf(limitBytes);
-    const usedBytes = Math.max(this.#usedBytes(readings, sizes, marks), limitBytes - (stateBytesMax - stateBytes));
+    const ofStateBytes = limitBytes - (stateBytesMax - stateBytes);
+    const usedBytes = Math.max(this.#usedBytes(readings, sizes, marks), ofStateBytes);
     const roomBytes = limitBytes - usedBytes;
     // Garbage comes and goes, and must not make the planner move shards.
     const heldBytesMax = Math.max(this.#peak.stateBytes, stateBytes + roomBytes);
@@ -105,11 +106,15 @@ export class MemoryAccount {
     const reusedBytes = this.#withCopiesBytes - stateBytes;
     const isTiny = stateBytes + filterBytes < stateBytesMin && heapBytes < memoryShareMax * heapBytesMax;
     return {
-      usedBytes,
+      // A copy may take most of the room for keys, and new keys must not take that part again.
+      usedBytes: Math.max(usedBytes, ofStateBytes + splitBytes - spareBytes),
       limitBytes: Math.max(limitBytes, isTiny ? usedBytes + stateBytesMin - stateBytes : 0),
       budget: {
         shardBytesMax: Math.max(stateBytesMin, filterBytes + Math.min(stateBytesMax, heldBytesMax)),
-        copyBytesMax: Math.max(0, Math.min(reusedBytes + newBytes, Math.max(0, roomBytes) + spareBytes)),
+        copyBytesMax: Math.max(
+          0,
+          Math.min(reusedBytes + newBytes, Math.max(0, roomBytes / 2, roomBytes - spareBytes) + spareBytes),
+        ),
         unfreedBytes: splitBytes + garbageBytes,
       },
     };
