@@ -1,8 +1,8 @@
 /** Splits and repairs fit into the memory of full nodes, and a full cluster that gets more nodes takes more keys. */
 import { WriteGate } from "@quipu/shard";
 import { DatastoreCluster, OperatedCluster, TestCluster } from "@quipu/simulator/testing";
-import { CounterMachine } from "@quipu/state";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test } from "vitest";
+import { enlargeKeys } from "./large-keys.ts";
 
 const mebibyte = 1024 ** 2;
 /** Shard 0 leaves full nodes in some dozen pieces, and each needs a group in the log. */
@@ -14,12 +14,8 @@ test.each([
   ["an own log", 1],
   ["a datastore", 1],
 ])("three full nodes with %s, of which %i dropped out, become six, and take more keys", async (kind, out) => {
-  // Each key takes 4 MiB of a node's 1,024.
-  const spy = vi.spyOn(Object.getPrototypeOf(CounterMachine.prototype) as CounterMachine, "memoryBytes", "get");
-  spy.mockImplementation(function (this: CounterMachine) {
-    return 4 * mebibyte * this.databases.reduce((sum, { keys }) => sum + keys, 0);
-  });
-  onTestFinished(() => spy.mockRestore());
+  // A node has 1,024 MiB.
+  enlargeKeys(4);
   const cluster = kind === "a datastore" ? new DatastoreCluster(6) : new OperatedCluster(6, { shards: 1, settings }, 3);
   let [percentMax, keys] = [0, 0];
   const useOf = (host: number): { readonly memory: number } => {

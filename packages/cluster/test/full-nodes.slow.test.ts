@@ -1,8 +1,8 @@
 /** A full minority drops out and stops nobody. If all nodes are nearly full, new keys are refused and every copy stays. */
 import type { Shard } from "@quipu/shard";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
-import { CounterMachine } from "@quipu/state";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
+import { enlargeKeys } from "./large-keys.ts";
 import { write } from "./lost-shards.ts";
 
 type Use = { memory?: number; disk?: number };
@@ -192,12 +192,7 @@ test.each([
   ["raft", "keys are deleted"],
   ["datastore", "keys are deleted"],
 ] as const)("%s: a node that its shards have outgrown returns when %s", async (kind, remedy) => {
-  // Each key takes 16 MiB.
-  const spy = vi.spyOn(Object.getPrototypeOf(CounterMachine.prototype) as CounterMachine, "memoryBytes", "get");
-  spy.mockImplementation(function (this: CounterMachine) {
-    return 2 ** 24 * this.databases.reduce((sum, { keys }) => sum + keys, 0);
-  });
-  onTestFinished(() => spy.mockRestore());
+  enlargeKeys(16);
   const { cluster, newKey, effectOn } = await started(3, kind);
   cluster.mebibytesByHost.set(3, 512);
   const keys = Array.from({ length: 20 }, (_, at) => cluster.keyOf(1, `large ${at}`));
@@ -314,5 +309,27 @@ test("two full nodes of five stop nobody, even if a shard is on both", async () 
   await cluster.until(() => cluster.control(well).report?.refusing === undefined, 6_000);
   expect(await newKey(well)).toBe("1:1");
   await createFor(well, 2_000);
+  cluster.allFine();
+});
+
+test("three nodes that are nearly full split their keys, and a new node serves without copying any", async () => {
+  enlargeKeys(16);
+  const cluster = Object.assign(new OperatedCluster(4, { shards: 1 }, 3), {
+    hasGates: true,
+    plans: true,
+    useOf: () => ({}),
+  });
+  await cluster.startAll();
+  for (let key = 0; key < 37; key++) await cluster.count(1, `key ${key}`);
+  const shardsOn = (host: number): readonly number[] =>
+    [...(cluster.host(host).node?.openShards?.entries() ?? [])].map(([shard]) => shard);
+  await cluster.until(() => cluster.host(1).up.shards.map.rangesOf(0).length === 0, 120_000);
+  await cluster.run(6_000);
+  // So a node can still be removed before another one has joined.
+  expect(cluster.host(1).up.placementOf(1).phase).toBe("everywhere");
+  void cluster.start(4);
+  await cluster.until(() => cluster.host(4).node?.isServing === true);
+  expect(shardsOn(4)).toEqual([0]);
+  await cluster.until(() => shardsOn(4).length > 1, 60_000);
   cluster.allFine();
 });

@@ -1,10 +1,12 @@
 /** Adds a joining node to the node registry, and tells it its number and the other nodes. */
 import { nodeOf } from "@quipu/consensus";
-import { invariant, isSameAddress, labelsMax, type PeerAddress } from "@quipu/core";
+import { invariant, isSameAddress, labelsMax, type PeerAddress, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
+import { writesOf } from "../topology/change.ts";
 import { refuse } from "../topology/state.ts";
+import type { AdminContext } from "./admin-context.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { notReady } from "./refusal.ts";
 
@@ -51,7 +53,10 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     const starting = [...admin.admittedMs].filter(([, sinceMs]) => nowMs - sinceMs < startMsMax).map(([node]) => node);
     const { name: asked, address, labels } = request;
     const running = [...admin.nodes.running, ...starting];
-    const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, running });
+    const admission = { type: "admitNode", name: asked, address, labels, running } as const;
+    const nodesAfter = writesOf(admin.topology.state, admission).registry?.nodes.length;
+    if (nodesAfter === admin.topology.replicas + 1) await placePlannedShards(admin);
+    const { registry } = await admin.topology.change(admission);
     const admitted = registry?.nodes.find((each) => isSameAddress(each.address, address));
     invariant(registry !== undefined && admitted !== undefined, "an admitted node is registered");
     const { name, node } = admitted;
@@ -64,6 +69,25 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: listed } };
   },
 };
+
+/**
+ * Places the shards that the planner has split off on their present nodes, so that a new node does not copy them all. The
+ * planner itself waits for a starting node. And any earlier, three nodes could no longer become two.
+ */
+async function placePlannedShards({ topology, clock }: AdminContext): Promise<void> {
+  const { map, replicas } = topology;
+  const reason = `${replicas} replicas are enough, and another node joins`;
+  for (const shard of map?.shards.filter((each) => map.originOf(each)?.isPlanned === true) ?? []) {
+    const { phase, nodes } = topology.placementOf(shard);
+    if (phase !== "everywhere" || nodes.length !== replicas) continue;
+    await topology
+      .change({ type: "moveShard", shard, nodes, expected: [], reason, nowMs: clock.wallMs() })
+      .catch((error: unknown) => {
+        // A shard that cannot move now is copied, and placed later.
+        if (!(error instanceof QuipuError)) throw error;
+      });
+  }
+}
 
 /**
  * Refuses a node whose --shards differs from the cluster's, since it was probably meant for another cluster. The check

@@ -80,6 +80,8 @@ export class Draft {
   readonly remarks: string[] = [];
   /** The number of replicas that a shard should have: as configured, but at most the number of nodes. */
   readonly replicas: number;
+  /** True if each of several nodes has all data, and the next node would not have to. */
+  readonly hasJustEnoughNodes: boolean;
   readonly #byNumber: ReadonlyMap<number, DraftNode>;
 
   constructor(input: PlannerInput, settings: PlannerSettings) {
@@ -90,6 +92,7 @@ export class Draft {
       .toSorted((left, right) => left.node - right.node);
     this.#byNumber = new Map(this.nodes.map((node) => [node.node, node]));
     this.replicas = Math.min(input.replicas, this.nodes.length);
+    this.hasJustEnoughNodes = input.replicas === this.nodes.length && this.nodes.length > 1;
     this.shards = input.shards
       .toSorted((left, right) => left.shard - right.shard)
       .map((shard) => ({

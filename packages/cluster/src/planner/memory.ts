@@ -28,6 +28,19 @@ export function isNearlyFull(draft: Draft, number: number): boolean {
 }
 
 /**
+ * True if every node has all data, and new keys are about to be refused. Such a cluster prepares for more nodes, so that each
+ * of them copies only its share of the data.
+ */
+export function expectsNodes({ nodes, hasJustEnoughNodes, settings }: Draft): boolean {
+  if (!hasJustEnoughNodes || nodes.some(({ availability }) => availability !== "healthy")) return false;
+  // The fullest node decides when keys are refused, unless the others have room to go on without it.
+  const nearlyFull = nodes.filter(
+    (node) => fullnessOf(node) > settings.memoryShareMax && node.bytes >= settings.growthBytesMin,
+  );
+  return 2 * nearlyFull.length > nodes.length && nearlyFull.some((node) => fullnessOf(node) > settings.growthShare);
+}
+
+/**
  * True while a node is nearly full, and a move or a new node is about to change that. Work that only balances the load
  * would delay that.
  */

@@ -22,7 +22,7 @@ export function planMerge(draft: Draft, calmMs: number): void {
   if (!isSmall && (shards.length <= enoughShards(draft) || shards.some(({ isJustSplit }) => isJustSplit === true)))
     return;
   // Nodes that are nearly full need their small shards to even out the memory.
-  if (!isSmall && nodes.some(({ node }) => isNearlyFull(draft, node))) return;
+  if (nodes.some(({ node }) => isNearlyFull(draft, node))) return;
   const shareOf = sharesOf(draft);
   const source = smallest(
     shards.filter(({ origin }) => origin === "planner"),
@@ -40,7 +40,8 @@ export function planMerge(draft: Draft, calmMs: number): void {
   const target = smallest(shards.filter(isTarget), (shard) => [shareOf(shard)]);
   if (target === undefined) return;
   const lack = lackOfRoomToMerge(draft, source, target);
-  if (lack !== undefined) return void draft.remarks.push(lack);
+  // A small cluster may have split its keys because it was nearly full. It needs no more memory to undo that.
+  if (lack !== undefined) return isSmall ? undefined : void draft.remarks.push(lack);
   const why = isSmall
     ? "every node has all keys, and one log is faster than several"
     : `${nodes.length} nodes need fewer than ${shards.length} shards`;

@@ -16,6 +16,10 @@ export interface PlannerSettings {
   readonly cpuShareMax: number;
   /** Above this share of its memory for shards, a node gives shards away, and gets none for the sake of even work. */
   readonly memoryShareMax: number;
+  /** Above this share, a cluster in which every node has all data divides it, to be ready for more nodes. */
+  readonly growthShare: number;
+  /** It does not for less data, which is copied within seconds. A burst of requests can make such a node look full. */
+  readonly growthBytesMin: number;
   /** A shard below both this size and `splitCommandsMin` (per second) is not split, however uneven the load is. */
   readonly splitBytesMin: number;
   readonly splitCommandsMin: number;
@@ -39,6 +43,9 @@ export const defaultPlannerSettings: PlannerSettings = {
   copiesPerNodeMax: 2,
   cpuShareMax: 0.9,
   memoryShareMax: 0.8,
+  // A merge fills at most `memoryShareMax`, so it does not cause the next split.
+  growthShare: 0.9,
+  growthBytesMin: 64 * 1024 * 1024,
   splitBytesMin: 16 * 1024 * 1024,
   splitCommandsMin: 2_000,
   // About 50 million counters, which a new replica has after two minutes.

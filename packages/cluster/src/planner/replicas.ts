@@ -81,7 +81,9 @@ export function spreadReplicas(draft: Draft): void {
  * If no whole shard helps, splits off a piece that does.
  */
 export function relieveFullNodes(draft: Draft): void {
-  if (isFirstShardLeaving(draft)) return;
+  // The pieces of the first shard need memory on every node, so meanwhile only a node with much room gets a replica.
+  const isLeaving = isFirstShardLeaving(draft);
+  const fullnessMax = isLeaving ? draft.settings.memoryShareMax : 1;
   const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   for (const source of members.toSorted((left, right) => fullnessOf(right) - fullnessOf(left))) {
     // A node that is loading a replica does not know yet how much it can hold.
@@ -91,7 +93,8 @@ export function relieveFullNodes(draft: Draft): void {
       .filter((shard) => mayMove(draft, shard))
       .flatMap((shard) => members.map((target) => ({ shard, target })))
       .filter(({ shard, target }) => !shard.nodes.includes(target.node) && keepsZones(draft, shard, source, target));
-    if (moveForRoom(draft, source, moves) || !maySplit(draft)) continue;
+    const fitting = moves.filter(({ shard, target }) => canTake(draft, target, shard, fullnessMax));
+    if (moveForRoom(draft, source, fitting) || isLeaving || !maySplit(draft)) continue;
     if (own.every((shard) => shard.shard === systemShard || isFree(draft, shard))) splitForRoom(draft, source, moves);
   }
 }
@@ -99,10 +102,7 @@ export function relieveFullNodes(draft: Draft): void {
 function moveForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): boolean {
   const fuller = ({ shard, target }: Move): number =>
     Math.max(fullnessOf(source, -shard.bytes), fullnessOf(target, shard.bytes));
-  const best = smallest(
-    moves.filter(({ shard, target }) => canTake(draft, target, shard)),
-    (move) => [fuller(move), fullnessOf(move.target, move.shard.bytes)],
-  );
+  const best = smallest(moves, (move) => [fuller(move), fullnessOf(move.target, move.shard.bytes)]);
   if (best === undefined || fuller(best) > fullnessOf(source) - reliefMin) return false;
   const { shard, target } = best;
   const why = `${source.name} is nearly full, and ${target.name} has room; the replica moves there`;

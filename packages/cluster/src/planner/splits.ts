@@ -5,8 +5,8 @@
  * The first shard gives away all its slots. Every node has a replica of it, so its keys are a cost on all nodes, and
  * a zone with several nodes has them several times.
  *
- * Shards are split only if the cluster has more nodes than a shard has replicas. Otherwise every node has all data
- * anyway, and one log is faster.
+ * Shards are split only if the cluster has more nodes than a shard has replicas, or is about to need more. Otherwise
+ * every node has all data anyway, and one log is faster.
  */
 import { slotCount } from "@quipu/routing";
 import {
@@ -19,7 +19,7 @@ import {
   smallest,
   sum,
 } from "./draft.ts";
-import { awaitsRelief, isNearlyFull, pieceThatFits, slotsFrom, slotsIn } from "./memory.ts";
+import { awaitsRelief, expectsNodes, isNearlyFull, pieceThatFits, slotsFrom, slotsIn } from "./memory.ts";
 import { type SlotSpan, systemShard } from "./planner-input.ts";
 
 /** A shard with a larger share is split: see {@link sharesOf}. */
@@ -48,9 +48,11 @@ export function enoughShards({ nodes }: Draft): number {
   return 1 + Math.ceil(1.5 * nodes.length);
 }
 
-export function maySplit({ nodes, replicas, shards, settings }: Draft): boolean {
+export function maySplit(draft: Draft): boolean {
+  const { nodes, replicas, shards, settings } = draft;
   const staying = nodes.filter(({ availability }) => availability !== "draining" && availability !== "lost");
-  if (staying.length <= replicas || shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
+  if (staying.length <= replicas && !expectsNodes(draft)) return false;
+  if (shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
   return nodes.every(({ availability }) => availability !== "away");
 }
 
@@ -73,6 +75,7 @@ export function shardsToSplit(draft: Draft): readonly DraftShard[] {
 function overloadedShards(draft: Draft): readonly DraftShard[] {
   const { nodes, replicas, shards, settings } = draft;
   if (!maySplit(draft)) return [];
+  if (expectsNodes(draft)) return shards.filter(({ shard, slots }) => shard === systemShard && slots.length > 0);
   const shareOf = sharesOf(draft);
   const sharesZones = draft.zoneConflicts(nodes.map(({ node }) => node)) > 0;
   const isTight = nodes.some(({ node }) => isNearlyFull(draft, node));
@@ -170,8 +173,10 @@ function split(draft: Draft, shard: DraftShard, parts: number, why: string): boo
 
 function spareFirstShard(draft: Draft, first: DraftShard): boolean {
   const { nodes, replicas } = draft;
-  const reason = `all ${nodes.length} nodes have its keys, and ${replicas} are enough; all its slots leave it`;
-  return splitOff(draft, first, first.slots, reason);
+  const why = expectsNodes(draft)
+    ? "the memory is nearly full, and every new node would have to copy its keys"
+    : `all ${nodes.length} nodes have its keys, and ${replicas} are enough`;
+  return splitOff(draft, first, first.slots, `${why}; all its slots leave it`);
 }
 
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {

@@ -417,6 +417,63 @@ describe("full nodes", () => {
     expect(cluster.advance(1e9).steps).toEqual([]);
   });
 
+  /** Does what the admission of a fourth node does. */
+  function placePieces(cluster: ToyCluster): void {
+    const placing = { type: "place", nodes: [1, 2, 3], expectedNodes: undefined, isForBalance: false } as const;
+    for (const { shard } of cluster.shards.slice(1)) cluster.take({ ...placing, shard, reason: "" });
+  }
+
+  test("three divide their keys before they are full, so that new nodes copy only their share", () => {
+    const cluster = new ToyCluster(3, 1);
+    cluster.fill(140 * mebibyte, 0);
+    plan(cluster);
+    expect(cluster.stepsTaken).toBe(0);
+    cluster.fill(150 * mebibyte, 0);
+    plan(cluster);
+    expect([cluster.shards[0]?.slots, cluster.advance(1e9)]).toEqual([[], { steps: [], remarks: [] }]);
+    placePieces(cluster);
+    for (const joiner of [cluster.join(), cluster.join(), cluster.join()]) joiner.sinceMs = 5_000;
+    limit(cluster);
+    const moves = cluster.advance(1_000).steps.filter(({ type }) => type !== "lead");
+    expect(moves.map(({ reason }) => reason.slice(0, 17))).toEqual([1, 2, 3].map((n) => `n${n} is nearly full`));
+  });
+
+  test("three return to one shard when keys are deleted, and stay there", () => {
+    const cluster = new ToyCluster(3, 1);
+    const shardsAt = (mebibytes: number): number => {
+      cluster.fill(mebibytes * mebibyte, 0);
+      plan(cluster);
+      expect(cluster.advance(1_000).remarks).toEqual([]);
+      return cluster.shards.length;
+    };
+    expect([150, 130, 120, 90, 140].map(shardsAt)).toEqual([5, 5, 4, 1, 1]);
+  });
+
+  test.each([
+    ["one of three is small", 3, 155, [160, 400, 400]],
+    ["two are too few for another one to make room", 3, 155, [160, 160]],
+    ["a server is alone", 1, 155, [160]],
+    ["something else than keys fills the memory", 3, 20, [20, 20, 20]],
+  ])("nothing is divided if %s", (_, replicas, mebibytes, limits) => {
+    const cluster = Object.assign(new ToyCluster(limits.length, 1), { replicas });
+    cluster.fill(mebibytes * mebibyte, 0);
+    for (const [at, node] of cluster.nodes.entries()) Object.assign(node, { bytesMax: (limits[at] ?? 0) * mebibyte });
+    expect(cluster.advance(1_000)).toMatchObject({ steps: [] });
+  });
+
+  test("a piece moves to a large node while the rest of the first shard is still to leave", () => {
+    const cluster = new ToyCluster(3, 1);
+    cluster.fill(160 * mebibyte, 0);
+    limit(cluster);
+    cluster.advance(1_000);
+    placePieces(cluster);
+    for (const joiner of [cluster.join(), cluster.join(), cluster.join()])
+      Object.assign(joiner, { bytesMax: 3_000 * mebibyte });
+    const steps = [1, 2, 3].flatMap(() => cluster.advance(1_000).steps);
+    expect(cluster.shards[0]?.slots).not.toEqual([]);
+    expect(steps).toContainEqual(expect.objectContaining({ shard: 1, reason: expect.stringContaining("has room") }));
+  });
+
   test("a lost node does not keep the first shard from being split, whatever it last reported", () => {
     const cluster = new ToyCluster(3, 1);
     cluster.fill(160 * mebibyte, 0);

@@ -23,6 +23,7 @@ const channelSeed = 0xc4a9;
 const scanSeed = 0x5ca9;
 const pipelineSeed = 0x919e;
 const plannerSeed = 0x91a2;
+const crowdingSeed = 0xc70d;
 const resolutionSeed = 0x2e501;
 const sicknessSeed = 0x51c4;
 const datastoreSeed = 0xe871;
@@ -86,6 +87,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     minorityStaysFull: later.chance(1, 2),
   };
   const plansShards = fixed.plansShards ?? (drawsPlanner(seed, features) && fixed.plans !== false);
+  const isCrowded = fixed.isCrowded ?? (plansShards && fixed.nodes === undefined && drawsCrowding(seed, features));
   const isAlone = fixed.nodes === 1;
   const drawn = { ...drawClusterSwarm(split()), ...(isAlone ? drawLoneSwarm(split()) : {}) };
   const usual = {
@@ -94,6 +96,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
     ...(plansShards ? { plans: true, plansShards } : {}),
+    ...(isCrowded ? { isCrowded, nodes: 3, initialMembers: 3 } : {}),
     ...(features.losesBatches ? losingSwarm : {}),
     ...(isReplayed({ ...features, ...fixed })
       ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs }
@@ -109,6 +112,10 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
 /** Only a cluster that shrinks makes the planner merge, so most of those have it. */
 function drawsPlanner(seed: number, { grows, placements }: Features): boolean {
   return new SeededRandom((seed ^ plannerSeed) >>> 0).chance(grows ? 3 : 1, 4) && placements > 0;
+}
+
+function drawsCrowding(seed: number, { grows }: Features): boolean {
+  return new SeededRandom((seed ^ crowdingSeed) >>> 0).chance(1, 2) && !grows;
 }
 
 function consistent(swarm: ClusterSwarm): ClusterSwarm {

@@ -165,6 +165,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly plans: boolean;
   /** True if the planner also splits shards, and merges them again when the cluster has shrunk. Needs `plans`. */
   readonly plansShards: boolean;
+  /** True if three nodes report that they are nearly full, until shards were split twice. Needs `plansShards`. */
+  readonly isCrowded: boolean;
   /** True if an operator ends transactions over shards before their deadline. */
   readonly resolvesTransactions: boolean;
   /**
@@ -269,7 +271,7 @@ export type Features = Pick<
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
-export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> = {
+export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards" | "isCrowded"> = {
   workloads: [],
   placements: 0,
   splits: 0,
@@ -283,6 +285,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards"> 
   recovers: false,
   plans: false,
   plansShards: false,
+  isCrowded: false,
   resolvesTransactions: false,
   grows: false,
   losesBatches: false,

@@ -91,8 +91,7 @@ export class WholeNode implements NodeUnderTest {
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
     });
-    // Shards then split in pieces, and a replica frees its keys before it loads a snapshot.
-    if (swarm.plansShards) this.#gate.memory = { shardBytesMax: 2 ** 30, copyBytesMax: 1_024, unfreedBytes: 0 };
+    if (swarm.plansShards) this.#gate.memory = budgetOf(swarm, () => this.#node);
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
       clock.monotonicMs() < this.#shortUntilMs[resource]
@@ -364,12 +363,27 @@ export class WholeNode implements NodeUnderTest {
   }
 }
 
+/** Returns a budget with which shards split in pieces, and a replica frees its keys before it loads a snapshot. */
+function budgetOf({ isCrowded, shards }: ClusterSwarm, node: () => ClusterNode | undefined): WriteGate["memory"] {
+  return {
+    copyBytesMax: 1_024,
+    unfreedBytes: 0,
+    get shardBytesMax(): number {
+      const open = node()?.openShards;
+      // A node that lacks a replica needs room to get it.
+      const isFull = isCrowded && open?.map.shards.every((shard) => open.hasReplica(shard)) === true;
+      if (!isFull || open.map.nextShard >= shards + 2) return 2 ** 30;
+      return open.all().reduce((sum, { machine }) => sum + machine.memoryBytes + machine.filterBytes, 0);
+    },
+  };
+}
+
 /** Returns thresholds that are low enough for the few keys and commands of a run. */
 function plannerSettingsOf({ plansShards, shards, nodes }: ClusterSwarm): PlannerSettings {
   return {
     ...defaultPlannerSettings,
     ...{ lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300, mergeCalmMs: 500 },
-    ...{ splitBytesMin: 1, splitCommandsMin: 5 },
+    ...{ splitBytesMin: 1, growthBytesMin: 1, splitCommandsMin: 5 },
     // About two more shards: a simulated node has room for few groups.
     shardsPerNodeMax: plansShards ? (shards + 2) / Math.min(nodes, 6) : 0,
   };
