@@ -216,6 +216,25 @@ test("a recovery takes the newest copy of a shard, although the move that brough
   expect(valueIn(report, 1, key)).toEqual({ type: "integer", value: 1 });
 });
 
+test.each([
+  ["from three nodes", true],
+  ["from all nodes", false],
+])("a node that keeps its replica in a move %s is enough for a recovery", async (_, wasPlaced) => {
+  const cluster = new PlacedCluster(5, { shards: 2 });
+  await cluster.startAll();
+  const key = cluster.keyOf(1);
+  if (wasPlaced) await cluster.place(1, [1, 2, 3]).then(() => cluster.untilMoved(1, [1, 2, 3]));
+  // The move never ends.
+  cluster.crash(5);
+  await cluster.run(6_000);
+  await cluster.place(1, wasPlaced ? [1, 2, 5] : [1, 2, 3, 4, 5]);
+  await cluster.count(1, key);
+  await cluster.run(500);
+  expect(cluster.placement(1).phase).toBe("copying");
+  for (const number of [1, 2, 3, 4]) cluster.crash(number);
+  expect(valueIn((await recover(cluster, cluster.host(1))).plan, 1, key)).toMatchObject({ value: 1 });
+});
+
 test("a recovery stops where the node lacks the end of a segment, although it has records of the next one", async () => {
   const cluster = new PlacedCluster(3, { shards: 1 });
   await cluster.startAll();

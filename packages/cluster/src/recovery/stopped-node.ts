@@ -90,8 +90,11 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
     inherited: inheritedFrom(latest),
     replicasOf(shard) {
       const placement = topology.placementOf(shard);
-      const isArriving = placement.phase === "copying" && staysOn(placement, identity.node);
-      const nodes = placement.phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
+      const { phase, origin, leaving } = placement;
+      // A shard that was on all nodes has no origin. If no node leaves it either, its nodes are those from before.
+      const hadReplica = origin.length > 0 ? origin.includes(identity.node) : leaving.length === 0;
+      const isArriving = phase === "copying" && staysOn(placement, identity.node) && !hadReplica;
+      const nodes = phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
       return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
     },
     async logOf(shard, after) {
