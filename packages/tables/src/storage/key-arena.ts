@@ -10,6 +10,8 @@ import { type ContentHash, shortKeyBytesMax } from "../common/hash.ts";
 const wordsMax = shortKeyBytesMax / 4;
 /** Item sizes in words: every size up to 32, then steps that waste at most a fifth. */
 const coarseSizes: readonly number[] = [40, 48, 56, 64, 80, 96, 112, 128];
+/** From 64 KiB on, a small node's allocator maps a slab by itself, and so returns it to the system when it is freed. */
+const slabWordsMin = 16 * 1024;
 /** A class is compacted if that frees this share of its slabs. */
 const spareShareMin = 1 / 8;
 /** The ids that a compaction visits in about a millisecond. */
@@ -38,7 +40,7 @@ class SlabClass {
 
   constructor(itemWords: number) {
     this.#itemWords = itemWords;
-    this.#slabBits = itemWords <= 8 ? 12 : itemWords <= 32 ? 9 : 6; // Slabs of 16 to 128 KiB.
+    this.#slabBits = Math.ceil(Math.log2(slabWordsMin / itemWords));
   }
 
   /** The slab that holds `reference`; the item starts at {@link SlabClass.offset}. */
