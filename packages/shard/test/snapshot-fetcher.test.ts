@@ -32,6 +32,7 @@ class Wire {
   /** Returns how many times and after which delays a message arrives. */
   fate: (from: number, to: number, message: PeerMessage) => readonly number[] = () => [1];
   makes = 0;
+  writes = 0;
   readonly #store = new StateStore(newDisk());
   readonly #receiver = new SnapshotReceiver(this.#store);
 
@@ -41,7 +42,15 @@ class Wire {
     this.fetcher = new SnapshotFetcher({
       ...common,
       random: new SeededRandom(3),
-      begin: (snapshot) => this.#receiver.begin(snapshot),
+      begin: (snapshot) => {
+        const sink = this.#receiver.begin(snapshot);
+        return {
+          write: (offset, bytes) => {
+            this.writes += 1;
+            return sink.write(offset, bytes);
+          },
+        };
+      },
       link: {
         member: member(1),
         peers: () => [...this.sources.keys()].map(member),
@@ -151,6 +160,13 @@ describe("transfer of a snapshot", () => {
     };
     await wire.fetch(2);
     expect(inProgressMax).toBe(3);
+  });
+
+  test("stores the chunks that have arrived during a write in one more write", async () => {
+    const wire = new Wire([2], { windowChunks: 8 });
+    wire.offers.set(2, offered(9, 80 * 256, 1));
+    await wire.fetch(2);
+    expect(wire.writes).toBeLessThan(40);
   });
 
   test("continues with another node that has the same snapshot, without transferring a byte twice", async () => {

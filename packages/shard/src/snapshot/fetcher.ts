@@ -359,8 +359,12 @@ class Assembly {
   async #store(): Promise<void> {
     this.#isStoring = true;
     try {
-      for (let data = this.#waiting.get(this.#next); data !== undefined; data = this.#waiting.get(this.#next)) {
-        const needed = await this.#options.sink.write(this.#next++ * this.#chunkBytes, data);
+      while (this.#waiting.has(this.#next)) {
+        const [offset, chunks] = [this.#next * this.#chunkBytes, [] as Uint8Array[]];
+        // A busy machine takes much longer to schedule a write than to do it, so all that has arrived goes into one.
+        for (; this.#waiting.has(this.#next); this.#next++) chunks.push(this.#waiting.get(this.#next) as Uint8Array);
+        const data = chunks.length === 1 ? (chunks[0] as Uint8Array) : Buffer.concat(chunks);
+        const needed = await this.#options.sink.write(offset, data);
         this.#next = needed >= this.snapshot.totalBytes ? this.chunks : Math.floor(needed / this.#chunkBytes);
         for (const number of this.#waiting.keys()) if (number < this.#next) this.#waiting.delete(number);
         this.#stored = this.#next;

@@ -389,7 +389,7 @@ export class StateStore {
     await this.#read();
     if (this.#present.has(file.name) && (await this.verify(file).then(() => true, falseIfDamaged))) return undefined;
     const path = this.#unfinishedPath();
-    const incoming = await this.#writing(() => NewFile.create(this.disk, path));
+    const incoming = await this.#writing(() => NewFile.create(this.disk, path, "copy"));
     return {
       append: (bytes) => incoming.append(bytes).catch(translate),
       finish: (hash) =>

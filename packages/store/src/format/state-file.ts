@@ -124,13 +124,16 @@ export class NewFile {
   readonly #file: DiskFile;
   #size = 0;
   #syncedSize = 0;
+  readonly #smallBytes: number;
 
-  private constructor(file: DiskFile) {
+  private constructor(file: DiskFile, smallBytes: number) {
     this.#file = file;
+    this.#smallBytes = smallBytes;
   }
 
-  static async create(disk: Disk, path: string): Promise<NewFile> {
-    return new NewFile(await disk.open(path, { create: "new" }));
+  /** A copy from elsewhere is rare, and somebody waits for it. So it is synced in large pieces from its start. */
+  static async create(disk: Disk, path: string, kind: "own" | "copy" = "own"): Promise<NewFile> {
+    return new NewFile(await disk.open(path, { create: "new" }), kind === "own" ? smallFileBytesMax : 0);
   }
 
   get size(): number {
@@ -139,7 +142,7 @@ export class NewFile {
 
   async append(bytes: Uint8Array): Promise<void> {
     for (let at = 0; at < bytes.length;) {
-      const pieceBytes = this.#size < smallFileBytesMax ? unsyncedBytesMax / 4 : unsyncedBytesMax;
+      const pieceBytes = this.#size < this.#smallBytes ? unsyncedBytesMax / 4 : unsyncedBytesMax;
       const written = await this.#file.write(bytes.subarray(at, at + pieceBytes), this.#size);
       at += written;
       this.#size += written;
