@@ -312,24 +312,37 @@ test("two full nodes of five stop nobody, even if a shard is on both", async () 
   cluster.allFine();
 });
 
-test("three nodes that are nearly full split their keys, and a new node serves without copying any", async () => {
+/** Three nodes that are nearly full, and have moved their keys out of shard 0. A fourth is not started yet. */
+async function splitAhead() {
   enlargeKeys(16);
-  const cluster = Object.assign(new OperatedCluster(4, { shards: 1 }, 3), {
-    hasGates: true,
-    plans: true,
-    useOf: () => ({}),
-  });
+  const cluster = new OperatedCluster(4, { shards: 1 }, 3);
+  Object.assign(cluster, { hasGates: true, plans: true, useOf: () => ({}) });
   await cluster.startAll();
   for (let key = 0; key < 37; key++) await cluster.count(1, `key ${key}`);
-  const shardsOn = (host: number): readonly number[] =>
-    [...(cluster.host(host).node?.openShards?.entries() ?? [])].map(([shard]) => shard);
   await cluster.until(() => cluster.host(1).up.shards.map.rangesOf(0).length === 0, 120_000);
   await cluster.run(6_000);
+  const shardsOnNew = (): readonly number[] => [...(cluster.host(4).up.openShards?.entries() ?? [])].map(([id]) => id);
+  const join = async (): Promise<void> => {
+    void cluster.start(4);
+    await cluster.until(() => cluster.host(4).node?.isServing === true);
+  };
+  return { cluster, shardsOnNew, join };
+}
+
+test("three nodes that are nearly full split their keys, and a new node serves without copying any", async () => {
+  const { cluster, shardsOnNew, join } = await splitAhead();
   // So a node can still be removed before another one has joined.
   expect(cluster.host(1).up.placementOf(1).phase).toBe("everywhere");
-  void cluster.start(4);
-  await cluster.until(() => cluster.host(4).node?.isServing === true);
-  expect(shardsOn(4)).toEqual([0]);
-  await cluster.until(() => shardsOn(4).length > 1, 60_000);
+  await join();
+  expect(shardsOnNew()).toEqual([0]);
+  await cluster.until(() => shardsOnNew().length > 1, 60_000);
   cluster.allFine();
+});
+
+test("a new node copies all shards of a full cluster if one of its nodes is down", async () => {
+  const { cluster, shardsOnNew, join } = await splitAhead();
+  cluster.crash(3);
+  await cluster.run(8_000);
+  await join();
+  expect(shardsOnNew().toSorted()).toEqual(cluster.host(1).up.shards.map.shards.toSorted());
 });

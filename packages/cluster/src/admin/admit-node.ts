@@ -4,7 +4,9 @@ import { invariant, isSameAddress, labelsMax, type PeerAddress, QuipuError } fro
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
-import { writesOf } from "../topology/change.ts";
+import { isSettled } from "../planner/draft.ts";
+import { expectsNodes } from "../planner/memory.ts";
+import { systemShard } from "../planner/planner-input.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
@@ -49,14 +51,12 @@ export const admitNode: AdminOperation<AdmitRequest> = {
       );
     }
     requireSameShards(request, admin.node.shards.map);
+    await placeShardsOfFullNodes(admin);
     const nowMs = admin.clock.monotonicMs();
     const starting = [...admin.admittedMs].filter(([, sinceMs]) => nowMs - sinceMs < startMsMax).map(([node]) => node);
     const { name: asked, address, labels } = request;
     const running = [...admin.nodes.running, ...starting];
-    const admission = { type: "admitNode", name: asked, address, labels, running } as const;
-    const nodesAfter = writesOf(admin.topology.state, admission).registry?.nodes.length;
-    if (nodesAfter === admin.topology.replicas + 1) await placePlannedShards(admin);
-    const { registry } = await admin.topology.change(admission);
+    const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, running });
     const admitted = registry?.nodes.find((each) => isSameAddress(each.address, address));
     invariant(registry !== undefined && admitted !== undefined, "an admitted node is registered");
     const { name, node } = admitted;
@@ -71,15 +71,16 @@ export const admitNode: AdminOperation<AdmitRequest> = {
 };
 
 /**
- * Places the shards that the planner has split off on their present nodes, so that a new node does not copy them all. The
- * planner itself waits for a starting node. And any earlier, three nodes could no longer become two.
+ * Places the shards of a full cluster on their present nodes, so that a new node does not copy them all. The planner
+ * itself waits for a starting node. And if it placed them earlier, three nodes could no longer become two.
  */
-async function placePlannedShards({ topology, clock }: AdminContext): Promise<void> {
-  const { map, replicas } = topology;
-  const reason = `${replicas} replicas are enough, and another node joins`;
-  for (const shard of map?.shards.filter((each) => map.originOf(each)?.isPlanned === true) ?? []) {
-    const { phase, nodes } = topology.placementOf(shard);
-    if (phase !== "everywhere" || nodes.length !== replicas) continue;
+async function placeShardsOfFullNodes({ topology, clock, draft: draftNow }: AdminContext): Promise<void> {
+  const draft = draftNow();
+  if (draft === undefined || !expectsNodes(draft) || topology.planning.isPaused) return;
+  const reason = "its nodes are nearly full, and another one joins";
+  for (const planned of draft.shards) {
+    const { shard, placement, nodes } = planned;
+    if (shard === systemShard || placement !== undefined || !isSettled(draft, planned)) continue;
     await topology
       .change({ type: "moveShard", shard, nodes, expected: [], reason, nowMs: clock.wallMs() })
       .catch((error: unknown) => {

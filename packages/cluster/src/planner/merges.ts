@@ -41,7 +41,8 @@ export function planMerge(draft: Draft, calmMs: number): void {
   if (target === undefined) return;
   const lack = lackOfRoomToMerge(draft, source, target);
   // A small cluster may have split its keys because it was nearly full. It needs no more memory to undo that.
-  if (lack !== undefined) return isSmall ? undefined : void draft.remarks.push(lack);
+  const isExpected = isSmall && lackOfRoomToMerge(draft, { ...source, bytes: 0 }, target) === undefined;
+  if (lack !== undefined) return isExpected ? undefined : void draft.remarks.push(lack);
   const why = isSmall
     ? "every node has all keys, and one log is faster than several"
     : `${nodes.length} nodes need fewer than ${shards.length} shards`;

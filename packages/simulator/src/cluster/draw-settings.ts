@@ -96,7 +96,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     ...(features.placements > 0 ? drawPlacedSwarm(split()) : {}),
     ...(features.grows ? drawGrowingSwarm(split()) : {}),
     ...(plansShards ? { plans: true, plansShards } : {}),
-    ...(isCrowded ? { isCrowded, nodes: 3, initialMembers: 3 } : {}),
+    ...(isCrowded ? { isCrowded, ...(!features.grows && { nodes: 3, initialMembers: 3 }) } : {}),
     ...(features.losesBatches ? losingSwarm : {}),
     ...(isReplayed({ ...features, ...fixed })
       ? { refusalRetentionMs: defaultLimits.idempotencyRefusalRetentionMs }
@@ -114,8 +114,9 @@ function drawsPlanner(seed: number, { grows, placements }: Features): boolean {
   return new SeededRandom((seed ^ plannerSeed) >>> 0).chance(grows ? 3 : 1, 4) && placements > 0;
 }
 
-function drawsCrowding(seed: number, { grows }: Features): boolean {
-  return new SeededRandom((seed ^ crowdingSeed) >>> 0).chance(1, 2) && !grows;
+/** In a run with shortages, the real watch reports the room of the nodes. */
+function drawsCrowding(seed: number, { shortages }: Features): boolean {
+  return new SeededRandom((seed ^ crowdingSeed) >>> 0).chance(1, 2) && shortages === 0;
 }
 
 function consistent(swarm: ClusterSwarm): ClusterSwarm {

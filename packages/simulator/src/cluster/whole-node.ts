@@ -364,7 +364,10 @@ export class WholeNode implements NodeUnderTest {
 }
 
 /** Returns a budget with which shards split in pieces, and a replica frees its keys before it loads a snapshot. */
-function budgetOf({ isCrowded, shards }: ClusterSwarm, node: () => ClusterNode | undefined): WriteGate["memory"] {
+function budgetOf(
+  { isCrowded, grows, shards }: ClusterSwarm,
+  node: () => ClusterNode | undefined,
+): WriteGate["memory"] {
   return {
     copyBytesMax: 1_024,
     unfreedBytes: 0,
@@ -372,6 +375,7 @@ function budgetOf({ isCrowded, shards }: ClusterSwarm, node: () => ClusterNode |
       const open = node()?.openShards;
       // A node that lacks a replica needs room to get it.
       const isFull = isCrowded && open?.map.shards.every((shard) => open.hasReplica(shard)) === true;
+      if (grows && node()?.topology?.registry?.nextNode !== 4) return 2 ** 30;
       if (!isFull || open.map.nextShard >= shards + 2) return 2 ** 30;
       return open.all().reduce((sum, { machine }) => sum + machine.memoryBytes + machine.filterBytes, 0);
     },
