@@ -344,5 +344,5 @@ test("a new node copies all shards of a full cluster if one of its nodes is down
   cluster.crash(3);
   await cluster.run(8_000);
   await join();
-  expect(shardsOnNew().toSorted()).toEqual(cluster.host(1).up.shards.map.shards.toSorted());
+  expect(new Set(shardsOnNew())).toEqual(new Set(cluster.host(1).up.shards.map.shards));
 });

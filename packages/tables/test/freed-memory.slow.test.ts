@@ -46,20 +46,20 @@ test("keys of other slots use the ids that deletions have freed, and no id is gi
 test("a compaction moves the remaining keys of an arena together, while others come and go", () => {
   const arena = new KeyArena();
   const wordsOf = (id: number): Int32Array => new Int32Array(40).fill(id);
-  const references = new Map(Array.from({ length: 20_000 }, (_, id) => [id, arena.store(wordsOf(id), 40)]));
+  const references = new Map(Array.from({ length: 160_000 }, (_, id) => [id, arena.store(wordsOf(id), 40)]));
   const remove = (id: number): void => {
     arena.release(references.get(id) as number, 40);
     references.delete(id);
   };
-  for (let id = 0; id < 20_000; id++) if (id % 10 > 0) remove(id);
+  for (let id = 0; id < 160_000; id++) if (id % 10 > 0) remove(id);
   const visit = (id: number): unknown =>
     references.has(id) && references.set(id, arena.moveDown(references.get(id) as number, 40));
-  let next = 20_000;
-  for (const steps = arena.compact(20_000, visit); steps.next().done !== true;) {
-    remove(10 * (21_000 - next));
+  let next = 160_000;
+  for (const steps = arena.compact(160_000, visit); steps.next().done !== true;) {
+    remove(10 * (168_000 - next));
     references.set(next, arena.store(wordsOf(next++), 40));
   }
-  expect(Math.max(...references.values())).toBeLessThan(2_200);
+  expect(Math.max(...references.values())).toBeLessThan(17_600);
   expect([...references].filter(([id, reference]) => !arena.equals(reference, wordsOf(id), 40))).toEqual([]);
 });
 
