@@ -227,12 +227,26 @@ test.each([
   // The move never ends.
   cluster.crash(5);
   await cluster.run(6_000);
-  await cluster.place(1, wasPlaced ? [1, 2, 5] : [1, 2, 3, 4, 5]);
+  await cluster.place(1, [1, 2, 5]);
   await cluster.count(1, key);
   await cluster.run(500);
   expect(cluster.placement(1).phase).toBe("copying");
   for (const number of [1, 2, 3, 4]) cluster.crash(number);
   expect(valueIn((await recover(cluster, cluster.host(1))).plan, 1, key)).toMatchObject({ value: 1 });
+});
+
+test("a node that has got nothing of a shard is not enough, even if no node leaves in its move", async () => {
+  const cluster = new PlacedCluster(4, { shards: 2 }, 3);
+  await cluster.result(Promise.all([1, 2, 3].map((number) => cluster.start(number))));
+  for (const shard of [0, 1]) await cluster.count(1, cluster.keyOf(shard));
+  cluster.holdFrames({ group: cluster.host(1).up.logOf(1).group?.group ?? 0, to: 4 });
+  void cluster.start(4, true).catch(() => undefined);
+  await cluster.run(6_000);
+  await cluster.place(1, [1, 2, 3, 4]);
+  await cluster.run(500);
+  expect(cluster.placement(1).phase).toBe("copying");
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  expect((await planOf(cluster, cluster.host(4))).elsewhere).toEqual([{ shard: 1, nodes: [1, 2, 3] }]);
 });
 
 test("a recovery stops where the node lacks the end of a segment, although it has records of the next one", async () => {

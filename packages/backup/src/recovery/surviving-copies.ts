@@ -88,7 +88,7 @@ export async function copiesOn(
     const isPresent = isBorn || map.shards.includes(shard);
     // The copy of a merged shard is needed if that of its target is from before the takeover.
     if (!isPresent && map.endOf(shard) === undefined) continue;
-    const { nodes, isHere } = stopped.replicasOf(shard);
+    const { nodes, isHere, mayBeHere } = stopped.replicasOf(shard);
     if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((each) => each !== node) });
     // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
     if (!isHere && !(isPresent && nodes.includes(node))) continue;
@@ -97,6 +97,7 @@ export async function copiesOn(
       const copy = await replayShard(shard);
       if ("error" in copy) detached.push(...(mayBeIncomplete && !isDivergence(copy.error) ? [] : [copy]));
       else if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
+      if (isPresent && mayBeHere && !("error" in copy) && copy.position > 0) elsewhere.pop();
     } catch (error) {
       const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
       if (!isDamage || !mayBeIncomplete) throw error;

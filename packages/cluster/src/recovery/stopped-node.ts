@@ -47,8 +47,15 @@ export interface StoppedNode {
   /** The topology for a new cluster, as of `lastEntry` in the log of the metadata group. */
   readonly inherited: InitialTopology;
   readonly lastEntry: { readonly term: number; readonly index: number };
-  /** Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be. */
-  replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
+  /**
+   * Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be.
+   * If the move began on all nodes, only the data shows whether this node was among them: see `mayBeHere`.
+   */
+  replicasOf(shard: number): {
+    readonly nodes: readonly number[];
+    readonly isHere: boolean;
+    readonly mayBeHere: boolean;
+  };
   /** Reads the log above a state, with its voided commands marked. Rejects with LOG_CORRUPT. */
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
@@ -90,12 +97,14 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
     inherited: inheritedFrom(latest),
     replicasOf(shard) {
       const placement = topology.placementOf(shard);
-      const { phase, origin, leaving } = placement;
-      // A shard that was on all nodes has no origin. If no node leaves it either, its nodes are those from before.
-      const hadReplica = origin.length > 0 ? origin.includes(identity.node) : leaving.length === 0;
-      const isArriving = phase === "copying" && staysOn(placement, identity.node) && !hadReplica;
+      const { phase, origin } = placement;
+      const isArriving = phase === "copying" && staysOn(placement, identity.node) && !origin.includes(identity.node);
       const nodes = phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
-      return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
+      return {
+        nodes,
+        isHere: hasReplicaOn(placement, identity.node) && !isArriving,
+        mayBeHere: isArriving && origin.length === 0,
+      };
     },
     async logOf(shard, after) {
       if (wal === undefined) return { records: [], leader: { base: 0, term: 0 }, lacksRest: false, gap: undefined };
