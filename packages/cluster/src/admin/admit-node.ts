@@ -7,6 +7,7 @@ import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
 import { isSettled } from "../planner/draft.ts";
 import { expectsNodes } from "../planner/memory.ts";
 import { systemShard } from "../planner/planner-input.ts";
+import { writesOf } from "../topology/change.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
@@ -51,7 +52,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
       );
     }
     requireSameShards(request, admin.node.shards.map);
-    await placeShardsOfFullNodes(admin);
+    await placeShardsOfFullNodes(request, admin);
     const nowMs = admin.clock.monotonicMs();
     const starting = [...admin.admittedMs].filter(([, sinceMs]) => nowMs - sinceMs < startMsMax).map(([node]) => node);
     const { name: asked, address, labels } = request;
@@ -74,9 +75,14 @@ export const admitNode: AdminOperation<AdmitRequest> = {
  * Places the shards of a full cluster on their present nodes, so that a new node does not copy them all. The planner
  * itself waits for a starting node. And if it placed them earlier, three nodes could no longer become two.
  */
-async function placeShardsOfFullNodes({ topology, clock, draft: draftNow }: AdminContext): Promise<void> {
-  const draft = draftNow();
+async function placeShardsOfFullNodes({ name, address, labels }: AdmitRequest, admin: AdminContext): Promise<void> {
+  const [{ topology, clock }, draft] = [admin, admin.draft()];
   if (draft === undefined || !expectsNodes(draft) || topology.planning.isPaused) return;
+  await topology.sync();
+  // An admission that is refused, or adds no node, must change nothing.
+  const { state } = topology;
+  const { registry } = writesOf(state, { type: "admitNode", name, address, labels, running: admin.nodes.running });
+  if (registry?.nodes.length !== draft.nodes.length + 1) return;
   const reason = "its nodes are nearly full, and another one joins";
   for (const planned of draft.shards) {
     const { shard, placement, nodes } = planned;
