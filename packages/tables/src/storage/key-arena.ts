@@ -99,9 +99,9 @@ class SlabClass {
     return moved;
   }
 
-  /** Frees the empty slabs at the end, except the first. */
+  /** Frees the empty slabs at the end. */
   endCompaction(): void {
-    while (this.#slabs.length > 1 && this.#slabs.at(-1)?.live === 0) this.#slabs.pop();
+    while (this.#slabs.at(-1)?.live === 0) this.#slabs.pop();
     this.#words.length = this.#slabs.length;
     this.#keep(Infinity);
   }
