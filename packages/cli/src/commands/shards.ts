@@ -29,8 +29,8 @@ export function shardsCommand(): Command {
       "after",
       `
 Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster with more nodes than replicas splits shards that are
-large or busy, moves them, and merges those that it no longer needs, by itself. A smaller one splits its keys when its memory is 90 % full.
-To prevent both: quipu cluster planner off
+large or busy, moves them, and merges those that it no longer needs, by itself. With as many nodes as replicas, it splits its keys when
+its memory is 90 % full. To prevent both: quipu cluster planner off
 
 Examples:
   quipu shards
