@@ -2,6 +2,7 @@
  * Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed.
  */
 import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
 import type { PeerMessage } from "@quipu/protocol";
 import { SlotSet } from "@quipu/routing";
 import { LogClock } from "@quipu/shard";
@@ -150,19 +151,42 @@ describe("the majority of the clocks is right", () => {
   });
 });
 
+/** Returns the clock of a node whose wall clock differs from the cluster's by `errorMs`. */
+function wrongClock({ clock }: TestCluster, errorMs: () => number): Clock {
+  return {
+    monotonicMs: () => clock.monotonicMs(),
+    wallMs: () => clock.wallMs() + errorMs(),
+    setTimer: (delayMs, callback) => clock.setTimer(delayMs, callback),
+    endOfTurn: (callback) => clock.endOfTurn(callback),
+  };
+}
+
+describe.each([1, 2, 3])("a new cluster whose first write comes through node %i", (wrong) => {
+  test.each([-hourMs, hourMs])(
+    "begins at the correct time, even if that node's clock is off by %i ms",
+    async (errorMs) => {
+      const cluster = new TestCluster(3);
+      for (const { number } of cluster.hosts) {
+        void cluster.start(number, false, { clock: wrongClock(cluster, () => (number === wrong ? errorMs : 0)) });
+      }
+      await cluster.until(() => cluster.host(wrong).node?.isServing === true);
+      const offMs = (): number => Math.abs(cluster.host(wrong).up.machine.logTimeMs - cluster.clock.wallMs());
+      await cluster.add(wrong, "key");
+      expect(offMs()).toBeLessThan(secondMs);
+      // The probation of a clock ends after a minute.
+      await cluster.run(3 * minuteMs);
+      await cluster.add(wrong, "key");
+      expect(offMs()).toBeLessThan(secondMs);
+    },
+  );
+});
+
 test("nodes exchange their clocks: one that is set two days ahead, on the leader or not, has no effect", async () => {
   for (const isLeader of [true, false]) {
     const cluster = new TestCluster(3, { settings: { replica: { clockProbationMs: 1_000 } } });
     const wrongMs = [0, 0, 0];
     for (const { number } of cluster.hosts) {
-      const { clock } = cluster;
-      const own = {
-        monotonicMs: () => clock.monotonicMs(),
-        wallMs: () => clock.wallMs() + (wrongMs[number - 1] as number),
-        setTimer: (delayMs: number, callback: () => void) => clock.setTimer(delayMs, callback),
-        endOfTurn: (callback: () => void) => clock.endOfTurn(callback),
-      };
-      void cluster.start(number, false, { clock: own });
+      void cluster.start(number, false, { clock: wrongClock(cluster, () => wrongMs[number - 1] as number) });
     }
     await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
     await cluster.run(3_000);
@@ -190,13 +214,7 @@ describe("after all nodes were off for a day", () => {
     await cluster.until(() => caller.replies.length > 0);
     for (const { number } of cluster.hosts) cluster.crash(number);
     for (const { number } of cluster.hosts) {
-      const own = {
-        monotonicMs: () => clock.monotonicMs(),
-        wallMs: () => clock.wallMs() + dayMs + (wrongMs[number - 1] as number),
-        setTimer: (delayMs: number, callback: () => void) => clock.setTimer(delayMs, callback),
-        endOfTurn: (callback: () => void) => clock.endOfTurn(callback),
-      };
-      void cluster.start(number, false, { clock: own });
+      void cluster.start(number, false, { clock: wrongClock(cluster, () => dayMs + (wrongMs[number - 1] as number)) });
     }
     await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
     const startMs = clock.monotonicMs();

@@ -1,6 +1,6 @@
 /** Log time if wall clocks are wrong for a moment, after a pause, or are set while the server runs. */
 import { describe, expect, test } from "vitest";
-import { LogClock } from "../src/mod.ts";
+import { LogClock, type VotersClocks } from "../src/mod.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 
 const secondMs = 1_000;
@@ -290,9 +290,14 @@ test("small steps of a time server after a start raise no doubt, and do not prol
   expect(afterANight?.doubtedMs({ nextDueMs: Infinity })).toBe(0);
 });
 
+const allAgree: VotersClocks = {
+  medianOffsetMs: (_, ownMs) => ownMs,
+  agreeOn: () => true,
+  firstOffsetMs: () => Promise.reject(new Error("only a replica asks")),
+};
+
 test("a clock that is less than a minute ahead for a moment after the start ends no lease", () => {
   const clock = new ManualClock();
-  const allAgree = { medianOffsetMs: (_: number, ownMs: number) => ownMs, agreeOn: () => true };
   const logClock = new LogClock(clock, 0, minuteMs, allAgree);
   run(clock, logClock, 20 * secondMs);
   clock.wallOffsetMs += 55 * secondMs;
@@ -309,7 +314,6 @@ test.each([
   const clock = new ManualClock();
   const stoppedMs = clock.wallMs() - 50 * secondMs;
   clock.wallOffsetMs += errorMs;
-  const allAgree = { medianOffsetMs: (_: number, ownMs: number) => ownMs, agreeOn: () => true };
   const logClock = new LogClock(clock, stoppedMs, minuteMs, who === "all nodes" ? allAgree : undefined);
   if (who === "all nodes") logClock.observe(stoppedMs + 1);
   run(clock, logClock, 5 * secondMs);

@@ -23,6 +23,8 @@ export interface WallClocksOptions {
 const roundMs = 1_000;
 /** The time for which a clock reading stays valid: until five consecutive messages are lost. */
 const heardMsMax = 5_000;
+/** The number of rounds after the start for which a new log waits for the clocks that it lacks. */
+const roundsWaitedMax = 2;
 
 export class WallClocks implements VotersClocks {
   readonly #options: WallClocksOptions;
@@ -33,19 +35,47 @@ export class WallClocks implements VotersClocks {
   /** The cluster's voters, updated once a second. */
   #voters: readonly MemberId[] = [];
   #cancelTimer: (() => void) | undefined;
+  #rounds = 0;
+  /** The callers of {@link WallClocks.firstOffsetMs} that still wait. */
+  readonly #waiting: ((offsetMs: number) => void)[] = [];
 
   constructor(options: WallClocksOptions) {
     this.#options = options;
     const { hub, clock } = options;
     hub.handle("wallTime", (from, { wallMs }) => {
-      const atMs = clock.monotonicMs();
+      const [atMs, isNew] = [clock.monotonicMs(), !this.#heard.has(from)];
       this.#heard.set(from, { offsetMs: wallMs - atMs, atMs });
+      // A node that has just started need not wait for our next round.
+      if (isNew) this.#send([from]);
+      this.#answerWaiting();
     });
     this.#broadcast();
   }
 
   close(): void {
     this.#cancelTimer?.();
+    this.#rounds = Infinity;
+    this.#answerWaiting();
+  }
+
+  /** Resolves to the median clock offset of the voters. If they are evenly divided, the later clocks count. */
+  firstOffsetMs(): Promise<number> {
+    return new Promise((resolve) => {
+      this.#waiting.push(resolve);
+      this.#answerWaiting();
+    });
+  }
+
+  #answerWaiting(): void {
+    if (this.#waiting.length === 0) return;
+    const { hub, clock } = this.#options;
+    this.#readVoters();
+    const ownMs = clock.wallMs() - clock.monotonicMs();
+    const others = this.#voters.filter((voter) => voter !== hub.member);
+    const heard = others.flatMap((voter) => this.#heard.get(voter)?.offsetMs ?? []);
+    if (heard.length < others.length && !this.agreeOn(ownMs) && this.#rounds <= roundsWaitedMax) return;
+    const offsetMs = this.medianOffsetMs(Math.max(ownMs, ...heard), ownMs);
+    for (const resolve of this.#waiting.splice(0)) resolve(offsetMs);
   }
 
   /**
@@ -76,16 +106,27 @@ export class WallClocks implements VotersClocks {
   }
 
   #broadcast(): void {
-    const { hub, clock, cluster, onRound } = this.#options;
-    const wallMs = Math.max(0, Math.floor(clock.wallMs()));
-    for (const peer of hub.near()) hub.send(peer, { type: "wallTime", wallMs });
+    const { hub, clock, onRound } = this.#options;
+    this.#send(hub.near());
     for (const [member, { atMs }] of this.#heard) {
       if (clock.monotonicMs() - atMs > heardMsMax) this.#heard.delete(member);
     }
-    const configuration = cluster();
-    this.#voters =
-      configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
+    this.#readVoters();
+    this.#rounds++;
+    this.#answerWaiting();
     onRound();
     this.#cancelTimer = clock.setTimer(roundMs, () => this.#broadcast(), "periodic");
+  }
+
+  #send(peers: readonly MemberId[]): void {
+    const { hub, clock } = this.#options;
+    const wallMs = Math.max(0, Math.floor(clock.wallMs()));
+    for (const peer of peers) hub.send(peer, { type: "wallTime", wallMs });
+  }
+
+  #readVoters(): void {
+    const configuration = this.#options.cluster();
+    this.#voters =
+      configuration === undefined ? [] : membersOf(configuration).filter((member) => isVoter(configuration, member));
   }
 }

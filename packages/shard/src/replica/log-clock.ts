@@ -87,6 +87,8 @@ export interface VotersClocks {
   medianOffsetMs(presentMs: number, ownMs: number): number;
   /** True if the clocks of a majority agree with this node's wall clock. A single voter confirms nothing. */
   agreeOn(ownMs: number): boolean;
+  /** Resolves to the time at which a new log begins, once enough clocks are known or a short wait has passed. */
+  firstOffsetMs(): Promise<number>;
 }
 
 /** What a node knows of the time. Its replicas share one such object. */
@@ -203,6 +205,16 @@ export class LogClock {
       logClock.#jumpTo(Math.max(floorMs, settledOffsetMs + monotonicMs), monotonicMs);
     }
     return logClock;
+  }
+
+  /**
+   * Begins a new log at the time of the voters' clocks, an offset from the monotonic clock. Such a log has no time to
+   * compare a clock with. If a wrong clock began it, log time would stay wrong, or jump and end its first holds early.
+   */
+  begin(offsetMs: number): void {
+    if (this.#hasSettled || Math.abs(offsetMs - this.#offsetMs) <= disagreementMsMax) return;
+    this.#offsetMs = offsetMs;
+    this.#probation = undefined;
   }
 
   /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */

@@ -34,7 +34,7 @@ import { BatchQueue } from "./batch-queue.ts";
 import { Batcher, KnownLevel } from "./batcher.ts";
 import { defaultForwardingLimits } from "./forwarding-limits.ts";
 import { HeldReads } from "./held-reads.ts";
-import { LogClock, type StampClock } from "./log-clock.ts";
+import { LogClock, type StampClock, type VotersClocks } from "./log-clock.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
@@ -54,6 +54,7 @@ export class Replica implements ReplicaHandler {
   readonly #stepsMax = (): number => this.#gate?.stepsMax ?? this.machine.limits.requestStepsMax;
   readonly #newLogClock: () => LogClock;
   #logClock: LogClock;
+  readonly #votersClocks: VotersClocks | undefined;
   readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
   readonly #limits: ReplicaLimits;
   /** The maximum number of records in flight once other nodes write to the log too. */
@@ -129,6 +130,7 @@ export class Replica implements ReplicaHandler {
     this.#onApplied = options.onApplied;
     this.#onRecord = options.onRecord;
     this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
+    this.#votersClocks = options.votersClocks;
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
     this.#serveReads();
@@ -223,9 +225,11 @@ export class Replica implements ReplicaHandler {
     });
     this.#throwIfStopped();
     await this.#batcher.proposer.outrankEarlierIncarnations(this.machine, this.#raiseIncarnation);
+    const firstOffsetMs = this.machine.logTimeMs === 0 ? await this.#votersClocks?.firstOffsetMs() : undefined;
     this.#throwIfStopped();
     // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
+    if (firstOffsetMs !== undefined && this.machine.logTimeMs === 0) this.#logClock.begin(firstOffsetMs);
     // Later, because the ticker itself may have asked for the time.
     this.#logClock.onJump = () => this.#clock.endOfTurn(() => this.#ticker.schedule());
     // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
