@@ -235,18 +235,46 @@ test.each([
   expect(valueIn((await recover(cluster, cluster.host(1))).plan, 1, key)).toMatchObject({ value: 1 });
 });
 
-test("a node that has got nothing of a shard is not enough, even if no node leaves in its move", async () => {
+test.each([
+  ["that is on all nodes", undefined],
+  ["that it keeps in a move", [1, 2, 3, 4]],
+  ["that it leaves in a move", [1, 2, 3]],
+])("a node that has received nothing of a shard %s is not enough", async (_, nodes) => {
   const cluster = new PlacedCluster(4, { shards: 2 }, 3);
   await cluster.result(Promise.all([1, 2, 3].map((number) => cluster.start(number))));
   for (const shard of [0, 1]) await cluster.count(1, cluster.keyOf(shard));
   cluster.holdFrames({ group: cluster.host(1).up.logOf(1).group?.group ?? 0, to: 4 });
   void cluster.start(4, true).catch(() => undefined);
   await cluster.run(6_000);
-  await cluster.place(1, [1, 2, 3, 4]);
+  if (nodes !== undefined) await cluster.place(1, nodes);
   await cluster.run(500);
-  expect(cluster.placement(1).phase).toBe("copying");
   for (const { number } of cluster.hosts) cluster.crash(number);
   expect((await planOf(cluster, cluster.host(4))).elsewhere).toEqual([{ shard: 1, nodes: [1, 2, 3] }]);
+});
+
+test("a log with a gap is not ignored because its shard was leaving all nodes", async () => {
+  const cluster = new PlacedCluster(5, { shards: 2 });
+  await cluster.startAll();
+  const [key, three] = [cluster.keyOf(1), cluster.host(3)];
+  await cluster.count(1, key);
+  await cluster.result(cluster.host(1).up.logOf(1).log.reconfigure("raft"));
+  await cluster.count(1, key);
+  await cluster.run(1_000);
+  // Node 3 has stored nothing when the others drop the first segment.
+  vi.spyOn(three.store, "update").mockReturnValue(new Promise(() => undefined));
+  for (const number of [1, 2, 4, 5]) await cluster.result(cluster.host(number).up.checkpoint());
+  await cluster.until(() => three.up.logOf(1).log.chain().segments.length === 1);
+  // The move never ends.
+  cluster.crash(5);
+  await cluster.run(6_000);
+  await cluster.place(1, [1, 3, 5]);
+  await cluster.run(500);
+  cluster.crash(2);
+  await cluster.count(1, key);
+  await cluster.run(1_000);
+  expect(cluster.placement(1).phase).toBe("copying");
+  for (const number of [1, 3, 4]) cluster.crash(number);
+  await expect(planOf(cluster, cluster.host(2), three)).rejects.toThrow("source 1: the state store is at position 0");
 });
 
 test("a recovery stops where the node lacks the end of a segment, although it has records of the next one", async () => {

@@ -88,8 +88,9 @@ export async function copiesOn(
     const isPresent = isBorn || map.shards.includes(shard);
     // The copy of a merged shard is needed if that of its target is from before the takeover.
     if (!isPresent && map.endOf(shard) === undefined) continue;
-    const { nodes, isHere, mayBeHere } = stopped.replicasOf(shard);
-    if (isPresent && !isHere) elsewhere.push({ shard, nodes: nodes.filter((each) => each !== node) });
+    const { nodes, isHere } = stopped.replicasOf(shard);
+    const others = { shard, nodes: nodes.filter((each) => each !== node) };
+    if (isPresent && !isHere) elsewhere.push(others);
     // If the shard was moving here and its data has arrived, this node has served it and may be ahead of all others.
     if (!isHere && !(isPresent && nodes.includes(node))) continue;
     const mayBeIncomplete = !isHere || !isPresent || map.mergeOf(shard)?.source === shard;
@@ -97,7 +98,8 @@ export async function copiesOn(
       const copy = await replayShard(shard);
       if ("error" in copy) detached.push(...(mayBeIncomplete && !isDivergence(copy.error) ? [] : [copy]));
       else if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
-      if (isPresent && mayBeHere && !("error" in copy) && copy.position > 0) elsewhere.pop();
+      // Every replica writes a record when it starts, so an empty copy has not received the shard.
+      if (isPresent && isHere && !("error" in copy) && copy.position === 0) elsewhere.push(others);
     } catch (error) {
       const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
       if (!isDamage || !mayBeIncomplete) throw error;

@@ -48,14 +48,10 @@ export interface StoppedNode {
   readonly inherited: InitialTopology;
   readonly lastEntry: { readonly term: number; readonly index: number };
   /**
-   * Returns the nodes with a replica of the shard, and whether this one's is complete. One that was arriving may not be.
-   * If the move began on all nodes, only the data shows whether this node was among them: see `mayBeHere`.
+   * Returns the nodes with a replica of the shard, and whether this node is one of them. A replica that was arriving in
+   * a move does not count. Nodes that join a shard on all nodes do, even if they have received nothing yet.
    */
-  replicasOf(shard: number): {
-    readonly nodes: readonly number[];
-    readonly isHere: boolean;
-    readonly mayBeHere: boolean;
-  };
+  replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
   /** Reads the log above a state, with its voided commands marked. Rejects with LOG_CORRUPT. */
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
@@ -98,13 +94,10 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
     replicasOf(shard) {
       const placement = topology.placementOf(shard);
       const { phase, origin } = placement;
-      const isArriving = phase === "copying" && staysOn(placement, identity.node) && !origin.includes(identity.node);
+      const isNew = origin.length > 0 && !origin.includes(identity.node);
+      const isArriving = phase === "copying" && staysOn(placement, identity.node) && isNew;
       const nodes = phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
-      return {
-        nodes,
-        isHere: hasReplicaOn(placement, identity.node) && !isArriving,
-        mayBeHere: isArriving && origin.length === 0,
-      };
+      return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
     },
     async logOf(shard, after) {
       if (wal === undefined) return { records: [], leader: { base: 0, term: 0 }, lacksRest: false, gap: undefined };
