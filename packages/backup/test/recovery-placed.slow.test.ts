@@ -252,6 +252,20 @@ test.each([
   expect((await planOf(cluster, cluster.host(4))).elsewhere).toEqual([{ shard: 1, nodes: [1, 2, 3] }]);
 });
 
+test("a node that has received nothing of a split shard does no harm beside one that has it", async () => {
+  const cluster = new PlacedCluster(4, { shards: 2 }, 3);
+  await cluster.result(Promise.all([1, 2, 3].map((number) => cluster.start(number))));
+  await cluster.result(announceSplit(cluster.host(1).up, 1, SlotSet.of([[16_000, 16_383]])));
+  await cluster.until(() => cluster.serving(2).length === 3);
+  const key = cluster.keyOf(1);
+  for (const each of [cluster.keyOf(0), key]) await cluster.count(1, each);
+  cluster.holdFrames({ group: cluster.host(1).up.logOf(1).group?.group ?? 0, to: 4 });
+  void cluster.start(4, true).catch(() => undefined);
+  await cluster.run(6_000);
+  for (const { number } of cluster.hosts) cluster.crash(number);
+  expect(valueIn(await planOf(cluster, cluster.host(4), cluster.host(1)), 1, key)).toMatchObject({ value: 1 });
+});
+
 test("a log with a gap is not ignored because its shard was leaving all nodes", async () => {
   const cluster = new PlacedCluster(5, { shards: 2 });
   await cluster.startAll();

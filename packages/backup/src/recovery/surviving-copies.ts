@@ -42,6 +42,8 @@ export interface SurvivingCopies {
   readonly detached: readonly { readonly shard: number; readonly end: Lsn; readonly error: unknown }[];
 }
 
+type Detached = SurvivingCopies["detached"][number];
+
 /**
  * Replays all shards of a node in memory. Rejects with INVALID_CONFIGURATION if there is nothing to recover from it, and
  * with LOG_CORRUPT or STORE_CORRUPT if its data is damaged.
@@ -57,15 +59,19 @@ export async function copiesOn(
   const children = new Map<number, Replay<ShardSplit>>();
   const shards: ShardCopy[] = [];
   const elsewhere: SurvivingCopies["elsewhere"][number][] = [];
-  const detached: SurvivingCopies["detached"][number][] = [];
-  const replayShard = async (shard: number): Promise<ShardCopy | SurvivingCopies["detached"][number]> => {
+  const detached: Detached[] = [];
+  const replayShard = async (shard: number): Promise<ShardCopy | Detached | undefined> => {
     const machine = new CounterMachine();
     await loadMachine(store, shard, machine).catch(withAdvice);
     const storedPosition = machine.appliedLsn;
     const replay = (storedPosition === 0 && children.get(shard)) || new Replay(shard, machine, undefined, options);
+    // Every replica writes a record when it starts, so a node without any has not received the shard.
+    const mayBeEmpty = replay.machine.appliedLsn === 0 && !children.has(shard) && stopped.logLoss === undefined;
+    if (mayBeEmpty && !stopped.hasLogOf(shard)) return undefined;
     const { records, gap, ...log } = await stopped.logOf(shard, replay.machine.appliedLsn);
     const end = records.at(-1)?.[0] ?? gap?.upTo ?? storedPosition;
     if (gap !== undefined) return { shard, end, error: gap.error };
+    if (mayBeEmpty && records.length === 0) return undefined;
     try {
       const replayed = await replayAll(replay, records, merges, (child) => {
         children.set(child.shard, child);
@@ -96,10 +102,9 @@ export async function copiesOn(
     const mayBeIncomplete = !isHere || !isPresent || map.mergeOf(shard)?.source === shard;
     try {
       const copy = await replayShard(shard);
-      if ("error" in copy) detached.push(...(mayBeIncomplete && !isDivergence(copy.error) ? [] : [copy]));
+      if (copy === undefined) elsewhere.push(...(isPresent && isHere ? [others] : []));
+      else if ("error" in copy) detached.push(...(mayBeIncomplete && !isDivergence(copy.error) ? [] : [copy]));
       else if (map.endOf(shard) === undefined || copy.position > 0) shards.push(copy);
-      // Every replica writes a record when it starts, so an empty copy has not received the shard.
-      if (isPresent && isHere && !("error" in copy) && copy.position === 0) elsewhere.push(others);
     } catch (error) {
       const isDamage = error instanceof QuipuError && ["LOG_CORRUPT", "STORE_CORRUPT"].includes(error.code);
       if (!isDamage || !mayBeIncomplete) throw error;

@@ -52,6 +52,8 @@ export interface StoppedNode {
    * a move does not count. Nodes that join a shard on all nodes do, even if they have received nothing yet.
    */
   replicasOf(shard: number): { readonly nodes: readonly number[]; readonly isHere: boolean };
+  /** False if the node has joined no group of the shard's log. */
+  hasLogOf(shard: number): boolean;
   /** Reads the log above a state, with its voided commands marked. Rejects with LOG_CORRUPT. */
   logOf(shard: number, after: Lsn): Promise<SurvivingLog>;
 }
@@ -98,6 +100,12 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
       const isArriving = phase === "copying" && staysOn(placement, identity.node) && isNew;
       const nodes = phase === "everywhere" ? voters.map(nodeOf) : replicaNodes(placement);
       return { nodes, isHere: hasReplicaOn(placement, identity.node) && !isArriving };
+    },
+    hasLogOf(shard) {
+      return (topology.chainOf(shard)?.segments ?? []).some((segment) => {
+        const group = groupOf(segment);
+        return segment.engine === "local" || (group !== undefined && wal?.hardState(group) !== undefined);
+      });
     },
     async logOf(shard, after) {
       if (wal === undefined) return { records: [], leader: { base: 0, term: 0 }, lacksRest: false, gap: undefined };
