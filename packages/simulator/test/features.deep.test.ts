@@ -1,7 +1,9 @@
 /** Clusters on many seeds: no check fails, and every feature takes effect in the runs that draw it. */
 import { testSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
+import { calm } from "../src/cluster/failpoint-swarms.ts";
 import { type EffectRow, isPossible } from "../src/cluster/features.ts";
+import { noFeatures } from "../src/cluster/swarm.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
 import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 
@@ -68,4 +70,13 @@ test("no check fails, and faults meet nodes where they hurt", async () => {
 test.each(summary.rows)("$effect", async (row) => {
   while (!isEnough(row) && row.possibleRuns < runsMax) summary.add(await expectClusterToHold(seedFor(row)));
   expect(isEnough(row), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
+});
+
+test("the planner splits a shard on three nodes only if they are crowded", async () => {
+  const three = { ...noFeatures, ...calm, isInDatastore: false, plans: true, plansShards: true, shards: 2 };
+  for (const isCrowded of [true, false]) {
+    const swarm = { ...three, isCrowded, workloads: ["bank"], goes: 400, thinkUs: 20_000 } as const;
+    const { effects } = await expectClusterToHold(first, swarm);
+    expect(effects.get("planner split a shard") > 0).toBe(isCrowded);
+  }
 });
