@@ -293,7 +293,7 @@ test("small steps of a time server after a start raise no doubt, and do not prol
 const allAgree: VotersClocks = {
   medianOffsetMs: (_, ownMs) => ownMs,
   agreeOn: () => true,
-  firstOffsetMs: () => Promise.reject(new Error("only a replica asks")),
+  ofOthers: () => Promise.resolve(new Map()),
 };
 
 test("a clock that is less than a minute ahead for a moment after the start ends no lease", () => {
@@ -322,4 +322,15 @@ test.each([
   expect(logClock.doubtedMs({ nextDueMs: Infinity })).toBe(clock.wallMs());
   run(clock, logClock, minuteMs);
   expect(logClock.nowMs()).toBe(clock.wallMs());
+});
+
+test.each([
+  ["two correct clocks outvote one that is ahead", [0, dayMs], 0],
+  ["of two clocks, the later one counts", [dayMs], dayMs],
+  ["a clock that was set beats those that were not", [-50 * 365 * dayMs, -50 * 365 * dayMs], 0],
+])("in a new log, %s", (_, errorsMs, expectedMs) => {
+  const clock = new ManualClock();
+  const logClock = new LogClock(clock, 0, minuteMs, allAgree);
+  logClock.begin(new Map(errorsMs.map((errorMs, at) => [at + 2, clock.wallMs() + errorMs - clock.monotonicMs()])));
+  expect(logClock.nowMs() - clock.wallMs()).toBe(expectedMs);
 });

@@ -3,7 +3,7 @@
  * share a group with it, outside the log. Log time, by which keys expire, can then follow the majority of clocks, and a minority of wrong clocks does not
  * move it (docs/design/state-machine.md#clocks).
  */
-import { type Configuration, isVoter, type MemberId, membersOf } from "@quipu/consensus";
+import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { PeerHub } from "@quipu/log";
 import type { VotersClocks } from "@quipu/shard";
@@ -36,8 +36,8 @@ export class WallClocks implements VotersClocks {
   #voters: readonly MemberId[] = [];
   #cancelTimer: (() => void) | undefined;
   #rounds = 0;
-  /** The callers of {@link WallClocks.firstOffsetMs} that still wait. */
-  readonly #waiting: ((offsetMs: number) => void)[] = [];
+  /** The callers of {@link WallClocks.ofOthers} that still wait. */
+  readonly #waiting: ((clocks: ReadonlyMap<number, number>) => void)[] = [];
 
   constructor(options: WallClocksOptions) {
     this.#options = options;
@@ -58,8 +58,7 @@ export class WallClocks implements VotersClocks {
     this.#answerWaiting();
   }
 
-  /** Resolves to the median clock offset of the voters. If they are evenly divided, the later clocks count. */
-  firstOffsetMs(): Promise<number> {
+  ofOthers(): Promise<ReadonlyMap<number, number>> {
     return new Promise((resolve) => {
       this.#waiting.push(resolve);
       this.#answerWaiting();
@@ -72,10 +71,10 @@ export class WallClocks implements VotersClocks {
     this.#readVoters();
     const ownMs = clock.wallMs() - clock.monotonicMs();
     const others = this.#voters.filter((voter) => voter !== hub.member);
-    const heard = others.flatMap((voter) => this.#heard.get(voter)?.offsetMs ?? []);
+    const heard = [...this.#heard].filter(([member]) => others.includes(member));
     if (heard.length < others.length && !this.agreeOn(ownMs) && this.#rounds <= roundsWaitedMax) return;
-    const offsetMs = this.medianOffsetMs(Math.max(ownMs, ...heard), ownMs);
-    for (const resolve of this.#waiting.splice(0)) resolve(offsetMs);
+    const clocks = new Map(heard.map(([member, { offsetMs }]) => [nodeOf(member), offsetMs]));
+    for (const resolve of this.#waiting.splice(0)) resolve(clocks);
   }
 
   /**

@@ -87,8 +87,8 @@ export interface VotersClocks {
   medianOffsetMs(presentMs: number, ownMs: number): number;
   /** True if the clocks of a majority agree with this node's wall clock. A single voter confirms nothing. */
   agreeOn(ownMs: number): boolean;
-  /** Resolves to the time at which a new log begins, once enough clocks are known or a short wait has passed. */
-  firstOffsetMs(): Promise<number>;
+  /** Resolves to the clocks of the other voters by node, once enough of them are known or a short wait has passed. */
+  ofOthers(): Promise<ReadonlyMap<number, number>>;
 }
 
 /** What a node knows of the time. Its replicas share one such object. */
@@ -208,13 +208,19 @@ export class LogClock {
   }
 
   /**
-   * Begins a new log at the time of the voters' clocks, an offset from the monotonic clock. Such a log has no time to
-   * compare a clock with. If a wrong clock began it, log time would stay wrong, or jump and end its first holds early.
+   * Begins a new log at the median of our clock and `others`, which are offsets from the monotonic clock. If a wrong
+   * clock began it, log time would stay wrong, or jump and end the first holds early. For the second reason, the later
+   * of two middle clocks counts.
    */
-  begin(offsetMs: number): void {
-    if (this.#hasSettled || Math.abs(offsetMs - this.#offsetMs) <= disagreementMsMax) return;
-    this.#offsetMs = offsetMs;
-    this.#probation = undefined;
+  begin(others: ReadonlyMap<number, number>): void {
+    const offsets = [this.#offsetMs, ...others.values()].toSorted((left, right) => left - right);
+    const medianMs = offsets[offsets.length >>> 1] as number;
+    if (this.#probation === undefined || Math.abs(medianMs - this.#offsetMs) <= disagreementMsMax) return;
+    // A clock that was set beats any number of clocks that were not.
+    if (medianMs + this.#clock.monotonicMs() < earliestMs) return;
+    this.#offsetMs = medianMs;
+    for (const [node, offsetMs] of others) if (offsetMs >= medianMs) this.#probation.others.set(node, offsetMs);
+    this.#compare();
   }
 
   /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */

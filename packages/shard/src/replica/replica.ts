@@ -225,11 +225,11 @@ export class Replica implements ReplicaHandler {
     });
     this.#throwIfStopped();
     await this.#batcher.proposer.outrankEarlierIncarnations(this.machine, this.#raiseIncarnation);
-    const firstOffsetMs = this.machine.logTimeMs === 0 ? await this.#votersClocks?.firstOffsetMs() : undefined;
+    const otherClocks = this.machine.logTimeMs === 0 ? await this.#votersClocks?.ofOthers() : undefined;
     this.#throwIfStopped();
     // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
-    if (firstOffsetMs !== undefined && this.machine.logTimeMs === 0) this.#logClock.begin(firstOffsetMs);
+    if (otherClocks !== undefined && this.machine.logTimeMs === 0) this.#logClock.begin(otherClocks);
     // Later, because the ticker itself may have asked for the time.
     this.#logClock.onJump = () => this.#clock.endOfTurn(() => this.#ticker.schedule());
     // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
