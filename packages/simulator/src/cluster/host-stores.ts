@@ -83,6 +83,13 @@ export class HostStores {
     }
   }
 
+  /** Records the states on a disk that is about to be lost. A leader may still act on the member's last report of them. */
+  beforeLoss(): void {
+    const prefix = `${this.#options.member()}/`;
+    for (const key of this.#chainVersions.keys())
+      if (key.startsWith(prefix)) this.checkpointed(Number(key.slice(prefix.length)), 0);
+  }
+
   /** Returns the log position up to which this member's store has, or had, the state of a shard. */
   stateUpTo(member: MemberId, shard: number): number {
     const said = this.#statesUpTo.get(`${member}/${shard}`) ?? 0;

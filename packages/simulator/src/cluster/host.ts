@@ -602,6 +602,7 @@ export class ClusterHost {
   /** Replaces the machine with one that has empty disks and the same node number. */
   wipe(): void {
     this.crash("for a new disk");
+    this.#stores.beforeLoss();
     this.#damaged();
     this.#around.enrolment.wiped(this.node);
     this.#hasFlippedCache = false;
