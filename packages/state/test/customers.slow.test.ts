@@ -28,6 +28,24 @@ describe("a period", () => {
     }
   });
 
+  test.each([
+    ["a window that is no longer kept", 9_300, ["1", "10200", "11200"]],
+    ["a window that is still kept", 2_300, ["1", "3000", "4200"]],
+  ])("does not depend on whether %s has been removed yet", (_, afterMs, expected) => {
+    for (const isRemoved of [true, false]) {
+      // A counter that is older than its rule ends only when a command enters its window.
+      const bench = new ShardBench();
+      bench.run(add("u{a}", 1));
+      bench.run(windowRule("u", 1_000, { keep: 2 }));
+      bench.tick(afterMs);
+      if (isRemoved) {
+        bench.run({ type: "enterWindows", database: 0, keys: [bytes("u{a}")] });
+        bench.tick(1);
+      }
+      expect(bench.run(setPeriod("u{a}", periodOf(1_000, 200)))).toEqual(expected);
+    }
+  });
+
   test("needs a rule with windows", () => {
     expect(withUsage().run(setPeriod("credit:{a}", periodOf(1_000)))).toBe("INVALID_ARGUMENT");
   });

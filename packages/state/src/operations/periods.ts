@@ -102,10 +102,29 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
   const spans =
     entry >= 0
       ? [spanOf(periods.get(entry), logTimeMs)]
-      : [...keys, ...keysIn(windowDatabaseOf(database))].map(windowOf);
+      : [...keys, ...keysIn(windowDatabaseOf(database))]
+          .filter((key) => outlastsOverdue(state, { database, key }))
+          .map(windowOf);
   const [current] = spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
   const startMs = spans.reduce((earliestMs, span) => Math.min(earliestMs, span.startMs), Infinity);
   return { entry, source, keys, current, startMs };
+}
+
+/** True if a key that has an entry keeps its counter or a closed window once all that is overdue has been removed. */
+function outlastsOverdue(state: State, name: KeyName): boolean {
+  const { counters, logTimeMs } = state;
+  if (!state.hasOverdue || findForRead(state, name.database, name.key) >= 0) return true;
+  const id = counters.find(name.database, name.key);
+  if (id >= 0 && counters.windows.isKept(id)) {
+    const { mark, used, untilMs } = counters.windows.windowOf(id);
+    if (mark !== null || (used !== 0 && untilMs > logTimeMs)) return true;
+  }
+  return counters.windows
+    .of(name)
+    .some(
+      ({ mark, used, untilMs }) =>
+        untilMs > logTimeMs || (mark !== null && (used !== 0 || counters.outliving.count(name, mark) > 0)),
+    );
 }
 
 /** Stores the period, and moves the end of the customer's live counters to `endMs`. Returns false if there is no room. Throws OutOfSteps. */
