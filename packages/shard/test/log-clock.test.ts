@@ -324,13 +324,22 @@ test.each([
   expect(logClock.nowMs()).toBe(clock.wallMs());
 });
 
+const unsetMs = -52 * 365 * dayMs;
+
+/** The errors of our own clock, of the other clocks, and of log time. */
 test.each([
-  ["two correct clocks outvote one that is ahead", [0, dayMs], 0],
-  ["of two clocks, the later one counts", [dayMs], dayMs],
-  ["a clock that was set beats those that were not", [-50 * 365 * dayMs, -50 * 365 * dayMs], 0],
-])("in a new log, %s", (_, errorsMs, expectedMs) => {
+  ["two correct clocks outvote one that is ahead", 0, [0, dayMs], 0],
+  ["two correct clocks outvote ours, which is behind", -dayMs, [0, 0], 0],
+  ["three correct clocks outvote ours and another one", dayMs, [-2, -1, 0, dayMs], 0],
+  ["of two clocks, the later one counts", 0, [dayMs], dayMs],
+  ["our clock beats those that were never set", 0, [unsetMs, unsetMs], 0],
+  ["another clock beats those that were never set", unsetMs, [unsetMs, 0], 0],
+])("in a new log, %s", (_, ownMs, othersMs, expectedMs) => {
   const clock = new ManualClock();
-  const logClock = new LogClock(clock, 0, minuteMs, allAgree);
-  logClock.begin(new Map(errorsMs.map((errorMs, at) => [at + 2, clock.wallMs() + errorMs - clock.monotonicMs()])));
-  expect(logClock.nowMs() - clock.wallMs()).toBe(expectedMs);
+  const correctMs = clock.wallMs() - clock.monotonicMs();
+  clock.wallOffsetMs += ownMs;
+  const logClock = new LogClock(clock, 0, minuteMs, { ...allAgree, agreeOn: () => false });
+  logClock.begin(new Map(othersMs.map((errorMs, at) => [at + 2, correctMs + errorMs])));
+  run(clock, logClock, 90 * secondMs);
+  expect(logClock.nowMs() - clock.monotonicMs() - correctMs).toBe(expectedMs);
 });

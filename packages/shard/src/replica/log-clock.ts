@@ -133,7 +133,7 @@ export class LogClock {
   readonly #clock: TimeSource;
   readonly #voters: VotersClocks | undefined;
   #latest: NodeTime = { logTimeMs: 0 };
-  readonly #floorMs: number;
+  #floorMs: number;
   readonly #probationMs: number;
   readonly #trustsWallClock: boolean;
   /** This node's time, as an offset from the monotonic clock. */
@@ -210,17 +210,17 @@ export class LogClock {
   /**
    * Begins a new log at the median of our clock and `others`, which are offsets from the monotonic clock. If a wrong
    * clock began it, log time would stay wrong, or jump and end the first holds early. For the second reason, the later
-   * of two middle clocks counts.
+   * of two middle clocks counts. Clocks that were never set do not count.
    */
   begin(others: ReadonlyMap<number, number>): void {
-    const offsets = [this.#offsetMs, ...others.values()].toSorted((left, right) => left - right);
-    const medianMs = offsets[offsets.length >>> 1] as number;
+    const unsetMs = earliestMs - this.#clock.monotonicMs();
+    const offsets = [this.#offsetMs, ...others.values()].filter((offsetMs) => offsetMs >= unsetMs);
+    const medianMs = offsets.toSorted((left, right) => left - right)[offsets.length >>> 1] ?? this.#offsetMs;
     if (this.#probation === undefined || Math.abs(medianMs - this.#offsetMs) <= disagreementMsMax) return;
-    // A clock that was set beats any number of clocks that were not.
-    if (medianMs + this.#clock.monotonicMs() < earliestMs) return;
     this.#offsetMs = medianMs;
-    for (const [node, offsetMs] of others) if (offsetMs >= medianMs) this.#probation.others.set(node, offsetMs);
-    this.#compare();
+    const monotonicMs = this.#clock.monotonicMs();
+    this.#floorMs = medianMs + monotonicMs - disagreementMsMax;
+    for (const [node, offsetMs] of others) this.heard(node, offsetMs + monotonicMs);
   }
 
   /** Tells the clocks of the node's other replicas that this log has reached `logTimeMs`. */
@@ -459,7 +459,8 @@ export class LogClock {
     const aheadMs = this.#wallOffsetMs - this.#offsetMs;
     if (aheadMs <= disagreementMsMax || this.#trustsWallClock) {
       if (aheadMs >= -disagreementMsMax && isProven) this.#probation = undefined;
-      this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
+      // An outvoted clock must not slow log time down.
+      if (!this.isClockHeard || this.#trustsWallClock) this.#offsetMs += Math.max(aheadMs, -elapsedMs / slewDivisor);
     } else if (this.#agrees(wallMs, monotonicMs)) this.#offsetMs = this.#wallOffsetMs;
     else if (!this.#hasSettled) {
       if (!isProven || this.isClockHeard) return;
