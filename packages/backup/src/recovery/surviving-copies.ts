@@ -66,7 +66,9 @@ export async function copiesOn(
     const storedPosition = machine.appliedLsn;
     const replay = (storedPosition === 0 && children.get(shard)) || new Replay(shard, machine, undefined, options);
     // Every replica writes a record when it starts, so a node without any has not received the shard.
-    const mayBeEmpty = replay.machine.appliedLsn === 0 && !children.has(shard) && stopped.logLoss === undefined;
+    // Or its log is lost, and the operator accepts the empty state with which the shard began.
+    const beginsAgain = stopped.logLoss !== undefined && firstSlotsOf(map, shard).size > 0;
+    const mayBeEmpty = replay.machine.appliedLsn === 0 && !children.has(shard) && !beginsAgain;
     if (mayBeEmpty && !stopped.hasLogOf(shard)) return undefined;
     const { records, gap, ...log } = await stopped.logOf(shard, replay.machine.appliedLsn);
     const end = records.at(-1)?.[0] ?? gap?.upTo ?? storedPosition;
