@@ -174,6 +174,19 @@ test("a stored state gets the start of the log when the log knows it, also if no
   });
 });
 
+test("the log is trimmed even if backups come more often than checkpoints", async () => {
+  const world = new World();
+  world.checkpointer.start();
+  for (let second = 0; second < 7; second++) {
+    world.write("a");
+    (await world.checkpointer.pinState()).release();
+    world.clock.advance(1_000);
+    await settleWithDisks(world.clock);
+  }
+  expect(world.log.trims).toHaveLength(1);
+  await world.checkpointer.retire();
+});
+
 test("any other failure is fatal", async () => {
   const world = new World();
   world.checkpointer.start();

@@ -134,6 +134,7 @@ export class Checkpointer {
   #storedLogStart: Uint8Array | undefined;
   /** Resolves when the checkpoint in progress is over, however it ended. */
   #running: Promise<void> | undefined;
+  /** The end of the last regular checkpoint. Those for backups and snapshots do not count, because they trim nothing. */
   #lastMs: number;
   /** The size of the state when the last checkpoint began. */
   #lastBytes: number;
@@ -337,16 +338,19 @@ export class Checkpointer {
   }
 
   #run(): Promise<void> {
-    return this.#exclusively(() => this.#write());
+    return this.#exclusively(async () => {
+      try {
+        await this.#write();
+      } finally {
+        this.#lastMs = this.#options.clock.monotonicMs();
+      }
+    });
   }
 
   #exclusively<Result>(action: () => Promise<Result>): Promise<Result> {
     if (this.#isRetired) return Promise.reject(retired());
     invariant(this.#running === undefined, `F3: shard ${this.#options.shard} begins a second checkpoint`);
-    const run = action().finally(() => {
-      this.#running = undefined;
-      this.#lastMs = this.#options.clock.monotonicMs();
-    });
+    const run = action().finally(() => (this.#running = undefined));
     this.#running = run.then(
       () => void (this.#hasFailed = false),
       () => void (this.#hasFailed = true),
