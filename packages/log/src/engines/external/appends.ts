@@ -12,6 +12,7 @@ import type { Appended, BatchExchange } from "../../loglet.ts";
 import { type Batch, batchBytesMax, drawId, drawWord, encodeBatch } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { type Follower, isUnreachable } from "./follower.ts";
+import { LogRewound } from "./known-batch.ts";
 import { backOffMs } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -236,6 +237,7 @@ export class Appends {
       const head = await this.#timed(() => log.append(sent.at, sent.bytes, tail));
       if (this.#closed !== undefined) return "refused";
       if (head !== undefined) {
+        this.#requireNoRival(sent);
         this.#ownToken = head.token;
         this.#options.exchange.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
@@ -265,6 +267,15 @@ export class Appends {
     } finally {
       follower.isAppending = false;
     }
+  }
+
+  /** Throws if another batch was delivered with the number that the service has just given to `sent`. */
+  #requireNoRival({ batch: { number }, isDecided }: Sent): void {
+    const { follower, describe } = this.#options;
+    if (isDecided || number >= follower.nextBatch || number < follower.goneBelow) return;
+    throw new LogRewound(
+      `${describe}: the service has lost batch ${number}, and has accepted another one in its place`,
+    );
   }
 
   /**
