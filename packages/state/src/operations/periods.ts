@@ -110,7 +110,10 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
   return { entry, source, keys, current, startMs };
 }
 
-/** True if a key that has an entry keeps its counter or a closed window once all that is overdue has been removed. */
+/**
+ * True if a key that has an entry keeps its counter or a closed window once all that is overdue has been removed. Throws
+ * OutOfSteps.
+ */
 function outlastsOverdue(state: State, name: KeyName): boolean {
   const { counters, logTimeMs } = state;
   if (!state.hasOverdue || findForRead(state, name.database, name.key) >= 0) return true;
@@ -119,6 +122,9 @@ function outlastsOverdue(state: State, name: KeyName): boolean {
     const { mark, used, untilMs } = counters.windows.windowOf(id);
     if (mark !== null || (used !== 0 && untilMs > logTimeMs)) return true;
   }
+  const list = counters.find(windowDatabaseOf(name.database), name.key);
+  if (list < 0 || counters.expiresAt(list) > logTimeMs) return list >= 0;
+  state.budget.spend(counters.windows.bytesOf(name) >> 3);
   return counters.windows
     .of(name)
     .some(
