@@ -1,6 +1,6 @@
 /** A datastore loses an acknowledged batch while a node is about to append. */
 import { expect, onTestFinished, test } from "vitest";
-import type { BatchExchange, Loglet } from "../src/mod.ts";
+import type { BatchExchange, Loglet } from "../src/loglet.ts";
 import { TestService } from "./external-harness.ts";
 
 test("an append that takes the place of a batch that this node has seen is not acknowledged", async () => {
