@@ -14,7 +14,6 @@ import { hostname, tmpdir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
 import { statOrMissing } from "../ports/known-files.ts";
-import { WatchedPath } from "../ports/watched-path.ts";
 import { fileProblem } from "../process/file-problem.ts";
 import path from "node:path";
 
@@ -53,10 +52,9 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
       if (!(await outlastOthers(short, name))) throw new QuipuError("DATA_DIRECTORY_IN_USE", `${guard} is locked`);
     });
     const { ino } = fs.statSync(own);
-    const find = async (): Promise<string | undefined> =>
+    const findLost = async (): Promise<string | undefined> =>
       (await statOrMissing(own))?.ino === ino ? undefined : `the lock in ${guardName}/ is gone`;
-    const watched = new WatchedPath(guard);
-    return { findLost: () => watched.findIfChanged(find), close };
+    return { findLost, close };
   } catch (cause) {
     await close();
     if (cause instanceof QuipuError) throw cause;

@@ -12,10 +12,9 @@ import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { SpareFile } from "@quipu/platform/ports/spare-file";
-import { WatchedPath } from "@quipu/platform/ports/watched-path";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
-import { collectGarbage, readMemory } from "@quipu/platform/process/machine";
+import { collectGarbage, readDisk, readMemory } from "@quipu/platform/process/machine";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
@@ -225,7 +224,7 @@ async function watchCapacity(
   closers: Closers,
 ): Promise<CapacityWatch> {
   const directory = path.resolve(configuration.dataDirectory);
-  const [spare, watched] = [new SpareFile(directory), new WatchedPath(directory)];
+  const spare = new SpareFile(directory);
   const capacity = new CapacityWatch({
     ...parts,
     collectGarbage,
@@ -234,7 +233,7 @@ async function watchCapacity(
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();
-      return { ...(await watched.readDisk()), ...readMemory(), memoryBytes: memoryBytesOf(configuration) };
+      return { ...(await readDisk(directory)), ...readMemory(), memoryBytes: memoryBytesOf(configuration) };
     },
   });
   closers.add("the watch over memory and disk", () => capacity.close());
