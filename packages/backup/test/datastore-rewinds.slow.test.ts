@@ -36,6 +36,8 @@ describe("a running node", () => {
     const site = new Site(2);
     const server = (site.datastore = site.newDatastore(true));
     await site.startEach(1);
+    // In an empty log, the second node would first wait for the clock of the first.
+    await site.addTo(1, "k");
     const snapshot = server.copy();
     await site.addTo(1, "k", 2);
     server.isDown = true;

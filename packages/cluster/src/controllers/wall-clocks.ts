@@ -14,7 +14,7 @@ export interface WallClocksOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
   /** Returns the members of the cluster, or undefined if they are not known. */
   readonly cluster: () => Configuration | undefined;
-  /** Only in a datastore: returns its wall clock minus our monotonic clock, if that is known. It counts as a voter. */
+  /** Returns the wall clock of the datastore minus our monotonic clock, if that is known. It counts as a voter. */
   readonly datastoreOffsetMs?: (() => number | undefined) | undefined;
   /** Called once a second, so that the clocks are checked even if no request needs log time. */
   readonly onRound: () => void;
@@ -67,12 +67,10 @@ export class WallClocks implements VotersClocks {
 
   #answerWaiting(): void {
     if (this.#waiting.length === 0) return;
-    const { hub, clock, datastoreOffsetMs } = this.#options;
+    const { hub, clock } = this.#options;
     this.#readVoters();
     const ownMs = clock.wallMs() - clock.monotonicMs();
-    // Nodes in a datastore come and go, so one without a link is not worth the wait.
-    const candidates = datastoreOffsetMs === undefined ? this.#voters : hub.near();
-    const others = this.#voters.filter((voter) => voter !== hub.member && candidates.includes(voter));
+    const others = this.#voters.filter((voter) => voter !== hub.member);
     const heard = [...this.#heard].filter(([member]) => others.includes(member));
     if (heard.length < others.length && !this.agreeOn(ownMs) && this.#rounds <= roundsWaitedMax) return;
     const clocks = new Map(heard.map(([member, { offsetMs }]) => [nodeOf(member), offsetMs]));

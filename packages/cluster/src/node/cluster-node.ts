@@ -322,7 +322,7 @@ export class ClusterNode {
     if (this.#options.network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
     const [cluster, service] = [() => opening.topology.members, this.#options.datastore?.service];
-    const datastoreOffsetMs = service && (() => service.clockOffsetMs);
+    const datastoreOffsetMs = () => service?.clockOffsetMs;
     const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster, datastoreOffsetMs });
     this.#controllers.push(clocks);
     return clocks;
