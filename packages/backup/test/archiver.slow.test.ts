@@ -83,7 +83,8 @@ describe("the archive", () => {
     archiveOf(cluster, 1, sink);
     await during(cluster, announceSplit(up, 0, SlotSet.of([[8_192, 16_383]])));
     await cluster.until(() => up.openShards?.find(1)?.isServing === true);
-    const { chunks, position } = await during(cluster, sourceOf(cluster, 1, () => true).openState(1, []));
+    const { chunks, position, releaseLog } = await during(cluster, sourceOf(cluster, 1, () => true).openState(1, []));
+    releaseLog();
     await chunks.return?.();
     up.openShards?.of(1).parts.replica?.moveTime();
     await cluster.run(100);

@@ -88,7 +88,7 @@ class LoggedShard implements StoredBackup {
   /** The state, for a backup that has its cut where this one has. */
   open(): OpenedState {
     const chunks = this.read(stateName(stateFile));
-    return { ...state, logTimeMs: this.#cutMs, epoch: 1, sent: state.files, chunks };
+    return { ...state, logTimeMs: this.#cutMs, epoch: 1, sent: state.files, chunks, releaseLog: () => undefined };
   }
 
   restored(...keys: readonly string[]): Promise<readonly unknown[]> {

@@ -22,7 +22,15 @@ test("it waits for the split to end before it begins again", async () => {
     openState: () => {
       opened++;
       looks = 0;
-      return Promise.resolve({ position: 1, ...noState, sent: [], logTimeMs: 1, epoch: 1, chunks: chunksOf() });
+      return Promise.resolve({
+        position: 1,
+        ...noState,
+        sent: [],
+        logTimeMs: 1,
+        epoch: 1,
+        chunks: chunksOf(),
+        releaseLog: () => undefined,
+      });
     },
     readLog: () => chunksOf(),
   };

@@ -27,7 +27,15 @@ async function shownByCreate(isTTY: boolean): Promise<string> {
   const ranges = [0, 1].map((shard) => [shard, shard * 8_192, shard * 8_192 + 8_191] as const);
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges } }),
-    openState: () => Promise.resolve({ position: 1, logTimeMs: 1, epoch: 1, ...state, chunks: chunksOf(chunk, chunk) }),
+    openState: () =>
+      Promise.resolve({
+        position: 1,
+        logTimeMs: 1,
+        epoch: 1,
+        ...state,
+        chunks: chunksOf(chunk, chunk),
+        releaseLog: () => undefined,
+      }),
     readLog: () => chunksOf(),
   };
   let shown = "";

@@ -1,6 +1,6 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
-import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { BackupFiles, createBackup, NodeBackupSource, restoreBackup, type RestoreReport } from "@quipu/backup";
 import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
@@ -11,7 +11,7 @@ import { type Client, connect } from "quipudb-client";
 import { openLocation, locationOf } from "quipudb/backup/location";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import type { QuipuServer } from "quipudb/node/node";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
 
 const root = temporaryDirectory();
@@ -68,6 +68,17 @@ test("a server goes on from a backup, with more shards; retries count once, and 
   expect(await other.counter("invoice:2026").add(1n)).toBe(542n);
   await other.close();
   await restored.close();
+});
+
+test("a backup tells the node when it has read the log", async () => {
+  const node = await openNodeIn(path.join(root, "told"));
+  const releaseLog = vi.spyOn(NodeBackupSource.prototype, "releaseLog");
+  onTestFinished(() => releaseLog.mockRestore());
+  const told = new Promise((resolve) => releaseLog.mockImplementation((...named) => resolve(named)));
+  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
+  const { shards } = await createBackup(source, files.create());
+  expect(await told).toEqual([0, shards[0]?.position]);
+  await node.close();
 });
 
 test("no server starts on a directory whose restore was interrupted", async () => {

@@ -57,7 +57,14 @@ class World {
     openState: async (_, known) => {
       const state = await storeCounters(this.#store, this.#machine, this.#machine.appliedLsn === 0 ? keys : 1);
       const sent = filesOf(state).filter(({ name }) => !known.includes(name));
-      return { ...state, sent, epoch: 1, logTimeMs: this.#machine.logTimeMs, chunks: this.#chunksOf(sent) };
+      return {
+        ...state,
+        sent,
+        epoch: 1,
+        logTimeMs: this.#machine.logTimeMs,
+        chunks: this.#chunksOf(sent),
+        releaseLog: () => undefined,
+      };
     },
     readLog: () => chunksOf(),
   };

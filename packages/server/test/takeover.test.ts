@@ -63,7 +63,16 @@ test("a new copy stays if what is older cannot be removed", async () => {
   async function* nothing(): AsyncGenerator<Uint8Array, void> {}
   const source: BackupSource = {
     cluster: () => Promise.resolve({ cluster: "7", map: { epoch: 1, ranges: [[0, 0, 16_383]] } }),
-    openState: () => Promise.resolve({ position: 8, ...noState, sent: [], logTimeMs: 1, epoch: 1, chunks: nothing() }),
+    openState: () =>
+      Promise.resolve({
+        position: 8,
+        ...noState,
+        sent: [],
+        logTimeMs: 1,
+        epoch: 1,
+        chunks: nothing(),
+        releaseLog: () => undefined,
+      }),
     readLog: nothing,
   };
   const files = new StandbyFiles(standbyDirectoryAt(path.join(root, "renewed")));

@@ -47,6 +47,7 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
     }
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
+    for (const { releaseLog } of states.values()) releaseLog();
     const after = (await source.cluster()).map;
     if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0))
       throw changedMeanwhile();
@@ -70,7 +71,10 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
   } catch (error) {
     throw isMergedAway(error) ? changedMeanwhile() : error;
   } finally {
-    for (const { chunks } of states.values()) await chunks.return?.();
+    for (const { chunks, releaseLog } of states.values()) {
+      releaseLog();
+      await chunks.return?.();
+    }
   }
 }
 

@@ -18,6 +18,8 @@ const timeoutMs = 10_000;
 const laggingTickMs = 5_000;
 /** The maximum size of the records that are buffered for a reader that is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
+/** How long a log is kept for a backup that has taken the whole state, and may have died since. */
+const logAwaitedMs = 60_000;
 
 export interface NodeBackupOptions {
   readonly cluster: string;
@@ -67,7 +69,7 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
-    const { shards } = this.#options;
+    const { shards, clock } = this.#options;
     this.#requireWell();
     await this.#appliedTail(shard);
     const replica = this.#replica(shard);
@@ -82,20 +84,31 @@ export class NodeBackupSource implements FollowedCluster {
         // With this code, the caller tries another node.
         throw new QuipuError("OVERLOADED", shards.find(shard)?.damage ?? notYet().message);
       }
+      const state = checkpointOf(pinned.manifest);
+      // A small state fits into the buffers of a socket, so it is gone before the backup asks for the log.
+      let sentMs = Infinity;
+      const isAbandoned = (): boolean => clock.monotonicMs() - sentMs > logAwaitedMs;
+      const releaseLog = shards.keepLog(shard, state.position, "backup", isAbandoned);
+      release();
       const chunks = chunksOf(pinned.store, sent, () => {
-        release();
         pinned.release();
+        sentMs = clock.monotonicMs();
       });
       const { logTimeMs, epoch, databases, rules } = replica.machine;
       const keys = databases.reduce((sum, database) => sum + database.keys, 0);
       const hasOnlyUp = rules.list.rules.some(({ onlyUp }) => onlyUp === true);
-      return { ...checkpointOf(pinned.manifest), keys, hasOnlyUp, logTimeMs, epoch, sent, chunks };
+      return { ...state, keys, hasOnlyUp, logTimeMs, epoch, sent, chunks, releaseLog };
     } catch (error) {
       release();
       // The caller would take DISK_FULL for its own store, and remove old backups.
       if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
       throw new QuipuError("OVERLOADED", `the node cannot write a checkpoint of shard ${shard}: ${error.message}`);
     }
+  }
+
+  /** Like {@link OpenedState.releaseLog}, for a backup in another process, which names its state by the position. */
+  releaseLog(shard: number, position: number): void {
+    this.#options.shards.releaseLogOfBackup(shard, position);
   }
 
   async *readLog(shard: number, after: number, pastMs: number): AsyncIterableIterator<Uint8Array> {

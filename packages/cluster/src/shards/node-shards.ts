@@ -500,12 +500,17 @@ export class NodeShards implements ShardSet {
   }
 
   /**
-   * Keeps the records above `position` from being trimmed, until the returned function is called or they exceed the
-   * size limit.
+   * Keeps the records above `position` from being trimmed, until the returned function is called, `isAbandoned` returns
+   * true, or they exceed the size limit.
    */
-  keepLog(shard: number, position: number, reader: "archiver" | "backup"): () => void {
+  keepLog(shard: number, position: number, reader: "archiver" | "backup", isAbandoned?: () => boolean): () => void {
     if (reader === "archiver") this.#keptLogs.knownToArchiver.add(shard);
-    return this.#keptLogs.add(shard, position, this.#recordBytesOf(shard));
+    return this.#keptLogs.add(shard, { reader, position, isAbandoned, recordBytesBefore: this.#recordBytesOf(shard) });
+  }
+
+  /** Ends the oldest {@link keepLog} of a backup at this position, if there is one. */
+  releaseLogOfBackup(shard: number, position: number): void {
+    this.#keptLogs.removeBackup(shard, position);
   }
 
   /**
@@ -608,6 +613,8 @@ interface ArchiveNeeds {
 }
 
 interface KeptLog {
+  readonly reader: "archiver" | "backup" | "standby";
+  readonly isAbandoned?: (() => boolean) | undefined;
   readonly position: number;
   /** The total size of the records that the replica had applied when the log began to be kept. */
   readonly recordBytesBefore: number;
@@ -637,12 +644,17 @@ export class KeptLogs {
     this.#isArchived = isArchived;
   }
 
-  /** Keeps the shard's log above `position` until the returned function is called. */
-  add(shard: number, position: number, recordBytesBefore: number): () => void {
-    const kept = { position, recordBytesBefore };
+  /** Keeps the shard's log above a position until the returned function is called. */
+  add(shard: number, kept: KeptLog): () => void {
     const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
     this.#kept.set(shard, ofShard.add(kept));
     return () => void ofShard.delete(kept);
+  }
+
+  removeBackup(shard: number, position: number): void {
+    const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
+    const found = [...ofShard].find((kept) => kept.reader === "backup" && kept.position === position);
+    if (found !== undefined) ofShard.delete(found);
   }
 
   /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
@@ -651,7 +663,11 @@ export class KeptLogs {
     this.#standbyPositions.set(shard, position);
     // A standby that makes no progress gets no new allowance, or the log would grow until it refuses writes.
     const earlier = [...(this.#kept.get(shard) ?? [])].find((kept) => kept.position === position);
-    const release = this.add(shard, position, earlier?.recordBytesBefore ?? recordBytesBefore);
+    const release = this.add(shard, {
+      position,
+      reader: "standby",
+      recordBytesBefore: earlier?.recordBytesBefore ?? recordBytesBefore,
+    });
     this.#standbyPositionCount += 1;
     // After this time, the standby's next request sets a newer position.
     clock.setTimer(absenceMsMax, () => this.#standbyPositions.delete(shard));
@@ -675,7 +691,9 @@ export class KeptLogs {
   /** Like {@link limitOf}, but only for readers that have named a position. Those that may come can use another node. */
   readersLimitOf(shard: number, recordBytes: number): number {
     let limit = Infinity;
-    for (const { position, recordBytesBefore } of this.#kept.get(shard) ?? []) {
+    const ofShard = this.#kept.get(shard);
+    for (const kept of ofShard ?? []) if (kept.isAbandoned?.() === true) ofShard?.delete(kept);
+    for (const { position, recordBytesBefore } of ofShard ?? []) {
       const isShort = recordBytes - recordBytesBefore <= defaultSnapshotSettings.heldLogBytesMax;
       if (isShort) limit = Math.min(limit, position);
     }

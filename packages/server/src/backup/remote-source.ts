@@ -9,6 +9,8 @@ import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDoc
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */
 const silenceMsMax = 20_000;
+/** The timeout of a request that nobody waits for. It delays the end of the process. */
+const releaseMsMax = 2_000;
 
 export class RemoteSource implements FollowedCluster {
   readonly endpoints: readonly string[];
@@ -65,7 +67,16 @@ export class RemoteSource implements FollowedCluster {
     const frames = this.#frames(shard, `state?known=${known.join()}`);
     const { value: head } = await frames.next();
     if (head === undefined) throw new QuipuError("CONNECTION_LOST", `nothing of shard ${shard} was sent`);
-    return { ...(JSON.parse(Buffer.from(head).toString()) as Omit<OpenedState, "chunks">), chunks: frames };
+    const state = JSON.parse(Buffer.from(head).toString()) as Omit<OpenedState, "chunks" | "releaseLog">;
+    let keeper = this.#nodes.get(shard);
+    const releaseLog = (): void => {
+      if (keeper === undefined) return;
+      const path = `/v1/backup/shards/${shard}/kept-log?after=${state.position}`;
+      // If this fails, the node releases the log by itself.
+      requestDocument(keeper, "DELETE", path, this.#environment, undefined, releaseMsMax).catch(() => undefined);
+      keeper = undefined;
+    };
+    return { ...state, chunks: frames, releaseLog };
   }
 
   async *readLog(shard: number, after: number, pastMs: number): Chunks {

@@ -57,6 +57,14 @@ export function registerBackup(application: HttpApplication, present: () => Node
       return await send(reply, first.done === true ? undefined : first.value, chunks);
     },
   );
+  application.delete(
+    "/v1/backup/shards/:shard/kept-log",
+    { schema: { hide: true, params: shard, querystring: z.object({ after: count }) } },
+    (request, reply) => {
+      source().releaseLog(request.params.shard, request.query.after);
+      return reply.code(204).send();
+    },
+  );
 }
 
 function send(reply: FastifyReply, first: Uint8Array | undefined, rest: AsyncIterator<Uint8Array>): FastifyReply {

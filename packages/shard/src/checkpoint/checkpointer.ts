@@ -136,8 +136,6 @@ export class Checkpointer {
   #running: Promise<void> | undefined;
   /** The end of the last regular checkpoint. Those for backups and snapshots do not count, because they trim nothing. */
   #lastMs: number;
-  /** The states that were pinned in the last interval. Their readers are about to ask for the log that follows. */
-  #pinned: readonly { readonly position: Lsn; readonly atMs: number }[] = [];
   /** The size of the state when the last checkpoint began. */
   #lastBytes: number;
   #lastRecordBytes = 0;
@@ -204,7 +202,7 @@ export class Checkpointer {
       isIdle ? idleCheckIntervalMs : checkIntervalMs,
       () => {
         if (this.#machine.hasBacklog) this.#machine.workOffBacklog(backlogEntriesPerSlice);
-        if (this.#isDue()) this.#run(this.#recentPins[0]?.position).catch((error: unknown) => this.#failed(error));
+        if (this.#isDue()) this.#run().catch((error: unknown) => this.#failed(error));
         if (this.#options.isStoreMissing?.() !== true) this.#compactor.poll();
         if (!this.#isRetired) this.start();
       },
@@ -250,7 +248,7 @@ export class Checkpointer {
 
   /** Writes a checkpoint of the present state, and pins its files. Snapshots and backups begin this way. */
   async pinState(): Promise<PinnedState> {
-    const { store, shard, clock, onFatal } = this.#options;
+    const { store, shard, onFatal } = this.#options;
     const pins = store.pin();
     const release = (): void => {
       pins.release();
@@ -260,7 +258,6 @@ export class Checkpointer {
       while (this.#running !== undefined) await this.#running;
       return await this.#exclusively(async () => {
         if (!(await store.has(shard)) || !this.#isStored || this.#lacksLogStart) await this.#writeChanges();
-        this.#pinned = [...this.#recentPins, { position: this.#checkpointedUpTo, atMs: clock.monotonicMs() }];
         return { store, manifest: await store.pinManifest(shard, pins), release };
       });
     } catch (error) {
@@ -268,11 +265,6 @@ export class Checkpointer {
       if (!(error instanceof QuipuError) && !this.#isRetired) onFatal(error);
       throw error;
     }
-  }
-
-  /** Oldest first. */
-  get #recentPins(): readonly { readonly position: Lsn; readonly atMs: number }[] {
-    return this.#pinned.filter(({ atMs }) => this.#options.clock.monotonicMs() - atMs < this.#settings.intervalMs);
   }
 
   get #isStored(): boolean {
@@ -345,10 +337,10 @@ export class Checkpointer {
     this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. It is written again from memory`));
   }
 
-  #run(trimMax: number = Infinity): Promise<void> {
+  #run(): Promise<void> {
     return this.#exclusively(async () => {
       try {
-        await this.#write(trimMax);
+        await this.#write();
       } finally {
         this.#lastMs = this.#options.clock.monotonicMs();
       }
@@ -366,9 +358,9 @@ export class Checkpointer {
     return run;
   }
 
-  async #write(trimMax: number): Promise<void> {
+  async #write(): Promise<void> {
     if (!this.#isStored) await this.#writeChanges();
-    const position = lsn(Math.min(this.#checkpointedUpTo, trimMax, this.#options.trimLimit?.() ?? Infinity));
+    const position = lsn(Math.min(this.#checkpointedUpTo, this.#options.trimLimit?.() ?? Infinity));
     const phase = this.#phase;
     const mayTrim = phase.type === "running" || (phase.type === "stopping" && phase.isAlone);
     if (position <= this.#trimmedUpTo || !mayTrim) return;

@@ -1,0 +1,57 @@
+/** A node keeps the log above a state until the backup has read it, or seems to have died. */
+import { TestCluster } from "@quipu/simulator/testing";
+import { expect, test } from "vitest";
+import { backUp, during, sourceOf } from "./memory-backup.ts";
+
+async function started(): Promise<TestCluster> {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  await cluster.add(1, "k");
+  return cluster;
+}
+
+/** Takes a whole state, as the buffers of a socket do, and returns its position. */
+async function takeState(cluster: TestCluster): Promise<number> {
+  const { chunks, position } = await during(cluster, sourceOf(cluster, 1).openState(0, []));
+  await chunks.return?.();
+  return position;
+}
+
+/** Writes a record and a checkpoint, and returns true if a backup can still read the log above `position`. */
+async function survivesCheckpoint(cluster: TestCluster, position: number): Promise<boolean> {
+  await cluster.add(1, "k");
+  await during(cluster, cluster.host(1).up.checkpoint());
+  try {
+    await during(cluster, sourceOf(cluster, 1).readLog(0, position, 0).next());
+    return true;
+  } catch (error) {
+    expect(String(error)).toContain("the log was trimmed");
+    return false;
+  }
+}
+
+test("the log is kept for a minute after the state was sent", async () => {
+  const cluster = await started();
+  const position = await takeState(cluster);
+  await cluster.run(50_000);
+  expect(await survivesCheckpoint(cluster, position)).toBe(true);
+  await cluster.run(11_000);
+  expect(await survivesCheckpoint(cluster, position)).toBe(false);
+});
+
+test("each of two backups at one position releases the log for itself", async () => {
+  const cluster = await started();
+  const position = await takeState(cluster);
+  expect(await takeState(cluster)).toBe(position);
+  sourceOf(cluster, 1).releaseLog(0, position);
+  expect(await survivesCheckpoint(cluster, position)).toBe(true);
+  sourceOf(cluster, 1).releaseLog(0, position);
+  expect(await survivesCheckpoint(cluster, position)).toBe(false);
+});
+
+test("a finished backup keeps no log", async () => {
+  const cluster = await started();
+  await backUp(cluster, 1);
+  const position = cluster.host(1).up.machine.appliedLsn;
+  expect(await survivesCheckpoint(cluster, position)).toBe(false);
+});
