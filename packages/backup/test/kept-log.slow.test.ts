@@ -30,22 +30,12 @@ async function survivesCheckpoint(cluster: TestCluster, position: number): Promi
   }
 }
 
-test("the log is kept for a minute after the state was sent", async () => {
+test("the log is kept for 30 s after the state was sent", async () => {
   const cluster = await started();
   const position = await takeState(cluster);
-  await cluster.run(50_000);
+  await cluster.run(25_000);
   expect(await survivesCheckpoint(cluster, position)).toBe(true);
-  await cluster.run(11_000);
-  expect(await survivesCheckpoint(cluster, position)).toBe(false);
-});
-
-test("each of two backups at one position releases the log for itself", async () => {
-  const cluster = await started();
-  const position = await takeState(cluster);
-  expect(await takeState(cluster)).toBe(position);
-  sourceOf(cluster, 1).releaseLog(0, position);
-  expect(await survivesCheckpoint(cluster, position)).toBe(true);
-  sourceOf(cluster, 1).releaseLog(0, position);
+  await cluster.run(6_000);
   expect(await survivesCheckpoint(cluster, position)).toBe(false);
 });
 

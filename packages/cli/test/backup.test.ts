@@ -1,6 +1,7 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
 import path from "node:path";
-import { BackupFiles, createBackup, NodeBackupSource, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
+import { NodeShards } from "@quipu/cluster";
 import { takeDataDirectory, restoreBegun, restoreEnded } from "@quipu/platform/data-directory/data-directory";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { nodePorts } from "@quipu/platform/ports/node-ports";
@@ -72,12 +73,13 @@ test("a server goes on from a backup, with more shards; retries count once, and 
 
 test("a backup tells the node when it has read the log", async () => {
   const node = await openNodeIn(path.join(root, "told"));
-  const releaseLog = vi.spyOn(NodeBackupSource.prototype, "releaseLog");
-  onTestFinished(() => releaseLog.mockRestore());
-  const told = new Promise((resolve) => releaseLog.mockImplementation((...named) => resolve(named)));
-  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
-  const { shards } = await createBackup(source, files.create());
-  expect(await told).toEqual([0, shards[0]?.position]);
+  const keepLog = vi.spyOn(NodeShards.prototype, "keepLog");
+  onTestFinished(() => keepLog.mockRestore());
+  // The first call keeps the log while the state is pinned, and the second above that state.
+  keepLog.mockReturnValueOnce(() => undefined);
+  const released = new Promise<void>((resolve) => keepLog.mockReturnValueOnce(resolve));
+  await createBackup(new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {}), files.create());
+  await expect(released).resolves.toBeUndefined();
   await node.close();
 });
 

@@ -1,4 +1,4 @@
-/** The log that a node keeps for a standby has a limit. */
+/** The log that a node keeps for a standby or a backup has a limit. */
 import { defaultSnapshotSettings } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
@@ -13,4 +13,10 @@ test("a standby that asks for the same position for ever gets no new allowance, 
     return kept.limitOf(0, recordBytes);
   });
   expect(limits).toEqual([7, 7, 7, 7, 7, Infinity, Infinity, 8]);
+});
+
+test("a reader may have a lower limit", () => {
+  const kept = new KeptLogs(() => false);
+  kept.add(0, { position: 7, recordBytesBefore: 100, bytesMax: 50 });
+  expect([150, 151].map((recordBytes) => kept.limitOf(0, recordBytes))).toEqual([7, Infinity]);
 });

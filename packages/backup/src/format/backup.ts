@@ -41,7 +41,7 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
   /** The bytes of these files. No chunk has bytes of two. The caller must read to the end or close the iterator. */
   readonly chunks: AsyncIterableIterator<Uint8Array>;
   /**
-   * Tells the node that the log above the state has been read. Otherwise it keeps that log until a minute after the last
+   * Tells the node that the log above the state has been read. Otherwise it keeps that log until 30 s after the last
    * chunk. Further calls have no effect.
    */
   readonly releaseLog: () => void;

@@ -19,7 +19,7 @@ const laggingTickMs = 5_000;
 /** The maximum size of the records that are buffered for a reader that is slower than the log. */
 const aheadBytesMax = 4 * 1024 * 1024;
 /** How long a log is kept for a backup that has taken the whole state, and may have died since. */
-const logAwaitedMs = 60_000;
+const logAwaitedMs = 30_000;
 
 export interface NodeBackupOptions {
   readonly cluster: string;
@@ -86,13 +86,12 @@ export class NodeBackupSource implements FollowedCluster {
       }
       const state = checkpointOf(pinned.manifest);
       // A small state fits into the buffers of a socket, so it is gone before the backup asks for the log.
-      let sentMs = Infinity;
-      const isAbandoned = (): boolean => clock.monotonicMs() - sentMs > logAwaitedMs;
-      const releaseLog = shards.keepLog(shard, state.position, "backup", isAbandoned);
+      const patience = countdown(clock, logAwaitedMs);
+      const releaseLog = shards.keepLog(shard, state.position, "backup", patience.isOver);
       release();
       const chunks = chunksOf(pinned.store, sent, () => {
         pinned.release();
-        sentMs = clock.monotonicMs();
+        patience.start();
       });
       const { logTimeMs, epoch, databases, rules } = replica.machine;
       const keys = databases.reduce((sum, database) => sum + database.keys, 0);
@@ -104,11 +103,6 @@ export class NodeBackupSource implements FollowedCluster {
       if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
       throw new QuipuError("OVERLOADED", `the node cannot write a checkpoint of shard ${shard}: ${error.message}`);
     }
-  }
-
-  /** Like {@link OpenedState.releaseLog}, for a backup in another process, which names its state by the position. */
-  releaseLog(shard: number, position: number): void {
-    this.#options.shards.releaseLogOfBackup(shard, position);
   }
 
   async *readLog(shard: number, after: number, pastMs: number): AsyncIterableIterator<Uint8Array> {
@@ -214,6 +208,12 @@ export class NodeBackupSource implements FollowedCluster {
     const what = `the log time of shard ${shard} is ${Math.ceil(behindMs / 1_000)} s behind that of another shard`;
     throw new QuipuError("OVERLOADED", `${what}, after a start or a wrong clock. It catches up by itself; retry`);
   }
+}
+
+/** Needs no timer, which would keep a process alive after its node has closed. */
+function countdown(clock: Pick<Clock, "monotonicMs">, ms: number): { start: () => void; isOver: () => boolean } {
+  let endMs = Infinity;
+  return { start: () => void (endMs = clock.monotonicMs() + ms), isOver: () => clock.monotonicMs() > endMs };
 }
 
 /** Whatever ails the log is this node's trouble. With most other codes, a reader would give up, or blame its own store. */

@@ -52,7 +52,7 @@ export class LogSpool {
     if (this.#isClosed || this.#logs.has(shard)) return;
     const source = this.#sourceOf(cluster);
     const fetch = async (): Promise<void> => {
-      await (this.#clearing ??= this.#clear().catch(() => undefined));
+      await this.#cleared();
       for await (const chunk of source.readApplied(shard, log.end)) {
         if (polling.isClosed) return;
         const end = lastPositionOf(chunk);
@@ -80,6 +80,8 @@ export class LogSpool {
     let cluster: string | undefined;
     return {
       cluster: async () => {
+        // Collecting must begin before the copy releases the log.
+        await this.#cleared();
         const found = await source.cluster();
         cluster ??= found.cluster;
         return found;
@@ -106,6 +108,10 @@ export class LogSpool {
   close(): void {
     this.#isClosed = true;
     for (const { polling } of this.#logs.values()) void polling.close();
+  }
+
+  #cleared(): Promise<void> {
+    return (this.#clearing ??= this.#clear().catch(() => undefined));
   }
 
   async *#read(shard: number, after: number, readRest: (after: number) => Chunks): Chunks {

@@ -505,12 +505,14 @@ export class NodeShards implements ShardSet {
    */
   keepLog(shard: number, position: number, reader: "archiver" | "backup", isAbandoned?: () => boolean): () => void {
     if (reader === "archiver") this.#keptLogs.knownToArchiver.add(shard);
-    return this.#keptLogs.add(shard, { reader, position, isAbandoned, recordBytesBefore: this.#recordBytesOf(shard) });
-  }
-
-  /** Ends the oldest {@link keepLog} of a backup at this position, if there is one. */
-  releaseLogOfBackup(shard: number, position: number): void {
-    this.#keptLogs.removeBackup(shard, position);
+    // A backup can be made again, so it gets no more memory than a replica that fetches a state.
+    const bytesMax = reader === "backup" ? this.#options.common.snapshots?.heldLogBytesMax : undefined;
+    return this.#keptLogs.add(shard, {
+      position,
+      recordBytesBefore: this.#recordBytesOf(shard),
+      bytesMax,
+      isAbandoned,
+    });
   }
 
   /**
@@ -613,11 +615,12 @@ interface ArchiveNeeds {
 }
 
 interface KeptLog {
-  readonly reader: "archiver" | "backup" | "standby";
-  readonly isAbandoned?: (() => boolean) | undefined;
   readonly position: number;
   /** The total size of the records that the replica had applied when the log began to be kept. */
   readonly recordBytesBefore: number;
+  /** The size of later records from which the log is no longer kept. Default: 128 MiB. */
+  readonly bytesMax?: number | undefined;
+  readonly isAbandoned?: (() => boolean) | undefined;
 }
 
 /** The time for which a standby cluster may be away, as for a restart, and still continue from its position. */
@@ -651,23 +654,13 @@ export class KeptLogs {
     return () => void ofShard.delete(kept);
   }
 
-  removeBackup(shard: number, position: number): void {
-    const ofShard = this.#kept.get(shard) ?? new Set<KeptLog>();
-    const found = [...ofShard].find((kept) => kept.reader === "backup" && kept.position === position);
-    if (found !== undefined) ofShard.delete(found);
-  }
-
   /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
   expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
     if (position >= (this.#standbyPositions.get(shard) ?? Infinity)) return;
     this.#standbyPositions.set(shard, position);
     // A standby that makes no progress gets no new allowance, or the log would grow until it refuses writes.
     const earlier = [...(this.#kept.get(shard) ?? [])].find((kept) => kept.position === position);
-    const release = this.add(shard, {
-      position,
-      reader: "standby",
-      recordBytesBefore: earlier?.recordBytesBefore ?? recordBytesBefore,
-    });
+    const release = this.add(shard, { position, recordBytesBefore: earlier?.recordBytesBefore ?? recordBytesBefore });
     this.#standbyPositionCount += 1;
     // After this time, the standby's next request sets a newer position.
     clock.setTimer(absenceMsMax, () => this.#standbyPositions.delete(shard));
@@ -693,8 +686,8 @@ export class KeptLogs {
     let limit = Infinity;
     const ofShard = this.#kept.get(shard);
     for (const kept of ofShard ?? []) if (kept.isAbandoned?.() === true) ofShard?.delete(kept);
-    for (const { position, recordBytesBefore } of ofShard ?? []) {
-      const isShort = recordBytes - recordBytesBefore <= defaultSnapshotSettings.heldLogBytesMax;
+    for (const { position, recordBytesBefore, bytesMax = defaultSnapshotSettings.heldLogBytesMax } of ofShard ?? []) {
+      const isShort = recordBytes - recordBytesBefore <= bytesMax;
       if (isShort) limit = Math.min(limit, position);
     }
     return limit;

@@ -12,6 +12,9 @@ const silenceMsMax = 20_000;
 /** The timeout of a request that nobody waits for. It delays the end of the process. */
 const releaseMsMax = 2_000;
 
+/** The first frame of a state. `keptLog` is the id under which the node keeps the log above it. */
+type StateHead = Omit<OpenedState, "chunks" | "releaseLog"> & { readonly keptLog: string };
+
 export class RemoteSource implements FollowedCluster {
   readonly endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
@@ -67,11 +70,11 @@ export class RemoteSource implements FollowedCluster {
     const frames = this.#frames(shard, `state?known=${known.join()}`);
     const { value: head } = await frames.next();
     if (head === undefined) throw new QuipuError("CONNECTION_LOST", `nothing of shard ${shard} was sent`);
-    const state = JSON.parse(Buffer.from(head).toString()) as Omit<OpenedState, "chunks" | "releaseLog">;
+    const { keptLog, ...state } = JSON.parse(Buffer.from(head).toString()) as StateHead;
     let keeper = this.#nodes.get(shard);
     const releaseLog = (): void => {
       if (keeper === undefined) return;
-      const path = `/v1/backup/shards/${shard}/kept-log?after=${state.position}`;
+      const path = `/v1/backup/kept-logs/${keptLog}`;
       // If this fails, the node releases the log by itself.
       requestDocument(keeper, "DELETE", path, this.#environment, undefined, releaseMsMax).catch(() => undefined);
       keeper = undefined;

@@ -1,4 +1,5 @@
 /** /v1/backup: the routes through which `quipu backup create` reads a node (docs/design/backup-format.md). */
+import { randomUUID } from "node:crypto";
 import { Readable } from "node:stream";
 import { framesOf, type NodeBackupSource } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
@@ -14,6 +15,8 @@ const count = z.coerce.number().int().min(0);
  * to another log.
  */
 const cluster = z.string().optional();
+/** The ids of backups that have died stay behind, so the oldest are forgotten. Their logs are released by time. */
+const keptLogsMax = 4_096;
 
 /** Adds the routes. `present` returns undefined while the node does not serve. */
 export function registerBackup(application: HttpApplication, present: () => NodeBackupSource | undefined): void {
@@ -30,16 +33,21 @@ export function registerBackup(application: HttpApplication, present: () => Node
     }
     return found;
   };
+  /** The functions that release the logs which the node keeps for backups, by id, oldest first. */
+  const keptLogs = new Map<string, () => void>();
   application.get("/v1/backup", { schema: { hide: true } }, () => source().cluster());
   application.get(
     "/v1/backup/shards/:shard/state",
     { schema: { hide: true, params: shard, querystring: z.object({ cluster, known: z.string().default("") }) } },
     async (request, reply) => {
-      const { chunks, ...head } = await source(request.query.cluster).openState(
+      const { chunks, releaseLog, ...head } = await source(request.query.cluster).openState(
         request.params.shard,
         request.query.known.split(","),
       );
-      const first = Buffer.from(JSON.stringify(head));
+      const keptLog = randomUUID();
+      keptLogs.set(keptLog, releaseLog);
+      if (keptLogs.size > keptLogsMax) keptLogs.delete(keptLogs.keys().next().value as string);
+      const first = Buffer.from(JSON.stringify({ ...head, keptLog }));
       return await send(reply, first, chunks);
     },
   );
@@ -58,10 +66,11 @@ export function registerBackup(application: HttpApplication, present: () => Node
     },
   );
   application.delete(
-    "/v1/backup/shards/:shard/kept-log",
-    { schema: { hide: true, params: shard, querystring: z.object({ after: count }) } },
-    (request, reply) => {
-      source().releaseLog(request.params.shard, request.query.after);
+    "/v1/backup/kept-logs/:id",
+    { schema: { hide: true, params: z.object({ id: z.string() }) } },
+    ({ params: { id } }, reply) => {
+      keptLogs.get(id)?.();
+      keptLogs.delete(id);
       return reply.code(204).send();
     },
   );
