@@ -193,10 +193,12 @@ export class Draft {
     return all.toSorted((left, right) => Number(right === leader) - Number(left === leader));
   }
 
-  /** A recent hand-over counts as done. The reports show it only after a while. */
-  #leaderOf({ leader, placement: [preferred] = [], ledAgoMs }: PlannedShard): number | undefined {
-    const isDue = preferred !== undefined && this.availabilityOf(preferred) === "healthy";
-    return isDue && ledAgoMs < this.settings.leaderCooldownMs ? preferred : leader;
+  /**
+   * A shard counts for its preferred leader. The reports show a hand-over only after a while, or never if that node lacks
+   * a link (leader-spread.ts), and then it would not help to ask again.
+   */
+  #leaderOf({ leader, placement: [preferred] = [] }: PlannedShard): number | undefined {
+    return preferred !== undefined && this.availabilityOf(preferred) === "healthy" ? preferred : leader;
   }
 
   #count(shard: DraftShard): void {

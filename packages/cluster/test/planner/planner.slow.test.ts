@@ -49,6 +49,17 @@ test("a hand-over counts before it is reported, so that no second leader follows
   expect(reasons(cluster)).toEqual([]);
 });
 
+test("hand-overs that never happen, as to the ends of a bad link, are not asked for again and again", () => {
+  const cluster = new ToyCluster(3, 5);
+  pin(cluster, 2, 1, 3);
+  const stepsByMinute = Array.from({ length: 20 }, () => {
+    for (const shard of cluster.shards) shard.leader = 2;
+    return cluster.advance(minuteMs).steps.length;
+  });
+  expect(stepsByMinute.at(0)).toBe(1);
+  expect(Math.max(...stepsByMinute.slice(5))).toBe(0);
+});
+
 test("a recent hand-over does not make up for a missing majority", () => {
   const cluster = new ToyCluster(5, 2);
   pin(cluster, 1, 2, 3);
@@ -208,7 +219,7 @@ describe("a node that is away", () => {
       },
     ]);
     cluster.settle(10);
-    expect(placementOf(cluster, 1)).toEqual([1, 2, 4]);
+    expect(placementOf(cluster, 1)).toEqual([2, 1, 4]);
   });
 
   test("cannot be replaced where every other node has a replica: the plan says so, and leaves its place to it", () => {
@@ -304,7 +315,7 @@ describe("a node that is drained", () => {
     expect(planCluster(cluster.picture).remarks).toEqual([expect.stringMatching(/quipu cluster drain n4 --cancel$/)]);
     cluster.node(4).isDraining = false;
     cluster.settle(10);
-    expect(placementOf(cluster, 1)).toEqual([1, 2, 4]);
+    expect(placementOf(cluster, 1)).toEqual([2, 1, 4]);
   });
 });
 
