@@ -116,6 +116,7 @@ export class Healing {
     const cut = drawLastingCut(nodes, swarm.linkStaysCut, random);
     // Nothing refuses to end a node in a datastore, even if it is the last one that could relay.
     this.#cut = swarm.isInDatastore && swarm.grows && swarm.initialMembers < 3 ? [] : cut;
+    for (const host of hosts) host.lastRefusal = "";
     for (const host of hosts) host.resume();
     this.#look();
   }
@@ -262,6 +263,9 @@ export class Healing {
     const { swarm, chains, histories, random } = this.#options;
     if (swarm.merges === 0 || swarm.shards === 1) return true;
     if (histories.some((_, shard) => chains.placements.hasEnded(shard))) return true;
+    // In a crowded cluster, the operator follows the advice of the refusal.
+    if (this.#living.some(({ lastRefusal }) => lastRefusal.includes("has no room for a copy")))
+      for (const host of this.#living) host.hasMoreMemory = true;
     if (!chains.isMerging)
       shuffled(this.#living, random)[0]?.operate("merge of shards", { type: "mergeShards", shard: 1, into: 0 });
     return false;

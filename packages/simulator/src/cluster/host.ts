@@ -90,6 +90,10 @@ export class ClusterHost {
   isRetired: boolean;
   /** It outlasts a restart. */
   fullness: Fullness = {};
+  /** True once an operator has given the machine more memory, so that it is no longer crowded. */
+  hasMoreMemory = false;
+  /** The message of the last error with which the node has answered an operator. */
+  lastRefusal = "";
   /** True if the node has opened its log since its disk was new or damaged. Until then it may lack its identity. */
   hasIdentity = false;
   /** True once an operator has asked to remove the node. */
@@ -298,6 +302,7 @@ export class ClusterHost {
       disk: this.disks.disk,
       store: this.#store,
       fullness: () => this.fullness,
+      hasMoreMemory: () => this.hasMoreMemory,
       survivesDamage: () => swarm.badBlocks > 0 || (this.isDamaged && this.#loneDisk === undefined),
       openLinks: (options) => Promise.resolve(ports.open(owner, options)),
       clock,
@@ -499,8 +504,10 @@ export class ClusterHost {
     action(process).then(
       () => incarnation.alive && this.met(`${name}: done`),
       (error: unknown) => {
-        if (error instanceof QuipuError) this.#around.note(`node ${this.node}: ${name}: ${error.message}`);
-        else this.#around.guard(() => incarnation.alive && this.#ended(error, "fatal"));
+        if (!(error instanceof QuipuError))
+          return this.#around.guard(() => incarnation.alive && this.#ended(error, "fatal"));
+        this.lastRefusal = error.message;
+        this.#around.note(`node ${this.node}: ${name}: ${error.message}`);
       },
     );
   }

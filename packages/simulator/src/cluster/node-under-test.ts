@@ -92,6 +92,7 @@ export interface IncarnationOptions {
   readonly store: StateStore;
   /** Returns how full the machine is for a long time. */
   readonly fullness: () => Fullness;
+  readonly hasMoreMemory: () => boolean;
   /** True if a replica that stops at a damaged file waits for another's state, as in a server. Otherwise the process ends. */
   readonly survivesDamage: () => boolean;
   readonly openLinks: MachinePort["openLinks"];

@@ -165,7 +165,7 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly plans: boolean;
   /** True if the planner also splits shards, and merges them again when the cluster has shrunk. Needs `plans`. */
   readonly plansShards: boolean;
-  /** True if three nodes report that they are nearly full, until shards were split twice or a fourth joins. Needs `plansShards`. */
+  /** True if three nodes report that they are nearly full, until shards were split twice, a fourth joins or a merge needs room. Needs `plansShards`. */
   readonly isCrowded: boolean;
   /** True if an operator ends transactions over shards before their deadline. */
   readonly resolvesTransactions: boolean;

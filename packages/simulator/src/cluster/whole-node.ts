@@ -91,7 +91,7 @@ export class WholeNode implements NodeUnderTest {
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
     });
-    if (swarm.plansShards) this.#gate.memory = budgetOf(swarm, () => this.#node);
+    if (swarm.plansShards) this.#gate.memory = budgetOf(options, () => this.#node);
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
       clock.monotonicMs() < this.#shortUntilMs[resource]
@@ -365,7 +365,7 @@ export class WholeNode implements NodeUnderTest {
 
 /** Returns a budget with which shards split in pieces, and a replica frees its keys before it loads a snapshot. */
 function budgetOf(
-  { isCrowded, grows, shards }: ClusterSwarm,
+  { swarm: { isCrowded, grows, shards }, hasMoreMemory }: IncarnationOptions,
   node: () => ClusterNode | undefined,
 ): WriteGate["memory"] {
   return {
@@ -376,7 +376,7 @@ function budgetOf(
       // A node that lacks a replica needs room to get it.
       const isFull = isCrowded && open?.map.shards.every((shard) => open.hasReplica(shard)) === true;
       if (grows && node()?.topology?.registry?.nextNode !== 4) return 2 ** 30;
-      if (!isFull || open.map.nextShard >= shards + 2) return 2 ** 30;
+      if (!isFull || hasMoreMemory() || open.map.nextShard >= shards + 2) return 2 ** 30;
       return open.all().reduce((sum, { machine }) => sum + machine.memoryBytes + machine.filterBytes, 0);
     },
   };
