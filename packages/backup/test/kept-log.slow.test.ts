@@ -1,7 +1,11 @@
 /** A node keeps the log above a state until the backup has read it, or seems to have died. */
+import { SeededRandom } from "@quipu/core";
 import { TestCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
-import { backUp, during, sourceOf } from "./memory-backup.ts";
+import { createBackup } from "../src/source/create.ts";
+import { LogSpool } from "../src/standby/log-spool.ts";
+import { locationOn } from "@quipu/simulator";
+import { backUp, during, MemoryBackup, sourceOf } from "./memory-backup.ts";
 
 async function started(): Promise<TestCluster> {
   const cluster = new TestCluster(1);
@@ -44,4 +48,16 @@ test("a finished backup keeps no log", async () => {
   await backUp(cluster, 1);
   const position = cluster.host(1).up.machine.appliedLsn;
   expect(await survivesCheckpoint(cluster, position)).toBe(false);
+});
+
+test("the copy of a standby leaves the log to its spool, which asks for it later", async () => {
+  const cluster = await started();
+  const [source, copy] = [sourceOf(cluster, 1), new MemoryBackup()];
+  const spool = new LogSpool(
+    locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) }),
+    () => source,
+  );
+  const { shards } = await during(cluster, createBackup(spool.forCopy(source), copy));
+  expect(await survivesCheckpoint(cluster, shards[0]?.position ?? 0)).toBe(true);
+  spool.close();
 });

@@ -83,6 +83,22 @@ test("a backup tells the node when it has read the log", async () => {
   await node.close();
 });
 
+test("of two backups at one position, each releases only the log that is kept for itself", async () => {
+  const node = await openNodeIn(path.join(root, "two"));
+  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
+  const keepLog = vi.spyOn(NodeShards.prototype, "keepLog");
+  onTestFinished(() => keepLog.mockRestore());
+  const released = new Promise<string>((resolve) => {
+    for (const name of ["first", "second"])
+      keepLog.mockReturnValueOnce(() => undefined).mockReturnValueOnce(() => resolve(name));
+  });
+  const states = [await source.openState(0, []), await source.openState(0, [])] as const;
+  states[1].releaseLog();
+  expect(await released).toBe("second");
+  for (const { chunks } of states) await chunks.return?.();
+  await node.close();
+});
+
 test("no server starts on a directory whose restore was interrupted", async () => {
   const data = path.join(root, "interrupted");
   const directory = await takeDataDirectory(data);

@@ -52,7 +52,7 @@ export class LogSpool {
     if (this.#isClosed || this.#logs.has(shard)) return;
     const source = this.#sourceOf(cluster);
     const fetch = async (): Promise<void> => {
-      await this.#cleared();
+      await (this.#clearing ??= this.#clear().catch(() => undefined));
       for await (const chunk of source.readApplied(shard, log.end)) {
         if (polling.isClosed) return;
         const end = lastPositionOf(chunk);
@@ -80,8 +80,6 @@ export class LogSpool {
     let cluster: string | undefined;
     return {
       cluster: async () => {
-        // Collecting must begin before the copy releases the log.
-        await this.#cleared();
         const found = await source.cluster();
         cluster ??= found.cluster;
         return found;
@@ -89,7 +87,8 @@ export class LogSpool {
       openState: async (shard, known) => {
         const state = await source.openState(shard, known);
         if (cluster !== undefined) this.collect(cluster, shard, state.position);
-        return state;
+        // The spool may ask for the log only after the copy has read it, so the node releases it by time.
+        return { ...state, releaseLog: () => undefined };
       },
       readLog: (shard, after, pastMs) => source.readLog(shard, after, pastMs),
     };
@@ -108,10 +107,6 @@ export class LogSpool {
   close(): void {
     this.#isClosed = true;
     for (const { polling } of this.#logs.values()) void polling.close();
-  }
-
-  #cleared(): Promise<void> {
-    return (this.#clearing ??= this.#clear().catch(() => undefined));
   }
 
   async *#read(shard: number, after: number, readRest: (after: number) => Chunks): Chunks {
