@@ -164,7 +164,8 @@ describe("a new period", () => {
     bench.tick(1_000);
     for (const each of [newPeriod("{a}", "x"), windowRule("", 1_000, { keep: 2 }, 2)]) bench.run(each);
     for (const key of keys) expect(bench.run(add(key, 1))).toBe("1");
-    expect(windowsOf(bench, "v{a}9")).toEqual(["1500-1500 5 final", "2000-3000 1 open"]);
+    // The key had expired before KEEP came.
+    expect(windowsOf(bench, "v{a}9")).toEqual(["2000-3000 1 open"]);
   });
 
   test("leaves the start of a final window as it is when the one before is dropped", () => {

@@ -314,6 +314,17 @@ test.each([
   expect(history.isTied).toBe(isTied);
 });
 
+test.each([
+  [null, false],
+  [2, true],
+])("rules with KEEP %s need the whole log, because keys of other slots can hold them up: %s", (keep, isTied) => {
+  const history = historyOf("a", false);
+  history.finishLoad();
+  const { position, record } = logged(new Feed(), [windowRule("b", 100, { keep })], 1_000);
+  history.apply(position, record);
+  expect(history.isTied).toBe(isTied);
+});
+
 test("each addition of a transaction is a change, also if they cancel out, but not if it is aborted", () => {
   const [feed, changes] = [new Feed(), [] as KeyChange[]];
   const history = historyOf("a", true, changes);

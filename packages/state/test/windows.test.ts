@@ -361,6 +361,40 @@ describe("a counter that may only grow", () => {
   });
 });
 
+test.each([{ keep: 1 }, { keep: null }, { maximum: 5 }])(
+  "a window is closed under the rule of its time, even if its counter is older than that rule: %o",
+  (change) => {
+    const [bench, rule] = [new ShardBench(), { window: every(100), keep: 4, maximum: 30 }];
+    bench.run(add("use", 2));
+    bench.run(adopt(1, "use", rule));
+    bench.tick(100);
+    expect(bench.run(adopt(2, "use", { ...rule, ...change }))).toBe("OVERLOADED");
+    bench.run({ type: "enterWindows", database: 0, keys: [bytes("use")] });
+    bench.run({ type: "settleWindows", database: null, version: 1 });
+    expect(bench.run(adopt(2, "use", { ...rule, ...change }))).toBe("1");
+    bench.tick(200);
+    const range = { afterMs: 0, untilMs: Number.MAX_SAFE_INTEGER };
+    expect(bench.run({ type: "windows", database: 0, key: bytes("use"), range })).toContainEqual([
+      ["1000", "1100", "2", "30", "final", "0"],
+    ]);
+  },
+);
+
+test("a change of KEEP just after very many windows have ended loses none of them", () => {
+  const [bench, keys] = [new ShardBench(), Array.from({ length: 1_000 }, (_, at) => `use:${at}`)];
+  bench.run(adopt(1, "use", { window: every(100), keep: 4 }));
+  bench.run({ type: "settleWindows", database: null, version: 1 });
+  for (const key of keys) bench.run(add(key, 2));
+  bench.tick(100);
+  const change = adopt(2, "use", { window: every(100) });
+  const replies = Array.from({ length: 20 }, () => bench.run(change));
+  const range = { afterMs: 0, untilMs: Number.MAX_SAFE_INTEGER };
+  const isKept = (key: string): boolean =>
+    JSON.stringify(bench.run({ type: "windows", database: 0, key: bytes(key), range })).includes("final");
+  expect(keys.filter(isKept)).toHaveLength(keys.length);
+  expect([...new Set(replies)]).toEqual(["OVERLOADED", "1", "0"]);
+});
+
 test("a counter whose old window ends with a later one of the new rule ends with its own", () => {
   const bench = new Bench(); // Its time is 1,000 ms.
   bench.run(adopt(1, "", { window: every(4_000) }));

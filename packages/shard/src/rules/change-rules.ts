@@ -73,10 +73,14 @@ export async function changeRules(
     if (outcome.type !== "error") return await finish(port).then(() => true);
     if (outcome.code !== "OVERLOADED")
       throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
-    // The windows of an earlier change have to be settled first.
-    await finishRules(port).catch(() => sleep(port.clock, pauseMs));
+    // The windows of an earlier change have to be settled first, and those that have just ended have to be closed.
+    await finishRules(port).catch(() => undefined);
+    await sleep(port.clock, pauseMs);
   }
-  throw new QuipuError("OVERLOADED", "others are changing the rules at the same time; retry");
+  throw new QuipuError(
+    "OVERLOADED",
+    "others are changing the rules at the same time, or very many windows are closing; retry in a few seconds",
+  );
 }
 
 function timeInDoubt(): QuipuError {

@@ -222,6 +222,10 @@ export class KeyHistory {
     }
     // The machine requires the record to be applied to its end, but none of its changes are reported.
     if (relation === "tied" || this.#testsUnknownVersion(command)) this.#isTied = true;
+    // Whether a shard takes such rules depends on the keys that are due in all its slots.
+    const changesKept = (each: Operation): boolean =>
+      each.type === "adoptRules" && machine.rules.changesKept(each.list);
+    if (!this.#options.isWhole && operationsOf(command).some(changesKept)) this.#isTied = true;
     this.#hasPrepared ||= command.type === "prepare";
     // A command on whole databases waits for all transactions, and those on this slot wait behind it.
     if (this.#hasPrepared && !this.#options.isWhole && needsOf(command).everything) this.#isTied = true;

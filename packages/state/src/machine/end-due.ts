@@ -2,13 +2,12 @@
 import { isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import type { State } from "@quipu/tables/state";
 import type { Ending } from "@quipu/tables/storage/state-table";
+import { endSome } from "../access/end-some.ts";
 
 /** A command that creates a session, a lock or a transaction takes at least this many bytes of its record. */
 const bytesPerEntryMin = 16;
 /** The growth of a table that the share of each record covers many times over. */
 const growthIgnored = 32;
-/** The steps (budget.ts) that take as long as the end of one key. */
-const stepsPerKey = 50;
 /**
  * A table with very many holds gets a multiple of its share. Unlike an expired key, an expired hold keeps its amounts
  * from others until a record ends it, and each record takes a sync.
@@ -48,23 +47,6 @@ export function keepUp(state: State, keysBefore: number, holdCostBefore: number)
   endSome(state, { expiry: counters.expiry, table: counters }, 2 * ofKeys);
   endSome(state, { expiry: holds.expiry, table: holds }, 2 * ofHolds);
   state.noteOverdue();
-}
-
-/**
- * Ends due entries of one table for the cost of `share` keys. Those that have to stay cost nothing: a replica that has
- * just loaded its state meets them again, and must end the same entries as the other replicas.
- */
-function endSome(state: State, { expiry, table }: Ending, share: number, untilMs: number = state.logTimeMs): void {
-  let spent = 0;
-  while (spent < share && expiry.nextMs <= untilMs) {
-    const { stayed } = state;
-    const cost = table.costOf?.(expiry.nextId) ?? 1;
-    table.end(expiry.nextId, state);
-    state.holds.moveClosed();
-    if (state.stayed === stayed) spent += cost;
-  }
-  state.budget.worked(spent * stepsPerKey);
-  state.hasMoreToEnd ||= expiry.nextMs <= state.logTimeMs;
 }
 
 /**

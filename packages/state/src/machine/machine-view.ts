@@ -322,7 +322,7 @@ export abstract class MachineView {
   }
 
   /** The rules as this replica has them; they may be out of date. */
-  get rules(): Pick<RuleTable, "list" | "areWindowsSettled"> {
+  get rules(): Pick<RuleTable, "list" | "areWindowsSettled" | "changesKept"> {
     return this.state.counters.rules;
   }
 

@@ -37,6 +37,7 @@ import {
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
+import { endDueKeys } from "../access/end-some.ts";
 import { timeInDoubt } from "../access/time-in-doubt.ts";
 import { shownPeriod } from "./customers.ts";
 import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
@@ -49,7 +50,7 @@ export interface AdoptRules {
 
 /**
  * Replaces the list of rules if this one is newer: integer 1, otherwise 0 | error INVALID_ARGUMENT, or
- * OVERLOADED until the windows of the last change are settled. Nodes send it, not
+ * OVERLOADED until the windows of the last change are settled, or while very many windows are closing. Nodes send it, not
  * clients. On `systemDatabase` it goes to the first shard, which decides which of two changes comes first; on all
  * databases (null) it goes to every shard.
  */
@@ -64,6 +65,8 @@ export const adoptRules: WriteKind<AdoptRules> = {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
     // New windows begin now, and the counters from before end with the first one.
     if (state.context.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
+    // A window is kept by the rule that is in force when its counter is removed.
+    if (counters.rules.changesKept(list) && !endDueKeys(state)) return failure("OVERLOADED");
     const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);
     state.noteOverdue();
     if (result === "invalid") return failure("INVALID_ARGUMENT");

@@ -13,12 +13,18 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
       ruled(rules, database, prefix, "window") ?? null,
       ruled(rules, database, prefix, "onlyUp") === true,
     ]);
-  const isChanged = [...state.rules.rules, ...list.rules].some(({ database, prefix }) => {
-    const name = textOf(prefix);
-    return endOf(state.rules, database, name) !== endOf(list, database, name);
-  });
+  // KEEP and MAX decide what remains of a window.
+  const remainsOf = (rules: RuleList, database: number, prefix: string): string => {
+    const keep = ruled(rules, database, prefix, "keep") ?? null;
+    return keep === null ? "" : `${keep} ${ruled(rules, database, prefix, "maximum") ?? ""}`;
+  };
+  const changes = (of: typeof endOf): boolean =>
+    [...state.rules.rules, ...list.rules].some(
+      ({ database, prefix }) => of(state.rules, database, textOf(prefix)) !== of(list, database, textOf(prefix)),
+    );
+  const isChanged = changes(endOf);
   if (isChanged && hasDoubt(state)) return timeInDoubt;
-  if (isChanged && !state.areWindowsSettled) return error("OVERLOADED");
+  if ((isChanged || changes(remainsOf)) && !state.areWindowsSettled) return error("OVERLOADED");
   const retentions = state.rules.rules.map(({ retentionMs }) => retentionMs ?? Infinity);
   const isSet = [...state.rules.rules, ...list.rules].some(
     ({ retentionMs, refusalRetentionMs }) => (retentionMs ?? refusalRetentionMs ?? null) !== null,

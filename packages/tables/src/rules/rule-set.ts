@@ -134,6 +134,14 @@ export function haveSameEnds(one: RuleSet, other: RuleSet): boolean {
   });
 }
 
+/** True if every window that closes is kept equally long under both sets, and with the same limit. */
+export function keepSameWindows(one: RuleSet, other: RuleSet): boolean {
+  return [...one.list.rules, ...other.list.rules].every(({ database, prefix }) => {
+    const [rule, otherRule] = [one.ruleFor(database, prefix), other.ruleFor(database, prefix)];
+    return rule.keep === otherRule.keep && (rule.keep === null || rule.maximum === otherRule.maximum);
+  });
+}
+
 /**
  * Returns the rules in force when `next` replaces `old` at `nowMs`: their windows remember the ones that they replace.
  * A deleted rule leaves an entry for that purpose, also if no other windows take over, as long as the list has room.

@@ -24,7 +24,7 @@ import {
   rulesCodec,
   rulesMax,
 } from "./rule.ts";
-import { type EffectiveRule, haveSameEnds, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
+import { type EffectiveRule, haveSameEnds, keepSameWindows, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
 import { type KeptSince, keptSinceAfter, keptSinceCodec, laterOf } from "./kept-since.ts";
 import { bookLimits } from "../common/limits.ts";
 import { isWarningLevel } from "./warning-level.ts";
@@ -175,8 +175,8 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /**
    * Adopts the list if it is newer and valid. Returns "old" if this version or a newer one is already here, and
-   * "unsettled" if some counters do not have the current windows yet and would miss them. `bornUntilMs` is the latest
-   * time that an existing idempotency key can have.
+   * "unsettled" if some counters do not have the current windows yet and would miss them, or close them under the
+   * wrong rule. `bornUntilMs` is the latest time that an existing idempotency key can have.
    */
   adopt(
     list: RuleList,
@@ -190,7 +190,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     const set = new RuleSet(decodeRules(encodeRules(list)));
     if (set.problem !== undefined) return "invalid";
     const isSame = haveSameEnds(set, this.#set);
-    if (!isSame && !this.areWindowsSettled) return "unsettled";
+    if (!this.areWindowsSettled && !(isSame && keepSameWindows(set, this.#set))) return "unsettled";
     this.tracker.beforeChange(0);
     if (set.hasRetention || this.hasRetention) this.#before = earlierRetention(this.#before, this.#set, bornUntilMs);
     if (!isSame) {
@@ -206,8 +206,18 @@ export class RuleTable implements StateTable, TrackedEntries {
 
   /** True if the list is newer, and adopting it would change when counters end. */
   changesEnds(list: RuleList): boolean {
-    if (list.version <= this.list.version || list.rules.length > rulesMax || !list.rules.every(isUsable)) return false;
-    return !haveSameEnds(new RuleSet(list), this.#set);
+    return this.#isNewer(list) && !haveSameEnds(new RuleSet(list), this.#set);
+  }
+
+  /** True if the list is newer, and adopting it could change what is kept of a window that closes later. */
+  changesKept(list: RuleList): boolean {
+    if (!this.#isNewer(list)) return false;
+    const set = new RuleSet(list);
+    return !keepSameWindows(set, this.#set) || (this.hasKeep && !haveSameEnds(set, this.#set));
+  }
+
+  #isNewer(list: RuleList): boolean {
+    return list.version > this.list.version && list.rules.length <= rulesMax && list.rules.every(isUsable);
   }
 
   /** Records that all older counters have the windows of this version. */
