@@ -127,7 +127,8 @@ export async function memoryShards(count: number, options: MemoryShardsOptions =
       const machine = machines[source] as CounterMachine;
       const all = machine.beginExport(merge.sourceSlots);
       await send(target, { type: "begin", attempt: 1 });
-      for (; !machine.isFrozen; clock.advance(50)) await send(source, { type: "freeze", flushes: all.flushes });
+      for (; !machine.isFrozen; clock.advance(50))
+        await send(source, { type: "freeze", flushes: all.flushes, rulesVersion: machine.rules.list.version });
       const last = { attempt: 1, number: 1, timeMs: machine.logTimeMs, mayRefuse: false, isLast: all.fill(2 ** 21) };
       await send(target, { type: "import", ...last, ...all.origin, entries: all.take(Infinity) });
       map = announced.decideMerge(merge.id, "certain").join(merge.id);

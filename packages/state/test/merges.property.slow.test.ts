@@ -108,7 +108,8 @@ class Merging {
 
   freeze(): void {
     this.copy(1);
-    expect(this.send({ type: "freeze", flushes: this.#entries?.flushes ?? 0 })).toBe("ok");
+    const rulesVersion = this.source.machine.rules.list.version;
+    expect(this.send({ type: "freeze", flushes: this.#entries?.flushes ?? 0, rulesVersion })).toBe("ok");
   }
 }
 

@@ -41,7 +41,7 @@ const merge: Move = (source, meanwhile) => {
   send(target, { type: "begin", attempt: 1 });
   copy(1, false);
   source.apply(meanwhile, epochMs);
-  send(source, { type: "freeze", flushes: 0 });
+  send(source, { type: "freeze", flushes: 0, rulesVersion: source.machine.rules.list.version });
   copy(2, true);
   return target;
 };

@@ -225,7 +225,7 @@ test("a merge keeps the warnings, where they were raised, and which of them a we
   const raised = source.machine.warnings.afterRecord(0).map(({ position }) => position);
   const confirm: Command = { type: "deliverWarnings", database: 0, key: bytes("b"), upTo: raised[0] as Position };
   source.apply([confirm], 1_000);
-  source.apply([{ type: "merge", merge, step: { type: "freeze", flushes: 0 } }], 1_000);
+  source.apply([{ type: "merge", merge, step: { type: "freeze", flushes: 0, rulesVersion: 1 } }], 1_000);
   const all = source.machine.beginExport(sourceSlots);
   while (!all.fill(100_000));
   const last = { ...all.origin, number: 1, isLast: true, timeMs: 1_000, mayRefuse: false, entries: all.take(100_000) };

@@ -58,6 +58,7 @@ export class MergeAttempt {
   readonly #stepBytes: number;
   #number = 0;
   #isOver = false;
+  #sharedRulesVersion: number | undefined;
 
   constructor(options: MergeAttemptOptions) {
     this.#options = options;
@@ -85,14 +86,21 @@ export class MergeAttempt {
       const { map } = await topology.change({ type: "commitMerge", id: merge.id });
       if (map?.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
       for (const fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
-        if (clock.monotonicMs() >= fromMs && !machine.awaitsTransactions)
-          await this.#send({ type: "freeze", flushes: entries.flushes });
+        if (clock.monotonicMs() >= fromMs && !machine.awaitsTransactions) await this.#tryToFreeze(entries);
         if (!machine.isFrozen) await this.#pause();
       }
     } finally {
       this.#isOver = true;
       entries.close();
     }
+  }
+
+  /** The source freezes only with the rules of the target (M10). Nodes bring new rules to the one that lacks them. */
+  async #tryToFreeze({ flushes }: MergeExport): Promise<void> {
+    const { version } = this.#machine.rules.list;
+    if (this.#sharedRulesVersion !== version && !(await this.#send({ type: "rules", version }))) return;
+    this.#sharedRulesVersion = version;
+    await this.#send({ type: "freeze", flushes, rulesVersion: version });
   }
 
   get #isCertain(): boolean {

@@ -79,7 +79,7 @@ export async function changeRules(
   }
   throw new QuipuError(
     "OVERLOADED",
-    "others are changing the rules at the same time, or very many windows are closing; retry in a few seconds",
+    "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds",
   );
 }
 

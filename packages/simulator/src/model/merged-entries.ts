@@ -19,7 +19,7 @@ export function checkMergedEntries(
   check(source.isFrozen, "merge", () => `${name} is complete, and its source is not frozen`);
   check(target.appliedLsn > source.appliedLsn, "merge", () => `positions go back in ${name}`);
   check(target.logTimeMs >= frozenAtMs, "merge", () => `log time goes back in ${name}`);
-  check(target.rules.list.version >= source.rules.list.version, "merge", () => `rules go back in ${name}`);
+  check(target.rules.list.version === source.rules.list.version, "merge", () => `the rules differ in ${name}`);
   const [before, after] = [keysOf(source, merge), keysOf(target, merge)];
   for (const key of new Set([...before.keys(), ...after.keys()])) {
     const [was, is] = [before.get(key), after.get(key)];

@@ -29,15 +29,17 @@ export function applyMerge(state: State, { merge, step }: MergeCommand, isAlone:
   if (!isValid) return failure("INVALID_ARGUMENT");
   const [epoch, slots] = step.type === "freeze" ? [merge.sourceEpoch, sourceSlots] : [merge.targetEpoch, targetSlots];
   if (epoch !== state.epoch + 1 || state.slots?.equals(slots) === false) return failure("CONFLICT");
-  if (step.type === "freeze") return freeze(state, merge, step.flushes);
+  if (step.type === "freeze") return freeze(state, merge, step.flushes, step.rulesVersion);
   if (merge.id <= state.merge.progress.cancelledId) return step.type === "cancel" ? ok : failure("CONFLICT");
   if (step.type === "import") return applyImport(state, merge, step);
+  if (step.type === "rules") return awaitRules(state, merge, step.version);
   // Versions of keys must not go back, so the positions of this log first have to be above those of the source.
   if (step.type === "begin" && state.lsn < merge.base) return zero;
   state.merge.stopImport();
   if (!discardImported(state)) return zero;
   state.slots = slots;
-  if (step.type === "cancel") state.merge.change({ role: { type: "none" }, cancelledId: merge.id });
+  if (step.type === "cancel")
+    state.merge.change({ role: { type: "none" }, cancelledId: merge.id, rulesVersionMax: null });
   else {
     const role = { type: "importing", merge, attempt: step.attempt, next: 1, rest: new Uint8Array(0) } as const;
     state.merge.change({ role, hasImported: true });
@@ -50,10 +52,18 @@ export function flushCountOf({ flushes }: State): number {
   return flushes.reduce((sum, count) => sum + count, 0);
 }
 
+/** From now on, the target adopts no newer rules than its source has. Returns ok if the two have the same. */
+function awaitRules(state: State, merge: ShardMerge, version: number): OutcomeValue {
+  if (state.merge.imported?.id !== merge.id) return failure("CONFLICT");
+  state.merge.change({ rulesVersionMax: Math.max(version, state.merge.progress.rulesVersionMax ?? 0) });
+  return state.counters.rules.list.version === version ? ok : zero;
+}
+
 /** A shard freezes only without transactions (M5). While it has some, it drains: it lets no new ones begin. */
-function freeze(state: State, merge: ShardMerge, flushes: number): OutcomeValue {
+function freeze(state: State, merge: ShardMerge, flushes: number, rulesVersion: number): OutcomeValue {
   if (flushes !== flushCountOf(state) || state.merge.imported !== undefined) return failure("CONFLICT");
-  if (!state.counters.rules.areWindowsSettled || awaitsTransactions(state)) return zero;
+  const { list, areWindowsSettled } = state.counters.rules;
+  if (list.version !== rulesVersion || !areWindowsSettled || awaitsTransactions(state)) return zero;
   if (state.branches.size > 0 || state.decisions.commitments.size > 0) {
     const { role } = state.merge.progress;
     const lengthMs = role.type === "draining" ? Math.min(2 * role.lengthMs, drainMsMax) : firstDrainMs;
@@ -97,7 +107,7 @@ function applyImport(state: State, merge: ShardMerge, step: ImportStep): Outcome
 
 function takeOver(state: State, merge: ShardMerge): void {
   const { sourceSlots, targetSlots } = merge;
-  state.merge.change({ role: { type: "none" } });
+  state.merge.change({ role: { type: "none" }, rulesVersionMax: null });
   state.slots = targetSlots.with(sourceSlots);
   state.retained.takeOver();
   state.holds.takeOver();
@@ -128,6 +138,6 @@ export function abandonMerge(state: State): void {
   if (state.merge.entries.size === 0) return;
   while (!discardImported(state));
   if (state.merge.frozen !== undefined) state.epoch--;
-  state.merge.change({ role: { type: "none" }, cancelledId: 0 });
+  state.merge.change({ role: { type: "none" }, cancelledId: 0, rulesVersionMax: null });
   state.noteOverdue();
 }

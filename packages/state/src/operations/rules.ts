@@ -50,9 +50,9 @@ export interface AdoptRules {
 
 /**
  * Replaces the list of rules if this one is newer: integer 1, otherwise 0 | error INVALID_ARGUMENT, or
- * OVERLOADED until the windows of the last change are settled, or while very many windows are closing. Nodes send it, not
- * clients. On `systemDatabase` it goes to the first shard, which decides which of two changes comes first; on all
- * databases (null) it goes to every shard.
+ * OVERLOADED until the windows of the last change are settled, while very many windows are closing, or at the end of a
+ * merge. Nodes send it, not clients. On `systemDatabase` it goes to the first shard, which decides which of two changes
+ * comes first; on all databases (null) it goes to every shard.
  */
 export const adoptRules: WriteKind<AdoptRules> = {
   opcode: 32,
@@ -63,6 +63,9 @@ export const adoptRules: WriteKind<AdoptRules> = {
   encoding: { database: databaseOrAll, list: rulesCodec },
   apply(state, { list }) {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
+    // A frozen source cannot follow, and its windows would close under rules that came after their end.
+    if (list.version > Math.max(counters.rules.list.version, state.merge.progress.rulesVersionMax ?? Infinity))
+      return failure("OVERLOADED");
     // New windows begin now, and the counters from before end with the first one.
     if (state.context.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
     // A window is kept by the rule that is in force when its counter is removed.

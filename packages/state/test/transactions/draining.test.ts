@@ -6,7 +6,7 @@ import { add, decide, finish, id, prepare, set, ShardBench } from "./shard-bench
 
 const slots = { sourceSlots: SlotSet.of([[1, slotCount - 1]]), targetSlots: SlotSet.of([[0, 0]]) };
 const merge = { id: 1, source: 1, sourceEpoch: 2, target: 0, targetEpoch: 2, base: 2 ** 36, ...slots };
-const freeze: Command = { type: "merge", merge, step: { type: "freeze", flushes: 0 } };
+const freeze: Command = { type: "merge", merge, step: { type: "freeze", flushes: 0, rulesVersion: 0 } };
 
 /** Prepares a transaction that begins now, and returns the kind of the answer. */
 function begin(shard: ShardBench, number: number): string {

@@ -19,11 +19,13 @@ export type MergeStep =
   | ImportStep
   /** To the target: like `begin`, but no attempt follows. */
   | { readonly type: "cancel" }
+  /** To the target: the source has this version of the rules. The step is done when the target has the same (M10). */
+  | { readonly type: "rules"; readonly version: number }
   /**
    * To the source: it changes no more, for good; or it drains first, if it has open transactions. `flushes` is the number
-   * of its flushes that the copy knows of.
+   * of its flushes that the copy knows of, and `rulesVersion` the version that the target has.
    */
-  | { readonly type: "freeze"; readonly flushes: number };
+  | { readonly type: "freeze"; readonly flushes: number; readonly rulesVersion: number };
 
 /** To the target: the next entries of the source (store-entry.ts). The last step gives the target their slots. */
 export interface ImportStep extends EntryOrigin {
@@ -78,6 +80,7 @@ export const mergeCodec: Codec<MergeCommand> = codec.variant<MergeCommand, "type
       },
     ],
     cancel: [3, {}],
-    freeze: [4, { flushes: varint }],
+    freeze: [4, { flushes: varint, rulesVersion: varint }],
+    rules: [5, { version: varint }],
   }),
 });

@@ -47,6 +47,8 @@ interface MergeProgress {
   readonly cancelledId: number;
   /** True if this shard, or one that it was split from, has ever been a target. */
   readonly hasImported: boolean;
+  /** The newest rules that a target may adopt, once its source is about to freeze (M10). */
+  readonly rulesVersionMax: number | null;
 }
 
 const progressCodec = codec.struct<MergeProgress>({
@@ -59,12 +61,13 @@ const progressCodec = codec.struct<MergeProgress>({
   }),
   cancelledId: codec.varint,
   hasImported: codec.flag,
+  rulesVersionMax: codec.nullable(codec.varint),
 });
 
 export class MergeTable implements StateTable {
   readonly prefix: number = prefix;
   readonly entries: KeptEntries<MergeTable>;
-  #progress: MergeProgress = { role: { type: "none" }, cancelledId: 0, hasImported: false };
+  #progress: MergeProgress = { role: { type: "none" }, cancelledId: 0, hasImported: false, rulesVersionMax: null };
 
   constructor(writer: ByteWriter, sum: HashSum) {
     const kind = {

@@ -288,8 +288,8 @@ export class RuleTable implements StateTable, TrackedEntries {
   }
 
   /**
-   * Takes the stored rules of a merge's source, whose windows are settled. A change of rules may have reached only one of
-   * the two shards; the newer list counts.
+   * Takes the stored rules of a merge's source, whose windows are settled. The two shards have the same list (M10), unless
+   * one was recovered meanwhile; then the newer list counts.
    */
   #import(reader: ByteReader): void {
     const other = new RuleTable(new HashSum(), this.#keyRules);
