@@ -15,9 +15,9 @@ const slowestPerMille = 10;
 
 /**
  * A reply is overdue after this time at the latest (unless `hedgeMinMs` is higher), so that a slow period does not make
- * the client wait too long.
+ * the client wait too long. It leaves another node a second to answer, of the two that a hung one may cost.
  */
-const hedgeMaxMs = 2000;
+const hedgeMaxMs = 1000;
 
 /** A client that is in use asks for the nodes this often. They learn of each other's shards at the same pace. */
 const refreshMs = 1000;

@@ -77,6 +77,16 @@ describe("failover", () => {
     await clock.until(client.close());
   });
 
+  test("a server that hangs just after a slow period is left within a second", async () => {
+    const client = await open({ balancer: "round-robin" });
+    for (const server of cluster.servers) server.latencyMs = 300;
+    await longestWaitMs(client, 20_000);
+    for (const server of cluster.servers) server.latencyMs = 1;
+    cluster.servers[1]?.hang();
+    expect(await longestWaitMs(client, 5_000)).toBeLessThan(1_100);
+    await clock.until(client.close());
+  });
+
   test("a server that refuses is left at once, without a pause", async () => {
     const client = await open({ backoffFirstMs: 500 });
     for (const refusal of ["OVERLOADED queue full", "NOQUORUM no leader", "INDOUBT gave up", "LOADING not ready"]) {

@@ -76,7 +76,10 @@ export class Trial {
     const nodes = [...cluster.pids.keys()];
     const callers = nodes.map((node) => new Caller(cluster.openAt(node), `at${node}`));
     const sdk = new Caller(await cluster.openSdk(nodes), "sdk");
-    await pause(warmUpMs + calmMs + windowMs);
+    await pause(warmUpMs);
+    // The first request for the status pauses a node, which then blames slow calls on that pause for three seconds.
+    await this.#agreedLeader();
+    await pause(calmMs + windowMs);
     const leader = await this.#agreedLeader();
     const node = role === "leader" ? leader : (leader + 1) % nodeCount;
     // The sick node keeps its client too, whose writes are not counted.
