@@ -20,9 +20,9 @@ async function started() {
   await cluster.startAll();
   const shards = cluster.host(1).up.openShards;
   if (shards === undefined) throw new Error("no shards");
-  const send = async (handler: RequestHandler, command: Command): Promise<string> => {
-    const { outcome } = await cluster.result(submit(handler, command));
-    return outcome.type === "error" ? outcome.code : outcome.type;
+  const send = async (handler: RequestHandler, command: Command): Promise<string | undefined> => {
+    const outcome = (await cluster.result(submit(handler, command)))?.outcome;
+    return outcome?.type === "error" ? outcome.code : outcome?.type;
   };
   const [target, source] = [shards.of(0), shards.of(1)];
   for (const { handler } of [target, source]) {
@@ -55,8 +55,8 @@ test("a window that ends on a frozen source is kept, even if KEEP is removed bef
   await send(handler, keepNone);
   expect(target.machine.rules.list.version).toBe(2);
   const range = { afterMs: 0, untilMs: Number.MAX_SAFE_INTEGER };
-  const { outcome } = await cluster.result(readNow(handler, { type: "windows", database: 0, key, range }));
-  expect(outcome).toMatchObject({ items: [{}, {}, { items: [{ items: [{}, {}, { value: 1 }, {}, {}, {}] }] }] });
+  const read = await cluster.result(readNow(handler, { type: "windows", database: 0, key, range }));
+  expect(read?.outcome).toMatchObject({ items: [{}, {}, { items: [{ items: [{}, {}, { value: 1 }, {}, {}, {}] }] }] });
   expect(answer).toBe("OVERLOADED");
   cluster.allFine();
 });
@@ -88,6 +88,33 @@ test("a change that reaches the source just before the freeze reaches the target
   await cluster.run(3_000);
   expect([source.machine.rules.list.version, source.machine.isFrozen]).toEqual([2, false]);
   await send(target.handler, keepNone);
+  await cluster.until(() => shards.map.shards.length === 1);
+  cluster.allFine();
+});
+
+test("after a failed attempt, the target takes the new rules of the source while the copy begins again", async () => {
+  const { cluster, shards, target, source, send } = await started();
+  const [toSource, toTarget] = [source.handler.submit.bind(source.handler), target.handler.submit.bind(target.handler)];
+  const stepOf = (request: Parameters<typeof toSource>[2]): string | undefined =>
+    request.type === "write" && request.command.type === "merge" ? request.command.step.type : undefined;
+  const held: Parameters<typeof toTarget>[] = [];
+  let hasFailed = false;
+  source.handler.submit = (...request): void => {
+    if (stepOf(request[2]) === "freeze" && !hasFailed) {
+      hasFailed = true;
+      // A flush ends the attempt.
+      void submit(source.handler, { type: "flush", database: 5 });
+      void submit(source.handler, keepNone);
+    }
+    toSource(...request);
+  };
+  target.handler.submit = (...request): void =>
+    hasFailed && stepOf(request[2]) === "import" ? void held.push(request) : toTarget(...request);
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.until(() => held.length > 0);
+  expect(await send(target.handler, keepNone)).toBe("integer");
+  target.handler.submit = toTarget;
+  for (const request of held) toTarget(...request);
   await cluster.until(() => shards.map.shards.length === 1);
   cluster.allFine();
 });

@@ -139,3 +139,12 @@ test("a change that a new shard refuses for a time in doubt says so, without wai
   );
   expect(nowMs).toBe(3_000);
 });
+
+test("rules that only a later shard has, as after a restore, reach the first one", async () => {
+  const { router, clock, replicas, divide } = await splittingShard();
+  divide();
+  const bound = { version: 1, rules: [{ database: 0, prefix: bytes("api:"), maximum: 5 }] };
+  for (const replica of replicas.slice(1)) await submit(replica, { type: "adoptRules", database: null, list: bound });
+  await finishRules({ replica: router, clock });
+  expect(replicas.map(({ machine }) => machine.rules.list.version)).toEqual([1, 1]);
+});

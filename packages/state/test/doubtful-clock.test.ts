@@ -5,7 +5,7 @@ import { readRecordId, recordHeaderBytes, withoutCommands } from "@quipu/tables/
 import type { Command } from "../src/record/command.ts";
 import { HoldSearch } from "../src/searches/hold-search.ts";
 import { bytes, type Plain } from "./bench.ts";
-import { hold, release, settle } from "./support/hold-commands.ts";
+import { hold, release, settle, windowRule } from "./support/hold-commands.ts";
 import { awaitLock, lock } from "./support/lock-commands.ts";
 import { ShardBench } from "./transactions/shard-bench.ts";
 
@@ -205,4 +205,17 @@ test("the holds of a user are found, even if they were opened under a wrong cloc
   const search = new HoldSearch([bytes("")], bench.timeMs);
   bench.machine.search(search);
   expect(search.found).toHaveLength(1);
+});
+
+test("KEEP does not change while a window has ended by the clock only", () => {
+  const { clockMs } = bench;
+  bench.clockMs = 0;
+  bench.run(windowRule("k", dayMs, { keep: 9 }));
+  bench.run({ type: "settleWindows", database: null, version: 1 });
+  bench.run({ type: "add", database: 0, key, delta: 1 });
+  bench.clockMs = clockMs;
+  const change = windowRule("k", dayMs, {}, 2);
+  const inDoubt = bench.run(change);
+  believe();
+  expect([inDoubt, bench.run(change)]).toEqual(["OVERLOADED", "1"]);
 });

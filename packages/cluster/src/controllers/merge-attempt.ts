@@ -76,6 +76,7 @@ export class MergeAttempt {
     try {
       const sendFull = async (): Promise<void> => {
         this.#refuseIfOverrun(entries);
+        await this.#announceRules();
         for (let left = entries.byteLength; left >= this.#stepBytes; left -= stepFactorMax * this.#stepBytes)
           await this.#import(entries, false);
       };
@@ -86,7 +87,9 @@ export class MergeAttempt {
       const { map } = await topology.change({ type: "commitMerge", id: merge.id });
       if (map?.merges.find(({ id }) => id === merge.id)?.phase !== "certain") throw ended("the merge is over");
       for (const fromMs = clock.monotonicMs() + noticeMs; !(await this.#catchUp(entries));) {
-        if (clock.monotonicMs() >= fromMs && !machine.awaitsTransactions) await this.#tryToFreeze(entries);
+        const rulesVersion = this.#sharedRulesVersion;
+        if (clock.monotonicMs() >= fromMs && !machine.awaitsTransactions && rulesVersion !== undefined)
+          await this.#send({ type: "freeze", flushes: entries.flushes, rulesVersion });
         if (!machine.isFrozen) await this.#pause();
       }
     } finally {
@@ -95,12 +98,14 @@ export class MergeAttempt {
     }
   }
 
-  /** The source freezes only with the rules of the target (M10). Nodes bring new rules to the one that lacks them. */
-  async #tryToFreeze({ flushes }: MergeExport): Promise<void> {
+  /**
+   * Once the merge is certain, tells the target which rules the source has, until it has the same (M10). The nodes bring
+   * new rules to the shard that lacks them.
+   */
+  async #announceRules(): Promise<void> {
     const { version } = this.#machine.rules.list;
-    if (this.#sharedRulesVersion !== version && !(await this.#send({ type: "rules", version }))) return;
-    this.#sharedRulesVersion = version;
-    await this.#send({ type: "freeze", flushes, rulesVersion: version });
+    if (version === this.#sharedRulesVersion || !this.#isCertain) return;
+    this.#sharedRulesVersion = (await this.#send({ type: "rules", version })) ? version : undefined;
   }
 
   get #isCertain(): boolean {
@@ -124,6 +129,7 @@ export class MergeAttempt {
   /** Sends entries until the target lacks only the latest changes. Resolves to true if that has completed the merge. */
   async #catchUp(entries: MergeExport): Promise<boolean> {
     for (;;) {
+      await this.#announceRules();
       this.#requireSource();
       if (entries.isOutdated) throw ended("the shard was flushed");
       this.#refuseIfOverrun(entries);

@@ -213,16 +213,14 @@ export async function finishRules(port: RulesPort): Promise<void> {
 
 /**
  * Returns the list of rules that some shard has not adopted or settled yet, if any. A shard accepts no new windows
- * until its last ones are settled, so the oldest version comes first.
+ * until its last ones are settled, so the oldest version comes first. After a restore or a recovery, the first shard
+ * may be the one that is behind.
  */
 export function missingRules(machines: readonly CounterMachine[]): RuleList | undefined {
-  const [first, ...others] = machines.map(({ rules }) => rules);
-  const unsettled = [first, ...others]
-    .filter((rules) => rules?.areWindowsSettled === false)
-    .map((rules) => rules?.list);
-  const oldest = unsettled.toSorted((left, right) => (left?.version ?? 0) - (right?.version ?? 0))[0];
-  const isBehind = others.some(({ list }) => list.version < (first?.list.version ?? 0));
-  return oldest ?? (isBehind ? first?.list : undefined);
+  const all = machines.map(({ rules }) => rules).sort((left, right) => left.list.version - right.list.version);
+  const [oldest, newest] = [all[0]?.list, all.at(-1)?.list];
+  const unsettled = all.find(({ areWindowsSettled }) => !areWindowsSettled)?.list;
+  return unsettled ?? (oldest?.version === newest?.version ? undefined : newest);
 }
 
 /** Runs a search on one of this node's replicas. */

@@ -66,10 +66,10 @@ export const adoptRules: WriteKind<AdoptRules> = {
     // A frozen source cannot follow, and its windows would close under rules that came after their end.
     if (list.version > Math.max(counters.rules.list.version, state.merge.progress.rulesVersionMax ?? Infinity))
       return failure("OVERLOADED");
-    // New windows begin now, and the counters from before end with the first one.
-    if (state.context.doubtedMs !== 0 && counters.rules.changesEnds(list)) return timeInDoubt;
-    // A window is kept by the rule that is in force when its counter is removed.
-    if (counters.rules.changesKept(list) && !endDueKeys(state)) return failure("OVERLOADED");
+    // New windows begin now, and those that have ended by now must first close under the old rules.
+    const changesKept = counters.rules.changesKept(list);
+    if (state.context.doubtedMs !== 0 && (changesKept || counters.rules.changesEnds(list))) return timeInDoubt;
+    if (changesKept && !endDueKeys(state)) return failure("OVERLOADED");
     const result = counters.rules.adopt(list, { lsn, index }, logTimeMs, clockMs + limits.idempotencyBornAheadMaxMs);
     state.noteOverdue();
     if (result === "invalid") return failure("INVALID_ARGUMENT");

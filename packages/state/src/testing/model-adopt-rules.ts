@@ -23,8 +23,9 @@ export function adoptRules(state: ModelState, list: RuleList): Expected {
       ({ database, prefix }) => of(state.rules, database, textOf(prefix)) !== of(list, database, textOf(prefix)),
     );
   const isChanged = changes(endOf);
-  if (isChanged && hasDoubt(state)) return timeInDoubt;
-  if ((isChanged || changes(remainsOf)) && !state.areWindowsSettled) return error("OVERLOADED");
+  const concernsWindows = isChanged || changes(remainsOf);
+  if (concernsWindows && hasDoubt(state)) return timeInDoubt;
+  if (concernsWindows && !state.areWindowsSettled) return error("OVERLOADED");
   const retentions = state.rules.rules.map(({ retentionMs }) => retentionMs ?? Infinity);
   const isSet = [...state.rules.rules, ...list.rules].some(
     ({ retentionMs, refusalRetentionMs }) => (retentionMs ?? refusalRetentionMs ?? null) !== null,
