@@ -50,10 +50,16 @@ export class Standing {
     );
   }
 
-  /** True if `hosts` are a majority in every group that stores a log. */
+  /**
+   * True if `hosts` are a majority in every group that stores a log. An uncommitted configuration counts too, because it
+   * is in force on the hosts that have it (Raft §6).
+   */
   haveMajorities(hosts: readonly ClusterHost[]): boolean {
     if (!this.#areGroupsKnown || this.#chains.isKeptAlone || this.#open.some(isJoint)) return false;
-    return this.#open.every((checker) => isMajority(hosts, checker.configuration));
+    return this.#open.every((checker) => {
+      const inForce = hosts.map((host) => this.#viewOf(checker, host)?.configuration);
+      return [checker.configuration, ...inForce].every((configuration) => isMajority(hosts, configuration));
+    });
   }
 
   /** True if a cluster that is being bootstrapped would have a majority without the disk of `host`. */
