@@ -356,11 +356,21 @@ export class Healing {
     );
   }
 
+  /**
+   * True if a node's log no longer continues its checkpoint. Beyond `followerPinBytes`, the others drop a sealed segment
+   * without waiting for it, and its disk has the shard again only with its next checkpoint.
+   */
+  #hasGap(): boolean {
+    return this.#living.some(({ chains, process }) =>
+      chains.some(({ segments: [first] }, shard) => process?.hasUnstoredBelow(shard, first?.base ?? 1)),
+    );
+  }
+
   #quiet(): void {
     const { checkStates, load, note, swarm, histories, archive } = this.#options;
     const isRewriting = this.#living.some(({ process }) => process?.machines.some(hasUnsplitFiles));
     this.#wasQuiet = this.#isConverged();
-    if (!this.#wasQuiet || archive?.isSettled === false || isRewriting) {
+    if (!this.#wasQuiet || archive?.isSettled === false || isRewriting || (swarm.recovers && this.#hasGap())) {
       // A tick, or a disk error from before the healing: wait until it is quiet again.
       this.#step = "resolving";
       return;

@@ -52,6 +52,8 @@ export interface NodeUnderTest {
   wasMergedInto(shard: number, key: Uint8Array): boolean;
   /** True if this node serves the shard from its own replica. */
   serves(shard: number): boolean;
+  /** True if the replica has applied records below `position` that are in none of its checkpoints. */
+  hasUnstoredBelow(shard: number, position: number): boolean;
   /** True if the node knows that a merge has ended the shard. */
   hasMerged(shard: number): boolean;
   /** Returns the slots of a shard in this node's map. Undefined before the logs are open. */

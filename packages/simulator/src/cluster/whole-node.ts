@@ -312,6 +312,12 @@ export class WholeNode implements NodeUnderTest {
     return shards?.hasReplica(shard) === true && shards.find(shard)?.isServing === true;
   }
 
+  hasUnstoredBelow(shard: number, position: number): boolean {
+    const replica = this.#node?.openShards?.find(shard);
+    const stored = replica?.parts.checkpointer?.statistics.checkpointedUpTo ?? Infinity;
+    return stored < Math.min(position - 1, replica?.machine.appliedLsn ?? 0);
+  }
+
   hasMerged(shard: number): boolean {
     return this.#node?.openShards?.map.hasEnded(shard) === true;
   }
