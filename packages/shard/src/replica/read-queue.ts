@@ -1,6 +1,6 @@
 /**
  * Holds the reads that wait for the log. A linearizable read waits for a tail request that began after it arrived; one
- * request serves all waiting reads. A `session` read waits for a given position.
+ * request serves all waiting reads, and they are answered in their order. A `session` read waits for a given position.
  */
 import { type Clock, type Lsn, lsn, QuipuError } from "@quipu/core";
 import type { CounterMachine, ReadOperation } from "@quipu/state";
@@ -250,15 +250,19 @@ export class ReadQueue {
       ({ tail }) => {
         if (group !== this.#tailInProgress) return; // Too late: its reads have already failed.
         this.#tailInProgress = undefined;
-        group.readUpTo = tail;
+        // No read may overtake an earlier one, whatever the log has answered.
+        const earlier = this.#groups.findLast((other) => other !== group && isLinearizable(other));
+        group.readUpTo = Math.max(tail, earlier?.readUpTo ?? 0);
         this.advance(this.#nextPosition);
         this.#startTail();
       },
       (error: unknown) => {
         if (group !== this.#tailInProgress) return;
         this.#tailInProgress = undefined;
-        this.#groups = this.#groups.filter((other) => other !== group);
-        this.#fail(group.reads, this.#tailFailure(error));
+        // Earlier reads that still wait for the log fail too, so that no reply overtakes theirs.
+        const reads = this.#groups.filter(isLinearizable).flatMap((each) => each.reads);
+        this.#groups = this.#groups.filter((each) => !isLinearizable(each));
+        this.#fail(reads, this.#tailFailure(error));
         this.#startTail();
       },
     );
@@ -290,4 +294,8 @@ export class ReadQueue {
       if (reads[at + 1]?.caller !== caller) caller.flush();
     }
   }
+}
+
+function isLinearizable({ reads }: ReadGroup): boolean {
+  return reads[0]?.after === undefined;
 }
