@@ -148,3 +148,16 @@ test("rules that only a later shard has, as after a restore, reach the first one
   await finishRules({ replica: router, clock });
   expect(replicas.map(({ machine }) => machine.rules.list.version)).toEqual([1, 1]);
 });
+
+test("a change of rules builds on those that only a later shard has", async () => {
+  const { router, clock, replicas, divide } = await splittingShard();
+  divide();
+  const [older, newer] = ["a:", "b:"].map((prefix) => ({ database: 0, prefix: bytes(prefix), maximum: 5 })) as [
+    Rule,
+    Rule,
+  ];
+  for (const replica of replicas.slice(1))
+    await submit(replica, { type: "adoptRules", database: null, list: { version: 2, rules: [older] } });
+  await changeRules({ replica: router, clock }, { database: 0, change: (rules) => [...rules, newer], force: true });
+  expect(replicas.map(({ machine }) => machine.rules.list.rules.length)).toEqual([2, 2]);
+});

@@ -52,7 +52,13 @@ export async function changeRules(
   { database, change, force, dryRun = false }: RuleChange,
 ): Promise<boolean> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
+    const newest = Math.max(0, ...machinesOf(port.replica).map(({ rules }) => rules.list.version));
     const present = await readRules(port.replica);
+    if (present.version < newest) {
+      // After a restore or a recovery, the first shard must catch up, or two lists would get the same version.
+      await finish(port);
+      continue;
+    }
     const own = present.rules.filter((rule) => rule.database === database);
     const changed = change(own);
     if (changed === own && !dryRun) {
@@ -79,7 +85,7 @@ export async function changeRules(
   }
   throw new QuipuError(
     "OVERLOADED",
-    "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds",
+    "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds, or see quipu status",
   );
 }
 
