@@ -1,5 +1,7 @@
 /** The two shards of a merge have the same rules when one takes over. Otherwise ended windows would close under the wrong ones. */
-import { readNow, type RequestHandler, submit } from "@quipu/shard";
+import { ClusterHandler } from "@quipu/cluster";
+import { SeededRandom } from "@quipu/core";
+import { changeRules, readNow, type RequestHandler, submit } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
@@ -117,4 +119,23 @@ test("after a failed attempt, the target takes the new rules of the source while
   for (const request of held) toTarget(...request);
   await cluster.until(() => shards.map.shards.length === 1);
   cluster.allFine();
+});
+
+test("a change of rules that meets the end of a merge is told to retry, and that helps", async () => {
+  const { cluster, shards, source } = await started();
+  const { clock } = cluster;
+  const options = { node: cluster.host(1).up, clock, random: new SeededRandom(1), onHandler: () => undefined };
+  const port = { replica: new ClusterHandler({ ...options, protocol: "two" }).handler, clock };
+  const removeKeep = () => cluster.result(changeRules(port, { database: 0, change: () => [rule], force: true }));
+  const pass = source.handler.submit.bind(source.handler);
+  const held: Parameters<typeof pass>[] = [];
+  source.handler.submit = (...request): void =>
+    request[2].type === "write" && request[2].command.type === "merge" ? void held.push(request) : pass(...request);
+  await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
+  await cluster.until(() => held.length > 0);
+  await expect(removeKeep()).rejects.toThrow("two shards are merging; retry");
+  source.handler.submit = pass;
+  for (const request of held) pass(...request);
+  await cluster.until(() => shards.map.shards.length === 1);
+  expect(await removeKeep()).toBe(true);
 });

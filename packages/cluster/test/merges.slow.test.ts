@@ -3,7 +3,7 @@ import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { SimulatedDisk } from "@quipu/simulator";
-import { announceSplit, skipShardNumbers, PlacedCluster } from "@quipu/simulator/testing";
+import { announceSplit, skipShardNumbers, OperatedCluster, PlacedCluster } from "@quipu/simulator/testing";
 import { StateStore } from "@quipu/store";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { mergeShards, requestMerge } from "../src/admin/merge-shards.ts";
@@ -371,7 +371,7 @@ test("a merge or a split by hand is refused if a node has no room for the copy, 
   await cluster.until(() => cluster.host(1).up.shards.map.shards.join() === "0,2");
 });
 
-test("the operator is told why a merge was cancelled", async () => {
+test("the operator is told why a merge was cancelled, and the advice helps", async () => {
   const cluster = await started(3, 2);
   for (const { up } of cluster.hosts) {
     const machine = up.openShards?.of(1).machine;
@@ -382,6 +382,21 @@ test("the operator is told why a merge was cancelled", async () => {
     "the merge was cancelled, and nothing has changed: shard 1 has more than 200000 open holds and locks; try again when it has fewer",
   );
   expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1]);
+  vi.restoreAllMocks();
+  await merge(cluster, 1, 0, []);
+});
+
+test("a merge is cancelled if its target is short of memory, and succeeds once there is room", async () => {
+  const [cluster, use] = [new OperatedCluster(3, { shards: 2 }), { memory: 10 }];
+  Object.assign(cluster, { hasGates: true, useOf: () => use });
+  await cluster.startAll();
+  await cluster.count(1, cluster.keyOf(1));
+  use.memory = 87;
+  await cluster.run(3_000);
+  await expect(askForMerge(cluster, 1, 0)).rejects.toThrow("shard 0 is short of memory or disk");
+  use.memory = 10;
+  await cluster.run(10_000);
+  await merge(cluster, 1, 0, []);
 });
 
 test("a merge is given up if too many idempotency keys wait; the source serves on, and can be merged later", async () => {

@@ -48,6 +48,10 @@ test(
         });
         expect(await answer.text()).toContain(`${leader.name} leads already`);
         await cluster.heal();
+        await cluster.until("the direct way", async () => {
+          const nodes = (await cluster.status(other))?.cluster?.nodes;
+          return nodes?.every(({ through }) => through === null) === true ? true : undefined;
+        });
         await cluster.whenWhole();
       }
       expect(await cluster.whenEqual()).toMatch(/^[0-9a-f]{16}$/);

@@ -6,8 +6,8 @@ import type { ConsensusChecker } from "../src/cluster/checker.ts";
 import type { ClusterHost } from "../src/cluster/host.ts";
 import { Standing } from "../src/cluster/standing.ts";
 
-const hosts = [1, 2, 3].map((node) => ({ node, member: memberId(node, 0) }) as ClusterHost);
-const members = [1, 2, 3].map((node) => memberId(node, 0));
+const hosts = [1, 2, 3].map((node) => ({ node, member: memberId(node) }) as unknown as ClusterHost);
+const members = [1, 2, 3].map((node) => memberId(node));
 const committed: Configuration = { voters: members, outgoing: [], learners: [], learnersNext: [] };
 
 test.each([
@@ -15,7 +15,7 @@ test.each([
   ["an uncommitted change that needs the third", { ...committed, voters: members.slice(1), outgoing: members }, false],
 ])("whether two of three voters are a majority, if one has %s", (_, ofFirst, expected) => {
   const member = (id: number): unknown => ({ view: { configuration: id === members[0] ? ofFirst : committed } });
-  const checker = { configuration: committed, member } as ConsensusChecker;
+  const checker = { configuration: committed, member } as unknown as ConsensusChecker;
   const chains = { areBootstrapped: true, isKeptAlone: false, openGroups: [2] as readonly number[] } as ChainCheckers;
   expect(new Standing(hosts, new Map([[2, checker]]), chains).haveMajorities(hosts.slice(0, 2))).toBe(expected);
 });
