@@ -40,7 +40,7 @@ const hang = {
 };
 
 const slowDown = {
-  goals: { slowdownMax: 1.5 },
+  goals: { slowdownMax: 1.5, namedSecondsMax: 5 },
   strike(victim: Victim) {
     diskOf(victim).setSyncMs(150);
     return () => diskOf(victim).setSyncMs(0);
@@ -73,6 +73,7 @@ export const faults: readonly Fault[] = [
   {
     name: "starved",
     title: "starved process",
+    goals: { namedSecondsMax: 5 },
     // Linux throttles a container in periods of 100 ms.
     strike: (victim) => alternate(90, 10, (isStopped) => signal(victim, isStopped ? "SIGSTOP" : "SIGCONT")),
   },
@@ -80,6 +81,7 @@ export const faults: readonly Fault[] = [
     name: "link",
     title: "bad link",
     needsProxies: true,
+    goals: { namedSecondsMax: 5 },
     // A stall and the delay together are shorter than an election timeout, so the node does not simply count as dead.
     strike: ({ node, links }) =>
       alternate(250, 750, (isStalled) => {
