@@ -293,6 +293,19 @@ describe("an overloaded replica", () => {
     expect(await writer.take(expected)).toBe(expected);
   });
 
+  test("a script that has waited does not decide the form of later replies", async () => {
+    const state = { isOverloaded: false };
+    const { client, server } = await openTestServer({}, { wrap: (replica) => switchable(replica, state) });
+    const caller = await client();
+    await caller.ask("HSET h f 1");
+    state.isOverloaded = true;
+    caller.lines(`EVAL "return 7" 0`, "WATCH h", "HGETALL h");
+    await until(() => server.statistics.overloadWaits === 1);
+    state.isOverloaded = false;
+    const expected = ":7\r\n+OK\r\n*2\r\n$1\r\nf\r\n$1\r\n1\r\n";
+    expect(await caller.take(expected)).toBe(expected);
+  });
+
   test("after a timeout, a write is passed to the replica, which refuses it in order", async () => {
     const { client, replica } = await openTestServer({ limits: { overloadWaitMs: 20 } });
     const caller = await client();

@@ -281,6 +281,8 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   }
 
   submit({ operation, format, show }: Plan): boolean {
+    // A command that has to wait comes here again, so it must leave nothing behind.
+    if (!isRead(operation) && !this.mayWrite()) return false;
     if (show !== undefined) {
       // Its reply context must come after those of waiting reads.
       if (this.pendingReads > 0) return false;
@@ -288,7 +290,6 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     }
     const tag = format | this.#silence | this.#command;
     if (isRead(operation)) return this.read(operation, tag);
-    if (!this.mayWrite()) return false;
     this.pendingOrdered += 1;
     if (operation.type === "add") {
       const { database, key, delta } = operation;
