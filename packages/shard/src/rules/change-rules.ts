@@ -56,7 +56,7 @@ export async function changeRules(
     const present = await readRules(port.replica);
     if (present.version < newest) {
       // After a restore or a recovery, the first shard must catch up, or two lists would get the same version.
-      await finish(port);
+      await finishRules(port).catch(() => sleep(port.clock, pauseMs));
       continue;
     }
     const own = present.rules.filter((rule) => rule.database === database);
