@@ -47,6 +47,7 @@ export const searchCodec: Codec<ShardSearch> = codec.union<ShardSearch>("type", 
   breaches: [1, { database: codec.u8, present: rules, next: rules }],
   usage: [2, { resources: varint, users }],
   holds: [3, { prefixes, untilMs: varint }],
+  rules: [4, {}],
 });
 
 const value = codec.mapped(
@@ -84,4 +85,5 @@ export const searchResultCodec: Codec<SearchResult> = codec.struct<SearchResult>
   ),
   usage: codec.list(usage, itemsMax),
   holds: codec.list(codec.struct<KeyName>({ database: codec.u8, key: copiedBytes }), itemsMax),
+  rules: codec.nullable(rules),
 });

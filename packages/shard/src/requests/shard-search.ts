@@ -19,6 +19,8 @@ import {
 } from "@quipu/state";
 
 export type ShardSearch =
+  /** Returns the shard's rules, without a scan. */
+  | { readonly type: "rules" }
   /** Counts the counters of a database that would break the new rules. */
   | { readonly type: "breaches"; readonly database: number; readonly present: RuleList; readonly next: RuleList }
   /** Puts counters into the windows of their rules. */
@@ -35,9 +37,11 @@ export interface SearchResult {
   readonly usage: readonly Usage[];
   /** For a `holds` search: the ids of the holds found. */
   readonly holds: readonly KeyName[];
+  /** For a `rules` search: the shard's list. */
+  readonly rules: RuleList | null;
 }
 
-const nothing: SearchResult = { count: 0, examples: [], usage: [], holds: [] };
+const nothing: SearchResult = { count: 0, examples: [], usage: [], holds: [], rules: null };
 
 export interface SearchPort {
   readonly machine: CounterMachine;
@@ -49,6 +53,7 @@ export interface SearchPort {
 /** Runs a search on the local machine, which must be up to date. */
 export async function searchShard({ machine, clock, run }: SearchPort, search: ShardSearch): Promise<SearchResult> {
   const pause = (): Promise<void> => sleep(clock, 0);
+  if (search.type === "rules") return { ...nothing, rules: machine.rules.list };
   if (search.type === "breaches") {
     const breaches = new BreachSearch(search.database, search.present, search.next);
     while (machine.search(breaches)) await pause();

@@ -52,11 +52,11 @@ export async function changeRules(
   { database, change, force, dryRun = false }: RuleChange,
 ): Promise<boolean> {
   for (let attempt = 0; attempt < attemptsMax; attempt++) {
-    const newest = Math.max(0, ...machinesOf(port.replica).map(({ rules }) => rules.list.version));
+    const newest = newestOf((await searchEveryShard(port, { type: "rules" })).map(({ rules }) => rules));
     const present = await readRules(port.replica);
-    if (present.version < newest) {
+    if (newest !== undefined && present.version < newest.version) {
       // After a restore or a recovery, the first shard must catch up, or two lists would get the same version.
-      await finishRules(port).catch(() => sleep(port.clock, pauseMs));
+      await finishRules(port, newest).catch(() => sleep(port.clock, pauseMs));
       continue;
     }
     const own = present.rules.filter((rule) => rule.database === database);
@@ -87,6 +87,13 @@ export async function changeRules(
     "OVERLOADED",
     "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds, or see quipu status",
   );
+}
+
+function newestOf(lists: readonly (RuleList | null | undefined)[]): RuleList | undefined {
+  return lists
+    .flatMap((list) => list ?? [])
+    .sort((left, right) => left.version - right.version)
+    .at(-1);
 }
 
 function timeInDoubt(): QuipuError {
@@ -192,12 +199,13 @@ export interface RulesPort {
 }
 
 /**
- * Gives every shard the rules of the first one, and all counters their windows. Rejects if a shard does not answer.
+ * Gives every shard the newest rules, and all counters their windows. `elsewhere` is a list that was found on another
+ * node. Rejects if a shard does not answer.
  *
  * A version is settled only after all shards have it and have then been searched. So nothing is missed if several nodes
  * do this at the same time.
  */
-export async function finishRules(port: RulesPort): Promise<void> {
+export async function finishRules(port: RulesPort, elsewhere?: RuleList): Promise<void> {
   const { replica } = port;
   /** The newest version that all shards are known to have. */
   let adopted = 0;
@@ -205,7 +213,7 @@ export async function finishRules(port: RulesPort): Promise<void> {
     const machines = machinesOf(replica);
     const shards = summariesOf(replica).length;
     // This node cannot see the rules of shards that have no replica here.
-    const newest = shards > machines.length ? machines[0]?.rules.list : undefined;
+    const newest = shards > machines.length ? newestOf([machines[0]?.rules.list, elsewhere]) : undefined;
     const list = missingRules(machines) ?? (newest !== undefined && newest.version > adopted ? newest : undefined);
     if (list === undefined) return;
     const { version } = list;
