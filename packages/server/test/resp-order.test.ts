@@ -178,6 +178,22 @@ describe("read modes", () => {
     expect(await caller.take("$1\r\n3\r\n")).toBe("$1\r\n3\r\n");
   });
 
+  test("a user with prefixes also waits for the tail if the position names an unknown shard", async () => {
+    const { client, users, tails, setTailKnown } = await openTestServer({}, { adminSecret: "secret" });
+    const token = await users.put("shop", { read: [], write: ["a"], isAdmin: false });
+    const caller = await client();
+    await caller.ask(`AUTH ${token}`);
+    await caller.ask("SET a 1");
+    await caller.ask("Q.READMODE session 0:1-0,1:9-0");
+    setTailKnown(false);
+    tails.hold();
+    caller.lines("GET a");
+    await turns(5);
+    expect(caller.received).toBe("");
+    tails.release();
+    expect(await caller.take("$1\r\n1\r\n")).toBe("$1\r\n1\r\n");
+  });
+
   test("a position may be that of a cluster that has split and merged for years", async () => {
     const caller = await (await openTestServer()).client();
     expect(await caller.ask(`Q.READMODE session 0:1-0,2000000000:${2 ** 52}-0`)).toBe("+OK\r\n");

@@ -162,7 +162,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
     this.#socket = socket;
     this.client = newClient(server, socket, id);
     this.#replies = new Replies(socket, server);
-    this.#reading = new Reading(server.replica, this.client);
+    this.#reading = new Reading(server.replica, this.#replica, this.client);
     this.#hotPath = new HotPath(this, server.replica, this.#parser, this.#replies, this.#reading);
     this.login(this.client.user);
     socket.on("data", (chunk: Buffer) => this.#received(chunk));
@@ -234,7 +234,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
   replicaChanged(): void {
     const { user } = this.client;
     this.#replica = user === undefined ? this.server.replica : authorizingHandler(this.server.replica, user);
-    this.#reading = new Reading(this.#replica, this.client);
+    this.#reading = new Reading(this.server.replica, this.#replica, this.client);
     this.#hotPath = new HotPath(this, this.#replica, this.#parser, this.#replies, this.#reading);
     this.#updatePlain();
   }

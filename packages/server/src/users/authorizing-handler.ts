@@ -2,7 +2,7 @@
  * A request handler that executes only what its user may do. Requests of every protocol pass through it: single
  * commands, commands in transactions and batches or with idempotency keys, and searches for keys.
  */
-import { lsn, QuipuError } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import {
   type AddRequest,
   type Caller,
@@ -169,12 +169,10 @@ export function refusalOfOperation(user: User, operation: Operation): QuipuError
 }
 
 class AuthorizingHandler extends DelegatingHandler {
-  readonly #handler: RequestHandler;
   readonly #user: User;
 
   constructor(handler: RequestHandler, user: User) {
     super(handler);
-    this.#handler = handler;
     this.#user = user;
   }
 
@@ -195,20 +193,11 @@ class AuthorizingHandler extends DelegatingHandler {
     return undefined;
   }
 
-  /**
-   * Adapts a request for the inner handler. Holds and scripts get the user's writable prefixes. For a single shard,
-   * `readAfter` gets one position: callers normally convert it when they see the handler's machine, which this wrapper
-   * hides.
-   */
+  /** Gives holds and scripts the user's writable prefixes. */
   #toHandler(request: HandlerRequest): HandlerRequest {
-    if (request.type === "write" && operationsOf(request.command).some(needsWritable)) {
-      const { writable } = this.#user;
-      return withOperations(request, (each) => (needsWritable(each) ? { ...each, writable } : each));
-    }
-    if (request.type !== "readAfter" || typeof request.position === "number" || this.#handler.machine === undefined) {
-      return request;
-    }
-    return { ...request, position: request.position.get(0) ?? lsn(0) };
+    if (request.type !== "write" || !operationsOf(request.command).some(needsWritable)) return request;
+    const { writable } = this.#user;
+    return withOperations(request, (each) => (needsWritable(each) ? { ...each, writable } : each));
   }
 
   #isAllowed(request: HandlerRequest): boolean {

@@ -9,14 +9,17 @@ const onlyShard = 0;
 
 export class Reading {
   readonly #replica: RequestHandler;
+  /** The same replica, as the connection's user sees it. It may hide its state machine. */
+  readonly #permitted: RequestHandler;
   readonly #client: ClientState;
   /**
    * The state machine for linearizable reads in this turn. Undefined if not determined yet; null if they have to wait.
    */
   #linearizable: CounterMachine | null | undefined;
 
-  constructor(replica: RequestHandler, client: ClientState) {
+  constructor(replica: RequestHandler, permitted: RequestHandler, client: ClientState) {
     this.#replica = replica;
+    this.#permitted = permitted;
     this.#client = client;
   }
 
@@ -40,7 +43,7 @@ export class Reading {
 
   /** Returns the state machine if a read does not have to wait, otherwise null. */
   machineNow(): CounterMachine | null {
-    const replica = this.#replica;
+    const replica = this.#permitted;
     if (this.isLinearizable) {
       if (this.#linearizable === undefined) this.#linearizable = replica.readableNow() ?? null;
       return this.#linearizable;
