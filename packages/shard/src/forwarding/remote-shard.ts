@@ -90,6 +90,8 @@ export interface RemoteShardOptions {
 
 /** The timeout of a search: enough for several million counters on a busy node. */
 const searchMsMax = 60_000;
+/** A search whose answer is lost within this time is repeated. */
+const searchRetryMsMax = 5_000;
 /** The pause before the remote shard tries again to get its identity and a clock. */
 const beginRetryMs = 50;
 
@@ -263,8 +265,19 @@ export class RemoteShard implements ShardHandler {
   }
 
   async search(search: ShardSearch): Promise<SearchResult> {
-    const { answer } = await this.#link.ask({ type: "search", search }, searchMsMax);
-    if (answer.type === "searched") return answer.result;
+    const { clock } = this.#options;
+    const untilMs = clock.monotonicMs() + searchRetryMsMax;
+    do {
+      try {
+        const { answer } = await this.#link.ask({ type: "search", search }, searchMsMax);
+        if (answer.type === "searched") return answer.result;
+        break;
+      } catch (error) {
+        // A search is safe to repeat, and its caller must not take a lost answer for a change in doubt.
+        if (!(error instanceof QuipuError) || error.outcome === "definite") throw error;
+        await sleep(clock, repeatMs);
+      }
+    } while (clock.monotonicMs() < untilMs);
     throw new QuipuError("OVERLOADED", "the node that serves this shard did not search the shard; retry");
   }
 

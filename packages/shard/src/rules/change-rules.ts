@@ -83,6 +83,7 @@ export async function changeRules(
     await finishRules(port).catch(() => undefined);
     await sleep(port.clock, pauseMs);
   }
+  if (machinesOf(port.replica).some((machine) => machine.isTimeInDoubt)) throw timeInDoubt();
   throw new QuipuError(
     "OVERLOADED",
     "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds, or see quipu status",

@@ -73,6 +73,19 @@ test("a host dies after it has appended a record: another one has the outcomes, 
   expect(caller.replies).toEqual(["1:1", "2:2"]);
 });
 
+test("a search whose node goes silent is repeated at another one", async () => {
+  await open();
+  const remoteShard = world.remoteShard();
+  const caller = new RecordingCaller();
+  add(remoteShard, caller, 1, "a");
+  await world.pass(100, () => caller.replies.length === 1);
+  const used = world.sent.findLast((message) => message.endsWith("shardReply"))?.split(" ")[0];
+  world.filter = (from) => String(from) !== used;
+  const searched = remoteShard.search({ type: "rules" }).catch(String);
+  await world.pass(3_000);
+  expect(await searched).toMatchObject({ rules: { version: 0 } });
+});
+
 /** Returns the replies to a caller whose outcomes all replicas forget, and to the next caller. */
 async function afterForgetting(aside: number): Promise<readonly (readonly string[])[]> {
   await open({ forwardingLimits: { rememberedMax: 0 } });
