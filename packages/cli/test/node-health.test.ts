@@ -378,7 +378,25 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ["a node that stops", inDatastore({ ...away, state: "stopping" }), true, /but n2 is stopping\.$/],
   ["a shard out of reach", inDatastore(suspected, ["n2"]), false, /n1 reaches no node with shard 1: n2 is suspected/],
   ["a shard without a node", inDatastore({}, []), false, /no node has enough free memory for shard 1/],
-  ["a full disk", statusOf({ overloaded: true }), false, /rejects changes/],
+  ["full queues", statusOf({ overloaded: true }), false, /refuses changes, because they arrive faster/],
+  [
+    "full queues behind two hung disks, whose nodes cannot be replaced",
+    statusOf({
+      overloaded: true,
+      cluster: clusterOf(
+        [node("n1", { stalledShards: [0] }), node("n2", hung), node("n3", hung)],
+        [shard(0, { replicas: ["n1", "n2", "n3"] })],
+      ),
+    }),
+    false,
+    /shard 0 makes no progress: the disk of n2 .*; the disk of n3 [^.]*\. Check that disk\.$/,
+  ],
+  [
+    "the hung disk of a single server",
+    statusOf({ cluster: clusterOf([node("n1", hung)]) }),
+    false,
+    /Check that disk\.$/,
+  ],
 ])("%s", (_, status, acceptsChanges, sentence) => {
   expect(healthOf(status)).toMatchObject({ acceptsChanges, sentence: expect.stringMatching(sentence) });
 });

@@ -190,7 +190,9 @@ test("a move says that it waits for a node that has died, and the shard can be m
   const move = (nodes: readonly number[]): Promise<string | undefined> => operate(cluster, moveOf(shard, nodes));
   cluster.crash(target);
   // The cluster has not noticed yet.
-  expect(await move([target, 2, 4])).toContain(`n${target} cannot be reached; start it, or move the shard`);
+  expect(await move([target, 2, 4])).toContain(
+    `n${target} cannot take it; start or repair it (see quipu status), or move the shard`,
+  );
   expect(await move(before)).toContain("has its replicas on");
 });
 

@@ -60,7 +60,7 @@ test.for(["with an own log", "in a datastore"])("each advice helps %s", async (k
   await untilCured(two);
 
   await cluster.tell(three, { type: "disk", state: "hung" });
-  await untilSaid(one, /the disk of n3 .*replace its node/);
+  await untilSaid(one, /the disk of n3 .*replace the node/);
   await cluster.kill(three);
   cluster.wipe(three);
   await cluster.restart(three);

@@ -117,7 +117,7 @@ export async function copiesOn(
   if (stopped.isOnlyVoter && isWhole && options.acceptsDivergence !== true)
     throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
   if (shards.every(({ position }) => position === 0))
-    throw nothingToRecover("holds no record: start its node empty instead");
+    throw nothingToRecover("holds no record: recover from the directory of another node, and let this node join empty");
   return { map, merges, shards, elsewhere, detached };
 }
 

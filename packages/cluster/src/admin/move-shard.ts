@@ -53,7 +53,7 @@ export function moveText(
   const names = (of: readonly number[]): string => of.map(nameOf).join(", ");
   const away = nodes.filter((node) => !isRunning(node));
   if (phase === "copying" && away.length > 0) {
-    return `${names(away)} cannot be reached; start ${away.length === 1 ? "it" : "them"}, or move the shard to other nodes`;
+    return `${names(away)} cannot take it; start or repair ${away.length === 1 ? "it" : "them"} (see quipu status), or move the shard to other nodes`;
   }
   if (phase === "copying") return `the data is copied to each of ${names(nodes)} that lacks it`;
   return leaving.length > 0

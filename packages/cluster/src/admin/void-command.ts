@@ -85,7 +85,9 @@ export async function voidCommandInCluster(
   const question: ProgressRequest = { type: "replicaProgress", shard };
   const { metadata, view } = node;
   if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+  const isInDatastore = node.topology?.isInDatastore === true;
   const answers = await answersOf(
+    isInDatastore ? "wait until it is evicted" : "take it out (quipu cluster replace)",
     membersOf(view.configuration).map((member) => ({
       name: members.nameOf(member) ?? `node ${nodeOf(member)}`,
       progress:
@@ -97,7 +99,7 @@ export async function voidCommandInCluster(
   const failed = answers.find(({ stopped }) => stopped?.command === command);
   if (failed?.stopped === undefined) throw notStoppedAt(shard, command, answers);
   for (const answer of answers) requireNotApplied(answer, failed);
-  if (node.topology?.isInDatastore === true) await node.topology.sync();
+  if (isInDatastore) await node.topology?.sync();
   const published = node.topology && publishedOf(node.topology.state, shard).checkpoints.at(-1);
   if (published !== undefined && published.position >= failed.position)
     throw new QuipuError(
@@ -131,7 +133,7 @@ interface Asked {
 }
 
 /** Collects the progress of all members. Rejects with CONFLICT unless all of them answer. */
-async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
+async function answersOf(adviceIfLost: string, asked: readonly Asked[]): Promise<readonly Answer[]> {
   const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
   const answers: Answer[] = [];
   const silent: string[] = [];
@@ -141,7 +143,7 @@ async function answersOf(asked: readonly Asked[]): Promise<readonly Answer[]> {
     else silent.push(name);
   }
   if (silent.length === 0) return answers;
-  const todo = "Start it, or, if it is lost for good, take it out (quipu cluster replace); nothing was changed";
+  const todo = `Start it, or, if it is lost for good, ${adviceIfLost}; nothing was changed`;
   throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
 }
 

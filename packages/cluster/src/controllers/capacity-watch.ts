@@ -51,7 +51,7 @@ const lastMemoryShare = 0.07;
 
 const advice = {
   memory:
-    "the memory is full, so new keys and holds are refused: delete keys, or give the node more memory, or add nodes",
+    "the memory is full, so new keys and holds are refused: delete keys, add nodes, or give the node more memory (many strings also need a larger --max-old-space-size in NODE_OPTIONS)",
   disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
   datastore:
     "the datastore is nearly full, so new keys, holds and idempotency keys are refused: delete keys, or with etcd raise its quota and the setting etcd-quota-mebibytes",

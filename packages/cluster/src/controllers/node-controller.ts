@@ -96,5 +96,5 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
   if (voters.length === 0) return "it is the last voter of the cluster. Let another node join first";
   const running = runningMembers(view, health).filter((member) => voters.includes(member));
   if (running.length * 2 > voters.length) return undefined;
-  return `only ${running.length} of the ${voters.length} voters that would remain are running. Start them first`;
+  return `only ${running.length} of the ${voters.length} voters that would remain are running and well. Start the others first, or follow the advice of quipu status`;
 }

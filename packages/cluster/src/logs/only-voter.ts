@@ -76,7 +76,8 @@ export class OnlyVoterRegister extends OwnRegister<StoredVoter> {
 /** Returns the error for a damaged log that must not be moved aside, because no other node has its data. */
 export function onlyVoterDamage(damage: string): QuipuError {
   const what = "No other node has everything that was in this log, so nothing was moved or deleted";
-  const advice = "Restore the whole data directory from a copy made while it was not in use";
+  const advice =
+    "Restore a backup (quipu restore). A single server can also start from a copy of its whole data directory, made while it was not in use";
   return new QuipuError("LOG_CORRUPT", `${damage}. ${what}. ${advice}.`);
 }
 

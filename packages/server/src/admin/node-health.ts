@@ -21,6 +21,9 @@ export interface NodeHealth {
  */
 const archiveLagMsMax = 60_000;
 
+const overloadedText =
+  "The server refuses changes, because they arrive faster than it can write them. Send fewer, or check its disk.";
+
 /** True if the cluster should have an archive, but its recent changes could not be restored from it. */
 export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
   if (!ready || follows !== undefined || replacedAt !== undefined) return false;
@@ -96,8 +99,10 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   if (damaged !== undefined)
     return ready ? { acceptsChanges: false, sentence: damaged } : refusing("NOT_READY", damaged);
   const own = cluster?.nodes.find(({ name }) => name === cluster.name);
-  if (own?.sickness !== undefined)
-    return refusing("NOT_READY", `T${sicknessText(own.sickness, "this server").slice(1)}. ${adviceFor([own])}`);
+  if (cluster !== null && own?.sickness !== undefined) {
+    const what = sicknessText(own.sickness, "this server");
+    return refusing("NOT_READY", `T${what.slice(1)}. ${adviceFor(cluster, [own])}`);
+  }
   const out = own && droppedOutText(own, "This server");
   if (out !== undefined) return refusing("NOT_READY", out);
   const stopped = stoppedHealth(status);
@@ -113,15 +118,13 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   if (status.replacedAt !== undefined) return { acceptsChanges: false, sentence: replacedText(status.replacedAt) };
   if (status.controllers?.some(({ name, needsAttention }) => name === writeWatchName && needsAttention) === true)
     return { acceptsChanges: false, sentence: "The datastore has just refused changes." };
-  if (overloaded) {
-    const sentence = "The server rejects changes because a limit is reached or its disk is full; its log says which.";
-    return { acceptsChanges: false, sentence };
-  }
   const stuck =
     cluster === null
       ? undefined
       : (shardLost(cluster, isKeptByNodes(status)) ?? stalledText(cluster) ?? refusedKeysText(cluster));
   if (stuck !== undefined) return { acceptsChanges: false, sentence: stuck };
+  // A stall fills the queues too, so this comes after the causes.
+  if (overloaded) return { acceptsChanges: false, sentence: overloadedText };
   const healthy =
     cluster === null
       ? { acceptsChanges: true, sentence: readyText(1, isWell) }
@@ -223,6 +226,8 @@ function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;
 }
 
+const recoverText = "stop all nodes, and run quipu cluster recover --from DIR";
+
 /** Returns an error text if the majority is lost and needed, otherwise undefined. */
 function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undefined {
   const voters = votersOf(cluster);
@@ -232,25 +237,29 @@ function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undef
   if (!isNeeded || voters.length === 0 || reached >= needed) return undefined;
   return (
     `The cluster cannot accept changes: ${cluster.name} reaches ${reached} of ${voters.length} voters, but needs ${needed}. ` +
-    `Start ${names(away)}, or repair the network.`
+    `Start ${names(away)}, or repair the network. If the data is lost for good: ${recoverText}`
   );
 }
 
 const adviceByPart: Readonly<Record<NodePart, string>> = {
-  disk: "Check that disk, or replace its node.",
-  process: "Give that process more processor time or memory, or replace its node.",
-  network: "Repair its network, or replace the node.",
-  datastore: "Repair its network, or replace the node.",
+  disk: "Check that disk",
+  process: "Give that process more processor time or memory",
+  network: "Repair its network",
+  datastore: "Repair its network",
 };
 
-function adviceFor(nodes: readonly ClusterPeerStatus[]): string {
-  return [...new Set(nodes.flatMap(({ sickness }) => (sickness ? adviceByPart[sickness.part] : [])))].join(" ");
+/** Returns the cures for the sick ones among `nodes`. A replacement needs a datastore, or a majority that is well. */
+function adviceFor(cluster: ClusterStatus, nodes: readonly ClusterPeerStatus[]): string {
+  const well = cluster.nodes.map((node) => (node.sickness === undefined ? node : { ...node, isReady: false }));
+  const canReplace = cluster.datastore !== undefined || nodesToSpare({ ...cluster, nodes: well }) >= 0;
+  const cures = new Set(nodes.flatMap(({ sickness }) => (sickness ? adviceByPart[sickness.part] : [])));
+  return [...cures].map((cure) => `${cure}${canReplace ? ", or replace the node" : ""}.`).join(" ");
 }
 
 /** Returns the end of a sentence that names some nodes: the sicknesses among them, and what to do. */
-function whySick(nodes: readonly ClusterPeerStatus[]): string {
+function whySick(cluster: ClusterStatus, nodes: readonly ClusterPeerStatus[]): string {
   const sick = sicknesses(nodes);
-  return sick.length === 0 ? "." : `: ${sick.join("; ")}. ${adviceFor(nodes)}`;
+  return sick.length === 0 ? "." : `: ${sick.join("; ")}. ${adviceFor(cluster, nodes)}`;
 }
 
 /** Returns the nodes that have a shard. Those that are about to give it up, and that no longer vote, do not count. */
@@ -273,7 +282,7 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
   const away = cluster.nodes.filter((node) => lost.some((each) => each.away.includes(node)));
   const which = `${shardNames(lost.map(({ shard }) => shard))} ${have(lost)}`;
   const first = lost[0]?.shard;
-  const command = first === 0 ? "quipu cluster recover" : `quipu shards recover ${first}`;
+  const command = first === 0 ? recoverText : `quipu shards recover ${first}`;
   const [out, down] = [away.filter(isOut), away.filter((node) => !isOut(node))];
   const cures = [
     ...(down.length === 0 ? [] : [`Start ${names(down)}, or repair the network.`]),
@@ -314,7 +323,8 @@ function stalledText(cluster: ClusterStatus): string | undefined {
   const causes = [...sicknesses(replicas), ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} not reachable`])];
   const unknown = cluster.datastore === undefined ? "the logs of the nodes may say why" : "check the datastore";
   const which = `${shardNames(stalled.map(({ shard }) => shard))} ${stalled.length === 1 ? "makes" : "make"}`;
-  return `Some changes are waiting on ${names(waiting)}, because ${which} no progress: ${causes.join("; ") || unknown}.`;
+  const problem = `Some changes are waiting on ${names(waiting)}, because ${which} no progress`;
+  return `${problem}: ${causes.join("; ") || unknown}. ${adviceFor(cluster, replicas)}`.trimEnd();
 }
 
 function sicknesses(nodes: readonly ClusterPeerStatus[]): readonly string[] {
@@ -337,7 +347,8 @@ export function nodesToSpare(cluster: ClusterStatus): number {
 }
 
 /** In a datastore, no number of nodes is too small. A shard only needs one node, and clients a way to it. */
-function healthInDatastore({ name, nodes, shards, planning }: ClusterStatus, isWell: boolean): NodeHealth {
+function healthInDatastore(cluster: ClusterStatus, isWell: boolean): NodeHealth {
+  const { name, nodes, shards, planning } = cluster;
   const waiting = (why: string): NodeHealth => ({
     acceptsChanges: false,
     sentence: `Some changes are waiting, because ${why}`,
@@ -372,7 +383,7 @@ function healthInDatastore({ name, nodes, shards, planning }: ClusterStatus, isW
   if (remarks.length > 0)
     return {
       acceptsChanges: true,
-      sentence: `The cluster accepts changes, but ${remarks.join("; ")}${whySick(nodes)}`,
+      sentence: `The cluster accepts changes, but ${remarks.join("; ")}${whySick(cluster, nodes)}`,
     };
   return { acceptsChanges: true, sentence: relayOf({ name, nodes }) ?? readyText(nodes.length, isWell) };
 }
@@ -404,7 +415,7 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
   const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
   return {
     acceptsChanges: true,
-    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${whySick(away)}${left}`,
+    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${whySick(cluster, away)}${left}`,
   };
 }
 

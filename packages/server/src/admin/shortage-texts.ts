@@ -2,7 +2,8 @@
 import type { ClusterPeerStatus, ClusterStatus } from "@quipu/cluster";
 
 const adviceByResource = {
-  memory: "Delete keys, give nodes more memory, or add nodes.",
+  memory:
+    "Delete keys, add nodes, or give nodes more memory (many strings also need a larger --max-old-space-size in NODE_OPTIONS).",
   disk: "Free some space, or enlarge the volume.",
   datastore:
     "Delete keys. With etcd, you can also raise its quota, and then restart a node with --etcd-quota-mebibytes N --change-settings etcd-quota-mebibytes.",

@@ -331,7 +331,7 @@ export function healthSection(status: NodeStatus): HealthSection {
   return { level, sentence, remedies: remediesOf(status) };
 }
 
-function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Remedy[] {
+function remediesOf({ follows, cluster }: NodeStatus): readonly Remedy[] {
   if (follows !== undefined && follows.problem !== null && !follows.isPromoting) {
     return [
       { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
@@ -353,8 +353,7 @@ function remediesOf({ follows, cluster, overloaded }: NodeStatus): readonly Reme
       return [...starts.slice(index, index + 1), { when, command: `quipu cluster replace ${name}`, asksNode: true }];
     });
   }
-  if (!overloaded) return [];
-  return [{ when: "To see which limit is reached", command: "quipu status --output json", asksNode: true }];
+  return [];
 }
 
 const recovery: Remedy = {
