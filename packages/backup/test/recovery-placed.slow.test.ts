@@ -4,7 +4,7 @@
 import { keySlot, SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
 import type { SimulatedDisk } from "@quipu/simulator";
-import { announceSplit, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
+import { announceSplit, OperatedCluster, PlacedCluster, TestCluster, type TestHost } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import type { RecoveryPlan } from "../src/mod.ts";
 import { failRecovery, type Left, planOf, recover, startRecovered } from "./recovering.ts";
@@ -56,6 +56,35 @@ test("one node is not enough, and it says who has the rest; with another one, th
   for (const number of [1, 2]) void next.start(number, true, { cluster: recovered.id });
   await next.until(() => [1, 2].every((number) => next.host(number).node?.isServing === true));
   for (const key of keys) expect(await next.count(1, key)).toBe("1:6");
+  next.allFine();
+});
+
+test("if only shard 0 has lost its majority, the advice to stop and recover the cluster helps", async () => {
+  const cluster = new OperatedCluster(5, {}, 3);
+  await cluster.startAll();
+  await cluster.elect("metadata", 1);
+  // The new nodes get a vote everywhere but in the log of shard 0.
+  const held = cluster.holdFrames({ log: 0, to: [4, 5] });
+  for (const number of [4, 5]) {
+    void cluster.start(number);
+    await cluster.until(() => cluster.members("metadata").all.includes(number));
+  }
+  await cluster.until(() => cluster.members("metadata").voters.length === 5 && cluster.members(1).voters.length === 5);
+  const keys = [cluster.keyOf(0), cluster.keyOf(1)];
+  for (const key of keys) expect(await cluster.count(1, key)).toBe("1:1");
+  for (const number of [2, 3]) cluster.crash(number);
+  held.drop();
+  await cluster.run(3_000);
+  expect(await cluster.operate(1, { type: "recoverShard", shard: 0, skip: 1_000, acceptLoss: true })).toContain(
+    "stop the cluster, and use quipu cluster recover",
+  );
+  for (const number of [1, 4, 5]) await cluster.stop(number);
+  const { disk } = await recover(cluster, cluster.host(1));
+
+  const next = new OperatedCluster(3);
+  next.host(1).disk = disk;
+  for (const number of [1, 2]) await next.result(next.start(number));
+  for (const key of keys) expect(await next.count(2, key)).toBe("1:2");
   next.allFine();
 });
 

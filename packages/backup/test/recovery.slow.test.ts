@@ -14,7 +14,7 @@ import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, KeyName } from "@quipu/state";
 import { describe, expect, test, vi } from "vitest";
 import { planRecovery } from "../src/mod.ts";
-import { during } from "./memory-backup.ts";
+import { backUp, during, restoreInto } from "./memory-backup.ts";
 import {
   emptyDisk,
   type Left,
@@ -205,7 +205,7 @@ describe("recovery", () => {
     expect([...types].sort()).toEqual(["list", "open", "read"]);
   });
 
-  test("a log on one node's disk can be recovered only from that node", async () => {
+  test("a log on one node's disk can be recovered only from that node, and the others join empty", async () => {
     const cluster = new TestCluster(3, { initialEngine: "local" }, 1);
     void cluster.start(1);
     await cluster.until(() => cluster.host(1).node?.isServing === true);
@@ -221,9 +221,13 @@ describe("recovery", () => {
     expect([alone?.lacksRest, alone?.position]).toEqual([false, appliedLsn]);
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
-    await expect(planOf(world, cluster.host(2))).rejects.toMatchObject({
-      message: expect.stringContaining("holds no record") as unknown,
-    });
+    await expect(planOf(world, cluster.host(2))).rejects.toThrow(
+      "holds no record: recover from the directory of another node, and let this node join empty",
+    );
+    const recovered = await recover(world, cluster.host(1));
+    await startRecovered(world, recovered);
+    await world.result(world.start(2, true, { cluster: recovered.id }));
+    expect(await world.add(2, "alone")).toBe("1:6");
   });
 
   test("a node without a vote can be recovered if the only voter has lost data", async () => {
@@ -237,7 +241,18 @@ describe("recovery", () => {
     expect(await world.add(2, "a")).toBe("1:6");
   });
 
-  test("refuses directories that belong to no cluster, have not lost their majority, or are damaged", async () => {
+  test("refuses the directory of the only voter, which starts as usual", async () => {
+    const cluster = new TestCluster(1);
+    await cluster.startAll();
+    await cluster.add(1, "a");
+    cluster.crash(1);
+    const message = expect.stringMatching(/only voter.*start it as usual/) as unknown;
+    await expect(recover(cluster, cluster.host(1))).rejects.toMatchObject({ code: "INVALID_CONFIGURATION", message });
+    await cluster.startAll();
+    expect(await cluster.add(1, "a")).toBe("1:2");
+  });
+
+  test("refuses directories that belong to no cluster, or are damaged", async () => {
     const empty = new TestCluster(1);
     const refused = {
       code: "INVALID_CONFIGURATION",
@@ -250,13 +265,6 @@ describe("recovery", () => {
     await metadata.compareAndSet("datastore", 0, bytes("{}"));
     const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
     await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
-
-    const alone = new TestCluster(1);
-    await alone.startAll();
-    await alone.add(1, "a");
-    alone.crash(1);
-    const only = { ...refused, message: expect.stringContaining("only voter") as unknown };
-    await expect(recover(alone, alone.host(1))).rejects.toMatchObject(only);
 
     // The directory after a start that moved a damaged log aside: a new member that does not know its cluster.
     const { number, left } = await lostQuorum();
@@ -279,6 +287,63 @@ describe("recovery", () => {
     await expect(recover(empty, flipped)).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     expectUnchanged();
   });
+});
+
+describe("changes are missing, because the log went on on a lost node alone", () => {
+  function hasCopied(cluster: TestCluster, number: number): boolean {
+    const { shard } = cluster.host(number).up;
+    return shard.status.snapshotsInstalled > 0 && shard.isServing;
+  }
+
+  /** The only voter counts once on the engine `local`, and is lost after node 3 has copied its state, but not node 2. */
+  async function lackingRest(): Promise<TestCluster> {
+    const cluster = new TestCluster(3, { settings: { raft: { promoteLearners: false } } }, 1);
+    for (const number of [1, 2, 3]) await cluster.result(cluster.start(number, number > 1));
+    expect(await cluster.add(2, "a")).toBe("1:1");
+    await cluster.result(cluster.host(2).up.checkpoint());
+    const held = cluster.holdFrames({ to: 2, type: "snapshotChunk" });
+    await cluster.result(cluster.host(1).up.log.reconfigure("local"));
+    expect(await cluster.add(1, "a")).toBe("1:2");
+    await cluster.until(() => held.messages.length > 0 && hasCopied(cluster, 3));
+    expect(await cluster.add(3, "a")).toBe("1:3");
+    cluster.crash(1);
+    const [copy] = (await planOf(cluster, { disk: cluster.host(2).disk.clone().crash("none") })).shards;
+    expect(copy?.lacksRest).toBe(true);
+    expect(copy?.machine.read({ type: "get", database: 0, key: bytes("a") })).toMatchObject({ value: 1 });
+    held.drop();
+    return cluster;
+  }
+
+  test("they return with that node", async () => {
+    const cluster = await lackingRest();
+    await cluster.result(cluster.start(1));
+    await cluster.until(() => hasCopied(cluster, 2));
+    expect(await cluster.add(2, "a")).toBe("1:4");
+  });
+
+  test("they are recovered if the remaining nodes are stopped, and all their directories are used", async () => {
+    const [cluster, world] = [await lackingRest(), new TestCluster(3)];
+    for (const number of [2, 3]) await cluster.stop(number);
+    const recovered = await recover(cluster, cluster.host(2), cluster.host(3));
+    expect(recovered.plan.shards).toMatchObject([{ node: 3, lacksRest: false }]);
+    await startRecovered(world, recovered);
+    expect(await world.add(2, "a")).toBe("1:4");
+  });
+});
+
+test("if the log of the only voter is damaged, a backup is restored, as the refusal says", async () => {
+  const cluster = new TestCluster(2, { settings: { raft: { promoteLearners: false } } }, 1);
+  for (const number of [1, 2]) await cluster.result(cluster.start(number, number === 2));
+  for (let i = 0; i < 5; i++) await cluster.add(2, "a");
+  const backup = await backUp(cluster, 1);
+  await cluster.add(2, "a");
+  cluster.crash(1);
+  flipInLog(cluster.host(1).disk);
+  await expect(cluster.result(cluster.start(1))).rejects.toThrow(/No other node has .*Restore a backup/);
+  const world = new TestCluster(1);
+  world.isAlone = true;
+  await restoreInto(world, backup);
+  expect(await world.add(1, "a")).toBe("1:6");
 });
 
 describe("all logs are damaged", () => {

@@ -112,6 +112,14 @@ describe.each([
     expect(cluster.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
   });
 
+  test("goes on, and loses no command, when a version without the bug is installed", async () => {
+    const cluster = await stopped();
+    await crashAndStart(cluster, { settings: { machine: {} } });
+    await cluster.until(() => areServing(cluster));
+    expect([await cluster.add(nodes, "b"), await cluster.add(nodes, "c")]).toEqual(["1:15", "1:3"]);
+    expect(cluster.hosts.flatMap(({ fatal }) => fatal)).toEqual([]);
+  });
+
   test("keeps the decision in a replay by a version without the bug, and for readers of its log", async () => {
     const cluster = await stopped();
     expect(cluster.host(1).up.isServing).toBe(false);

@@ -1,4 +1,5 @@
 /** Backup over HTTP and restore, with a node in this process. backup.deep.test.ts tests the commands themselves. */
+import { rmSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, createBackup, restoreBackup, type RestoreReport } from "@quipu/backup";
 import { NodeShards } from "@quipu/cluster";
@@ -8,6 +9,7 @@ import { nodePorts } from "@quipu/platform/ports/node-ports";
 import { bytesOf, entriesIn } from "@quipu/store";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Client, connect } from "quipudb-client";
 import { openLocation, locationOf } from "quipudb/backup/location";
 import { RemoteSource } from "quipudb/backup/remote-source";
@@ -99,12 +101,22 @@ test("of two backups at one position, each releases only the log that is kept fo
   await node.close();
 });
 
-test("no server starts on a directory whose restore was interrupted", async () => {
+test("no server starts on a directory whose restore was interrupted, until it is deleted and restored again", async () => {
+  const node = await openNodeIn(path.join(root, "before the interruption"));
+  await RawConnection.askOnce(node.endpoints.resp.port, "SET", "key", "5");
+  const writer = files.create();
+  await createBackup(new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {}), writer);
+  await node.close();
   const data = path.join(root, "interrupted");
   const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
-  await expect(openNodeIn(data)).rejects.toThrow("a restore or a recovery into it was interrupted");
+  await expect(openNodeIn(data)).rejects.toThrow("was interrupted. Delete the directory, and repeat that command");
+  rmSync(data, { recursive: true });
+  await restore(writer.id, data);
+  const restored = await openNodeIn(data);
+  expect(await RawConnection.askOnce(restored.endpoints.resp.port, "INCR", "key")).toBe(6);
+  await restored.close();
 });
 
 test.each(["s3:/bucket/prefix", "s3:bucket", "gs://bucket"])("%s is not taken for a directory", async (location) => {

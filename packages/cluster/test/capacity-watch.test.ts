@@ -171,6 +171,14 @@ test("a small machine keeps more than 15 % free, and a tiny one is not full with
   expect(await shortagesAt({}, 10)).toBe(shortageBits.memory);
 });
 
+test("a full heap needs a larger heap: more memory alone does not end the refusals", async () => {
+  const { monitor, shortagesAt } = watched();
+  expect(await shortagesAt({ heapBytes: 90 }, 50)).toBe(shortageBits.memory);
+  expect(monitor.healthOf("capacity").status().lastError).toContain("a larger --max-old-space-size");
+  expect(await shortagesAt({ memoryBytes: 2_000 })).toBe(shortageBits.memory);
+  expect(await shortagesAt({ heapBytesMax: 200 })).toBe(0);
+});
+
 test("a full heap counts as full memory, and the disk keeps a reserve", async () => {
   expect(await watched().shortagesAt({ heapBytes: 90 })).toBe(shortageBits.memory);
   expect(await watched().shortagesAt({ freeDiskBytes: 5_001 })).toBe(0);

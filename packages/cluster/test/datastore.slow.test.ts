@@ -272,7 +272,7 @@ describe("nodes", () => {
     cluster.allFine();
   });
 
-  test("without any link between them, all serve and none is evicted", async () => {
+  test("without any link between them, all serve and none is evicted; a repaired network links them", async () => {
     const cluster = new DatastoreCluster(2);
     for (const host of cluster.hosts) host.isCut = true;
     await cluster.startEach(1, 2);
@@ -282,6 +282,14 @@ describe("nodes", () => {
     }
     expect(cluster.registered(1)).toEqual(["n1", "n2"]);
     expect(cluster.host(1).up.machine.featureLevel).toBe(cluster.host(1).up.machine.featureLevelMax);
+    const reachedBy = (host: number): string | undefined => {
+      const { peers } = cluster.control(host);
+      return peers?.peers.find(({ name, reachable }) => reachable && peers.reports.get(name)?.ready === true)?.name;
+    };
+    expect([reachedBy(1), reachedBy(2)]).toEqual([undefined, undefined]);
+    for (const host of cluster.hosts) host.isCut = false;
+    await cluster.until(() => reachedBy(1) === "n2" && reachedBy(2) === "n1", 5_000);
+    expect(await cluster.count(2, "k")).toMatch(/\b9$/);
     cluster.allFine();
   });
 

@@ -92,14 +92,18 @@ describe("a dead node", () => {
   });
 });
 
-test("a node is not removed if the others need one that died while the cluster was idle", async () => {
+test("a node is not removed if the others need one that died while the cluster was idle, until that one is started", async () => {
   const cluster = await foundThree("raft");
   await lead(cluster, 1);
   await cluster.run(30_000);
   cluster.crash(3);
   await cluster.run(2_000);
-  expect(await takeOut(cluster, 2)).toContain("only 1 of the 2 voters that would remain are running");
+  expect(await takeOut(cluster, 2)).toMatch(/only 1 of the 2 voters that would remain .* Start the others first/);
   expect(await cluster.add(2, "a")).toBe("1:2");
+  await cluster.result(cluster.start(3));
+  expect(await takeOut(cluster, 2)).toBe("done");
+  cluster.crash(2);
+  expect(await cluster.add(3, "a")).toBe("1:3");
 });
 
 test("a removal that takes too long reports what it waits for, and goes on without another request", async () => {

@@ -344,24 +344,40 @@ test("an operator who repeats the request waits for the same merge, and is told 
   await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
 });
 
-test("a merge or a split by hand is refused if a node has no room for the copy, and the advice helps", async () => {
-  const cluster = await started(1, 2, "local");
+/** Returns the admin of a single node with two shards of 350 bytes. A `busy` one is being split or merged. */
+function adminWith(cluster: PlacedCluster, room: { bytesMax: number; splitBytesMax: number }, busy?: number) {
   const node = { node: 1, name: "n1", labels: {}, isAlive: true, sinceMs: 0, isDraining: false, cpuShare: 0 };
   const shards = [0, 1].map((shard) => ({
     ...{ shard, slots: cluster.host(1).up.shards.map.rangesOf(shard), bytes: 350, diskBytes: 0, commandsPerSecond: 0 },
-    ...{ placement: undefined, replicas: [{ node: 1, isServing: true }], leader: 1, busiestSlots: [], isBusy: false },
-    ...{ movedAgoMs: 0, ledAgoMs: 0 },
+    ...{ placement: undefined, replicas: [{ node: 1, isServing: true }], leader: 1, busiestSlots: [] },
+    ...{ isBusy: shard === busy, movedAgoMs: 0, ledAgoMs: 0 },
   }));
-  const adminWith = (bytesMax: number) => {
-    const nodes = [{ ...node, bytesMax, splitBytesMax: 100, diskRoomBytes: Infinity }];
-    return leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));
+  const nodes = [{ ...node, ...room, diskRoomBytes: Infinity }];
+  return leaderAdmin(cluster, new Draft({ nodes, shards, replicas: 1 }, defaultPlannerSettings));
+}
+
+test("a split by hand is refused while another shard needs the memory, and a later retry succeeds", async () => {
+  const cluster = await started(1, 2, "local");
+  const key = cluster.keyOf(0);
+  await cluster.count(1, key);
+  const split = (busy?: number): Promise<unknown> => {
+    const admin = adminWith(cluster, { bytesMax: 2_000, splitBytesMax: 400 }, busy);
+    return cluster.result(Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: null }, admin)));
   };
+  await expect(split(1)).rejects.toThrow("need their memory for other shards; retry in a moment");
+  expect(await split()).toEqual({ text: expect.stringContaining("shard 2 is new") });
+  expect(await cluster.count(1, key)).toBe("1:2");
+});
+
+test("a merge or a split by hand is refused if a node has no room for the copy, and the advice helps", async () => {
+  const cluster = await started(1, 2, "local");
+  const admin = (bytesMax: number) => adminWith(cluster, { bytesMax, splitBytesMax: 100 });
   const split = (first: number, last: number): Promise<unknown> =>
     cluster.result(
-      Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: [{ first, last }] }, adminWith(1_000))),
+      Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: [{ first, last }] }, admin(1_000))),
     );
   const merge = (bytesMax: number): Promise<unknown> =>
-    cluster.result(Promise.resolve(mergeShards.run({ type: "mergeShards", shard: 1, into: 0 }, adminWith(bytesMax))));
+    cluster.result(Promise.resolve(mergeShards.run({ type: "mergeShards", shard: 1, into: 0 }, admin(bytesMax))));
   await expect(merge(1_000)).rejects.toThrow("n1 has no room for a copy: give that node more memory");
   const refusal = await split(0, 4_000).catch(String);
   const [, first, last] =

@@ -15,6 +15,13 @@ async function stallLeaving(cluster: OperatedCluster, node: number): Promise<{ r
   return held;
 }
 
+/** Starts another machine in the place of a node, and waits until it serves. */
+async function startEmpty(cluster: OperatedCluster, node: number): Promise<void> {
+  cluster.crash(node);
+  cluster.host(node).wipe();
+  await cluster.result(cluster.start(node));
+}
+
 describe("a node that is being removed", () => {
   test("stays connected until no log needs its vote, also after a restart", async () => {
     const cluster = await started({ nodes: 2 });
@@ -162,20 +169,45 @@ test.each(["raft", "multi-paxos"])(
   },
 );
 
-test.each([[[3]], [[1, 3]]])("a running machine that a shard on %j needs is not replaced", async (nodes) => {
+test.each([[[3]], [[1, 3]]])("a running machine that a shard on %j needs is drained first", async (nodes) => {
   const cluster = await started({ nodes: 3 });
   await move(cluster, nodes);
-  expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain("shard 1 needs n3");
+  const replace = () => cluster.operate(1, { type: "replace", name: "n3", force: true });
+  expect(await replace()).toMatch(/shard 1 needs n3.*drain it first/);
+  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("no shard of its own");
+  expect(await replace()).toContain("start n3 with an empty data directory");
+  await startEmpty(cluster, 3);
+  expect(await count(cluster, 3)).toBe("1:2");
 });
 
-test("a machine that is down with the only copy of a shard is replaced only by force", async () => {
-  const cluster = await started({ nodes: 3 });
-  await move(cluster, [3]);
-  cluster.crash(3);
-  await cluster.run(5_000);
-  expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain(
-    "add --force if its data is lost",
-  );
+describe("a machine that is down with the only copy of a shard", () => {
+  async function afterRefusal(): Promise<OperatedCluster> {
+    const cluster = await started({ nodes: 3 });
+    await cluster.count(1, cluster.keyOf(0));
+    await move(cluster, [3]);
+    cluster.crash(3);
+    await cluster.run(5_000);
+    expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain(
+      "start it, or add --force if its data is lost",
+    );
+    return cluster;
+  }
+
+  test("is not replaced, and brings the shard back when it is started", async () => {
+    const cluster = await afterRefusal();
+    await cluster.result(cluster.start(3));
+    expect(await count(cluster, 1)).toBe("1:2");
+  });
+
+  test("is replaced by force; its successor serves the other shard, and does not invent the lost one", async () => {
+    const cluster = await afterRefusal();
+    expect(await cluster.operate(1, { type: "replace", name: "n3", force: true })).toContain(
+      "start n3 with an empty data directory",
+    );
+    await startEmpty(cluster, 3);
+    expect(await cluster.count(3, cluster.keyOf(0))).toBe("1:2");
+    expect(await count(cluster, 3)).toMatch(/^1:!/);
+  });
 });
 
 test("a machine is not replaced if it gets the only copy of a shard just before the replacement is stored", async () => {

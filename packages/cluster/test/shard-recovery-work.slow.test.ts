@@ -107,14 +107,20 @@ test.each([
   expect(await countAll(cluster, keys)).toEqual(["1:2", "1:2"]);
 });
 
-test("a copy that lacks a finished merge is refused", async () => {
+test("a copy that lacks a finished merge is refused, and both shards' keys return with the other nodes", async () => {
   const cluster = await fiveNodes({ shards: 3 });
   const { up } = cluster.host(1);
-  cluster.holdFrames({ log: 1, to: 3 });
+  const keys = [cluster.keyOf(1), cluster.keyOf(2)];
+  expect(await countAll(cluster, keys)).toEqual(["1:1", "1:1"]);
+  const held = cluster.holdFrames({ log: 1, to: 3 });
   await cluster.result(requestMerge(up, 2, 1));
   await cluster.until(() => up.topology?.map?.hasEnded(2) === true);
   await lose(cluster, 4, 5);
+  held.drop();
   expect(await askToRecover(cluster, 1, true)).toMatch(
-    /ends before another shard was merged into it.*restore a backup/,
+    /ends before another shard was merged into it.*Start n4, n5 if .*restore a backup/,
   );
+  await cluster.result(Promise.all([4, 5].map((node) => cluster.start(node))));
+  await cluster.until(() => cluster.serving(1).length === 3);
+  expect(await countAll(cluster, keys)).toEqual(["1:2", "1:2"]);
 });

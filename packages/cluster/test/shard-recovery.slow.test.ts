@@ -54,6 +54,15 @@ describe.each(["raft", "multi-paxos"])("%s", (initialEngine) => {
     expect(await cluster.count(5, key)).toBe("1:5");
   });
 
+  test("nothing is lost if the other replicas are started instead, as the operator is told", async () => {
+    const cluster = await fiveNodes({ initialEngine });
+    const key = await countWithoutSurvivor(cluster);
+    expect(await askToRecover(cluster, 1, false)).toContain("If you can start n4, n5 with their data, do that instead");
+    await cluster.result(Promise.all([4, 5].map((node) => cluster.start(node))));
+    await cluster.until(() => cluster.serving(1).length === 3);
+    expect(await cluster.count(3, key)).toBe("1:4");
+  });
+
   test("replicas that were only cut off give up what they have acknowledged, even if they get the shard again", async () => {
     const cluster = await fiveNodes({ initialEngine });
     const key = cluster.keyOf(1);
@@ -219,6 +228,16 @@ test("the latest copy is chosen, and another one if its node is lost too", async
   await cluster.result(cluster.start(6));
   await cluster.untilMoved(1, [3, 6]);
   expect(await cluster.count(6, key)).toBe("1:2");
+});
+
+test("a recovery is refused while a replica does not answer, and a retry succeeds", async () => {
+  const cluster = await fiveNodes();
+  const key = await countWithoutSurvivor(cluster);
+  vi.spyOn(cluster.host(3).up, "copyOf").mockReturnValueOnce(new Promise(() => undefined));
+  const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptLoss: true } as const;
+  expect(await cluster.operate(1, request)).toMatch(/^OVERLOADED: n3 runs, .* but does not answer; retry/);
+  await recover(cluster);
+  expect(await cluster.count(3, key)).toBe("1:2");
 });
 
 test("a recovery goes on after crashes of the survivor, and counters jump once", async () => {

@@ -189,13 +189,19 @@ test("a node whose disk hangs can be removed while it runs, and its shards get o
   await countFor(cluster, 4, cluster.keyOf(1), 500);
 });
 
-test("a node whose disk hangs does not count as running, so the cluster keeps the well ones", async () => {
+test("a node whose disk hangs does not count as running, so the cluster keeps the well ones until it is cured", async () => {
   const cluster = await started(3);
   await cluster.elect("metadata", 1);
-  slowDown(cluster, 3, Infinity);
+  const heal = slowDown(cluster, 3, Infinity);
   await countFor(cluster, 1, cluster.keyOf(1), 4_000);
-  expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("the cluster needs n2");
+  const remove = () => cluster.operate(1, { type: "remove", name: "n2" });
+  expect(await remove()).toMatch(/the cluster needs n2.*follow the advice of quipu status/);
   await countFor(cluster, 2, cluster.keyOf(1), 500);
+  heal();
+  await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.ready === true, 12_000);
+  expect(await remove()).toContain("its process can be stopped");
+  cluster.crash(2);
+  await countFor(cluster, 3, cluster.keyOf(1), 500);
 });
 
 test("a leader whose reads hang steps aside, although its syncs are fast", async () => {

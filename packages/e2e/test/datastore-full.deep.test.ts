@@ -134,6 +134,47 @@ test.skipIf(etcdMissing() !== undefined)(
   },
 );
 
+describe.skipIf(etcdMissing() !== undefined)(
+  "a restore that does not fit into etcd",
+  { timeout: 5 * timeoutMs },
+  () => {
+    /** Starts an etcd whose own quota is high enough, and makes a backup of 4 MiB. */
+    async function prepared() {
+      const [{ ports }, own] = await Promise.all([untilTestEnds(startEtcd()), startServer()]);
+      const [url, backup] = [`etcd://127.0.0.1:${ports[0]}/shop`, path.join(root, `backup-${starts}`)];
+      const [keys] = await fill(await connectionTo(own), 4);
+      await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", backup]);
+      return {
+        post: (target: string, body: object) =>
+          fetch(`http://127.0.0.1:${ports[0]}/v3/kv/${target}`, { method: "POST", body: JSON.stringify(body) }),
+        restore: (mebibytes: number) =>
+          runCli(["restore", "--from", backup, "--datastore", url], { QUIPU_ETCD_QUOTA_MEBIBYTES: String(mebibytes) }),
+        async expectRestored(): Promise<void> {
+          expect(await ask(await startServer(...(await datastoreFlags(url))), "EXISTS", ...keys)).toBe(keys.length);
+        },
+      };
+    }
+
+    test("succeeds with a higher quota", async () => {
+      const { restore, expectRestored } = await prepared();
+      expect((await restore(4)).stderr).toContain("raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES");
+      expect(await restore(32)).toMatchObject({ code: 0 });
+      await expectRestored();
+    });
+
+    test("succeeds after a compaction", async () => {
+      const { post, restore, expectRestored } = await prepared();
+      const versions = 8;
+      for (let at = 0; at < versions; at++)
+        await post("put", { key: btoa("other"), value: randomBytes(2 ** 20).toString("base64") });
+      expect((await restore(16)).stderr).toContain("Compact it");
+      await post("compaction", { revision: versions + 1, physical: true });
+      expect(await restore(16)).toMatchObject({ code: 0 });
+      await expectRestored();
+    });
+  },
+);
+
 for (const { scheme, missing, start, roomMebibytes } of smallServices) {
   describe.skipIf(missing !== undefined)(scheme, { timeout: 5 * timeoutMs }, () => {
     const startService = async (): Promise<string> =>
@@ -160,7 +201,7 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       const [small, large] = [path.join(root, `small-${scheme}`), path.join(root, `large-${scheme}`)];
       expect(await ask(own, "INCR", "visits")).toBe(1);
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", small]);
-      await fill(await connectionTo(own), roomMebibytes + 2);
+      const [keys] = await fill(await connectionTo(own), roomMebibytes + 2);
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", large]);
       const noRoom = new RegExp(`the data needs \\d+ MiB, and ${scheme}.* has room for ${roomMebibytes} MiB`, "i");
       const standby = await startServer("--standby-of", own.httpUrl, ...(await datastoreFlags(url)));
@@ -170,9 +211,19 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       await standby.stop("SIGKILL");
 
       const restore = (from: string) => runCli(["restore", "--from", from, "--datastore", url], environment);
-      expect((await restore(large)).stderr).toMatch(noRoom);
+      const { stderr } = await restore(large);
+      expect(stderr).toMatch(noRoom);
       expect(await restore(small)).toMatchObject({ code: 0 });
       expect(await ask(await startServer(...(await datastoreFlags(url))), "GET", "visits")).toBe("1");
+      if (scheme !== "zookeeper") return;
+
+      // ZooKeeper has no quota to raise.
+      expect(stderr).toContain("Use PostgreSQL, or an own log");
+      const dataDirectory = path.join(root, "restored");
+      expect(await runCli(["restore", "--from", large, "--data", dataDirectory])).toMatchObject({ code: 0 });
+      const restored = await ChildServer.start({ dataDirectory, startTimeoutMs: timeoutMs });
+      onTestFinished(async () => void (await restored.stop("SIGKILL")));
+      expect(await ask(restored, "EXISTS", ...keys)).toBe(keys.length);
     });
   });
 }

@@ -54,12 +54,14 @@ test("a single server starts although its only shard stops in the replay, and go
   expect(await quipu(server, "status")).toMatchObject({ code: 0 });
 });
 
-test("a retry that finds a damaged file before the scrub does is voided, and does not count twice", async () => {
+test("a retry that finds a damaged file before the scrub does is voided, and does not count twice; a restore helps too", async () => {
   const dataDirectory = path.join(root, "damaged");
   const server = await ChildServer.start({ dataDirectory, extraArguments: ["--checkpoint-seconds", "1"] });
   onTestFinished(() => server.killNow());
   const request = ["Q.ONCE", "order".repeat(40), "INCR", "orders"];
   expect(await ask(server, ...request)).toBe("1");
+  const backups = path.join(root, "backups");
+  expect(await quipu(server, "backup", "create", "--to", backups)).toMatchObject({ code: 0 });
   const file = await vi.waitFor(() => {
     const [manifest = ""] = readFileSync(path.join(dataDirectory, "store/shard-0"), "utf8").split("\n");
     return path.join(dataDirectory, "store", (JSON.parse(manifest) as Manifest).retained[0]?.name ?? expect.fail());
@@ -68,12 +70,20 @@ test("a retry that finds a damaged file before the scrub does is voided, and doe
   writeFileSync(file, bytes.with(30, (bytes[30] as number) ^ 1), { flag: "r+" });
   await expect.poll(() => ask(server, ...request), patience).not.toBe("1");
   const { stdout } = await quipu(server, "status");
-  expect(stdout).toMatch(/^A damaged file has stopped shard 0/);
+  expect(stdout).toMatch(/^A damaged file has stopped shard 0.*Restore a backup/);
   const words = /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
   expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
   await expect.poll(() => ask(server, "GET", "orders"), patience).toBe('"1"');
   expect(await ask(server, ...request)).toContain("OVERLOADED");
   expect(await ask(server, "INCR", "orders")).toBe("2");
+
+  // The other advice also brings back the reply that was in the damaged file.
+  const data = path.join(root, "restored");
+  expect(await runCli(["restore", "--from", backups, "--data", data])).toMatchObject({ code: 0 });
+  const restored = await ChildServer.start({ dataDirectory: data });
+  onTestFinished(() => restored.killNow());
+  expect(await ask(restored, ...request)).toBe("1");
+  expect(await ask(restored, "INCR", "orders")).toBe("2");
 });
 
 test("a step of a transaction over shards is voided, and the other shard gives its keys back", async () => {

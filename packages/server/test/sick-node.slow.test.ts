@@ -1,12 +1,15 @@
 /** Complete nodes in trouble: one whose disk hangs keeps no client, and one that is about to stop says so. */
-import { ControlPlane } from "@quipu/cluster";
+import { clusterStatus, ControlPlane, type NodeStatus } from "@quipu/cluster";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePorts } from "@quipu/processes";
+import { RecordingCaller } from "@quipu/shard/testing";
+import { OperatedCluster } from "@quipu/simulator/testing";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { expect, onTestFinished, test, vi } from "vitest";
+import { healthOf } from "../src/admin/node-health.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 
@@ -96,4 +99,54 @@ test("a node that has been told to stop tells the others, so that a sick one doe
   expect(announce.mock.calls).toEqual([[stopping.endpoints, "stopping"]]);
   expect((await ask(stopping, "/readyz")).status).toBe(503);
   expect(await RawConnection.askOnce(stopping.endpoints.resp.port, "INCR", "a")).toBe(1);
+});
+
+/** Returns what `quipu status` says of the only node of a simulated cluster with one shard. */
+function sentenceOf(cluster: OperatedCluster): string {
+  const [node, control] = [cluster.host(1).up, cluster.control(1)];
+  const { name, listed } = control.startMode;
+  const parts = { name, listed, node, peers: [], reports: new Map(), cluster: 1, view: node.view, own: control.report };
+  const nowhere = { host: "0.0.0.0", port: 0 };
+  const endpoints = { resp: nowhere, http: nowhere, cluster: nowhere };
+  const status: NodeStatus = {
+    ...{
+      version: "test",
+      node: 1,
+      incarnation: 1,
+      uptimeSeconds: 1,
+      engine: "raft",
+      chain: [],
+      shards: [],
+      limits: {},
+    },
+    ...{ ready: control.isServing, overloaded: node.handler.overloaded, endpoints },
+    cluster: clusterStatus({ ...parts, waitingFor: undefined, removal: undefined }),
+  };
+  return healthOf(status).sentence;
+}
+
+test("a server whose queues are full accepts changes again when its disk is cured and fewer are sent", async () => {
+  const cluster = new OperatedCluster(1, { shards: 1, settings: { replica: { queuedItemsMax: 10 } } });
+  cluster.hasGates = true;
+  const starting = cluster.start(1);
+  await cluster.until(() => cluster.waits.length > 0);
+  await cluster.operate(1, { type: "init" });
+  await cluster.result(starting);
+  expect(await cluster.add(1, "k")).toBe("1:1");
+  const host = cluster.host(1);
+  const [complete, held] = [host.complete, [] as (() => void)[]];
+  host.complete = (action) => void held.push(action);
+  const caller = new RecordingCaller();
+  const command = { type: "add", database: 0, key: new TextEncoder().encode("k"), delta: 1 } as const;
+  for (let tag = 0; tag < 20; tag++) host.up.handler.submit(caller, tag, { type: "write", command });
+  await cluster.run(100);
+  expect(sentenceOf(cluster)).toContain("Send fewer, or check its disk");
+  host.complete = complete;
+  for (const action of held) action();
+  await cluster.until(() => caller.replies.length === 20);
+  const refused = caller.replies.filter((reply) => reply.endsWith("!OVERLOADED/definite"));
+  expect(refused).toHaveLength(9);
+  expect(sentenceOf(cluster)).toContain("is healthy");
+  expect(await cluster.add(1, "k")).toBe("1:13");
+  cluster.allFine();
 });
