@@ -167,7 +167,7 @@ describe.skipIf(etcdMissing() !== undefined)(
       const versions = 8;
       for (let at = 0; at < versions; at++)
         await post("put", { key: btoa("other"), value: randomBytes(2 ** 20).toString("base64") });
-      expect((await restore(16)).stderr).toContain("Compact it");
+      expect((await restore(16)).stderr).toContain("Compact and defragment it");
       await post("compaction", { revision: versions + 1, physical: true });
       expect(await restore(16)).toMatchObject({ code: 0 });
       await expectRestored();

@@ -228,7 +228,7 @@ export async function requireRoom(service: ExternalService, bytes: number, isAdo
   const [needed, free] = [Math.ceil(bytes / 2 ** 20), Math.floor(freeBytes / 2 ** 20)];
   const next =
     service.engine === "etcd"
-      ? "Compact it, or raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES to that"
+      ? "Compact and defragment it, or raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES to that"
       : "Use PostgreSQL, or an own log";
   throw refuse(`the data needs ${needed} MiB, and ${service.description} has room for ${free} MiB. ${next}`);
 }
