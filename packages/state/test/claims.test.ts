@@ -70,6 +70,14 @@ test("a counter that an intent keeps past the end of its window does not move to
   expect(bench.run(add("q", 1))).toBe("1");
 });
 
+test("the last overdue grant may end in a transaction that only reads its counter", () => {
+  const bench = new ShardBench({ expiriesPerRecordMax: 1 });
+  for (const each of [grant("d", "g", 1, 1_999), grant("c", "g", 100, 2_000), grant("c", "later", 7, 9_000)])
+    bench.run(each);
+  bench.timeMs = 2_000;
+  expect(lastOutcomeOf(bench, [get("c")])).toBe("7");
+});
+
 const write = ({ counters }: State): void => counters.write(counters.find(0, bytes("c")), 1, 1, 1);
 
 test.each([

@@ -31,6 +31,8 @@ class ClaimChecker implements AccessChecker {
   readonly #state: State;
   /** The claims of a step, of its operation, and of the command that this calls if it is a script. All must allow an access. */
   #open: Claims[] = [];
+  /** True while grants end that were overdue. {@link State.hasOverdue} is false before the last of them has its receipt. */
+  #areGrantsOverdue = false;
 
   constructor(state: State) {
     this.#state = state;
@@ -51,6 +53,12 @@ class ClaimChecker implements AccessChecker {
     counters.tracker.listen((id) => this.#counterChanges(id));
     holds.tracker.listen((id) => this.#holdChanges(id));
     this.#exemptBookkeepingOfHolds();
+    const applyEnds = counters.grants.applyEnds.bind(counters.grants);
+    counters.grants.applyEnds = (...given) => {
+      this.#areGrantsOverdue = state.hasOverdue;
+      applyEnds(...given);
+      this.#areGrantsOverdue = false;
+    };
   }
 
   /**
@@ -135,7 +143,8 @@ class ClaimChecker implements AccessChecker {
     const [database, name] = [holds.database(id), holds.name(id)];
     const counter = keyOfReceipt(name);
     // A grant may end by time, also of a counter that is only read.
-    const mayBeByTime = counter !== undefined && !holds.tracker.isRecording && this.#state.hasOverdue;
+    const hasOverdue = this.#state.hasOverdue || this.#areGrantsOverdue;
+    const mayBeByTime = counter !== undefined && !holds.tracker.isRecording && hasOverdue;
     this.#check(mayBeByTime ? "reads" : "changes", { database, key: counter ?? name });
   }
 
