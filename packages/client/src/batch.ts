@@ -64,6 +64,8 @@ export class Batch {
   bytes = 0;
   /** The sum of {@link Operation.stepShare}. */
   stepShare = 0;
+  /** The sum of {@link Operation.weight}. */
+  weight = 0;
   phase: Phase = { type: "queued" };
   /** Undefined until it is chosen, and again when the batch has given up its number. */
   form: Form | undefined = undefined;
@@ -189,6 +191,7 @@ export class Batch {
     this.#rejects.push(reject);
     this.words += words;
     this.stepShare += operation.stepShare ?? 0;
+    this.weight += operation.weight ?? 1;
     if (operation === get) this.#readKeys?.push(key);
     else this.#readKeys = undefined;
   }
@@ -360,6 +363,11 @@ export class BatchQueue {
 
   get length(): number {
     return this.#waiting.length;
+  }
+
+  /** The weight of the open batch of the calls that are not held. */
+  get openWeight(): number {
+    return this.#free.batch?.weight ?? 0;
   }
 
   /** The writer for the words of the open batch. */

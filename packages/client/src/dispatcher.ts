@@ -21,6 +21,7 @@ import {
   batchesInFlightMax,
   bytesOpenMax,
   operationOverheadBytes,
+  operationsPerBatchMax,
   requestWordsMax,
   type ResolvedOptions,
 } from "./options.ts";
@@ -35,6 +36,9 @@ import { SharingLimit } from "./sharing.ts";
  * this share of the timeout.
  */
 const deadlineSpread = 1 / 16;
+
+/** With this many batches in flight, the server has enough to do, and the next one waits for the end of the turn. */
+const earlyInFlightMax = 4;
 
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
@@ -122,6 +126,8 @@ export class Dispatcher implements AttemptOwner, Lane {
       reject(new QuipuError("OVERLOADED", refusal));
       return undefined;
     }
+    // The server can work on a millisecond of calls while the callers make the next ones.
+    if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flush();
     if (!this.#flushScheduled) this.wake();
     const isCommand = sending === "command";
     this.#queue.select(this, earlier, sending === "sharer");

@@ -25,6 +25,8 @@ export type OperationResult = undefined | boolean | object | CommandReply | read
 export interface Operation {
   /** The share of the steps of a request that the server may need for it, up to 1. Undefined if it needs hardly any. */
   readonly stepShare?: number;
+  /** The number of additions that a server could apply in the time that it needs for this operation. Default 1. */
+  readonly weight?: number;
   readonly name: string;
   /** The name, encoded as a bulk string. */
   readonly word: Uint8Array;
