@@ -45,6 +45,12 @@ describe("a process", () => {
       false,
     ],
   ])("%s", (_, resumesAt, cpuShare, expected) => expect(isStarved(resumesAt, cpuShare)).toBe(expected));
+
+  test("that was paused once, and briefly, is soon left alone", () => {
+    let timers = 0;
+    isStarved((dueMs) => dueMs + (++timers === 1 ? 20 : 0), 0);
+    expect(timers).toBeLessThanOrEqual(85);
+  });
 });
 
 describe("a network", () => {

@@ -14,9 +14,12 @@ interface Pause {
 
 /** The usual interval of the timer. It is no multiple of the period of a quota, so that it meets all its phases. */
 const idleIntervalMs = 430;
-/** After a pause, the timer runs at this interval for `alertMs`, and so sees all further ones. */
+/**
+ * After a pause, the timer runs at this interval for a while, and so sees all further ones. A starved process runs no
+ * longer than it pauses, so that while depends on the pause.
+ */
 const alertIntervalMs = 10;
-const alertMs = 1_000;
+const alertMsAfter = (lateMs: number): number => Math.min(1_000, 300 + 2 * lateMs);
 /** A timer that is this late counts as a pause. */
 const pauseMsMin = 15;
 /** Fewer pauses are no pattern, however long they are. */
@@ -70,7 +73,7 @@ export class ProcessPauses {
 
   #wait(): void {
     const [sinceMs, cpuBeforeMs] = [this.#clock.monotonicMs(), this.#cpuMs()];
-    const isAlert = sinceMs - this.#endedMs < alertMs;
+    const isAlert = sinceMs - this.#endedMs < alertMsAfter(this.#pauses.at(-1)?.lateMs ?? 0);
     if (!isAlert && sinceMs - this.#endedMs >= patienceMs) this.#pauses.length = 0;
     const intervalMs = isAlert ? alertIntervalMs : idleIntervalMs;
     this.#cancelTimer = this.#clock.setTimer(intervalMs, () => {
