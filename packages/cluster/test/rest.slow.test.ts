@@ -1,5 +1,10 @@
 /** An idle cluster does almost nothing, and reacts as fast as a busy one. All times are those of a manual clock. */
+import { ClusterHandler } from "@quipu/cluster";
+import { SeededRandom } from "@quipu/core";
 import { decodePeerFrame } from "@quipu/protocol";
+import { keySlot } from "@quipu/routing";
+import { type RequestHandler, submit } from "@quipu/shard";
+import { text } from "@quipu/shard/testing";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
 
@@ -99,6 +104,55 @@ test.each([0, 2_500])("the others stay ready while they replace the leader (%i m
   cluster.passes = () => false;
   await cluster.until(() => others.every((node) => !cluster.host(node).up.knowsLeader));
   expect(others.map((node) => cluster.control(node).isServing)).toEqual([true, true]);
+});
+
+describe("with coordinators of transactions", () => {
+  async function started(): Promise<{ cluster: OperatedCluster; handler: RequestHandler }> {
+    const cluster = await resting();
+    const handlers = nodes.map((number) => {
+      const options = { node: cluster.host(number).up, clock: cluster.clock, random: new SeededRandom(number) };
+      return new ClusterHandler({ ...options, onHandler: () => undefined, protocol: "two" }).handler;
+    });
+    return { cluster, handler: handlers[0] ?? expect.unreachable() };
+  }
+  const machinesOf = (cluster: OperatedCluster) => [0, 1].map((shard) => cluster.host(1).up.shards.of(shard).machine);
+
+  test("an idle node sets no more timers than without them", async () => {
+    const { cluster } = await started();
+    const timers = vi.spyOn(cluster.clock, "setTimer");
+    await cluster.run(20_000);
+    expect(timers.mock.calls.length / nodes.length / 20).toBeLessThanOrEqual(36);
+  });
+
+  test("an abandoned transaction ends within two seconds of its deadline, and then the nodes rest", async () => {
+    const { cluster } = await started();
+    const [primarySlot, slot] = [0, 1].map((shard) => keySlot(text(cluster.keyOf(shard)))) as [number, number];
+    const add = { type: "add", database: 0, key: text(cluster.keyOf(1)), delta: 1 } as const;
+    const startedAtMs = cluster.clock.wallMs();
+    const prepared = submit(cluster.host(1).up.shards.handler(1), {
+      type: "prepare",
+      transaction: { primarySlot, node: 9, incarnation: 1, number: 1 },
+      ...{ startedAtMs, deadlineMs: startedAtMs + 7_000, protocol: "two", remembers: false, once: null },
+      participants: [primarySlot, slot],
+      work: { watches: [], conditions: [], atomicity: "all", operations: [add], indexes: [0] },
+    });
+    await cluster.result(prepared);
+    const isOpen = (): boolean => machinesOf(cluster).some(({ transactions }) => [...transactions].length > 0);
+    await cluster.until(isOpen);
+    await cluster.until(() => !isOpen(), 9_000);
+    await cluster.until(() => areResting(cluster).every(Boolean), 20_000);
+  });
+
+  test("the parts of a hold end soon after it", async () => {
+    const { cluster, handler } = await started();
+    const amounts = [0, 1].map((shard) => ({ key: text(cluster.keyOf(shard)), delta: 1 }));
+    const terms = { lifetimeMs: 24_000, owner: null, upTo: false, spread: null };
+    await cluster.result(submit(handler, { type: "hold", database: 0, key: text("job"), amounts, ...terms }));
+    await cluster.run(23_000);
+    const areHeld = (): readonly boolean[] => machinesOf(cluster).map((each) => each.state.holds.size > 0);
+    expect([areResting(cluster), areHeld()]).toEqual([nodes.map(() => true), [true, true]]);
+    await cluster.until(() => !areHeld().includes(true), 3_000);
+  });
 });
 
 /** Like {@link resting}, with nodes that watch their room. A test sets the use of their disks, in percent. */

@@ -5,7 +5,7 @@
  */
 import { keySlot } from "@quipu/routing";
 import type { KeyName, Operation } from "@quipu/state";
-import { Controller } from "../common/controller.ts";
+import { Controller, longRestMs } from "../common/controller.ts";
 import { askHold, knownHoldOf } from "./hold-shares.ts";
 import type { RecoveryOptions } from "./recovery.ts";
 import type { Steps } from "./steps.ts";
@@ -40,6 +40,7 @@ export class HoldParts {
     this.#loop = new Controller(options, {
       name: "holds over shards",
       intervalMs: () => (this.#followed >= partsMax / 2 ? 1 : checkIntervalMs),
+      restMs: longRestMs,
       reconcile: () => this.#reconcile(),
     });
   }
@@ -49,13 +50,14 @@ export class HoldParts {
   }
 
   async #reconcile(): Promise<void> {
-    const { steps, rankOf } = this.#options;
+    const { steps, rankOf, monitor } = this.#options;
     this.#followed = 0;
     const asked: Promise<void>[] = [];
     for (const shard of steps.map.shards) {
       const parts = overdueOf(steps, shard);
       const seen = parts.length === 0 ? 0 : (this.#seen.get(shard) ?? 0) + 1;
       this.#seen.set(shard, seen);
+      if (seen > 0) monitor?.activity.stir();
       if (seen > 0 && seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
     }
     await Promise.all(asked);

@@ -5,7 +5,7 @@
  */
 import type { Clock, Random } from "@quipu/core";
 import type { CommitProtocol, OutcomeValue, IndexedOutcome, TransactionId, TransactionInProgress } from "@quipu/state";
-import { Controller, type ControllerMonitor } from "../common/controller.ts";
+import { Controller, type ControllerMonitor, longRestMs } from "../common/controller.ts";
 import { isTooLong, type Steps } from "./steps.ts";
 import { terminate, type Verdict } from "./termination.ts";
 
@@ -68,6 +68,7 @@ export class Recovery {
     this.#loop = new Controller(options, {
       name: "transaction recovery",
       intervalMs: checkIntervalMs,
+      restMs: longRestMs,
       reconcile: () => this.check(),
     });
   }
@@ -88,7 +89,7 @@ export class Recovery {
   }
 
   #checkShard(shard: number, share: number, nowMs: number): void {
-    const { steps, rankOf } = this.#options;
+    const { steps, rankOf, monitor } = this.#options;
     const handler = steps.handlerOfShard(shard);
     const { machine } = handler;
     // A node may have hundreds of shards without transactions. Other nodes recover the shards without a replica here.
@@ -99,6 +100,8 @@ export class Recovery {
     // Start with the transactions that were not tried yet.
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
       for (const entry of machine.transactions) {
+        // Its deadline and the pauses between attempts end without an event.
+        monitor?.activity.stir();
         if (left <= 0) return;
         const lagMs = lags?.get(transactionText(entry.transaction)) ?? 0;
         if (entry.deadlineMs - lagMs > overdueMs) continue;
