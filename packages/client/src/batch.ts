@@ -278,7 +278,8 @@ export interface AttemptOwner {
 export class Attempt implements Expectation {
   readonly batch: Batch;
   readonly link: Link;
-  readonly sentAtMs: number;
+  /** The time from which the client has been waiting for the reply. */
+  sentAtMs: number;
   readonly #owner: AttemptOwner;
   /** Replies to plain GETs so far; undefined for a numbered batch, which gets a single reply. */
   readonly #reads: ReplyValue[] | undefined;

@@ -126,8 +126,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       reject(new QuipuError("OVERLOADED", refusal));
       return undefined;
     }
-    // The server can work on a millisecond of calls while the callers make the next ones.
-    if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flush();
+    if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flushEarly();
     if (!this.#flushScheduled) this.wake();
     const isCommand = sending === "command";
     this.#queue.select(this, earlier, sending === "sharer");
@@ -277,6 +276,19 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#options.ports.clock.endOfTurn(() => {
       this.#flushScheduled = false;
       this.#flush();
+    });
+  }
+
+  /** Lets the server work on a millisecond of calls while the callers make the next ones. */
+  #flushEarly(): void {
+    const { clock } = this.#options.ports;
+    const before = new Set([...this.#inFlight].map(({ attempt }) => attempt));
+    this.#flush();
+    const sent = [...this.#inFlight].flatMap(({ attempt }) => (before.has(attempt) ? [] : (attempt ?? [])));
+    if (sent.length === 0) return;
+    // No reply is read before the turn ends, so the callers' own work must not count as latency.
+    clock.endOfTurn(() => {
+      for (const attempt of sent) attempt.sentAtMs = clock.monotonicMs();
     });
   }
 

@@ -5,7 +5,7 @@
 import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-client";
 import { SeededRandom } from "@quipu/core";
 import { policyNames, retriesPerSecond, savedRetriesMax } from "@quipu/routing";
-import { beforeEach, describe, expect, test } from "vitest";
+import { beforeEach, describe, expect, test, vi } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "quipudb-client/testing";
 
@@ -84,6 +84,23 @@ describe("failover", () => {
     for (const server of cluster.servers) server.latencyMs = 1;
     cluster.servers[1]?.hang();
     expect(await longestWaitMs(client, 5_000)).toBeLessThan(1_100);
+    await clock.until(client.close());
+  });
+
+  test("the time that callers compute after a batch has left early does not count as latency", async () => {
+    const client = await open({ balancer: "round-robin" });
+    const monotonicMs = clock.monotonicMs.bind(clock);
+    let computedMs = 0;
+    vi.spyOn(clock, "monotonicMs").mockImplementation(() => monotonicMs() + computedMs);
+    for (let turn = 0; turn < 5; turn++) {
+      const calls = Array.from({ length: 1_030 }, () => client.counter("a").add(1));
+      computedMs += 200;
+      await clock.until(Promise.all(calls));
+    }
+    const before = received();
+    await clock.until(client.counter("a").add());
+    cluster.servers.find(({ batches }, at) => batches !== before[at])?.hang();
+    expect(await longestWaitMs(client, 1)).toSatisfy((waitMs: number) => waitMs >= 250 && waitMs < 300);
     await clock.until(client.close());
   });
 

@@ -30,6 +30,12 @@ describe("a process", () => {
     ["with a tenth of each 100 ms", runsFor(10, 100), 0.1, true],
     ["with a quarter of each second", runsFor(250, 1_000), 0.02, true],
     ["with a tenth of each 3 s", runsFor(300, 3_000), 0.02, true],
+    [
+      "with a third of each 1.5 s, which begins with a backlog",
+      (dueMs: number) => runsFor(500, 1_500)(dueMs) + (dueMs % 1_500 <= 10 ? 30 : 0),
+      0.02,
+      true,
+    ],
     ["that is busy with turns of 100 ms", runsFor(1, 100), 0.4, false],
     ["that is paused for a fifth of the time", runsFor(800, 1_000), 0, false],
     [

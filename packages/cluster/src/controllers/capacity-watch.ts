@@ -46,8 +46,6 @@ export interface CapacityWatchOptions {
 }
 
 const checkIntervalMs = 250;
-/** A resting node takes no memory and writes nothing, so only another program can fill its disk. */
-const restMs = 1_000;
 /** The share of the memory that not even the filters of idempotency keys get. */
 const lastMemoryShare = 0.07;
 
@@ -79,7 +77,6 @@ export class CapacityWatch {
     this.#controller = new Controller(options, {
       name: "capacity",
       intervalMs: checkIntervalMs,
-      restMs,
       reconcile: () => this.check(),
     });
   }

@@ -37,6 +37,7 @@ export class ProcessPauses {
   /** The pauses of the last `patienceMs` and the one before, but at least `pausesMin`. Oldest first. */
   readonly #pauses: Pause[] = [];
   #endedMs = -Infinity;
+  #alertUntilMs = -Infinity;
   #cancelTimer: (() => void) | undefined;
 
   /** `cpuMs` returns the processor time that the process has used. */
@@ -73,7 +74,7 @@ export class ProcessPauses {
 
   #wait(): void {
     const [sinceMs, cpuBeforeMs] = [this.#clock.monotonicMs(), this.#cpuMs()];
-    const isAlert = sinceMs - this.#endedMs < alertMsAfter(this.#pauses.at(-1)?.lateMs ?? 0);
+    const isAlert = sinceMs < this.#alertUntilMs;
     if (!isAlert && sinceMs - this.#endedMs >= patienceMs) this.#pauses.length = 0;
     const intervalMs = isAlert ? alertIntervalMs : idleIntervalMs;
     this.#cancelTimer = this.#clock.setTimer(intervalMs, () => {
@@ -88,6 +89,7 @@ export class ProcessPauses {
   #add(pause: Pause): void {
     const pauses = this.#pauses;
     this.#endedMs = pause.sinceMs + pause.lateMs;
+    this.#alertUntilMs = Math.max(this.#alertUntilMs, this.#endedMs + alertMsAfter(pause.lateMs));
     pauses.push(pause);
     while (pauses.length > pausesMin && this.#endedMs - (pauses[1] as Pause).sinceMs >= patienceMs) pauses.shift();
   }
