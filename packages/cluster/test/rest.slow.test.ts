@@ -115,7 +115,11 @@ describe("with coordinators of transactions", () => {
     });
     return { cluster, handler: handlers[0] ?? expect.unreachable() };
   }
-  const machinesOf = (cluster: OperatedCluster) => [0, 1].map((shard) => cluster.host(1).up.shards.of(shard).machine);
+  const machinesOf = (cluster: OperatedCluster) =>
+    cluster
+      .host(1)
+      .up.openShards?.all()
+      .map(({ machine }) => machine) ?? [];
 
   test("an idle node sets no more timers than without them", async () => {
     const { cluster } = await started();
@@ -126,7 +130,7 @@ describe("with coordinators of transactions", () => {
 
   test("an abandoned transaction ends within two seconds of its deadline, and then the nodes rest", async () => {
     const { cluster } = await started();
-    const [primarySlot, slot] = [0, 1].map((shard) => keySlot(text(cluster.keyOf(shard)))) as [number, number];
+    const [primarySlot, slot] = [keySlot(text(cluster.keyOf(0))), keySlot(text(cluster.keyOf(1)))];
     const add = { type: "add", database: 0, key: text(cluster.keyOf(1)), delta: 1 } as const;
     const startedAtMs = cluster.clock.wallMs();
     const prepared = submit(cluster.host(1).up.shards.handler(1), {
