@@ -8,21 +8,21 @@ import { ProcessPauses } from "../src/health/process-pauses.ts";
 import type { NodeReport } from "../src/peers/node-report.ts";
 
 describe("a process", () => {
-  /** Returns true if it ever lags. `resumesAt` gives the time at which a timer that is due really fires. */
-  function isStarved(resumesAt: (dueMs: number) => number, cpuShare: number): boolean {
+  /** Returns the first reading with a lag, or the last. `resumesAt` gives the time at which a timer that is due really fires. */
+  function readingOf(resumesAt: (dueMs: number) => number, cpuShare: number): ProcessPauses["reading"] {
     let [nowMs, next] = [0, { dueMs: 0, callback: (): void => undefined }];
     const setTimer = (delayMs: number, callback: () => void): (() => void) => {
       next = { dueMs: nowMs + delayMs, callback };
       return () => undefined;
     };
     const pauses = new ProcessPauses({ monotonicMs: () => nowMs, setTimer }, () => cpuShare * nowMs);
-    while (nowMs < 20_000) {
+    while (nowMs < 20_000 && pauses.reading.lag === undefined) {
       nowMs = resumesAt(next.dueMs);
       next.callback();
-      if (pauses.reading.lag !== undefined) return true;
     }
-    return false;
+    return pauses.reading;
   }
+  const isStarved = (...given: Parameters<typeof readingOf>): boolean => readingOf(...given).lag !== undefined;
   const runsFor = (runMs: number, periodMs: number) => (dueMs: number) =>
     dueMs % periodMs < runMs ? dueMs : Math.ceil(dueMs / periodMs) * periodMs;
 
@@ -51,6 +51,12 @@ describe("a process", () => {
       false,
     ],
   ])("%s", (_, resumesAt, cpuShare, expected) => expect(isStarved(resumesAt, cpuShare)).toBe(expected));
+
+  test("that gets only a little more than a starved one does not look far better off", () => {
+    const [starved, other] = [readingOf(runsFor(10, 100), 0.1), readingOf(runsFor(10, 100), 0.16)];
+    expect([starved.lag !== undefined, other.lag !== undefined]).toEqual([true, false]);
+    expect(other.delayMs).toBeGreaterThan(starved.delayMs / 2);
+  });
 
   test("that was paused once, and briefly, is soon left alone", () => {
     let timers = 0;

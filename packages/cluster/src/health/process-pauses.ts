@@ -30,6 +30,8 @@ const windowMsMin = 2_000;
 const pausedShareMin = 0.5;
 /** A process that gets this share of a core during its pauses is busy. Its clients would make any other node just as busy. */
 const busyShareMin = 0.15;
+/** Below this share, its pauses still count as a delay. Otherwise nodes with the same small quota would step aside in turns. */
+const unhinderedShareMin = 0.3;
 
 export class ProcessPauses {
   readonly #clock: Pick<Clock, "monotonicMs" | "setTimer">;
@@ -65,9 +67,10 @@ export class ProcessPauses {
     const windowMs = nowMs - (this.#pauses[0]?.sinceMs ?? nowMs) - (longest?.lateMs ?? 0);
     const pausedMs = pauses.reduce((sum, { lateMs }) => sum + lateMs, 0);
     const cpuMs = pauses.reduce((sum, each) => sum + each.cpuMs, 0);
-    if (cpuMs >= busyShareMin * pausedMs) return { delayMs: 0 };
+    if (cpuMs >= unhinderedShareMin * pausedMs) return { delayMs: 0 };
     const share = pausedMs / Math.max(windowMs, windowMsMin);
-    const isStarved = share >= pausedShareMin && windowMs >= windowMsMin && this.#pauses.length >= pausesMin;
+    const isPattern = share >= pausedShareMin && windowMs >= windowMsMin && this.#pauses.length >= pausesMin;
+    const isStarved = isPattern && cpuMs < busyShareMin * pausedMs;
     const lag = isStarved ? `is kept from running for ${Math.round(100 * share)} % of the time` : undefined;
     return { delayMs: Math.round(1_000 * share), lag };
   }
