@@ -153,7 +153,7 @@ describe("with coordinators of transactions", () => {
     const terms = { lifetimeMs: 24_000, owner: null, upTo: false, spread: null };
     await cluster.result(submit(handler, { type: "hold", database: 0, key: text("job"), amounts, ...terms }));
     await cluster.run(23_000);
-    const areHeld = (): readonly boolean[] => machinesOf(cluster).map((each) => each.state.holds.size > 0);
+    const areHeld = (): readonly boolean[] => machinesOf(cluster).map((each) => each["state"].holds.size > 0);
     expect([areResting(cluster), areHeld()]).toEqual([nodes.map(() => true), [true, true]]);
     await cluster.until(() => !areHeld().includes(true), 3_000);
   });
