@@ -54,17 +54,17 @@ export const holdOptions: OptionNames<Omit<HoldOptions, keyof ChangeOptions>> = 
 };
 
 /** Returns an operation on a hold, which changes several counters and a table of its own. */
-function onHold(name: string, read: Operation["read"]): Operation {
+function holdOperation(name: string, read: Operation["read"]): Operation {
   return { ...operation(name, read), weight: 32 };
 }
 
 /** Q.HOLD. Its result is the held amounts, in the order of the request. */
-export const holdCommand: Operation = onHold("Q.HOLD", (reply) => {
+export const holdCommand: Operation = holdOperation("Q.HOLD", (reply) => {
   const amounts = integersIn(reply);
   return amounts.every((amount) => typeof amount === "bigint") ? amounts : invalidReply;
 });
 
-export const settleCommand: Operation = onHold("Q.SETTLE", (reply) => {
+export const settleCommand: Operation = holdOperation("Q.SETTLE", (reply) => {
   const { state, rest } = namedResult("settle", itemsOf(reply));
   const [values, pastWindows, unbooked]: [bigint[], PastWindow[], [string, bigint][]] = [[], [], []];
   for (const item of rest) {

@@ -15,8 +15,8 @@ interface Pause {
 /** The usual interval of the timer. It is no multiple of the period of a quota, so that it meets all its phases. */
 const idleIntervalMs = 430;
 /**
- * After a pause, the timer runs at this interval for a while, and so sees all further ones. A starved process runs no
- * longer than it pauses, so that while depends on the pause.
+ * After a pause, the timer runs at this interval for `alertMsAfter`, and so sees all further ones. A starved process runs
+ * no longer than it pauses, so a short pause needs only a short watch.
  */
 const alertIntervalMs = 10;
 const alertMsAfter = (lateMs: number): number => Math.min(1_000, 300 + 2 * lateMs);
