@@ -7,7 +7,6 @@
  * A hold that is not settled when the scope ends is released. If the process dies, the hold expires after `forMs`.
  */
 /// <reference lib="esnext.disposable" preserve="true" />
-import crypto from "node:crypto";
 import { checkOptions, namedResult, type OptionNames, QuipuError } from "@quipu/core";
 import { checkKey, checkRecord, checkText, isLonger } from "./arguments.ts";
 import {
@@ -55,7 +54,7 @@ export const holdOptions: OptionNames<Omit<HoldOptions, keyof ChangeOptions>> = 
 
 /** Returns an operation on a hold, which changes several counters and a table of its own. */
 function holdOperation(name: string, read: Operation["read"]): Operation {
-  return { ...operation(name, read), weight: 32 };
+  return { ...operation(name, read), weight: 32, isAtomic: true };
 }
 
 /** Q.HOLD. Its result is the held amounts, in the order of the request. */
@@ -82,9 +81,9 @@ export const settleCommand: Operation = holdOperation("Q.SETTLE", (reply) => {
     : invalidReply;
 });
 
-const growCommand: Operation = operation("Q.GROW", holdCommand.read);
+const growCommand: Operation = holdOperation("Q.GROW", holdCommand.read);
 
-export const releaseCommand: Operation = operation("Q.RELEASE", (reply) =>
+export const releaseCommand: Operation = holdOperation("Q.RELEASE", (reply) =>
   typeof reply === "number" ? undefined : invalidReply,
 );
 
@@ -201,7 +200,7 @@ export class Hold implements AsyncDisposable {
     const keys = [...this.amounts.keys(), ...Object.keys(more).filter((key) => !this.amounts.has(key))];
     const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
     // A session detects a retry only within one shard.
-    const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : crypto.randomUUID());
+    const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : this.#lanes.uniqueId());
     const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
     return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, keys);
   }
@@ -242,7 +241,7 @@ export async function openHold(
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
   const keys = Object.keys(amounts);
-  const id = given ?? newId(keys[0] ?? "");
+  const id = given ?? newId(keys[0] ?? "", lanes.uniqueId());
   checkText(id, "the id of a hold");
   if (owner !== undefined) checkText(owner, "the owner of a hold");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
@@ -261,8 +260,7 @@ const idStartBytesMax = 218;
  * Generates the id of a hold. It begins with the key, so that user rights and prefix rules apply to it. If possible it
  * also has the key's slot, so that a hold on one counter needs only one shard.
  */
-function newId(key: string): string {
-  const suffix = crypto.randomUUID();
+function newId(key: string, suffix: string): string {
   for (const start of [key, `${key}:{${key}}`]) {
     const id = `${start}:${suffix}`;
     if (!isLonger(start, idStartBytesMax) && areTogether([id, key])) return id;

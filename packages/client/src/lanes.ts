@@ -8,6 +8,7 @@
  * Order: a lane keeps the order of its own calls on a slot. If the last call on a slot is still open in another lane,
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
+import crypto from "node:crypto";
 import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve } from "./batch.ts";
@@ -66,6 +67,10 @@ export class Lanes {
     return this.#lanes;
   }
 
+  uniqueId(): string {
+    return this.#options.ports.uniqueId?.() ?? crypto.randomUUID();
+  }
+
   /**
    * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
    * operation was rejected. `isCommand` is true if the words are a complete command, which is sent outside the session.
@@ -111,7 +116,7 @@ export class Lanes {
   ): Batch | undefined {
     const isSharer = sending === "sharer";
     const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
-    const isSpread = operation === transaction && typeof slots === "object";
+    const isSpread = operation.isAtomic === true && typeof slots === "object";
     const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
     const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, reject);
     if (batch === undefined) return undefined;

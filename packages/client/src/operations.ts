@@ -37,6 +37,8 @@ export interface Operation {
   readonly read: (reply: ReplyValue, isRepeated: boolean) => OperationResult | QuipuError | typeof invalidReply;
   /** True if the operation changes nothing, so that its outcome is never unknown. */
   readonly isRead?: true;
+  /** True if it changes all its keys together, which takes a commit protocol if they are on several shards. */
+  readonly isAtomic?: true;
   /** True if the request is repeated while transactions have reserved its keys, instead of failing with CONFLICT. */
   readonly waitsForKeys?: true;
 }
@@ -136,9 +138,10 @@ export function commandFor(name: string, words: readonly string[]): Operation {
 export const plainCommand: Operation = operation("command", (reply) => reply as OperationResult);
 
 /** A transaction, which has its own batch. Its result is the list of replies to its operations. */
-export const transaction: Operation = operation("TXN", (reply) =>
-  Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply,
-);
+export const transaction: Operation = {
+  ...operation("TXN", (reply) => (Array.isArray(reply) ? (reply as readonly ReplyValue[]) : invalidReply)),
+  isAtomic: true,
+};
 
 /** A transaction ready to be sent. */
 export interface TransactionWords {

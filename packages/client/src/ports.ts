@@ -38,4 +38,6 @@ export interface ClientPorts {
   readonly clock: Clock;
   /** Used for jitter and by the balancer. */
   readonly random: Random;
+  /** Returns a UUID for a hold, or for its settlement. Default: a random one. */
+  readonly uniqueId?: () => string;
 }

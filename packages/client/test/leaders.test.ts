@@ -4,7 +4,7 @@ import { sample } from "@quipu/processes/testing";
 import { encodeUtf8 } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { type Client, type ClientOptions, connect } from "quipudb-client";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { linksMax } from "../src/endpoints.ts";
 import { slotOf } from "../src/lanes.ts";
 import { Turns } from "../src/turns.ts";
@@ -157,6 +157,26 @@ test("transactions that overlap go to one node, and a lone one to the leader of 
   await clock.until(Promise.all(["c", "b", "d"].map(transfer)));
   await clock.until(Promise.all(["b", "d"].map(transfer)));
   expect(cluster.servers.map(({ batches }) => batches)).toEqual([1, 2, 1, 0]);
+});
+
+test.each([
+  ["holds over shards that overlap go to one node", (key: string) => ({ [key]: 1, [`to ${key}`]: 1 }), 1],
+  ["holds on one slot go to their leaders", (key: string) => ({ [key]: 1 }), 3],
+])("%s", async (_name, amountsOf, nodes) => {
+  const ports = new Set<number>();
+  const { connectSocket } = cluster;
+  vi.spyOn(cluster, "connectSocket").mockImplementation((endpoint, events) => {
+    const socket = connectSocket(endpoint, events);
+    // The fake servers know no holds.
+    const write = (bytes: Uint8Array): void =>
+      Buffer.from(bytes).includes("Q.HOLD") ? void ports.add(endpoint.port) : socket.write(bytes);
+    return { ...socket, write };
+  });
+  await open({ hedgeMinMs: 10_000 });
+  await receivers();
+  for (const key of ["b", "c", "d"]) client.hold(amountsOf(key), { forMs: 1_000 }).catch(() => undefined);
+  await clock.pass(20);
+  expect(ports.size).toBe(nodes);
 });
 
 test("the transactions of a turn are answered together, and wait for no later ones", async () => {

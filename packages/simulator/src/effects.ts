@@ -119,6 +119,7 @@ export type Effect =
   | "stalled shard reported"
   | "ended session refused"
   | "SDK call acknowledged"
+  | "SDK hold settled"
   | "SDK transactions shared"
   | "SDK transaction sent again alone"
   | "SDK calls in order on two nodes"

@@ -40,11 +40,25 @@ interface Call {
   /** The node of each time that it was sent, by counter. */
   readonly sentTo: Map<Digits, number[]>;
   readonly isTransaction: boolean;
+  /** True if it holds its amounts and then settles them. It is a transaction too. */
+  readonly isJob: boolean;
   /** True if it was last sent as one transaction with others. */
   isShared: boolean;
   outcome: Outcome | "acknowledged" | "open";
   /** True once a value has shown one of its additions. */
   isSeen: boolean;
+}
+
+function newCall(client: Client, counters: readonly Digits[]): Call {
+  return {
+    client,
+    sentTo: new Map(counters.map((each) => [each, []])),
+    isTransaction: counters.length > 1,
+    isJob: false,
+    isShared: false,
+    outcome: "open",
+    isSeen: false,
+  };
 }
 
 /** A counter, and the call that raises each of its digits. */
@@ -91,8 +105,9 @@ class Digits {
   }
 }
 
-/** Transactions that only add do not wait for each other. */
+/** Transactions that only add do not wait for each other, and a job adds only in its second request. */
 function areOrdered(earlier: Call, later: Call): boolean {
+  if (earlier.isJob || later.isJob) return false;
   return earlier.client === later.client && !(earlier.isTransaction && later.isTransaction);
 }
 
@@ -105,6 +120,7 @@ export class SdkWorkload implements MixedWorkload {
   readonly #inUse: Digits[] = [];
   /** All connection attempts and calls so far. None of them rejects. */
   readonly #begun: Promise<void>[] = [];
+  #ids = 0;
 
   constructor(options: WorkloadOptions, load: LoadOptions) {
     this.#options = options;
@@ -127,7 +143,7 @@ export class SdkWorkload implements MixedWorkload {
           ...settings,
           connectTimeoutMs: 2_000,
           backoffMaxMs: 300,
-          ports: { connectSocket: this.#connectSocket, clock, random },
+          ports: { connectSocket: this.#connectSocket, clock, random, uniqueId: () => `id ${++this.#ids}` },
         };
         this.#clients.set(settings, await connect(address, options));
       } catch (error) {
@@ -153,7 +169,7 @@ export class SdkWorkload implements MixedWorkload {
       const counter = this.#counters[Number(number)] as Digits;
       const call = counter.calls[BigInt(amount).toString(8).length - 1] as Call;
       call.sentTo.get(counter)?.push(node);
-      if (call.isTransaction) transactions.add(call);
+      if (call.isTransaction && !call.isJob) transactions.add(call);
     }
     const isShared = transactions.size > 1;
     if (isShared) this.#options.effects.count("SDK transactions shared");
@@ -189,6 +205,8 @@ export class SdkWorkload implements MixedWorkload {
     if (choice < 2) return this.#read(client, counter);
     if (choice > 2) return this.#add(client, [counter]);
     const count = 1 + random.below(3);
+    if (random.chance(1, 3))
+      return Promise.all(Array.from({ length: count }, (_, at) => this.#runJob(client, index + at)));
     return Promise.all(
       Array.from({ length: count }, (_, at) => this.#addToTwo(client, index + at, random.chance(1, 8))),
     );
@@ -197,6 +215,31 @@ export class SdkWorkload implements MixedWorkload {
   #addToTwo(client: Client, index: number, overflows: boolean): Promise<boolean> {
     const [first, second] = [index % countersInUse, (index + 1) % countersInUse];
     return this.#add(client, [this.#counterAt(first), this.#counterAt(second)], overflows);
+  }
+
+  /** Holds a digit of two counters, and settles it. */
+  async #runJob(client: Client, index: number): Promise<void> {
+    const counters = [index, index + 1].map((each) => this.#counterAt(each % countersInUse));
+    const call: Call = { ...newCall(client, counters), isJob: true };
+    const amounts = Object.fromEntries(counters.map((each) => [each.key, each.take(call)]));
+    let step: "hold" | "settle" = "hold";
+    try {
+      const hold = await client.hold(amounts, { forMs: 2_000 });
+      step = "settle";
+      const { values } = await hold.settle(amounts);
+      call.outcome = "acknowledged";
+      counters.forEach((each, at) => each.check(values[at] ?? 0n, [call], "reply-differs"));
+      this.#options.effects.count("SDK hold settled");
+    } catch (error) {
+      if (!isFailureOf(step, error)) throw error;
+      const isEndedByItself = step === "settle" && error.code === "HOLD_ENDED";
+      check(
+        !isEndedByItself,
+        "applied-too-often",
+        () => `a settlement of ${Object.keys(amounts).join()} was run twice`,
+      );
+      call.outcome = step === "hold" ? "definite" : error.outcome;
+    }
   }
 
   #counterAt(index: number): Digits {
@@ -211,14 +254,7 @@ export class SdkWorkload implements MixedWorkload {
   async #add(client: Client, counters: readonly [Digits, ...Digits[]], overflows = false): Promise<boolean> {
     const { random, effects } = this.#options;
     const [first] = counters;
-    const call: Call = {
-      client,
-      sentTo: new Map(counters.map((each) => [each, []])),
-      isTransaction: counters.length > 1,
-      isShared: false,
-      outcome: "open",
-      isSeen: false,
-    };
+    const call = newCall(client, counters);
     // A transaction is acknowledged before all shards have finished it, and only reads wait for that.
     const before = counters.flatMap(({ acknowledged }) => acknowledged.filter(({ isTransaction }) => !isTransaction));
     const open = first.calls.findLast((each) => each.outcome === "open" && areOrdered(each, call));
@@ -292,6 +328,8 @@ export class SdkWorkload implements MixedWorkload {
         ...(index % 2 === 0 ? [] : [this.#addToTwo(client, index, true)]),
         this.#add(client, [this.#counterAt(next)]),
         this.#add(client, [this.#counterAt(index)]),
+        this.#runJob(client, index),
+        this.#runJob(client, next),
       ]);
     }
   }
