@@ -1,8 +1,8 @@
 /** When a node calls its memory or its disk full, and when it expects that. */
-import { ControllerMonitor, WriteGate } from "@quipu/shard";
+import { Activity, ControllerMonitor, WriteGate } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { shortageBits } from "@quipu/state";
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { CapacityWatch } from "../src/mod.ts";
 
 const mebibyte = 1024 ** 2;
@@ -204,4 +204,52 @@ test("a datastore refuses growth while it still has room for another checkpoint"
   expect(monitor.healthOf("capacity").status().lastError).toContain("the datastore is nearly full");
   room.usedBytes = 30;
   expect(await shortagesAt({})).toBe(0);
+});
+
+describe("a resting node", () => {
+  async function resting() {
+    const [clock, gate, activity] = [new ManualClock(), new WriteGate(), new Activity(0)];
+    const readings = {
+      ...{ memoryBytes: 1000 * mebibyte, residentBytes: 300 * mebibyte, heapBytes: 0, heapBytesMax: 100 },
+      ...{ diskBytes: 100_000, freeDiskBytes: 90_000 },
+    };
+    gate.replicas.add({
+      moveTime: () => undefined,
+      machine: { memoryBytes: 100 * mebibyte, filterBytes: 0, copyBytes: 0, unfreedBytes: 0 },
+    });
+    const glance = () => Promise.resolve({ ...readings });
+    const read = vi.fn<typeof glance>(glance);
+    const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
+    const monitor = new ControllerMonitor(clock, () => undefined, activity);
+    const watch = new CapacityWatch({ clock, gate, log, read, glance, monitor });
+    await watch.check();
+    activity.endRound(true);
+    const passChecks = async (count: number): Promise<void> => {
+      for (let left = count; left > 0; left--) {
+        clock.advance(250);
+        await new Promise(setImmediate);
+      }
+    };
+    return { gate, activity, readings, read, passChecks };
+  }
+
+  test("makes a whole check every five seconds, and a busy one every time", async () => {
+    const { activity, read, passChecks } = await resting();
+    await passChecks(40);
+    expect(read).toHaveBeenCalledTimes(3);
+    activity.stir();
+    await passChecks(4);
+    expect(read).toHaveBeenCalledTimes(7);
+  });
+
+  test.each([
+    [{ freeDiskBytes: 0 }, shortageBits.disk],
+    [{ residentBytes: 900 * mebibyte }, shortageBits.memory],
+  ])("notices %o as soon as a busy one", async (change, shortage) => {
+    const { gate, readings, passChecks } = await resting();
+    await passChecks(3);
+    Object.assign(readings, change);
+    await passChecks(1);
+    expect(gate.shortages).toBe(shortage);
+  });
 });

@@ -2,7 +2,8 @@
  * The data directory or a part of it disappears while the process runs. No change may be acknowledged that the next
  * start would not find.
  */
-import { existsSync, mkdirSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { createHook } from "node:async_hooks";
+import { existsSync, mkdirSync, renameSync, rmSync, statSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import { type DataDirectory, takeDataDirectory } from "../src/data-directory/data-directory.ts";
@@ -14,7 +15,7 @@ import { ManualClock } from "@quipu/shard/testing";
 import { CounterMachine } from "@quipu/state";
 import { loadMachine } from "@quipu/store";
 import { copyWithoutLock, temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { storeCounters } from "@quipu/testkit/fixtures/stored-counters";
 
 const root = temporaryDirectory();
@@ -111,7 +112,34 @@ test.each<[string, (directory: string) => void, RegExp]>([
     /process 77 \(on other, since now\) uses it too/,
   ],
 ])("%s: found within a second", async (_name, damage, message) => {
+  for (const isOld of [false, true]) await expectFound(damage, message, isOld);
+});
+
+/** Makes all files seem an hour old, for the rest of the test. */
+function ageFiles(): void {
+  const probe = path.join(root, "probe");
+  const fileTimeMs = (): number => (writeFileSync(probe, "x"), statSync(probe).ctimeMs);
+  // Later changes must get a later file time.
+  for (const lastMs = fileTimeMs(); fileTimeMs() === lastMs;);
+  const now = vi.spyOn(Date, "now").mockReturnValue(Date.now() + 3_600_000);
+  onTestFinished(() => now.mockRestore());
+}
+
+test.runIf(process.platform === "linux")("a check of unchanged directories wakes no other thread", async () => {
+  const { data, watch } = await open();
+  ageFiles();
+  await watch.check();
+  const requests: string[] = [];
+  const hook = createHook({ init: (_id, type) => void (type.startsWith("FS") && requests.push(type)) }).enable();
+  await watch.check();
+  hook.disable();
+  expect(requests).toEqual([]);
+  await data.release();
+});
+
+async function expectFound(damage: (directory: string) => void, message: RegExp, isOld: boolean): Promise<void> {
   const { directory, data, second, watch } = await open();
+  if (isOld) ageFiles();
   expect(await second()).toBeUndefined();
   damage(directory);
   const lost = await second();
@@ -121,7 +149,7 @@ test.each<[string, (directory: string) => void, RegExp]>([
   expect(lost?.message).toMatch(message);
   await watch.stop();
   await data.release();
-});
+}
 
 test.each([
   ["of an earlier start", 0, 1],

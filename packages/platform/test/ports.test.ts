@@ -136,6 +136,27 @@ test("random numbers stay below their limit", () => {
   expect(random.chance(1, 1)).toBe(true);
 });
 
+test("the slow beats of processes fall on the same moments, whenever they were started", () => {
+  vi.useFakeTimers({ now: 1_000_000 });
+  try {
+    const firedMs = new Set<number>();
+    for (let count = 0; count < 20; count++) {
+      const startMs = Date.now();
+      class Started extends NodeClock {
+        override monotonicMs(): number {
+          return Date.now() - startMs;
+        }
+      }
+      new Started(globalThis).setTimer(250, () => firedMs.add(Date.now()), "periodic");
+      vi.advanceTimersByTime(3);
+    }
+    vi.runAllTimers();
+    expect([...firedMs]).toEqual([1_000_250]);
+  } finally {
+    vi.useRealTimers();
+  }
+});
+
 test("periodic timers share their wake-ups, and each can be cancelled alone", () => {
   vi.useFakeTimers({ now: 0 });
   try {

@@ -16,6 +16,8 @@ export interface MachineReadings extends MemoryReadings {
   readonly freeDiskBytes: number;
 }
 
+type Glance = Pick<MachineReadings, "residentBytes" | "freeDiskBytes">;
+
 /** The use of the memory or the disk of a node, or of its datastore. */
 export interface Capacity {
   readonly resource: "memory" | "disk" | "datastore";
@@ -34,6 +36,8 @@ export interface CapacityWatchOptions {
   readonly log: Logger;
   readonly gate: WriteGate;
   readonly read: () => Promise<MachineReadings>;
+  /** Like `read`, for the two figures that can change while the node rests. It is much cheaper. */
+  readonly glance?: () => Promise<Glance>;
   /** Returns how full the node's datastore is, if that has a known limit. */
   readonly datastoreRoom?: () => ExternalService["room"];
   /** Returns the states of a standby, which has no replicas. */
@@ -46,6 +50,8 @@ export interface CapacityWatchOptions {
 }
 
 const checkIntervalMs = 250;
+/** The longest time between two whole checks of a resting node. */
+const restingCheckMs = 5_000;
 /** The share of the memory that not even the filters of idempotency keys get. */
 const lastMemoryShare = 0.07;
 
@@ -67,6 +73,8 @@ export class CapacityWatch {
   readonly #trends = { memory: new Trend(), disk: new Trend(), datastore: new Trend() };
   readonly #account: MemoryAccount;
   #reportedMs = -Infinity;
+  /** The readings of the last check, and its time. */
+  #checked: { readonly readings: Glance; readonly atMs: number } | undefined;
   /** The resources for which new keys are refused. */
   #short: readonly Capacity["resource"][] = [];
 
@@ -77,8 +85,22 @@ export class CapacityWatch {
     this.#controller = new Controller(options, {
       name: "capacity",
       intervalMs: checkIntervalMs,
-      reconcile: () => this.check(),
+      reconcile: async () => void ((await this.#isFarFromFull()) || (await this.check())),
     });
+  }
+
+  /** True if the node rests, and still has half the room that it had at the last check. */
+  async #isFarFromFull(): Promise<boolean> {
+    const [{ clock, monitor, glance, datastoreRoom }, checked] = [this.#options, this.#checked];
+    if (monitor?.activity.isResting !== true || checked === undefined || datastoreRoom?.() !== undefined) return false;
+    if (clock.monotonicMs() - checked.atMs >= restingCheckMs) return false;
+    // The check reports an error.
+    const now = await glance?.().catch(() => undefined);
+    return (
+      now !== undefined &&
+      now.residentBytes - checked.readings.residentBytes < this.roomOf("memory") / 2 &&
+      checked.readings.freeDiskBytes - now.freeDiskBytes < this.roomOf("disk") / 2
+    );
   }
 
   close(): Promise<void> {
@@ -95,6 +117,7 @@ export class CapacityWatch {
     const { clock, gate, log, read } = this.#options;
     const readings = await read().catch((error: unknown) => this.#controller.failed(error));
     if (readings === undefined) return;
+    this.#checked = { readings, atMs: clock.monotonicMs() };
     const { diskBytes, freeDiskBytes } = readings;
     const reserveBytes = diskReserveBytes(diskBytes);
     const [before, room] = [this.#short, this.#options.datastoreRoom?.()];

@@ -31,6 +31,7 @@ import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
 import { SpareFile, spareName } from "../ports/spare-file.ts";
 import { ThreadedStore } from "../ports/threaded-store.ts";
+import { WatchedPath } from "../ports/watched-path.ts";
 import { fileProblem } from "../process/file-problem.ts";
 import { type DirectoryLock, lockDirectory } from "./directory-lock.ts";
 import path from "node:path";
@@ -94,8 +95,11 @@ export async function takeDataDirectory(
     await store.close();
     await guard.close();
   };
+  const description = new WatchedPath(path.join(absolute, holderFile));
   const findLost = async (): Promise<string | undefined> =>
-    (await guard.findLost()) ?? (await otherHolder(absolute, holder)) ?? (await store.findLost());
+    (await guard.findLost()) ??
+    (await description.findIfChanged(() => otherHolder(absolute, holder))) ??
+    (await store.findLost());
   return { path: absolute, store, findLost, release };
 }
 

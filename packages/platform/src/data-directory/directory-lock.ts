@@ -14,6 +14,7 @@ import { hostname, tmpdir } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 import { QuipuError } from "@quipu/core";
 import { statOrMissing } from "../ports/known-files.ts";
+import { WatchedPath } from "../ports/watched-path.ts";
 import { fileProblem } from "../process/file-problem.ts";
 import path from "node:path";
 
@@ -39,9 +40,15 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   const name = `${kernelId()}-${age}-${randomBytes(6).toString("hex")}`;
   const own = path.join(guard, name);
   const server = createServer((socket) => socket.destroy()).on("error", ignore);
-  const touching = setInterval(() => fs.utimes(own, new Date(), new Date(), ignore), touchIntervalMs).unref();
+  // On the full second, when the process wakes anyway (node-clock.ts).
+  const touchLater = (): NodeJS.Timeout => setTimeout(touch, touchIntervalMs - (Date.now() % touchIntervalMs)).unref();
+  const touch = (): void => {
+    fs.utimes(own, new Date(), new Date(), ignore);
+    touching = touchLater();
+  };
+  let touching = touchLater();
   const close = async (): Promise<void> => {
-    clearInterval(touching);
+    clearTimeout(touching);
     server.close();
     await fs.promises.unlink(own).catch(ignore);
   };
@@ -52,9 +59,10 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
       if (!(await outlastOthers(short, name))) throw new QuipuError("DATA_DIRECTORY_IN_USE", `${guard} is locked`);
     });
     const { ino } = fs.statSync(own);
-    const findLost = async (): Promise<string | undefined> =>
+    const find = async (): Promise<string | undefined> =>
       (await statOrMissing(own))?.ino === ino ? undefined : `the lock in ${guardName}/ is gone`;
-    return { findLost, close };
+    const watched = new WatchedPath(guard);
+    return { findLost: () => watched.findIfChanged(find), close };
   } catch (cause) {
     await close();
     if (cause instanceof QuipuError) throw cause;

@@ -20,7 +20,7 @@ export interface WatchedDirectory {
 
 /**
  * The interval between checks. It is short because changes acknowledged between a loss and the next check are on no
- * disk. A check takes about ten system calls.
+ * disk. A check takes one system call for each directory that has not changed.
  */
 const checkIntervalMs = 1_000;
 

@@ -2,7 +2,7 @@
 import type { Stats } from "node:fs";
 import { lstat, readdir, stat } from "node:fs/promises";
 import { type Clock, withTimeout } from "@quipu/core";
-import { readDisk } from "../process/machine.ts";
+import { WatchedPath } from "../ports/watched-path.ts";
 import { volumeEntries } from "./data-directory.ts";
 import path from "node:path";
 
@@ -53,7 +53,7 @@ export class DiskUsage {
 
   async #measure(): Promise<void> {
     try {
-      const { diskBytes, freeDiskBytes } = await readDisk(this.#directory);
+      const { diskBytes, freeDiskBytes } = await new WatchedPath(this.#directory).readDisk();
       const usedBytes = await this.#used();
       this.figures = { sizeBytes: diskBytes, freeBytes: freeDiskBytes, usedBytes };
     } catch {

@@ -7,6 +7,7 @@
  */
 import fs from "node:fs/promises";
 import path from "node:path";
+import { WatchedPath } from "./watched-path.ts";
 
 /** An open file. While it is open, no other file can get its inode number. */
 export interface OpenFile {
@@ -15,10 +16,15 @@ export interface OpenFile {
   readonly ino: number;
 }
 
+interface KnownDirectory {
+  /** The names of its files. A name is removed here before it is removed or renamed on the disk. */
+  readonly names: Set<string>;
+  readonly watched: WatchedPath;
+}
+
 export class KnownFiles {
   readonly #root: string;
-  /** File names by directory. A name is removed here before it is removed or renamed on the disk. */
-  readonly #names: Map<string, Set<string>> = new Map();
+  readonly #directories: Map<string, KnownDirectory> = new Map();
   readonly #open: Set<OpenFile> = new Set();
 
   constructor(root: string) {
@@ -40,7 +46,7 @@ export class KnownFiles {
 
   /** Call this before removing the file on the disk. */
   removing(name: string): void {
-    this.#names.get(path.dirname(name))?.delete(path.basename(name));
+    this.#directories.get(path.dirname(name))?.names.delete(path.basename(name));
   }
 
   /**
@@ -50,7 +56,7 @@ export class KnownFiles {
   renaming(from: string, to: string): () => void {
     const isFile = this.#isKnown(from);
     this.removing(from);
-    this.#names.delete(from);
+    this.#directories.delete(from);
     for (const file of this.#open) if (file.name === to) this.#open.delete(file);
     return () => {
       if (isFile) this.#add(to);
@@ -59,11 +65,19 @@ export class KnownFiles {
 
   /** Returns a description of the first file that is missing or replaced, or undefined if all are in place. */
   async findLost(): Promise<string | undefined> {
-    for (const [directory, names] of this.#names) {
-      const lost = await this.#missingIn(directory, names);
+    for (const [directory, { names, watched }] of this.#directories) {
+      if (names.size === 0) continue;
+      const find = async (): Promise<string | undefined> =>
+        (await this.#missingIn(directory, names)) ?? (await this.#replacedIn(directory));
+      const lost = await watched.findIfChanged(find);
       if (lost !== undefined) return lost;
     }
+    return undefined;
+  }
+
+  async #replacedIn(directory: string): Promise<string | undefined> {
     for (const file of this.#open) {
+      if (path.dirname(file.name) !== directory) continue;
       const found = await statOrMissing(path.join(this.#root, file.name));
       const isSame = found !== undefined && found.ino === file.ino && found.dev === file.dev;
       // Ignore a file that this process has closed, renamed or removed in the meantime.
@@ -74,7 +88,6 @@ export class KnownFiles {
   }
 
   async #missingIn(directory: string, names: ReadonlySet<string>): Promise<string | undefined> {
-    if (names.size === 0) return undefined;
     const expected = [...names];
     const found = await listOrMissing(path.join(this.#root, directory));
     const missing = expected.find((name) => names.has(name) && found?.has(name) !== true);
@@ -88,12 +101,13 @@ export class KnownFiles {
 
   #add(name: string): void {
     const directory = path.dirname(name);
-    const names = this.#names.get(directory) ?? new Set();
-    this.#names.set(directory, names.add(path.basename(name)));
+    const names = (this.#directories.get(directory)?.names ?? new Set()).add(path.basename(name));
+    // No earlier search has looked for this file.
+    this.#directories.set(directory, { names, watched: new WatchedPath(path.join(this.#root, directory)) });
   }
 
   #isKnown(name: string): boolean {
-    return this.#names.get(path.dirname(name))?.has(path.basename(name)) === true;
+    return this.#directories.get(path.dirname(name))?.names.has(path.basename(name)) === true;
   }
 }
 

@@ -11,6 +11,11 @@ export const timerDelayMsMax: number = 2 ** 31 - 1;
 /** Periodic timers fire at multiples of the first of these that divides their delay, or else of the shortest. */
 const beatsMs = [500, 250, 100] as const;
 const beatMsMin = 50;
+/**
+ * Beats of at least this length follow the wall clock, so resting nodes send their heartbeats at the same moment. Each
+ * then wakes once for its timer and for those of all its peers.
+ */
+const commonBeatMsMin = 250;
 
 interface Beat {
   readonly timers: Set<{ readonly callback: () => void }>;
@@ -27,7 +32,8 @@ export class NodeClock implements Clock {
   /** The periodic timers by their time. Waking a process costs more than most of them do. */
   readonly #beats = new Map<number, Beat>();
   /** Nodes that were started together must not tick together, or their elections would split the votes. */
-  readonly #phaseMs = randomInt(beatsMs[0]);
+  readonly #ownPhaseMs = randomInt(beatsMs[0]);
+  readonly #commonPhaseMs = Math.round(this.wallMs() - this.monotonicMs()) % beatsMs[0];
   /** Callbacks for the end of the current turn. */
   #atEnd: (() => void)[] = [];
 
@@ -65,8 +71,9 @@ export class NodeClock implements Clock {
 
   #joinBeat(delayMs: number, callback: () => void): () => void {
     const stepMs = beatsMs.find((each) => delayMs % each === 0) ?? beatMsMin;
-    const nowMs = this.monotonicMs() + this.#phaseMs;
-    const atMs = Math.round((nowMs + delayMs) / stepMs) * stepMs;
+    const phaseMs = stepMs >= commonBeatMsMin ? this.#commonPhaseMs : this.#ownPhaseMs;
+    const nowMs = this.monotonicMs();
+    const atMs = Math.round((nowMs + phaseMs + delayMs) / stepMs) * stepMs - phaseMs;
     const beat: Beat = this.#beats.get(atMs) ?? {
       timers: new Set(),
       cancel: this.setTimer(atMs - nowMs, () => {

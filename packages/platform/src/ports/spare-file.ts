@@ -5,6 +5,7 @@
 import { constants, statSync, truncateSync } from "node:fs";
 import { appendFile, stat } from "node:fs/promises";
 import path from "node:path";
+import { WatchedPath } from "./watched-path.ts";
 
 export const spareName = "spare";
 
@@ -16,11 +17,13 @@ const stepBytes = mebibyte / 4;
 
 export class SpareFile {
   readonly #path: string;
+  readonly #watched: WatchedPath;
   #goalBytes = 0;
 
   /** If `root` has no spare file, there is nothing to lend or to fill. */
   constructor(root: string) {
     this.#path = path.join(root, spareName);
+    this.#watched = new WatchedPath(this.#path);
   }
 
   /** Resolves to the bytes that writes to this directory may still take. */
@@ -55,6 +58,11 @@ export class SpareFile {
 
   /** Takes back what was lent, as far as the disk allows. A new file grows with each call, so that no start waits for it. */
   async refill(): Promise<void> {
+    await this.#watched.findIfChanged(async () => ((await this.#grow()) ? undefined : "the file is too small"));
+  }
+
+  /** Resolves to true if the file has its full size. */
+  async #grow(): Promise<boolean> {
     try {
       let { size } = await stat(this.#path);
       this.#goalBytes = Math.min(spareBytesMax, Math.max(size, this.#goalBytes) + 2 * stepBytes);
@@ -62,8 +70,10 @@ export class SpareFile {
         const zeros = new Uint8Array(Math.min(stepBytes, this.#goalBytes - size));
         await appendFile(this.#path, zeros, { flag: constants.O_WRONLY | constants.O_APPEND });
       }
+      return this.#goalBytes === spareBytesMax;
     } catch {
       // The next call goes on. Other parts report a disk that is full, failing or gone.
+      return false;
     }
   }
 }

@@ -9,10 +9,10 @@ import { Worker } from "node:worker_threads";
 import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
 import { type StateFile, StateStore, storeDirectory, storeSettingsFor, Workspace } from "@quipu/store";
 import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
-import { readDisk } from "../process/machine.ts";
 import { NodeClock } from "./node-clock.ts";
 import { NodeDisk } from "./node-disk.ts";
 import { SpareFile } from "./spare-file.ts";
+import { WatchedPath } from "./watched-path.ts";
 import path from "node:path";
 
 /** Starts a job, or aborts it if `job` is absent. */
@@ -46,10 +46,10 @@ export class ThreadedStore extends StateStore {
   /** The store is in a subdirectory of `root`, which must exist. A node with little memory gets smaller buffers. */
   constructor(root: string, memoryBytes: number = Infinity) {
     const [disk, thread] = [new NodeDisk(root), new JobThread(root)];
-    const spare = new SpareFile(root);
+    const [spare, directory] = [new SpareFile(root), new WatchedPath(root)];
     super(disk, {
       settings: storeSettingsFor(memoryBytes),
-      readRoom: async () => ({ ...(await readDisk(root)), spareBytes: await spare.bytesFor(storeDirectory) }),
+      readRoom: async () => ({ ...(await directory.readDisk()), spareBytes: await spare.bytesFor(storeDirectory) }),
       runJob: async (job, signal) => {
         if (!hasThread || bytesOfJob(job) < threadBytesMin) return await runJob(disk, job, signal);
         const file = await thread.run(job, signal);

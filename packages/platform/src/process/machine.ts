@@ -1,5 +1,4 @@
-/** Reads the sizes of the machine's memory and disk, and how much of them is used. */
-import { statfs } from "node:fs/promises";
+/** Reads the size of the machine's memory, and how much of it is used. */
 import { totalmem } from "node:os";
 import { getHeapSpaceStatistics, getHeapStatistics, setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
@@ -37,10 +36,4 @@ export function collectGarbage(): void {
   if (collect === undefined) setFlagsFromString("--expose-gc");
   collect ??= runInNewContext("gc") as () => void;
   collect();
-}
-
-/** Returns the size of the file system of `directory`, and its free space without what it reserves for root. */
-export async function readDisk(directory: string): Promise<Readonly<Record<"diskBytes" | "freeDiskBytes", number>>> {
-  const { blocks, bavail, bsize } = await statfs(directory);
-  return { diskBytes: blocks * bsize, freeDiskBytes: bavail * bsize };
 }

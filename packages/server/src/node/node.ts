@@ -12,9 +12,10 @@ import { DiskUsage } from "@quipu/platform/data-directory/disk-usage";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { type NodePorts, nodePorts } from "@quipu/platform/ports/node-ports";
 import { SpareFile } from "@quipu/platform/ports/spare-file";
+import { WatchedPath } from "@quipu/platform/ports/watched-path";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
-import { collectGarbage, readDisk, readMemory } from "@quipu/platform/process/machine";
+import { collectGarbage, readMemory } from "@quipu/platform/process/machine";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
@@ -224,7 +225,7 @@ async function watchCapacity(
   closers: Closers,
 ): Promise<CapacityWatch> {
   const directory = path.resolve(configuration.dataDirectory);
-  const spare = new SpareFile(directory);
+  const [spare, watched] = [new SpareFile(directory), new WatchedPath(directory)];
   const capacity = new CapacityWatch({
     ...parts,
     collectGarbage,
@@ -233,8 +234,12 @@ async function watchCapacity(
     standbyStates: () => runtime.watched?.map.shards.flatMap((shard) => runtime.watched?.machineOf(shard) ?? []) ?? [],
     read: async () => {
       await spare.refill();
-      return { ...(await readDisk(directory)), ...readMemory(), memoryBytes: memoryBytesOf(configuration) };
+      return { ...(await watched.readDisk()), ...readMemory(), memoryBytes: memoryBytesOf(configuration) };
     },
+    glance: async () => ({
+      freeDiskBytes: (await watched.readDisk()).freeDiskBytes,
+      residentBytes: process.memoryUsage.rss(),
+    }),
   });
   closers.add("the watch over memory and disk", () => capacity.close());
   await capacity.check();
