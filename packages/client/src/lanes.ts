@@ -117,7 +117,10 @@ export class Lanes {
     const isSharer = sending === "sharer";
     const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
     const isSpread = operation.isAtomic === true && typeof slots === "object";
-    const lane = (isSpread ? this.#coordinating() : undefined) ?? this.#choose(slots ?? 0, earlier);
+    const coordinator = isSpread ? this.#coordinating() : undefined;
+    // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
+    const staysAway = coordinator !== undefined && operation !== transaction && !this.#leadsAny(coordinator, slots);
+    const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
     const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
@@ -125,7 +128,7 @@ export class Lanes {
       const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }
-    if (isSpread) this.#lastTransaction = batch;
+    if (isSpread && !staysAway) this.#lastTransaction = batch;
     if (typeof slots === "number") this.#setLast(slots, batch);
     else if (slots !== undefined) for (const slot of slots) this.#setLast(slot, batch);
     return batch;
@@ -194,6 +197,10 @@ export class Lanes {
     this.#overlaps = last?.isSettled === false;
     if (!isBusy && !this.#overlaps) return undefined;
     return this.#lanes.find((lane) => lane === last?.lane && lane.route.leader !== undefined);
+  }
+
+  #leadsAny(lane: Dispatcher, slots: number | readonly number[] = []): boolean {
+    return [slots].flat().some((slot) => this.#lanes[this.#laneOfSlot[slot] ?? 0] === lane);
   }
 
   #choose(slots: number | readonly number[], earlier: readonly Batch[]): Dispatcher {

@@ -14,6 +14,9 @@ import { VirtualClock } from "quipudb-client/testing";
 /** One key in each quarter of the slots. */
 const keys = ["b", "c", "d", "a"] as const;
 
+/** For a key, one in another slot of the same quarter. */
+const neighbours: Readonly<Record<string, string>> = { b: "f", c: "g", d: "h" };
+
 let clock: VirtualClock;
 let cluster: FakeCluster;
 let client: Client;
@@ -160,7 +163,8 @@ test("transactions that overlap go to one node, and a lone one to the leader of 
 });
 
 test.each([
-  ["holds over shards that overlap go to one node", (key: string) => ({ [key]: 1, [`to ${key}`]: 1 }), 1],
+  ["holds over shards that overlap go to one node", (key: string) => ({ [key]: 1, [`{a}${key}`]: 1 }), 1],
+  ["but not to a node that leads none of their keys", (key: string) => ({ [key]: 1, [neighbours[key] ?? ""]: 1 }), 3],
   ["holds on one slot go to their leaders", (key: string) => ({ [key]: 1 }), 3],
 ])("%s", async (_name, amountsOf, nodes) => {
   const ports = new Set<number>();
