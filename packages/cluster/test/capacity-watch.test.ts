@@ -245,6 +245,7 @@ describe("a resting node", () => {
   test.each([
     [{ freeDiskBytes: 0 }, shortageBits.disk],
     [{ residentBytes: 900 * mebibyte }, shortageBits.memory],
+    [{ memoryBytes: 350 * mebibyte }, shortageBits.memory],
   ])("notices %o as soon as a busy one", async (change, shortage) => {
     const { gate, readings, passChecks } = await resting();
     await passChecks(3);

@@ -39,7 +39,8 @@ test("at 200 a second through all nodes, each takes one record, three syncs and 
     timers: timers.mock.calls.length - frames,
   };
   expect(counts.records).toBe(additions);
-  expect(counts.syncs / additions).toBeLessThanOrEqual(3.1);
+  expect(counts.syncs / additions).toBeCloseTo(3, 1);
+  expect(counts.frames / additions).toBeGreaterThanOrEqual(6);
   expect(counts.frames / additions).toBeLessThanOrEqual(6.8);
   expect(counts.timers / additions).toBeLessThanOrEqual(2.6);
 });

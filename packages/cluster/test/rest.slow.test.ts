@@ -96,6 +96,33 @@ test.each([0, 100, 200])("a silence is noticed as fast as by a busy node (%i ms 
   expect(silentMs).toBeLessThanOrEqual(570);
 });
 
+test.each([20, 70, 120, 170, 220])("no common beat ends a silence that began %i ms after one", async (afterMs) => {
+  const cluster = await resting(3, 1);
+  const { clock } = cluster;
+  const leader = nodes.find((node) => cluster.leads(0, node)) ?? 0;
+  const follower = cluster.host((leader % 3) + 1);
+  /** Each beat of the follower sends heartbeats. */
+  const beatsMs: number[] = [];
+  let repeatHeartbeat: (() => void) | undefined;
+  let isSilent = false;
+  cluster.passes = (from, to, frame) => {
+    const isHeartbeat = decodePeerFrame(frame)?.message.type === "nodeHeartbeat";
+    if (isHeartbeat && from === follower.number) beatsMs.push(clock.monotonicMs());
+    if (isHeartbeat && from === leader && to === follower.number)
+      repeatHeartbeat = () => follower.onFrame?.(from, frame);
+    // The other follower must not wake this one.
+    return !isSilent || (from !== leader && isHeartbeat);
+  };
+  await cluster.run(500);
+  for (const { length } = beatsMs; beatsMs.length === length;) await cluster.run(5);
+  await cluster.run(afterMs);
+  isSilent = true;
+  repeatHeartbeat?.();
+  while (follower.up.isQuiesced) await cluster.run(5);
+  const wokenMs = clock.monotonicMs();
+  expect(wokenMs - (beatsMs.findLast((ms) => ms < wokenMs - 10) ?? 0)).toBeLessThan(240);
+});
+
 test.each([0, 2_500])("the others stay ready while they replace the leader (%i ms later)", async (laterMs) => {
   const cluster = await resting(3, 1);
   await cluster.run(laterMs);

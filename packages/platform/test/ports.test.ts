@@ -136,7 +136,11 @@ test("random numbers stay below their limit", () => {
   expect(random.chance(1, 1)).toBe(true);
 });
 
-test("the slow beats of processes fall on the same moments, whenever they were started", () => {
+test.each([
+  ["the slow beats of resting processes fall on the same moments, whenever they were started", 250, true, true],
+  ["their fast beats do not, or elections would begin together", 200, true, false],
+  ["nor do the slow beats of busy ones, or checkpoints would begin together", 250, false, false],
+])("%s", (_name, delayMs, isResting, areCommon) => {
   vi.useFakeTimers({ now: 1_000_000 });
   try {
     const firedMs = new Set<number>();
@@ -147,11 +151,12 @@ test("the slow beats of processes fall on the same moments, whenever they were s
           return Date.now() - startMs;
         }
       }
-      new Started(globalThis).setTimer(250, () => firedMs.add(Date.now()), "periodic");
-      vi.advanceTimersByTime(3);
+      new Started(globalThis, () => isResting).setTimer(delayMs, () => firedMs.add(Date.now()), "periodic");
+      vi.advanceTimersByTime(2);
     }
     vi.runAllTimers();
-    expect([...firedMs]).toEqual([1_000_250]);
+    // Twenty random phases are all the same once in 10^38 runs.
+    expect(firedMs.size === 1).toBe(areCommon);
   } finally {
     vi.useRealTimers();
   }

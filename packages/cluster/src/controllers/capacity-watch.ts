@@ -16,7 +16,7 @@ export interface MachineReadings extends MemoryReadings {
   readonly freeDiskBytes: number;
 }
 
-type Glance = Pick<MachineReadings, "residentBytes" | "freeDiskBytes">;
+type Glance = Pick<MachineReadings, "memoryBytes" | "residentBytes" | "freeDiskBytes">;
 
 /** The use of the memory or the disk of a node, or of its datastore. */
 export interface Capacity {
@@ -36,7 +36,7 @@ export interface CapacityWatchOptions {
   readonly log: Logger;
   readonly gate: WriteGate;
   readonly read: () => Promise<MachineReadings>;
-  /** Like `read`, for the two figures that can change while the node rests. It is much cheaper. */
+  /** Like `read`, for the figures that can change while the node rests. It is much cheaper. */
   readonly glance?: () => Promise<Glance>;
   /** Returns how full the node's datastore is, if that has a known limit. */
   readonly datastoreRoom?: () => ExternalService["room"];
@@ -97,7 +97,7 @@ export class CapacityWatch {
     // The check reports an error.
     const now = await glance?.().catch(() => undefined);
     return (
-      now !== undefined &&
+      now?.memoryBytes === checked.readings.memoryBytes &&
       now.residentBytes - checked.readings.residentBytes < this.roomOf("memory") / 2 &&
       checked.readings.freeDiskBytes - now.freeDiskBytes < this.roomOf("disk") / 2
     );

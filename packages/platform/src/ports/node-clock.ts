@@ -12,8 +12,8 @@ export const timerDelayMsMax: number = 2 ** 31 - 1;
 const beatsMs = [500, 250, 100] as const;
 const beatMsMin = 50;
 /**
- * Beats of at least this length follow the wall clock, so resting nodes send their heartbeats at the same moment. Each
- * then wakes once for its timer and for those of all its peers.
+ * While a node rests, beats of at least this length follow the wall clock, so all nodes send their heartbeats at the same
+ * moment. Each then wakes once for its timer and for those of all its peers.
  */
 const commonBeatMsMin = 250;
 
@@ -29,6 +29,7 @@ type Timeouts = Pick<typeof globalThis, "setTimeout" | "clearTimeout">;
 
 export class NodeClock implements Clock {
   readonly #timeouts: Timeouts;
+  readonly #isResting: () => boolean;
   /** The periodic timers by their time. Waking a process costs more than most of them do. */
   readonly #beats = new Map<number, Beat>();
   /** Nodes that were started together must not tick together, or their elections would split the votes. */
@@ -37,7 +38,8 @@ export class NodeClock implements Clock {
   /** Callbacks for the end of the current turn. */
   #atEnd: (() => void)[] = [];
 
-  constructor(timeouts: Timeouts = realTimers) {
+  constructor(timeouts: Timeouts = realTimers, isResting: () => boolean = () => false) {
+    this.#isResting = isResting;
     this.#timeouts = timeouts;
   }
 
@@ -71,7 +73,7 @@ export class NodeClock implements Clock {
 
   #joinBeat(delayMs: number, callback: () => void): () => void {
     const stepMs = beatsMs.find((each) => delayMs % each === 0) ?? beatMsMin;
-    const phaseMs = stepMs >= commonBeatMsMin ? this.#commonPhaseMs : this.#ownPhaseMs;
+    const phaseMs = stepMs >= commonBeatMsMin && this.#isResting() ? this.#commonPhaseMs : this.#ownPhaseMs;
     const nowMs = this.monotonicMs();
     const atMs = Math.round((nowMs + phaseMs + delayMs) / stepMs) * stepMs - phaseMs;
     const beat: Beat = this.#beats.get(atMs) ?? {

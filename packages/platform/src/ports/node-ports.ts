@@ -13,6 +13,6 @@ export interface NodePorts {
 }
 
 /** Returns the production ports. `onSync` is called with the duration of each fdatasync. */
-export function nodePorts(onSync: (durationMs: number) => void): NodePorts {
-  return { clock: new NodeClock(), openDisk: (directory) => new NodeDisk(directory, { onSync }) };
+export function nodePorts(onSync: (durationMs: number) => void, isResting?: () => boolean): NodePorts {
+  return { clock: new NodeClock(undefined, isResting), openDisk: (directory) => new NodeDisk(directory, { onSync }) };
 }

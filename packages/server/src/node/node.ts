@@ -106,7 +106,8 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { configuration, log, onFatal } = options;
   const startedMs = performance.now();
   const metrics = new Metrics();
-  const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs));
+  const isResting = (): boolean => monitor.activity.isResting;
+  const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs), isResting);
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls, archive } = configuration;
   const monitor = loggingMonitor(clock, log);
@@ -239,6 +240,7 @@ async function watchCapacity(
     glance: async () => ({
       freeDiskBytes: (await watched.readDisk()).freeDiskBytes,
       residentBytes: process.memoryUsage.rss(),
+      memoryBytes: memoryBytesOf(configuration),
     }),
   });
   closers.add("the watch over memory and disk", () => capacity.close());

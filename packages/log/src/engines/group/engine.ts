@@ -77,8 +77,12 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     preparations.tick();
     if (groups.isQuiesced) groups.nodeHeartbeats.beforeRest();
   };
-  const ticksToWait = (): number =>
-    groups.isQuiesced ? Math.min(restTicks, groups.nodeHeartbeats.ticksUntilSilence) : 1;
+  const ticksToWait = (): number => {
+    if (!groups.isQuiesced) return 1;
+    // Resting nodes share their beats. If one of those ended a leader's silence, its followers would campaign together.
+    const { ticksUntilSilence } = groups.nodeHeartbeats;
+    return ticksUntilSilence > restTicks ? restTicks : Math.max(1, Math.min(restTicks - 1, ticksUntilSilence));
+  };
   const ticks: Ticks = startTicks(clock, settings, onTick, ticksToWait);
   const engineOf = (engine: GroupEngine): LogletEngine => ({
     prepare: (request) => preparations.prepare(engine, request),
@@ -105,6 +109,9 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     },
   };
 }
+
+/** A heartbeat that comes this little before a tick counts as in it, so that the order within one beat does not matter. */
+const earlyTicksMax = 0.1;
 
 export interface TickSettings {
   readonly tickMs: number;
@@ -159,7 +166,8 @@ export function startTicks(
   }
 
   return {
-    pending: () => (awaited === 1 ? 0 : Math.min(awaited - 1, Math.floor((clock.monotonicMs() - lastMs) / tickMs))),
+    pending: () =>
+      awaited === 1 ? 0 : Math.min(awaited, Math.floor((clock.monotonicMs() - lastMs) / tickMs + earlyTicksMax)),
     hasten: () => {
       if (!isResting || isStopped) return;
       isResting = false;
