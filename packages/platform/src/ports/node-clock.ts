@@ -34,7 +34,7 @@ export class NodeClock implements Clock {
   readonly #beats = new Map<number, Beat>();
   /** Nodes that were started together must not tick together, or their elections would split the votes. */
   readonly #ownPhaseMs = randomInt(beatsMs[0]);
-  readonly #commonPhaseMs = Math.round(this.wallMs() - this.monotonicMs()) % beatsMs[0];
+  #commonPhaseMs: number | undefined;
   /** Callbacks for the end of the current turn. */
   #atEnd: (() => void)[] = [];
 
@@ -73,8 +73,9 @@ export class NodeClock implements Clock {
 
   #joinBeat(delayMs: number, callback: () => void): () => void {
     const stepMs = beatsMs.find((each) => delayMs % each === 0) ?? beatMsMin;
-    const phaseMs = stepMs >= commonBeatMsMin && this.#isResting() ? this.#commonPhaseMs : this.#ownPhaseMs;
     const nowMs = this.monotonicMs();
+    this.#commonPhaseMs ??= Math.round(this.wallMs() - nowMs) % beatsMs[0];
+    const phaseMs = stepMs >= commonBeatMsMin && this.#isResting() ? this.#commonPhaseMs : this.#ownPhaseMs;
     const atMs = Math.round((nowMs + phaseMs + delayMs) / stepMs) * stepMs - phaseMs;
     const beat: Beat = this.#beats.get(atMs) ?? {
       timers: new Set(),

@@ -104,8 +104,7 @@ type Phase = "starting" | "serving" | "stopping";
 
 async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer> {
   const { configuration, log, onFatal } = options;
-  const startedMs = performance.now();
-  const metrics = new Metrics();
+  const [startedMs, metrics] = [performance.now(), new Metrics()];
   const isResting = (): boolean => monitor.activity.isResting;
   const ports = options.ports ?? nodePorts((durationMs) => metrics.observeSync(durationMs), isResting);
   const { clock } = ports;
