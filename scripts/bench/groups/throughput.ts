@@ -26,7 +26,8 @@ const keysPerNode = 10_000;
 const warmUpSecondsPerNode = 15;
 /** Under the limit, the rate rises and falls by a factor of ten within some 15 s. A run must span several such waves. */
 const secondsPerRun = 45;
-const leadInSeconds = 4;
+/** V8 drops some of its compiled code while a node is idle. */
+const leadInSeconds = { free: 10, limited: 3 };
 
 interface Site {
   readonly cluster: QuipuCluster;
@@ -75,7 +76,6 @@ async function compareSizes(
       for (const [at, pid] of cluster.pids().entries()) quotas[at]?.add(pid);
       await cluster.giveEachNodeAShard(replicas);
       await whileLoaded(cluster, () => pause(1000 * nodes * warmUpSecondsPerNode * scale));
-      cluster.suspend();
     }
     const runs = sites.map((site) => () => measure(site, secondsPerRun * scale));
     const { rounds, stolenCores, repeated } = await undisturbedRounds(pairs, runs);
@@ -98,13 +98,15 @@ async function compareSizes(
   }
 }
 
-/** Lets a suspended cluster run for one measurement. */
+/**
+ * The other clusters are idle meanwhile. A suspended cluster would come back with elections and uneven leaders, which
+ * costs nine nodes far more than three.
+ */
 async function measure({ cluster, quotas }: Site, seconds: number): Promise<Run> {
-  await cluster.resume();
   const figures = await whileLoaded(cluster, async (additions) => {
-    await pause(500 * leadInSeconds);
+    await pause(1000 * leadInSeconds.free);
     for (const quota of quotas) quota.limit(coresPerNode);
-    await pause(500 * leadInSeconds);
+    await pause(1000 * leadInSeconds.limited);
     const [before, cpuSecondsBefore, startMs] = [additions(), ownCpuSecondsOf(cluster.pids()), performance.now()];
     await pause(1000 * seconds);
     const elapsed = (performance.now() - startMs) / 1000;
@@ -113,9 +115,7 @@ async function measure({ cluster, quotas }: Site, seconds: number): Promise<Run>
     for (const quota of quotas) quota.limit(undefined);
     return { perSecond, used: cores / coresPerNode / quotas.length };
   });
-  const layout = await describe(cluster);
-  cluster.suspend();
-  return { ...figures, layout };
+  return { ...figures, layout: await describe(cluster) };
 }
 
 const random = new SeededRandom(7);
