@@ -30,6 +30,12 @@ export type Keys = string | readonly Key[] | typeof everyKey;
 
 const noBatches: readonly Batch[] = [];
 
+/** The last call of a kind on several slots, and whether another one was open when it began. */
+interface Overlapping {
+  last: Batch | undefined;
+  overlaps: boolean;
+}
+
 export class Lanes {
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
@@ -47,9 +53,9 @@ export class Lanes {
   readonly #passedOfSlot = new Map<number, number[]>();
   /** The number of nodes that lead shards, if the client follows them. */
   #leaders = 0;
-  /** The last transaction on several slots, and whether another one was open when it began. */
-  #lastTransaction: Batch | undefined = undefined;
-  #overlaps = false;
+  // These are separate, so that a hold on a shard that does not answer draws no transaction into its lane.
+  readonly #transactions: Overlapping = { last: undefined, overlaps: false };
+  readonly #holds: Overlapping = { last: undefined, overlaps: false };
 
   constructor(options: ResolvedOptions, pool: Pool) {
     this.#options = options;
@@ -117,7 +123,8 @@ export class Lanes {
     const isSharer = sending === "sharer";
     const earlier = slots === undefined ? noBatches : this.#openOn(slots, isSharer);
     const isSpread = operation.isAtomic === true && typeof slots === "object";
-    const coordinator = isSpread ? this.#coordinating() : undefined;
+    const alike = operation === transaction ? this.#transactions : this.#holds;
+    const coordinator = isSpread ? this.#coordinating(alike) : undefined;
     // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
     const staysAway = coordinator !== undefined && operation !== transaction && !this.#leadsAny(coordinator, slots);
     const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
@@ -128,7 +135,7 @@ export class Lanes {
       const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }
-    if (isSpread && !staysAway) this.#lastTransaction = batch;
+    if (isSpread && !staysAway) alike.last = batch;
     if (typeof slots === "number") this.#setLast(slots, batch);
     else if (slots !== undefined) for (const slot of slots) this.#setLast(slot, batch);
     return batch;
@@ -188,14 +195,13 @@ export class Lanes {
   }
 
   /**
-   * Returns the one lane of all transactions on several slots, as long as they overlap. Steps share a record only if
+   * Returns the one lane of all transactions, or all holds, on several slots, as long as they overlap. Steps share a record only if
    * the same node coordinates them, and within a lane no transaction is held for another.
    */
-  #coordinating(): Dispatcher | undefined {
-    const last = this.#lastTransaction;
-    const isBusy = this.#overlaps;
-    this.#overlaps = last?.isSettled === false;
-    if (!isBusy && !this.#overlaps) return undefined;
+  #coordinating(alike: Overlapping): Dispatcher | undefined {
+    const { last, overlaps: isBusy } = alike;
+    alike.overlaps = last?.isSettled === false;
+    if (!isBusy && !alike.overlaps) return undefined;
     return this.#lanes.find((lane) => lane === last?.lane && lane.route.leader !== undefined);
   }
 

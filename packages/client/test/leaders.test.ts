@@ -183,6 +183,16 @@ test.each([
   expect(ports.size).toBe(nodes);
 });
 
+test("a hold that gets no answer draws no transaction into its lane", async () => {
+  await open({ hedgeMinMs: 10_000 });
+  await receivers();
+  Object.assign(cluster.servers[0] as object, { latencyMs: 5_000 });
+  client.hold({ b: 1, a: 1 }, { forMs: 1_000 }).catch(() => undefined);
+  const startMs = clock.monotonicMs();
+  await clock.until(client.transaction((steps) => [steps.add("c"), steps.add("d")]));
+  expect(clock.monotonicMs() - startMs).toBeLessThan(100);
+});
+
 test("the transactions of a turn are answered together, and wait for no later ones", async () => {
   const turns = new Turns(clock);
   const [first, second] = [turns.joinTransactions({}), turns.joinTransactions({})];
