@@ -6,7 +6,8 @@ import { openIfThere, readChunk } from "./segment-reader.ts";
 /** Called after each read with its size. The scrub goes on when it resolves. */
 export type Pace = (bytes: number) => Promise<void>;
 
-const chunkBytes = 256 * 1024;
+/** Comparing so many zeros takes a fraction of a millisecond, and less than the read and the pause around it. */
+const chunkBytes = 2 * 1024 * 1024;
 
 /** Runs `action` on a file of the log. Resolves to undefined if that was deleted, or is not prepared yet. */
 async function withFile<Result>(
@@ -44,12 +45,13 @@ export function findDamagedFrame(disk: Disk, segment: Segment, pace: Pace): Prom
 
 /** Resolves to the offsets of the chunks of unused space that are not all zero. That space shrinks meanwhile. */
 export async function findUnclean(disk: Disk, path: string, usedBytes: () => number, pace: Pace): Promise<number[]> {
-  const [offsets, chunk] = [[] as number[], new Uint8Array(chunkBytes)];
+  const offsets: number[] = [];
   await withFile(disk, path, async (file) => {
     const size = await file.size();
+    const chunk = new Uint8Array(Math.max(0, Math.min(chunkBytes, size - usedBytes())));
     for (let at = usedBytes(); at < size; at = Math.max(at + chunkBytes, usedBytes())) {
       const bytes = chunk.subarray(0, size - at);
-      if (!(await isClean(file, bytes, at))) offsets.push(at);
+      if (!(await isClean(file, bytes, at, usedBytes))) offsets.push(at);
       await pace(bytes.length);
     }
   });
@@ -64,15 +66,22 @@ export function wipeUnclean(disk: Disk, path: string, offset: number, usedBytes:
   return withFile(disk, path, async (file) => {
     const start = Math.max(offset, usedBytes);
     const bytes = new Uint8Array(Math.max(0, Math.min(offset + chunkBytes, await file.size()) - start));
-    if (await isClean(file, bytes, start)) return undefined;
+    if (await isClean(file, bytes, start, () => usedBytes)) return undefined;
     await writeAllAndSync(file, path, bytes.fill(0), start);
     return corrupt(path, start, "unused space is not zero").message;
   });
 }
 
-async function isClean(file: DiskFile, buffer: Uint8Array, position: number): Promise<boolean> {
+async function isClean(
+  file: DiskFile,
+  buffer: Uint8Array,
+  position: number,
+  usedBytes: () => number,
+): Promise<boolean> {
   try {
-    const bytes = buffer.subarray(0, await readFully(file, buffer, position));
+    const length = await readFully(file, buffer, position);
+    // Frames may have been written during the read.
+    const bytes = buffer.subarray(Math.max(0, usedBytes() - position), length);
     // Each byte equals the next one, which native code compares quickly.
     return (bytes[0] ?? 0) === 0 && Buffer.compare(bytes.subarray(1), bytes.subarray(0, -1)) === 0;
   } catch (error) {

@@ -21,6 +21,8 @@ export class KeySampler {
   /** The weights, by a character for the database and one for each byte of the key. */
   readonly #keys = new Map<string, number>();
   #total = 0;
+  /** The keys in their order, until the next sample. An idle node is asked for them again and again. */
+  #sorted: readonly (readonly [string, number])[] | undefined;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
     this.#weights = new SampleWeights(clock, keyIntervalMs, () => {
@@ -33,6 +35,7 @@ export class KeySampler {
   applied(record: Uint8Array): void {
     const weight = this.#weights.next();
     if (weight === 0) return;
+    this.#sorted = undefined;
     eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
       this.#weights.countKey();
       if (!isCounter) return;
@@ -45,13 +48,11 @@ export class KeySampler {
 
   /** Returns up to `countMax` keys, the busiest first. */
   busiest(countMax: number): readonly BusyKey[] {
-    return busiestFirst(this.#keys)
-      .slice(0, countMax)
-      .map(([name, weight]) => ({
-        database: name.charCodeAt(0),
-        key: Uint8Array.from(name.slice(1), (character) => character.charCodeAt(0)),
-        share: weight / this.#total,
-      }));
+    return (this.#sorted ??= busiestFirst(this.#keys)).slice(0, countMax).map(([name, weight]) => ({
+      database: name.charCodeAt(0),
+      key: Uint8Array.from(name.slice(1), (character) => character.charCodeAt(0)),
+      share: weight / this.#total,
+    }));
   }
 }
 

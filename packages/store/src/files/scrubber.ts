@@ -41,8 +41,9 @@ export class Scrubber {
         this.bytesRead += bytes;
         this.#unpausedBytes += bytes;
         if (this.#unpausedBytes < sliceBytes) return;
+        const slices = Math.floor(this.#unpausedBytes / sliceBytes);
         this.#unpausedBytes = 0;
-        await sleep(clock, pauseMs);
+        await sleep(clock, slices * pauseMs);
       });
     } finally {
       this.isBusy = false;
