@@ -19,7 +19,7 @@ import { Counter } from "./counter.ts";
 import { Customer } from "./customer.ts";
 import { type Address, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
-import { type Amounts, Hold, type HoldOptions, holdOptions, openHold } from "./hold.ts";
+import { type Amounts, Hold, type HoldOptions, allHoldOptions, openHold } from "./hold.ts";
 import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
@@ -242,7 +242,7 @@ export class Client {
    * before)
    */
   async hold(amounts: Amounts, options: HoldOptions): Promise<Hold> {
-    checkOptions(options, { ...changeOptions, ...holdOptions });
+    checkOptions(options, allHoldOptions);
     return await openHold(this.#lanes, amounts, options);
   }
 

@@ -52,6 +52,8 @@ export const holdOptions: OptionNames<Omit<HoldOptions, keyof ChangeOptions>> = 
   upTo: true,
 };
 
+export const allHoldOptions: OptionNames<HoldOptions> = { ...changeOptions, ...holdOptions };
+
 /** Returns an operation on a hold, which changes several counters and a table of its own. */
 function holdOperation(name: string, read: Operation["read"]): Operation {
   return { ...operation(name, read), weight: 32, isAtomic: true };
@@ -107,10 +109,13 @@ export class Hold implements AsyncDisposable {
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #amounts: Map<string, bigint>;
   readonly #lanes: Lanes;
+  /** True if all its counters are known to be in the slot of its id. */
+  readonly #isTogether: boolean;
   #isOver = false;
 
   /** Use {@link Client.hold} or {@link Client.heldAs}. */
-  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes) {
+  constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
+    this.#isTogether = isTogether;
     this.id = id;
     this.amounts = this.#amounts = amounts;
     this.#lanes = lanes;
@@ -197,12 +202,15 @@ export class Hold implements AsyncDisposable {
     more: Amounts = {},
   ): Promise<Result> {
     checkOptions(options, changeOptions);
-    const keys = [...this.amounts.keys(), ...Object.keys(more).filter((key) => !this.amounts.has(key))];
-    const isTogether = this.amounts.size > 0 && areTogether([this.id, ...keys]);
+    const others = Object.keys(more).filter((key) => !this.amounts.has(key));
+    const isTogether = this.#isTogether && (others.length === 0 || areTogether([this.id, ...others]));
     // A session detects a retry only within one shard.
     const idempotencyKey = options.idempotencyKey ?? (isTogether ? undefined : this.#lanes.uniqueId());
     const terms = idempotencyKey === undefined ? options : { ...options, idempotencyKey };
-    return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, keys);
+    return sendChange(this.#lanes, command, [command.name, this.id, ...words], terms, [
+      ...this.amounts.keys(),
+      ...others,
+    ]);
   }
 }
 
@@ -230,11 +238,8 @@ export function amountWords(amounts: Amounts): readonly string[] {
   return words;
 }
 
-export async function openHold(
-  lanes: Lanes,
-  amounts: Amounts,
-  { forMs, id: given, owner, upTo = false, ...terms }: HoldOptions,
-): Promise<Hold> {
+export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOptions): Promise<Hold> {
+  const { forMs, id: given, owner, upTo = false } = terms;
   if (terms.idempotencyKey !== undefined && given === undefined) {
     const text =
       "a hold with an idempotencyKey needs an id too: with a random one, a repetition would be another request";
@@ -247,10 +252,13 @@ export async function openHold(
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
   // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
-  const held: readonly bigint[] = await (needsOwnRequest(terms) || areTogether([id, ...keys])
+  const isTogether = areTogether([id, ...keys]);
+  const held: readonly bigint[] = await (needsOwnRequest(terms) || isTogether
     ? sendChange<readonly bigint[]>(lanes, holdCommand, words, terms, keys)
     : sendAlone<readonly bigint[]>(lanes, holdCommand, [id, ...keys], words));
-  return new Hold(id, new Map(keys.map((key, index) => [key, held[index] as bigint])), lanes);
+  const totals = new Map<string, bigint>();
+  keys.forEach((key, index) => totals.set(key, held[index] as bigint));
+  return new Hold(id, totals, lanes, isTogether);
 }
 
 /** The maximum length of the start of a generated id. An id has at most 255 bytes, and the random suffix takes 37. */
@@ -262,8 +270,9 @@ const idStartBytesMax = 218;
  */
 function newId(key: string, suffix: string): string {
   for (const start of [key, `${key}:{${key}}`]) {
+    if (isLonger(start, idStartBytesMax)) break;
     const id = `${start}:${suffix}`;
-    if (!isLonger(start, idStartBytesMax) && areTogether([id, key])) return id;
+    if (areTogether([id, key])) return id;
   }
   return `${startOf(key)}:${suffix}`;
 }

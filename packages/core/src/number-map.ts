@@ -11,8 +11,8 @@ const capacityMin = 16;
  * each time.
  */
 const shrinksBelow = 1 / 16;
-/** A map of up to 8 KiB does not shrink. Many are filled and emptied with every batch of requests. */
-const capacityKept = 512;
+/** A map of up to 32 KiB does not shrink. Many are filled and emptied with every batch of requests. */
+const capacityKept = 2_048;
 
 // A shared empty slot that is never written: an empty map takes no memory of its own.
 const noKeys = new Float64Array(1);

@@ -2,7 +2,7 @@
  * Writes Redis replies (and commands) to a growing buffer, in RESP2 or RESP3 as negotiated by the connection. A server
  * writes all replies of a turn, then sends {@link RespWriter.take} in one write.
  */
-import { utf8Length, writeUtf8 } from "./utf8.ts";
+import { utf8Length, writeAscii, writeUtf8 } from "./utf8.ts";
 
 /** The protocol version of `HELLO`. */
 export type RespVersion = 2 | 3;
@@ -110,8 +110,15 @@ export class RespWriter {
   }
 
   bulkText(text: string): void {
-    this.#blob(typeOf.bulk, utf8Length(text));
-    this.#length = writeUtf8(text, this.#buffer, this.#length);
+    // Most texts are ASCII, and need no pass that counts their bytes.
+    const start = this.#length;
+    this.#blob(typeOf.bulk, text.length);
+    if (writeAscii(text, this.#buffer, this.#length)) this.#length += text.length;
+    else {
+      this.#length = start;
+      this.#blob(typeOf.bulk, utf8Length(text));
+      this.#length = writeUtf8(text, this.#buffer, this.#length);
+    }
     this.#endLine();
   }
 

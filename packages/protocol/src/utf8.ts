@@ -50,6 +50,14 @@ export function writeUtf8(text: string, into: Uint8Array, at: number): number {
   return to;
 }
 
+/** Writes one byte for each unit of `text` at `at`. Returns false if the text is not ASCII, so that these bytes are wrong. */
+export function writeAscii(text: string, into: Uint8Array, at: number): boolean {
+  const units = text.length;
+  let bits = 0;
+  for (let index = 0; index < units; index++) bits |= into[at + index] = unitAt(text, index);
+  return bits < 0x80;
+}
+
 export function encodeUtf8(text: string): Uint8Array {
   const bytes = new Uint8Array(utf8Length(text));
   writeUtf8(text, bytes, 0);

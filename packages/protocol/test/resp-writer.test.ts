@@ -20,6 +20,13 @@ describe("bytes", () => {
     ["bulk of a range", (w) => w.bulk(fromLatin("abcd"), 1, 3), "$2\r\nbc\r\n", "$2\r\nbc\r\n"],
     ["bulk, empty", (w) => w.bulk(new Uint8Array(0)), "$0\r\n\r\n", "$0\r\n\r\n"],
     ["bulkText", (w) => w.bulkText("é"), "$2\r\n\xc3\xa9\r\n", "$2\r\n\xc3\xa9\r\n"],
+    ["bulkText, whose low bytes are ASCII", (w) => w.bulkText("Ł"), "$2\r\n\xc5\x81\r\n", "$2\r\n\xc5\x81\r\n"],
+    [
+      "bulkText, with more digits in bytes than in characters",
+      (w) => w.bulkText("12345678é"),
+      "$10\r\n12345678\xc3\xa9\r\n",
+      "$10\r\n12345678\xc3\xa9\r\n",
+    ],
     ["bulkInteger", (w) => w.bulkInteger(-120), "$4\r\n-120\r\n", "$4\r\n-120\r\n"],
     ["null", (w) => w.null(), "$-1\r\n", "_\r\n"],
     ["nullArray", (w) => w.nullArray(), "*-1\r\n", "_\r\n"],

@@ -12,6 +12,7 @@ import {
   type CommandArguments,
   int64At,
   integerAt,
+  isWord,
   keyAt,
   keysFrom,
   keywordAt,
@@ -29,11 +30,13 @@ const {
   holdKeyBytesMax: keyBytesMax,
 } = defaultLimits;
 
+const isAdd = (args: CommandArguments, at: number): boolean => isWord(args[at] as Uint8Array, "add");
+
 /** Parses repeated `ADD key increment`, from index `from` to the end. */
 function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
   const amounts: Amount[] = [];
   for (let at = from; at < args.length; at += 3) {
-    if (keywordAt(args, at) !== "ADD") throw new Refusal(`ERR expected ADD key increment, not ${textAt(args, at)}`);
+    if (!isAdd(args, at)) throw new Refusal(`ERR expected ADD key increment, not ${textAt(args, at)}`);
     if (at + 2 >= args.length) throw new Refusal("ERR ADD needs a key and an increment");
     amounts.push({ key: keyAt(args, at + 1), delta: int64At(args, at + 2) });
   }
@@ -69,7 +72,7 @@ function planHold(args: CommandArguments, { database }: PlanContext): Plan {
   let owner: Uint8Array | null = null;
   let upTo = false;
   let at = 3;
-  for (; at < args.length && keywordAt(args, at) !== "ADD"; at++) {
+  for (; at < args.length && !isAdd(args, at); at++) {
     const option = keywordAt(args, at);
     if (option === "UPTO" && !upTo) upTo = true;
     else if (option === "OWNER" && owner === null) owner = nameAt(args, ++at, "owner");
@@ -97,9 +100,10 @@ const alone = { counters: [], indexes: [], parts: 0 };
 /** `Q.SETTLE id [PART] [ADD key total …]`. */
 function planSettle(args: CommandArguments, { database }: PlanContext): Plan {
   const key = idAt(args, 1);
-  if (args.length === 2 || keywordAt(args, 2) !== "PART") {
+  if (args.length === 2 || !isWord(args[2] as Uint8Array, "part")) {
     const amounts = args.length === 2 ? null : amountsFrom(args, 2);
-    return { operation: { type: "settle", database, key, amounts, ...alone }, format: formatInteger };
+    const { counters, indexes, parts } = alone;
+    return { operation: { type: "settle", database, key, amounts, counters, indexes, parts }, format: formatInteger };
   }
   if (args.length === 3) throw new Refusal("ERR PART needs at least one ADD key total");
   const amounts = amountsFrom(args, 3);
@@ -125,7 +129,7 @@ const showTotals: ShowOutcome = (reply, outcome) =>
 function keysOf(args: CommandArguments): readonly number[] {
   let at = 2;
   // The owner may be the word ADD.
-  while (at < args.length && keywordAt(args, at) !== "ADD") at += keywordAt(args, at) === "OWNER" ? 2 : 1;
+  while (at < args.length && !isAdd(args, at)) at += keywordAt(args, at) === "OWNER" ? 2 : 1;
   const indexes = [1];
   for (; at + 1 < args.length; at += 3) indexes.push(at + 1);
   return indexes;

@@ -106,9 +106,10 @@ const severalSlots = refusedWith(
 function refuseSeveralSlots({ operations, replies }: OperationList): void {
   const last = operations.length - 1;
   let first: KeyName | undefined;
+  let slot: number | undefined;
   eachKey(operations[last] as Operation, (database, key) => {
     if (first === undefined) first = { database, key };
-    else if (keySlot(key) !== keySlot(first.key)) {
+    else if (keySlot(key) !== (slot ??= keySlot(first.key))) {
       operations[last] = { type: "typeOf", ...first };
       replies[last] = severalSlots;
     }
