@@ -42,8 +42,13 @@ async function usedOf(customers: Customers, read: (key: string) => Promise<unkno
   return values.reduce((sum: number, value) => sum + Number(value), 0);
 }
 
+export interface QuipuJobClient extends JobClient {
+  /** Like `run`, with one hold for each counter. That is not atomic, and so needs no transaction over shards. */
+  readonly runSeparately: (customer: number) => Promise<void>;
+}
+
 /** Gives each customer a grant and a limit of its own. */
-export async function openQuipuJobs(ports: readonly number[], customers: Customers): Promise<JobClient> {
+export async function openQuipuJobs(ports: readonly number[], customers: Customers): Promise<QuipuJobClient> {
   const port = ports[0] as number;
   const from = new Date().toISOString().slice(0, 16);
   for (const rule of ["credit: MIN 0", `use: MAX ${plenty} EVERY day FROM ${from}`])
@@ -68,6 +73,12 @@ export async function openQuipuJobs(ports: readonly number[], customers: Custome
       });
       const hold = await client.hold(amountsOf(estimate), { forMs: holdMs });
       await hold.settle(amountsOf(usedByJob));
+    },
+    async runSeparately(customer) {
+      const keys = keysOf(customers, customer);
+      const amountOf = (at: number, n: number): Record<string, number> => ({ [keys[at] as string]: at === 0 ? -n : n });
+      const holds = await Promise.all(keys.map((_, at) => client.hold(amountOf(at, estimate), { forMs: holdMs })));
+      await Promise.all(holds.map((hold, at) => hold.settle(amountOf(at, usedByJob))));
     },
     used: () => usedOf(customers, (key) => client.counter(key).get()),
     close: () => client.close(),

@@ -13,6 +13,8 @@ import { SteadyLoad } from "../steady-load.ts";
 
 const callers = 64;
 const secondsPerRun = 5;
+/** Node.js compiles the code of each node first, and the nodes write the checkpoint of the customers. */
+const warmUpSecondsPerNode = 12;
 
 /** Runs jobs of random customers, and checks that each was counted once. */
 export async function jobsPerSecond(client: JobClient, customers: number, seconds: number): Promise<number> {
@@ -50,13 +52,13 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
       const cluster = await startCluster(nodes, undefined, shards);
       try {
         const ours = await openQuipuJobs(cluster.ports, { count, isTagged });
-        // Node.js compiles the code of each node first, and the nodes write the checkpoint of the customers.
-        await jobsPerSecond(ours, count, nodes * seconds);
-        const [ofOurs, ofTheirs] = [
-          () => jobsPerSecond(ours, count, seconds),
-          () => jobsPerSecond(theirs, count, seconds),
-        ];
-        row(name, await interleaved(pairs, ofOurs, ofTheirs), target);
+        const compare = async (client: JobClient) => {
+          await jobsPerSecond(client, count, nodes * warmUpSecondsPerNode * scale);
+          const ofOurs = () => jobsPerSecond(client, count, seconds);
+          return await interleaved(pairs, ofOurs, () => jobsPerSecond(theirs, count, seconds));
+        };
+        row(name, await compare(ours), target);
+        if (!isTagged) row("the same as four separate holds", await compare({ ...ours, run: ours.runSeparately }), "–");
         await ours.close();
       } finally {
         await cluster.stop();

@@ -43,7 +43,7 @@ export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions):
       await openQuipuJobs(quipu.ports, customers),
       await openPostgresJobs(postgres.ports, customers),
     ];
-    const jobs = (client: typeof ours) => () => jobsPerSecond(client, customers.count, seconds);
+    const jobs = (client: typeof theirs) => () => jobsPerSecond(client, customers.count, seconds);
     row("jobs: hold and settle four counters", await interleaved(pairs, jobs(ours), jobs(theirs)), "≥ 3");
     await Promise.all([ours.close(), theirs.close()]);
     const single = await compare(1, 1000, "p50Ms");

@@ -23,10 +23,10 @@ const slowSyncMs = 2;
 const secondsPerRun = 5;
 /** Processes that were suspended first do what became due meanwhile, and may elect a leader. */
 const leadInSeconds = 1;
-/** After such trouble, Quipu stays alert for half a minute. */
-const idleLeadInSeconds = 45;
-/** Long enough to contain the rarest periodic work. */
-const idleSeconds = 10;
+/** After such trouble, Quipu stays alert for half a minute. V8 collects the garbage of the load within two minutes. */
+const idleLeadInSeconds = 120;
+/** The interval at which a log of one segment is scrubbed. That is the rarest periodic work. */
+const idleSeconds = 120;
 const warmUpPerSecond = 3000;
 /** Quipu has far more code for V8 to compile than the bare program. */
 const warmUpSeconds = { quipu: 60, bare: 5 };
