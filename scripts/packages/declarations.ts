@@ -5,8 +5,8 @@
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 
-/** `from "x"` and `import("x")`, as tsc writes them. */
-const importPattern = /(\bfrom |\bimport\()"([^"]+)"/g;
+/** `from "x"` and `import("x")`, as tsc writes them. It also matches whole comments, which may contain such words. */
+const importPattern = /\/\*\*[^]*?\*\/|(\bfrom |\bimport\()"([^"]+)"/g;
 
 const packages = path.resolve(import.meta.dirname, "../../packages");
 
@@ -22,8 +22,8 @@ export function copyDeclarations(entry: string, output: string): string {
     done.add(file);
     const from = file;
     const text = readFileSync(path.join(packages, file), "utf8")
-      .replace(importPattern, (same, before: string, specifier: string) => {
-        if (specifier === "quipudb-client") return same;
+      .replace(importPattern, (same, before: string, specifier: string | undefined) => {
+        if (specifier === undefined || specifier === "quipudb-client") return same;
         const target = declarationOf(from, specifier);
         open.push(target);
         const relative = path.relative(path.dirname(indexOf(from)), indexOf(target)).replace(/\.d\.ts$/, ".js");
@@ -41,7 +41,7 @@ export function copyDeclarations(entry: string, output: string): string {
  * The declaration file that `specifier` means in `file`. Throws for a package that is not ours: users would have to
  * install it.
  */
-function declarationOf(file: string, specifier: string): string {
+export function declarationOf(file: string, specifier: string): string {
   if (specifier.startsWith(".")) return path.join(path.dirname(file), specifier.replace(/\.ts$/, ".d.ts"));
   const [, name, module = "mod"] = /^@quipu\/([\w-]+)(?:\/(.+))?$/.exec(specifier) ?? [];
   if (name === undefined) throw new Error(`${file} imports ${specifier}, which the package would have to depend on`);
