@@ -69,7 +69,8 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   REPLICA_STOPPED:
     "Retry, on another node if there is one. `quipu status` says whether an operator has to act: [operations](../operate/operations.md#a-command-stops-a-shard).",
   INTERNAL: "Report the bug, with the line from the server's log. The same request will probably fail again.",
-  VERSION_TOO_OLD: "Install the version that the other nodes run; the message names both format levels.",
+  VERSION_TOO_OLD: "Install the version that the other nodes run. A finished upgrade cannot be rolled back.",
+  VERSION_TOO_NEW: "Upgrade one version at a time, and run `quipu cluster upgrade --finish` after each.",
   DATA_DIRECTORY_IN_USE: "Stop the other process, or choose another directory.",
   DATA_DIRECTORY_UNUSABLE: "Check that the path exists, its owner and its permissions.",
   DATA_DIRECTORY_LOST:

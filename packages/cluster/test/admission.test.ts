@@ -12,7 +12,8 @@ const request = (name: string | null, host: string, port?: number): AdmitRequest
   name,
   address: at(host, port),
   labels: ["zone=a"],
-  featureLevelMax: 1,
+  featureLevelMin: 1,
+  featureLevelMax: 2,
   shards: null,
 });
 const nodeRegistry: NodeRegistry = {

@@ -1,4 +1,4 @@
-/** Running replicas compare their states, and the members raise the feature level together. */
+/** Running replicas compare their states. */
 import type { DivergenceReport } from "@quipu/shard";
 import { RecordingCaller, text } from "@quipu/shard/testing";
 import { TestCluster } from "@quipu/simulator/testing";
@@ -168,50 +168,3 @@ test("two replicas that differ while the third is down report this; when it retu
   expect(new Set(await cluster.hashes()).size).toBe(1);
   allFine(cluster);
 });
-
-describe("feature levels", () => {
-  test("are raised when all members support them; older versions are refused from then on", async () => {
-    const cluster = new TestCluster(3);
-    void cluster.start(1, false, { featureLevelMax: 2 });
-    void cluster.start(2, false, { featureLevelMax: 2 });
-    void cluster.start(3, false, { featureLevelMax: 1 });
-    await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
-    await cluster.run(10_000);
-    await cluster.add(3, "a");
-    for (const number of [1, 2, 3]) expect(agreementOf(cluster, number).featureLevel).toBe(1);
-    await cluster.stop(3);
-    const before = cluster.host(1).up.machine.appliedLsn;
-    void cluster.start(3, false, { featureLevelMax: 2 });
-    await cluster.until(() => [1, 2, 3].every((number) => agreementOf(cluster, number).featureLevel === 2));
-    await cluster.run(10_000);
-    // The log contains the new node's announcement, a tick, and the record that raised the level.
-    expect(cluster.host(1).up.machine.appliedLsn).toBe(before + 3);
-    for (const number of [1, 2, 3]) await cluster.add(number, "a");
-    expect(new Set(await cluster.hashes()).size).toBe(1);
-    await cluster.run(3_000);
-    expect(agreementOf(cluster, 2)).toMatchObject({
-      divergences: 0,
-      comparedUpTo: cluster.host(2).up.machine.appliedLsn,
-    });
-    // The level is found in the store, or, after a crash without a checkpoint of it, in the log.
-    await cluster.stop(3);
-    await expect(outcome(cluster, cluster.start(3, false, { featureLevelMax: 1 }))).resolves.toMatchObject({
-      code: "VERSION_TOO_OLD",
-    });
-    cluster.crash(2);
-    await expect(outcome(cluster, cluster.start(2, false, { featureLevelMax: 1 }))).resolves.toMatchObject({
-      code: "VERSION_TOO_OLD",
-    });
-    expect(cluster.host(1).fatal).toEqual([]);
-  });
-});
-
-async function outcome(cluster: TestCluster, started: Promise<void>): Promise<unknown> {
-  let result: unknown;
-  started.then(
-    () => (result = "started"),
-    (error: unknown) => (result = error),
-  );
-  await cluster.until(() => result !== undefined);
-  return result;
-}

@@ -387,7 +387,7 @@ test("a node can enter after a crash loop has filled the registry with dead ones
   const cluster = new DatastoreCluster(2);
   await cluster.startEach(1);
   await cluster.count(1, "k");
-  const dead = { type: "enterNode", name: null, labels: [], memoryBytes: 1, featureLevelMax: 1 } as const;
+  const dead = { type: "enterNode", name: null, labels: [], memoryBytes: 1, featureLevelMax: 99 } as const;
   for (let port = 1; port < clusterNodesMax; port++) {
     const address = { host: "10.1.0.1", port };
     await cluster.result(cluster.host(1).up.topology?.change({ ...dead, address, generation: port }));

@@ -331,7 +331,14 @@ async function splitAhead() {
 
 test("three nodes that are nearly full split their keys, and a new node serves without copying any", async () => {
   const { cluster, shardsOnNew, join } = await splitAhead();
-  const taken = { name: "n2", address: { host: "elsewhere", port: 1 }, labels: [], featureLevelMax: 99, shards: null };
+  const taken = {
+    name: "n2",
+    address: { host: "elsewhere", port: 1 },
+    labels: [],
+    featureLevelMin: 1,
+    featureLevelMax: 99,
+    shards: null,
+  };
   // Only nodes send this request, so it is not among those of operators.
   expect(await cluster.operate(1, { type: "admit", ...taken } as never)).toContain("a node named n2 is running");
   // So a node can still be removed before another one has joined.

@@ -100,7 +100,7 @@ class World {
       clock: this.clock,
       random: new SeededRandom(this.#incarnations),
       link,
-      request: { name: null, host: null, port, labels: [], featureLevelMax: 1, shards: null },
+      request: { name: null, host: null, port, labels: [], featureLevelMin: 1, featureLevelMax: 2, shards: null },
       offerInit: (init) => (host.init = init),
       signal: {
         get isStopped(): boolean {

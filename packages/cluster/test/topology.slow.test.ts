@@ -148,5 +148,5 @@ test("a node refuses a data directory of another format", async () => {
   const numbers = { cluster: 7, node: 1, generation: 0, incarnation: 1, startsAfter: 0 };
   const identity = { ...numbers, state: "member", initialMembers: [1] };
   await file.compareAndSet("identity", 0, new TextEncoder().encode(JSON.stringify(identity)));
-  await expect(new IdentityRegister(file).load()).rejects.toMatchObject({ code: "DATA_DIRECTORY_UNUSABLE" });
+  await expect(new IdentityRegister(file).load()).rejects.toMatchObject({ code: "VERSION_TOO_NEW" });
 });

@@ -170,11 +170,8 @@ export const errorCatalogue = {
     "A bug or a damaged file has stopped the replica of the shard on this node; nothing was done. Other shards still work.",
   ),
   INTERNAL: definite(500, "SERVERERROR", "A bug in the server ended the request; nothing changed."),
-  VERSION_TOO_OLD: definite(
-    500,
-    "SERVERERROR",
-    "The cluster uses a record format that this version of Quipu does not know.",
-  ),
+  VERSION_TOO_OLD: definite(500, "SERVERERROR", "The data needs a newer version of Quipu than this one."),
+  VERSION_TOO_NEW: definite(500, "SERVERERROR", "The data is older than this version of Quipu supports."),
   DATA_DIRECTORY_IN_USE: definite(500, "SERVERERROR", "Another process uses the data directory."),
   DATA_DIRECTORY_UNUSABLE: definite(500, "SERVERERROR", "The data directory cannot be created, read or written."),
   DATA_DIRECTORY_LOST: definite(

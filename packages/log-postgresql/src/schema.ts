@@ -1,5 +1,5 @@
 /** Creates or checks Quipu's schema, and says what is known about the server's replication. */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 import type { FromServer, PostgresqlClient } from "./client.ts";
 import type { Replication } from "./options.ts";
 import { creationOf, formatVersion, tableNames, type Tables } from "./tables.ts";
@@ -76,10 +76,7 @@ async function checkSchema(client: PostgresqlClient, { schema, format }: Tables,
     throw new QuipuError("INVALID_CONFIGURATION", `${where} ${what}: choose an empty schema, or another database`);
   }
   const [row] = await client.run<{ readonly quipu_version: number }>("read", `SELECT quipu_version FROM ${format}`, []);
-  if (row !== undefined && row.quipu_version !== formatVersion) {
-    const what = `has format ${row.quipu_version}, and this version of Quipu supports ${formatVersion}`;
-    throw new QuipuError("INVALID_CONFIGURATION", `${where} ${what}`);
-  }
+  if (row !== undefined) requireSupported(`${where} has format`, row.quipu_version, formatVersion);
   const missing = row === undefined ? ["the row of format"] : tableNames.filter((name) => !found.tables.includes(name));
   if (missing.length === 0) return;
   // A schema that is loaded from a dump has another fingerprint, so no node starts on it.

@@ -400,7 +400,6 @@ const otherMessages: readonly fc.Arbitrary<PeerMessage>[] = [
     type: fc.constant("stateHash"),
     shard: u32,
     incarnation: u32,
-    featureLevelMax: fc.oneof(fc.constant(1), fc.integer({ min: 1, max: 0xffff })),
     hashes: fc
       .uniqueArray(fc.tuple(natural, fc.uint8Array({ minLength: 8, maxLength: 8 })), {
         maxLength: stateHashesMax,

@@ -244,7 +244,7 @@ describe("hostile lengths", () => {
   });
 
   test.each(counts)("%d state hashes in a few bytes", (count) => {
-    const body = [...shard, 1, 0, 0, 0, 1, ...varint(count), 5, 1, 2, 3, 4, 5, 6, 7, 8];
+    const body = [...shard, 1, 0, 0, 0, ...varint(count), 5, 1, 2, 3, 4, 5, 6, 7, 8];
     expect(decodePeerFrame(forged(41, Uint8Array.from(body)))).toBeUndefined();
   });
 
@@ -254,7 +254,7 @@ describe("hostile lengths", () => {
   ])("positions of state hashes that are %s", (_name, first, second) => {
     const hash = [1, 2, 3, 4, 5, 6, 7, 8];
     const body = (other: number): Uint8Array =>
-      Uint8Array.from([...shard, 1, 0, 0, 0, 1, 2, first, ...hash, other, ...hash]);
+      Uint8Array.from([...shard, 1, 0, 0, 0, 2, first, ...hash, other, ...hash]);
     expect(decodePeerFrame(forged(41, body(second)))).toBeUndefined();
     expect(decodePeerFrame(forged(41, body(first + 1)))).toBeDefined();
   });
@@ -353,7 +353,7 @@ describe("limits of the encoder", () => {
   } as const;
   const call = { kind: "call", ticket: 0, sequence: 1, body: { kind: "seal" } } as const;
   const forward = { type: "forward", group: 0, term: 3 as Term, rpc: call } as const;
-  const hashes = { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes: [] } as const;
+  const hashes = { type: "stateHash", shard: 0, incarnation: 1, hashes: [] } as const;
   const hashesFrom = (first: number, count: number): readonly StateHash[] =>
     Array.from({ length: count }, (_, i) => ({ position: first + i, hash: "0123456789abcdef" }));
   const manyMembers = Array.from({ length: membersMax + 1 }, (_, place) => id(place + 1));
@@ -362,7 +362,7 @@ describe("limits of the encoder", () => {
   test("as much as allowed passes", () => {
     const full = framed({ ...chunk, data: new Uint8Array(snapshotChunkBytesMax), logStart: new Uint8Array(4096) });
     expect(decodePeerFrame(encodePeerFrame(full))).toBeDefined();
-    const most = framed({ ...hashes, featureLevelMax: 65_535, hashes: hashesFrom(2 ** 52, stateHashesMax) });
+    const most = framed({ ...hashes, hashes: hashesFrom(2 ** 52, stateHashesMax) });
     expect(decodePeerFrame(encodePeerFrame(most))).toEqual(most);
     const many = appendFrame(Array.from({ length: peerEntriesMax }, () => nothing));
     expect(decodePeerFrame(encodePeerFrame(many))).toBeDefined();
@@ -389,8 +389,6 @@ describe("limits of the encoder", () => {
       framed({ type: "groupMade", group: 1, engine: "raft", members: [id(2), id(1)], learners: [] }),
     ],
     ["too many members", framed({ type: "groupMade", group: 1, engine: "raft", members: manyMembers, learners: [] })],
-    ["feature level 0", framed({ ...hashes, featureLevelMax: 0 })],
-    ["feature level", framed({ ...hashes, featureLevelMax: 65_536 })],
     ["an accept without entries", framed(acceptOf([]))],
     ["an accept with a hole", framed(acceptOf([11, 13]))],
     ["an accept of slot 0", framed(acceptOf([0]))],

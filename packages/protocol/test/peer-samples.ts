@@ -428,13 +428,12 @@ const sampleMessages: readonly (readonly [name: string, message: PeerMessage, he
       type: "stateHash",
       shard: 7,
       incarnation: 12,
-      featureLevelMax: 1,
       hashes: [
         { position: 299, hash: "0123456789abcdef" },
         { position: 300, hash: "00000000ffffffff" },
       ],
     },
-    "51504601 f9418708 39000000 ffeeddccbbaa 01000000 03040000 29 070000000c0000000102ab0267452301efcdab89ac0200000000ffffffff",
+    "51504601 6ac059ec 38000000 ffeeddccbbaa 01000000 03040000 29 070000000c00000002ab0267452301efcdab89ac0200000000ffffffff",
   ],
 ];
 

@@ -15,7 +15,7 @@ import {
   StableHandler,
   submit,
 } from "@quipu/shard";
-import { defaultLimits, featureLevelMax, type Operation, resourceBits, systemDatabase } from "@quipu/state";
+import { defaultLimits, type Operation, resourceBits, systemDatabase } from "@quipu/state";
 import { heldReplica } from "@quipu/testkit/fixtures/held-replica";
 import { testApplication } from "@quipu/testkit/fixtures/http-application";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
@@ -93,7 +93,6 @@ class World {
   /** It has the user `a`, and its shards have room for 100 keys. */
   static async open(): Promise<World> {
     const replicas = [await memoryReplica(), await memoryReplica()] as const;
-    for (const replica of replicas) replica.raiseFeatureLevel(featureLevelMax);
     const world = new World(...replicas);
     const { replica, clock, users } = world;
     const limits = { ...defaultLimits, keysMax: 100, roomOf: () => world.freeBytes };

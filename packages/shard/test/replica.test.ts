@@ -282,8 +282,7 @@ describe("start", () => {
     later[2] = featureLevelMax + 1;
     log.insert([recordOf(1), later]);
     const { outcome } = await start(log);
-    const levels = `feature level ${featureLevelMax + 1}, this version knows ${featureLevelMax}`;
-    const message = expect.stringContaining(`position 2 is of ${levels}`) as string;
+    const message = expect.stringContaining(`position 2 has feature level ${featureLevelMax + 1}`) as string;
     expect(outcome).toMatchObject({ code: "VERSION_TOO_OLD", message });
   });
 

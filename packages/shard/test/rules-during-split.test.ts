@@ -11,7 +11,7 @@ import {
   type ShardSet,
   submit,
 } from "../src/mod.ts";
-import { featureLevelMax, type Rule, type RuleList } from "@quipu/state";
+import { type Rule, type RuleList } from "@quipu/state";
 import { NodeClock, memoryReplica } from "@quipu/testkit/fixtures/real-ports";
 import { expect, onTestFinished, test, vi } from "vitest";
 
@@ -57,7 +57,6 @@ async function splittingShard(merges = false): Promise<{
     [old, "api:a"],
     [split, "api:b"],
   ] as const) {
-    replica.raiseFeatureLevel(featureLevelMax);
     await submit(replica, { type: "add", database: 0, key: bytes(key), delta: 1 });
   }
   onTestFinished(() => {

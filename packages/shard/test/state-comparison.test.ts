@@ -33,7 +33,6 @@ test("a replica that detects that it differs sends its hash to the others before
     configuration: () => configuration,
     onDiverged: () => events.push("diverged"),
     onReport: ({ whose }) => events.push(whose),
-    raise: () => undefined,
     onProgress: () => undefined,
   });
   const machine = new CounterMachine();
@@ -41,7 +40,7 @@ test("a replica that detects that it differs sends its hash to the others before
   // The others reached this position first.
   const hashes = [{ position: 1, hash: otherHash }];
   for (const from of [first, second]) {
-    receive(from, { type: "stateHash", shard: 0, incarnation: 1, featureLevelMax: 1, hashes });
+    receive(from, { type: "stateHash", shard: 0, incarnation: 1, hashes });
   }
   events.length = 0;
   machine.apply(1 as Lsn, new RecordBuilder().finish({ node: 1, incarnation: 1, number: 1 }, 5_000));

@@ -8,6 +8,8 @@ export type Effect =
   | "node joined"
   | "operator switched the engine"
   | "operator chose the leader"
+  | "node rolled back"
+  | "upgrade finished"
   | "shard split"
   | "merge announced"
   | "shards merged"

@@ -27,7 +27,7 @@ export {
   namesHold,
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
-export { featureLevelMax, firstFeatureLevel } from "@quipu/tables/common/feature-level";
+export { featureLevelMax, featureLevelMin, firstFeatureLevel } from "@quipu/tables/common/feature-level";
 export { globMatches, literalStart } from "./common/glob.ts";
 export {
   clientDatabaseOf,
@@ -92,7 +92,7 @@ export {
   type EndHash,
   type LoggedHash,
   readRecordId,
-  recordFeatureLevel,
+  recordVersionError,
   recordHeaderBytes,
   type RecordId,
   type RecordOrigin,

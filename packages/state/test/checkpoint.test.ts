@@ -182,6 +182,16 @@ test("a changed bit in the entry with position, log time and feature level is da
   }
 });
 
+test.each([
+  ["VERSION_TOO_OLD", 1],
+  ["VERSION_TOO_NEW", -1],
+])("a state of another format is refused with %s, and is not called damaged", (code, step) => {
+  const meta = new Bench().machine.snapshot().find(({ key }) => key[0] === 0x6d);
+  if (meta === undefined) throw new Error("no such entry");
+  const value = Uint8Array.of((meta.value[0] as number) + step, 1, 2, 3, ...meta.value.subarray(1));
+  expect(() => new CounterMachine().loadEntry(meta.key, value)).toThrow(expect.objectContaining({ code }));
+});
+
 test("the memory of many deleted keys is freed in slices, and a key that comes back meanwhile stays", () => {
   const bench = new Bench();
   const store = new Store();

@@ -2,7 +2,7 @@
  * The meta entry of a store or snapshot: the fields of the state outside its tables, and the position up to which it is
  * applied.
  */
-import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn } from "@quipu/core";
+import { type ByteReader, ByteWriter, codec, DecodeError, type Lsn, versionError } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import { firstFeatureLevel } from "./common/feature-level.ts";
 import { ContentHash } from "./common/hash.ts";
@@ -33,7 +33,7 @@ const featureLevelEnd = 0xff;
 
 /** First byte of the key. */
 export const metaPrefix = 0x6d; // m
-/** First byte of the value. */
+/** First byte of the value. A later format must also change the layout or the checksum: see {@link loadMeta}. */
 const storeFormat = 6;
 const checksumBytes = 4;
 
@@ -63,10 +63,22 @@ export function metaEntry(meta: Meta, position: number): { readonly key: Uint8Ar
   return { key: makeStoreKey(metaPrefix, 0, 0, 0), value: writer.copy() };
 }
 
-/** Reads the entry into `meta`. Returns the position. Throws DecodeError. */
+/** Reads the entry into `meta`. Returns the position. Throws DecodeError, VERSION_TOO_OLD or VERSION_TOO_NEW. */
 export function loadMeta(meta: Meta, reader: ByteReader): Lsn {
   const format = reader.u8();
-  if (format !== storeFormat) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
+  const unsupported = versionError("the state has format", format, storeFormat);
+  let position: Lsn;
+  try {
+    position = readFields(meta, reader);
+  } catch (error) {
+    throw (error instanceof DecodeError && unsupported) || error;
+  }
+  // The checksum shows that the entry has our format, so its first byte is damaged.
+  if (unsupported !== undefined) throw new DecodeError(`format ${format}, ours is ${storeFormat}`);
+  return position;
+}
+
+function readFields(meta: Meta, reader: ByteReader): Lsn {
   const position = reader.varint() as Lsn; // A varint is a safe integer >= 0, which is all that an Lsn requires.
   meta.logTimeMs = reader.varint();
   meta.keyLagMs = codec.flag.read(reader) ? reader.varint() : Infinity;

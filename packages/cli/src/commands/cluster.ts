@@ -18,6 +18,7 @@ Examples:
   quipu cluster replace n3=10.0.0.9:7381    # replace the lost machine of n3
   quipu cluster drain n4                    # move its shards to other nodes …
   quipu cluster remove n4                   # … and then remove it
+  quipu cluster upgrade --finish            # once all nodes run the new version, and it has proved itself
   quipu cluster planner off                 # nothing moves by itself, until: quipu cluster planner on
   quipu cluster replicas 5                  # store each shard on five nodes
   quipu cluster autoscale --min 3 --max 9   # how many nodes does the cluster need?
@@ -29,7 +30,7 @@ export function clusterCommand(): Command {
     .description("create a cluster; add, drain, remove and replace its nodes, or change its leader")
     .addHelpText("after", clusterHelp);
   const others = [recoverCommand(), promoteStandbyCommand(), plannerCommand(), replicasCommand(), autoscaleCommand()];
-  for (const each of [initCommand(), ...nodeCommands(), ...others]) command.addCommand(each);
+  for (const each of [initCommand(), ...nodeCommands(), upgradeCommand(), ...others]) command.addCommand(each);
   return command;
 }
 
@@ -102,6 +103,15 @@ function nodeCommands(): readonly Command[] {
       }),
     ).option("--force", "replace the node even if it is running", false),
   ];
+}
+
+function upgradeCommand(): Command {
+  return withRequest<[], { finish: boolean }>(
+    new Command("upgrade")
+      .description("show the state of an upgrade, or finish it once all nodes run the new version")
+      .option("--finish", "start using the new version's formats and commands; there is no way back afterwards", false),
+    (_, { finish }) => ({ type: "upgrade", isFinish: finish }),
+  );
 }
 
 function promoteStandbyCommand(): Command {

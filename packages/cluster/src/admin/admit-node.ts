@@ -8,7 +8,7 @@ import { isSettled } from "../planner/draft.ts";
 import { expectsNodes } from "../planner/memory.ts";
 import { systemShard } from "../planner/planner-input.ts";
 import { writesOf } from "../topology/change.ts";
-import { refuse } from "../topology/state.ts";
+import { refuse, requireFeatureLevel } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { notReady } from "./refusal.ts";
@@ -23,6 +23,7 @@ export interface AdmitRequest {
   readonly name: string | null;
   readonly address: PeerAddress;
   readonly labels: readonly string[];
+  readonly featureLevelMin: number;
   readonly featureLevelMax: number;
   /** The number of shards that the new node's operator expects the cluster to have, or null if not specified. */
   readonly shards: number | null;
@@ -37,20 +38,15 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     name: nameField.nullable(),
     address: addressField,
     labels: z.array(z.string().max(128)).max(labelsMax),
+    featureLevelMin: z.number().int().min(1),
     featureLevelMax: z.number().int().min(1),
     shards: z.number().int().min(1).nullable(),
   },
   runsOn: ["cluster"],
   async run(request, admin) {
     const { view } = admin.requireLeader();
-    // The feature level is part of the state.
     if (!admin.node.isServing) throw notReady(admin.waitingFor?.());
-    const { featureLevel } = admin.node.machine;
-    if (request.featureLevelMax < featureLevel) {
-      throw refuse(
-        "this node runs an older version of Quipu than the cluster. Install the version that quipu status shows",
-      );
-    }
+    requireFeatureLevel(admin.topology.state, request.featureLevelMax, request.featureLevelMin);
     requireSameShards(request, admin.node.shards.map);
     await placeShardsOfFullNodes(request, admin);
     const nowMs = admin.clock.monotonicMs();

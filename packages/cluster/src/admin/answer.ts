@@ -1,5 +1,6 @@
 /** The answer to an admin request. */
 import { z } from "zod";
+import type { NodeLevels } from "../controllers/feature-level-controller.ts";
 import { type KnownNode, joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
 import { type StoppedReplica, stoppedReplicaSchema } from "../peers/node-report.ts";
 import { type ShardCopy, shardCopySchema } from "../shards/shard-copy.ts";
@@ -11,6 +12,8 @@ export interface ClusterAnswer {
   readonly progress?: ReplicaProgress | undefined;
   /** Only in the answer to `shardCopy`. */
   readonly copy?: ShardCopy | undefined;
+  /** Only in the answer to `featureLevels`. */
+  readonly levels?: NodeLevels | undefined;
   /** Only in the answer to `admit`. */
   readonly admitted?:
     | { readonly name: string; readonly node: number; readonly nodes: readonly KnownNode[] }
@@ -41,6 +44,7 @@ export const leaderAnswerSchema: z.ZodType<ClusterAnswer> = z.object({
     })
     .optional(),
   copy: shardCopySchema.optional(),
+  levels: z.object({ max: z.number().int(), inForce: z.number().int() }).optional(),
   admitted: z
     .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(joinReplyNodesMax) })
     .optional(),

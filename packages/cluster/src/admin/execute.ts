@@ -8,6 +8,7 @@ import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
 import { type CopyRequest, shardCopy } from "./recover-shard.ts";
 import { howToFormCluster } from "./refusal.ts";
+import { featureLevels, type LevelsRequest } from "./upgrade.ts";
 import { type ProgressRequest, replicaProgress } from "./void-command.ts";
 import * as exported from "./operations.ts";
 
@@ -15,19 +16,20 @@ type AnyOperation = AdminOperation<{ readonly type: string }>;
 
 type RequestOf<Exported> = Exported extends AdminOperation<infer Request> ? Request : never;
 
+/** The exported requests that only nodes send to each other. */
+type NodeRequest = ProgressRequest | CopyRequest | LevelsRequest;
+const ofNodes: readonly string[] = [replicaProgress.type, shardCopy.type, featureLevels.type];
+
 /** A request that operators may send. */
-export type ClusterRequest = Exclude<
-  RequestOf<(typeof exported)[keyof typeof exported]>,
-  ProgressRequest | CopyRequest
->;
+export type ClusterRequest = Exclude<RequestOf<(typeof exported)[keyof typeof exported]>, NodeRequest>;
 
 /** A request of an operator, or one that only nodes send to each other. */
-export type LeaderRequest = ClusterRequest | AdmitRequest | ProgressRequest | CopyRequest;
+export type LeaderRequest = ClusterRequest | AdmitRequest | NodeRequest;
 
 const operations = Object.values<unknown>(exported).filter(
   (each): each is AnyOperation => each instanceof Object && "runsOn" in each,
 );
-const ofOperators = operations.filter(({ type }) => type !== replicaProgress.type && type !== shardCopy.type);
+const ofOperators = operations.filter(({ type }) => !ofNodes.includes(type));
 const all: readonly AnyOperation[] = [...operations, admitNode];
 
 function schemaOf<Request>(list: readonly AnyOperation[]): z.ZodType<Request, Request> {

@@ -14,4 +14,5 @@ export * from "./split-shard.ts";
 export * from "./standby.ts";
 export * from "./switch-engine.ts";
 export * from "./transfer-leadership.ts";
+export * from "./upgrade.ts";
 export * from "./void-command.ts";

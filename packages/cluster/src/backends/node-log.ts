@@ -239,7 +239,7 @@ async function identify(
   metadataDamage: string | undefined,
 ): Promise<string | undefined> {
   const { cluster, node, bootstrap, random } = options;
-  const found = await identity.load();
+  const found = await identity.load(options.featureLevelMax);
   if (found !== undefined) {
     if (found.cluster === cluster && found.node === node) return undefined;
     const text = `the data directory is that of node ${found.node} of cluster ${found.cluster}, not of node ${node} of ${cluster}`;

@@ -229,7 +229,8 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const { datastore, shards = 1, replicas, clock } = this.#options;
     const { topology } = this;
     await datastore.untilAnswered(() => topology.initialize({ replicas }));
-    await datastore.untilAnswered(() => topology.openMap(() => ShardMap.even(shards)));
+    const level = registeredAs(topology.registry, this.member)?.process?.featureLevelMax;
+    await datastore.untilAnswered(() => topology.openMap(() => ShardMap.even(shards), level));
     // After the loss of all nodes, this one should not be ready before it has taken over their shards.
     const untilMs = clock.monotonicMs() + evictionsMsMax;
     while (this.#missesReplicas && clock.monotonicMs() < untilMs)

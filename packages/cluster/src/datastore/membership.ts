@@ -18,6 +18,7 @@ import {
 import { nodeNamed, type RegisteredNode } from "../topology/node-registry.ts";
 import { needsRepair, publishedOf } from "../topology/publishing.ts";
 import { liveShards, noWrites } from "../topology/state.ts";
+import { requireFeatureLevel } from "../topology/state.ts";
 import type { Datastore } from "./datastore.ts";
 
 export interface MembershipSettings {
@@ -300,6 +301,7 @@ export async function enterCluster(
   const { topology } = datastore;
   return await datastore.untilAnswered(async () => {
     await topology.sync();
+    requireFeatureLevel(topology.state, request.featureLevelMax);
     const namesake = request.name === null ? undefined : nodeNamed(topology.registry, request.name);
     // Nodes that crash soon after their start evict nobody, so a full cluster may have none that runs.
     const { nodes = [] } = topology.registry ?? {};

@@ -3,7 +3,7 @@
  * it first has created the cluster. It is written before anything else, so data without a root is damage.
  * import.ts writes the root of a cluster that begins with data.
  */
-import { clusterText, QuipuError, type Random } from "@quipu/core";
+import { clusterText, QuipuError, type Random, requireSupported } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import { z } from "zod";
 import { SharedRegister } from "../metadata/shared-register.ts";
@@ -113,8 +113,7 @@ export async function openRoot(options: RootOptions): Promise<Root> {
 }
 
 export function requireFormat({ description }: ExternalService, root: Root): void {
-  if (root.format !== format)
-    throw refuse(`${description} has format ${root.format}, and this version of Quipu reads only format ${format}`);
+  requireSupported(`${description} has format`, root.format, format);
 }
 
 /** Returns the reason why no node may run on a datastore with this root, if there is one. */

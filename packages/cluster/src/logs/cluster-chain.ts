@@ -37,6 +37,7 @@ import {
 } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import { type ClusterFailpoint, type ControllerMonitor, isTemporary, ShardLinks, type ShardLink } from "@quipu/shard";
+import { featureLevelMax } from "@quipu/state";
 import { ClusterMetadata, metadataShard } from "../metadata/cluster-metadata.ts";
 import { GroupFloors, metadataGroup, shardOfGroup } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -72,6 +73,8 @@ export interface ClusterChainOptions {
   /** The number of shards. A new cluster is created with this many; an existing cluster must have this many. */
   readonly shards?: number;
   /** The default number of replicas of a shard, if the cluster is bootstrapped now. */
+  /** See `ClusterNodeOptions.featureLevelMax`. */
+  readonly featureLevelMax?: number | undefined;
   readonly replicas?: number;
   readonly onFatal: (error: unknown) => void;
   readonly monitor?: ControllerMonitor | undefined;
@@ -344,7 +347,10 @@ class ClusterChain {
     if (create !== undefined) {
       await this.#untilAnswered(() => topology.initialize({ ...inherited, replicas: replicas ?? inherited.replicas }));
     }
-    const map = await this.#untilAnswered(() => topology.openMap(create));
+    // A restore must not finish an upgrade, so a cluster that begins with states gets its level from them.
+    const isEmpty = present.startsAfter === 0 && present.shards === undefined;
+    const level = isEmpty ? (this.#options.featureLevelMax ?? featureLevelMax) : undefined;
+    const map = await this.#untilAnswered(() => topology.openMap(create, level));
     if (!fits(map, shards)) {
       const text = `the cluster has ${shardsText(map)}, and this node is configured for ${shards}`;
       throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);

@@ -62,7 +62,8 @@ export interface JoinRequest {
   readonly dialled: string;
   /** The node's labels, each as `key=value`. */
   readonly labels: readonly string[];
-  /** The newest feature level that the node understands (docs/design/state-machine.md#feature-levels). */
+  /** The feature levels that the node supports (docs/design/state-machine.md#feature-levels). */
+  readonly featureLevelMin: number;
   readonly featureLevelMax: number;
   /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
   readonly shards: number | null;
@@ -155,6 +156,7 @@ const joinRequestSchema = z.object({
   port,
   dialled: z.string().max(2 * nameCharactersMax),
   labels: z.array(z.string().max(labelCharactersMax)).max(labelsMax),
+  featureLevelMin: count,
   featureLevelMax: count,
   shards: count.nullable().default(null),
   settings: z.string().max(settingsCharactersMax).optional(),

@@ -7,8 +7,9 @@
  * promises may be lost. The node then first stores a new generation, which makes it a different member.
  */
 import { generationMax, type MemberId, memberOf } from "@quipu/consensus";
-import { QuipuError, type Random } from "@quipu/core";
+import { QuipuError, type Random, requireSupported } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import { featureLevelMax, featureLevelMin } from "@quipu/state";
 import { OwnRegister } from "./own-register.ts";
 import type { StoredMap } from "./stored-map.ts";
 
@@ -19,6 +20,8 @@ export const clusterMetadataDirectory = "metadata";
 export interface ClusterIdentity {
   /** The format of the data directory. {@link IdentityRegister} sets it. */
   readonly format?: number;
+  /** The feature level of the cluster, as far as this node has learned it. */
+  readonly featureLevel?: number;
   readonly cluster: number;
   readonly node: number;
   /** Distinguishes the members that this node has been: 0 for an initial member on its first disk, otherwise random. */
@@ -63,12 +66,19 @@ export class IdentityRegister extends OwnRegister<ClusterIdentity> {
     super(file, "identity", isIdentity);
   }
 
-  /** Also rejects with DATA_DIRECTORY_UNUSABLE if a version with another format has written the directory. */
-  override async load(): Promise<ClusterIdentity | undefined> {
+  /** Also rejects with VERSION_TOO_OLD or VERSION_TOO_NEW if this version does not support the directory. */
+  override async load(max: number = featureLevelMax): Promise<ClusterIdentity | undefined> {
     const identity = await super.load();
-    if (identity === undefined || identity.format === format) return identity;
-    const what = `the data directory has format ${identity.format ?? 1}, and this version of Quipu reads only format ${format}`;
-    throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${what}. Start the version that wrote it, or use another --data`);
+    if (identity === undefined) return undefined;
+    requireSupported("the data directory has format", identity.format ?? 1, format);
+    if (identity.featureLevel !== undefined)
+      requireSupported("the data directory has feature level", identity.featureLevel, { min: featureLevelMin, max });
+    return identity;
+  }
+
+  /** Records the cluster's feature level, unless a higher one is recorded. */
+  raiseFeatureLevel(level: number): Promise<void> {
+    return this.update(() => ({ ...this.present, featureLevel: Math.max(level, this.present.featureLevel ?? 0) }));
   }
 
   override store(identity: ClusterIdentity): Promise<void> {
@@ -97,15 +107,14 @@ export class IdentityRegister extends OwnRegister<ClusterIdentity> {
   }
 
   async #raise(above: number): Promise<number> {
-    const identity = this.present;
-    const incarnation = Math.max(identity.incarnation, above) + 1;
+    const incarnation = Math.max(this.present.incarnation, above) + 1;
     if (incarnation > incarnationMax) {
       throw new QuipuError(
         "DATA_DIRECTORY_UNUSABLE",
         `${incarnationMax} replicas were started; no incarnation number is left`,
       );
     }
-    await this.store({ ...identity, incarnation });
+    await this.update(() => ({ ...this.present, incarnation }));
     return incarnation;
   }
 }

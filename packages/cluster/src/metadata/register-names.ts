@@ -25,6 +25,9 @@ export const registryKey = "nodes";
 /** The key of the shard map. */
 export const mapKey = "shards";
 
+/** The key of the cluster's feature level. */
+export const featureLevelKey = "feature-level";
+
 const chainKeys = "chain/";
 
 /** Returns the key of a shard's chain in the cluster's metadata. */

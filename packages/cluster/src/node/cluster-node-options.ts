@@ -134,7 +134,7 @@ export interface NodeOptions {
   /** For the simulator: called after every step of a group. */
   readonly observeGroup?: (group: number, raft: ConsensusGroup) => void;
   /** The highest feature level that the node understands. Tests set it to imitate other versions. */
-  readonly featureLevelMax?: number;
+  readonly featureLevelMax?: number | undefined;
   /**
    * Called with the damage that makes this node rejoin under a new generation, after the log is open and before waiting
    * for a quorum.

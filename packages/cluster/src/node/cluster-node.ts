@@ -17,7 +17,7 @@ import {
   type Role,
   term,
 } from "@quipu/consensus";
-import { invariant, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { invariant, QuipuError, sleep, type VersionRange, withTimeout } from "@quipu/core";
 import type { ConsensusGroup, MetadataStore, PeerHubStatistics, VirtualLog } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import {
@@ -31,12 +31,13 @@ import {
   VoidedCommands,
   type WriteGate,
 } from "@quipu/shard";
-import type { CounterMachine } from "@quipu/state";
+import { type CounterMachine, featureLevelMax, featureLevelMin } from "@quipu/state";
 import type { LogBackend } from "../backends/log-backend.ts";
 import { type ClusterLog, openClusterLog } from "../backends/node-log.ts";
 import { ChainController } from "../controllers/chain-controller.ts";
 import { CheckpointPublisher } from "../controllers/checkpoint-publisher.ts";
 import type { ClusterControllerContext } from "../controllers/controller-context.ts";
+import { FeatureLevelController, type NodeLevels } from "../controllers/feature-level-controller.ts";
 import { LeaderSpread } from "../controllers/leader-spread.ts";
 import { LogScrub } from "../controllers/log-scrub.ts";
 import { MergeController } from "../controllers/merge-controller.ts";
@@ -57,7 +58,6 @@ import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { NodeShards } from "../shards/node-shards.ts";
 import { RemoteShards } from "../shards/remote-shards.ts";
 import { copyOf, type ShardCopy } from "../shards/shard-copy.ts";
-import { registeredAs } from "../topology/datastore-nodes.ts";
 import { awaitsReplicas, everywhere, hasReplicaOn, type Placement, servesFromStart } from "../topology/placement.ts";
 import { publishedOf } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
@@ -122,6 +122,7 @@ export class ClusterNode {
   #shards: NodeShards | undefined;
   /** The request handlers for shards whose replicas are on other nodes. */
   #remoteShards: RemoteShards | undefined;
+  #featureLevel: FeatureLevelController | undefined;
   #damage: string | undefined;
   /** True after a disk rollback was detected, until the log is reopened under a new member id. */
   #isLeaving = false;
@@ -271,6 +272,7 @@ export class ClusterNode {
         onFatal,
         isAlone: backend.isAlone,
         recoveredAt,
+        featureLevel: () => topology.featureLevel,
         voided: new VoidedCommands(opening.metadata),
         leaderOf: (shard) => (this.#logs.get(shard)?.group ?? this.metadataGroup)?.leadership.leader,
         ...shardExtras(this.#options),
@@ -284,6 +286,7 @@ export class ClusterNode {
     const started = shards.start();
     this.#followTopology(backend, shards);
     await started;
+    await this.#featureLevel?.start();
   }
 
   /** The options in which the shards of a node in a datastore differ. Empty on other nodes. */
@@ -292,7 +295,6 @@ export class ClusterNode {
     if (topology === undefined) return {};
     return {
       leaderOf: (shard) => topology.leaderOf(shard),
-      featureLevelOf: (member) => registeredAs(topology.registry, member)?.process?.featureLevelMax,
       onFatal: (error) => {
         // A process that stops ends all waits for the datastore, before it stops its shards.
         if (error instanceof QuipuError && error.code === "SHUTTING_DOWN") return;
@@ -348,7 +350,10 @@ export class ClusterNode {
         new LogScrub({ ...context, ...this.#log.files, scrubber, onDamage: this.#options.onGivenUp }),
       );
     }
+    const store = (level: number) => this.#log?.identity.raiseFeatureLevel(level);
+    this.#featureLevel = new FeatureLevelController({ ...context, store, supported: this.featureLevels });
     this.#controllers.push(
+      this.#featureLevel,
       new PlacementController({ ...context, hub, replicatedEngine }),
       new NodeController(context),
       new ReplicaController(context),
@@ -483,6 +488,17 @@ export class ClusterNode {
       shards.map.shards.every((shard) => isInPlace(topology.placementOf(shard))) &&
       [...this.#logs.values()].every(({ log }) => log.chain().next === undefined)
     );
+  }
+
+  /** The feature levels that this node supports. */
+  get featureLevels(): VersionRange {
+    return { min: featureLevelMin, max: this.#options.featureLevelMax ?? featureLevelMax };
+  }
+
+  /** Brings the cluster's feature level into force on this node without waiting for the next pass. */
+  async applyFeatureLevel(): Promise<NodeLevels> {
+    await this.#featureLevel?.reconcile();
+    return { max: this.featureLevels.max, inForce: this.#featureLevel?.levelInForce ?? 0 };
   }
 
   /** True if no other node belongs to the cluster. */

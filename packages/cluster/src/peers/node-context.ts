@@ -89,6 +89,8 @@ export interface NodeContext {
   readonly onFatal: (error: unknown) => void;
   readonly plannerSettings?: PlannerSettings;
   readonly paces?: ControlPaces;
+  /** See `ClusterNodeOptions.featureLevelMax`. */
+  readonly featureLevelMax?: number | undefined;
   /** Tests only. */
   readonly failpoints?: ClusterFailpoints;
 }

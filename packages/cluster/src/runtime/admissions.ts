@@ -40,6 +40,8 @@ const reachMsMax = 4_000;
  */
 const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
 const pollMs = 25;
+/** The errors after which a joining node gives up. */
+const finalCodes: readonly string[] = ["INVALID_ARGUMENT", "VERSION_TOO_OLD", "VERSION_TOO_NEW"];
 
 export class Admissions {
   readonly #options: AdmissionsOptions;
@@ -64,12 +66,20 @@ export class Admissions {
         const text = `${nodeRegistry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
         return { type: "notJoined", text, isFinal };
       }
-      const { name, labels, featureLevelMax, shards } = request;
-      const { admitted } = await ask({ type: "admit", name, address, labels, featureLevelMax, shards });
+      const { name, labels, featureLevelMin, featureLevelMax, shards } = request;
+      const { admitted } = await ask({
+        type: "admit",
+        name,
+        address,
+        labels,
+        featureLevelMin,
+        featureLevelMax,
+        shards,
+      });
       if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader's answer names no admitted node");
       return { type: "joined", cluster, ...admitted };
     } catch (error) {
-      const isFinal = error instanceof QuipuError && error.code === "INVALID_ARGUMENT";
+      const isFinal = error instanceof QuipuError && finalCodes.includes(error.code);
       const text = error instanceof Error ? error.message : String(error);
       return { type: "notJoined", text: isFinal ? text : `the cluster to let this node in: ${text}`, isFinal };
     }

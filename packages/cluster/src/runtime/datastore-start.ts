@@ -2,7 +2,7 @@
 import { generationMax } from "@quipu/consensus";
 import type { Disk, PeerAddress, QuipuError } from "@quipu/core";
 import { LogRewound } from "@quipu/log";
-import { featureLevelMax } from "@quipu/state";
+import { featureLevelMax as ownLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { drawCluster } from "../bootstrap/protocol.ts";
 import { loadableBytesOf } from "../controllers/memory-account.ts";
@@ -57,7 +57,7 @@ export interface EnteredDatastore {
  * PORT_IN_USE.
  */
 export async function enterDatastore(options: DatastoreStartOptions, entry: DatastoreEntry): Promise<EnteredDatastore> {
-  const { clock, random, cluster, address, node } = options;
+  const { clock, random, cluster, address, node, featureLevelMax = ownLevelMax } = options;
   const settings = { ...defaultMembershipSettings, ...entry.settings };
   let hasWaited = false;
   const onWaiting = ({ message }: Error): void => {
@@ -83,8 +83,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   try {
     const { name = null, labels } = cluster;
     const loadableBytes = (): number => loadableBytesOf(entry.memoryBytes());
-    const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes(), featureLevelMax };
-    const request = { type: "enterNode", name, address, labels, ...process } as const;
+    const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes() };
+    const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });
     // A node that has lost the datastore is as good as dead, whatever its links.

@@ -20,7 +20,7 @@ import {
   type PeerSelf,
   QuipuError,
 } from "@quipu/core";
-import { featureLevelMax } from "@quipu/state";
+import { featureLevelMax, featureLevelMin } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { isBootstrappedAlone, prepareAlone } from "../bootstrap/alone.ts";
 import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
@@ -165,7 +165,8 @@ export class StartMode {
         host: cluster.advertise?.host ?? null,
         port: cluster.advertise?.port ?? cluster.listen.port,
         labels: cluster.labels,
-        featureLevelMax,
+        featureLevelMin,
+        featureLevelMax: this.#options.featureLevelMax ?? featureLevelMax,
         shards: this.#options.shards ?? null,
         settings: this.#options.settings?.forJoining,
       };

@@ -4,6 +4,7 @@
  */
 import { type Configuration, isVoter, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { clusterText, formatAddress, type PeerAddress } from "@quipu/core";
+import { featureLevelMax } from "@quipu/state";
 import type { ShardSplit, SlotRange } from "@quipu/routing";
 import { moveText } from "../admin/move-shard.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
@@ -53,7 +54,8 @@ export function clusterStatus(parts: ClusterStatusParts): ClusterStatus {
     term: view?.term ?? 0,
     leader: nodes.find(({ isLeader }) => isLeader)?.name ?? null,
     committedPosition: String(view?.committedPosition ?? 0),
-    featureLevel: agreement?.featureLevel ?? 1,
+    featureLevel: parts.node?.topology?.state.featureLevel ?? null,
+    featureLevelMax: parts.node?.featureLevels.max ?? featureLevelMax,
     comparedPosition: String(agreement?.comparedUpTo ?? 0),
     divergences: agreement?.divergences ?? 0,
     nodes,

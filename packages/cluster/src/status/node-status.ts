@@ -87,7 +87,10 @@ const clusterSchema = z
     term: count,
     leader: z.string().nullable(),
     committedPosition: position,
-    featureLevel: count.describe("Of new records: the highest that every version in the cluster understands"),
+    featureLevel: count
+      .nullable()
+      .describe("Of the cluster, which only a finished upgrade raises; null: not known yet"),
+    featureLevelMax: count.describe("The highest level that this node supports"),
     comparedPosition: position.describe("The latest position at which a majority had the same state as this node"),
     divergences: count.describe("How often the state of this node differed from that of a majority"),
     nodes: z.array(

@@ -15,7 +15,8 @@ import { busy, liveShards, noWrites, refuse, type TopologyState, type TopologyWr
 export type TopologyChange =
   /** These have no effect if another initial member was first. */
   | { readonly type: "createRegistry"; readonly registry: NodeRegistry }
-  | { readonly type: "createMap"; readonly map: ShardMap }
+  | { readonly type: "createMap"; readonly map: ShardMap; readonly featureLevel?: number | undefined }
+  | { readonly type: "raiseFeatureLevel"; readonly level: number }
   | NodeChange
   | ShardChange
   | MergeChange
@@ -73,7 +74,9 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
     case "createRegistry":
       return state.registry === undefined ? { registry: change.registry } : noWrites;
     case "createMap":
-      return map === undefined ? { map: change.map } : noWrites;
+      return map === undefined ? { map: change.map, featureLevel: change.featureLevel } : noWrites;
+    case "raiseFeatureLevel":
+      return raiseFeatureLevel(state, change.level);
     case "reserveGroup":
     case "abandonGroups":
     case "retireGroups":
@@ -100,6 +103,14 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
       if (map === undefined) throw busy("the cluster is new, and has no shards yet; retry in a moment");
       return "shard" in change ? changeShard(state, map, change) : { map: changeMerge(state, map, change) };
   }
+}
+
+/** In a datastore, an older node may have entered since the nodes were checked. */
+function raiseFeatureLevel({ featureLevel = 0, registry }: TopologyState, level: number): TopologyWrites {
+  if (level <= featureLevel) return noWrites;
+  const older = registry?.nodes.find(({ process }) => process !== undefined && process.featureLevelMax < level);
+  if (older === undefined) return { featureLevel: level };
+  throw refuse(`${older.name} does not support feature level ${level}. Install the new version on it`);
 }
 
 /**

@@ -21,7 +21,7 @@ import { type Placement, replicaNodes } from "./placement.ts";
 import type { Published } from "./published.ts";
 import { publishedOf } from "./publishing.ts";
 import { copied } from "./shard-life.ts";
-import { busy, liveShards, noWrites, type TopologyState, type TopologyWrites } from "./state.ts";
+import { busy, liveShards, noWrites, requireFeatureLevel, type TopologyState, type TopologyWrites } from "./state.ts";
 
 export interface EnterNode extends Pick<NodeProcess, "generation" | "memoryBytes" | "featureLevelMax"> {
   readonly type: "enterNode";
@@ -67,7 +67,10 @@ export function enteredBy(registry: NodeRegistry | undefined, request: EnterNode
 /** Returns the writes of a change of the nodes in a datastore. Throws as {@link writesOf} describes. */
 export function changeDatastoreNode(state: TopologyState, change: DatastoreNodeChange): TopologyWrites {
   const registry = state.registry ?? { nodes: [], nextNode: 1 };
-  if (change.type === "enterNode") return withOrphansPlaced(state, enter(registry, change));
+  if (change.type === "enterNode") {
+    requireFeatureLevel(state, change.featureLevelMax);
+    return withOrphansPlaced(state, enter(registry, change));
+  }
   if (change.type === "placeOrphans") return withOrphansPlaced(state, noWrites);
   const node = registeredAs(registry, change.member);
   if (node?.process === undefined) return noWrites;

@@ -2,9 +2,10 @@
  * The topology of a cluster as a value, and the writes with which a transaction changes it. The other pure modules of
  * this folder work on these types; {@link Topology} stores them.
  */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 import type { Chain } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
+import { featureLevelMin } from "@quipu/state";
 import type { NodeRegistry } from "./node-registry.ts";
 import type { Placement } from "./placement.ts";
 import type { Published } from "./published.ts";
@@ -24,6 +25,8 @@ export interface TopologyState {
   readonly registry: NodeRegistry | undefined;
   /** Undefined until an initial member has created it. */
   readonly map: ShardMap | undefined;
+  /** Undefined before the map exists, and in a restored cluster until a node has loaded a shard. */
+  readonly featureLevel?: number | undefined;
   /** The numbers of the cluster's nodes: those of the registry, or without one, the members of the metadata group. */
   readonly nodes: readonly number[];
   placementOf(shard: number): Placement;
@@ -38,6 +41,7 @@ export interface TopologyState {
 export interface TopologyWrites {
   readonly registry?: NodeRegistry;
   readonly map?: ShardMap;
+  readonly featureLevel?: number | undefined;
   readonly placements?: ReadonlyMap<number, Placement>;
   readonly chains?: ReadonlyMap<number, Chain>;
   readonly groups?: ReadonlyMap<number, ReservedGroups>;
@@ -54,6 +58,9 @@ export function withWrites(state: TopologyState, writes: TopologyWrites): Topolo
     datastore: datastore && { publishedOf: (shard) => writes.published?.get(shard) ?? datastore.publishedOf(shard) },
     registry: writes.registry ?? state.registry,
     map: writes.map ?? state.map,
+    get featureLevel() {
+      return writes.featureLevel ?? state.featureLevel;
+    },
     nodes: writes.registry?.nodes.map(({ node }) => node) ?? state.nodes,
     placementOf: (shard) => writes.placements?.get(shard) ?? state.placementOf(shard),
     chainOf: (shard) => writes.chains?.get(shard) ?? state.chainOf(shard),
@@ -64,6 +71,11 @@ export function withWrites(state: TopologyState, writes: TopologyWrites): Topolo
 /** Returns the shards that have slots, and those that an announced split will create. */
 export function liveShards({ map }: TopologyState): readonly number[] {
   return map === undefined ? [] : [...map.shards, ...map.splits.map(({ child }) => child)];
+}
+
+/** Throws VERSION_TOO_OLD or VERSION_TOO_NEW unless a node with these feature levels can run in the cluster. */
+export function requireFeatureLevel({ featureLevel }: TopologyState, max: number, min: number = featureLevelMin): void {
+  if (featureLevel !== undefined) requireSupported("the cluster has feature level", featureLevel, { min, max });
 }
 
 /** Returns the error for a request that has changed nothing, and that is useless to repeat as it is. */

@@ -1,7 +1,15 @@
 /** Converts between the topology and the registers of the cluster's metadata, in which it is stored. */
 import { decodeChain, encodeChain, type Register } from "@quipu/log";
 import { z } from "zod";
-import { chainKey, groupsKey, mapKey, placementKey, publishedKey, registryKey } from "../metadata/register-names.ts";
+import {
+  chainKey,
+  featureLevelKey,
+  groupsKey,
+  mapKey,
+  placementKey,
+  publishedKey,
+  registryKey,
+} from "../metadata/register-names.ts";
 import { decodeRegister, encodeRegister } from "../metadata/shared-register.ts";
 import { fromStoredMap, type StoredMap, toStoredMap } from "../metadata/stored-map.ts";
 import { noGroupsOf } from "./chain-changes.ts";
@@ -12,6 +20,7 @@ import type { TopologyState, TopologyWrites } from "./state.ts";
 
 const mapFormat = { parse: (json: unknown) => fromStoredMap(json as StoredMap) };
 const placementFormat = { parse: fromStoredPlacement };
+const levelFormat = z.number().int().min(1);
 const groupsFormat = z.object({ from: z.number().int(), to: z.number().int() });
 
 /**
@@ -34,6 +43,9 @@ export function topologyIn(
     get map() {
       return get(mapKey, mapFormat);
     },
+    get featureLevel() {
+      return get(featureLevelKey, levelFormat);
+    },
     get nodes() {
       return this.registry?.nodes.map(({ node }) => node) ?? members();
     },
@@ -54,11 +66,12 @@ export function registersOf(
   before: TopologyState,
   writes: TopologyWrites,
 ): ReadonlyMap<string, Uint8Array | undefined> {
-  const { registry, map, placements = [], chains = [], groups = [], published = [] } = writes;
+  const { registry, map, featureLevel, placements = [], chains = [], groups = [], published = [] } = writes;
   const values = new Map<string, Uint8Array | undefined>();
   const set = (key: string, json: unknown, format: { parse(json: unknown): unknown }): unknown =>
     values.set(key, encodeRegister(key, json, format));
   if (registry !== undefined) set(registryKey, registry, registrySchema);
+  if (featureLevel !== undefined) set(featureLevelKey, featureLevel, levelFormat);
   for (const [shard, placement] of placements) set(placementKey(shard), toStoredPlacement(placement), placementFormat);
   for (const [shard, reserved] of groups) set(groupsKey(shard), reserved, groupsFormat);
   for (const [shard, each] of published) set(publishedKey(shard), each, publishedSchema);

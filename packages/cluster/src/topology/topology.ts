@@ -8,6 +8,7 @@ import { QuipuError } from "@quipu/core";
 import { groupSettings, type Register, type Subscription } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import type { ControllerMonitor } from "@quipu/shard";
+import { firstFeatureLevel } from "@quipu/state";
 import { z } from "zod";
 import { registryKey } from "../metadata/register-names.ts";
 import { decodeRegister, SharedRegister } from "../metadata/shared-register.ts";
@@ -125,6 +126,11 @@ export class Topology {
     await this.#replicas.initialize(replicas);
   }
 
+  /** The level at which nodes write. Only an operator raises it (docs/design/state-machine.md#feature-levels). */
+  get featureLevel(): number {
+    return this.state.featureLevel ?? firstFeatureLevel;
+  }
+
   // Nodes
 
   /**
@@ -198,11 +204,12 @@ export class Topology {
 
   /**
    * Resolves to the shard map. If the cluster has none yet, an initial member stores the result of `create`. Other nodes
-   * pass undefined, and wait.
+   * pass undefined, and wait. An empty cluster begins at `featureLevel`.
    */
-  async openMap(create: (() => ShardMap) | undefined): Promise<ShardMap> {
+  async openMap(create: (() => ShardMap) | undefined, featureLevel: number | undefined): Promise<ShardMap> {
     if (this.map === undefined) await this.sync();
-    if (this.map === undefined && create !== undefined) await this.change({ type: "createMap", map: create() });
+    if (this.map === undefined && create !== undefined)
+      await this.change({ type: "createMap", map: create(), featureLevel });
     for (;;) {
       const { map } = this;
       if (map !== undefined) return map;

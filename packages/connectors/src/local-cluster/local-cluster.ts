@@ -33,8 +33,8 @@ export interface LocalClusterOptions {
   /** Returns extra arguments for one node. */
   readonly argumentsOf?: (name: string) => readonly string[];
   readonly environment?: Readonly<Record<string, string>>;
-  /** A program to run instead of the `quipu` command. Only tests use it. */
-  readonly program?: ChildServerOptions["program"];
+  /** A program to run instead of the `quipu` command, or a function that returns it for each node. Only tests use it. */
+  readonly program?: ChildServerOptions["program"] | ((name: string) => ChildServerOptions["program"]);
   /** Returns the address at which `viewer` connects to `target`, so that tests can put proxies in between. */
   readonly addressSeenBy?: (viewer: string, target: string, port: number) => string;
   readonly startTimeoutMs?: number;
@@ -230,7 +230,8 @@ async function prepareNode(
   secretFile: string,
   { name, index, peerPort, peerArguments }: Site,
 ): Promise<LocalNode> {
-  const { directory, datastore, firstPorts, program, startTimeoutMs } = options;
+  const { directory, datastore, firstPorts, startTimeoutMs } = options;
+  const program = typeof options.program === "function" ? options.program(name) : options.program;
   // The URL may have a password, which must not be on a command line.
   const environment = { ...options.environment, ...(datastore === undefined ? {} : { QUIPU_DATASTORE: datastore }) };
   const dataDirectory = path.join(directory, name);

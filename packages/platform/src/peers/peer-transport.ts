@@ -25,7 +25,7 @@ import {
   linkVersionMax,
   linkVersionMin,
 } from "@quipu/protocol";
-import { featureLevelMax, firstFeatureLevel } from "@quipu/state";
+import { featureLevelMax, featureLevelMin } from "@quipu/state";
 import { descriptorLimit } from "../connections/client-slots.ts";
 import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
 import { listenOn } from "../process/listen-failure.ts";
@@ -292,7 +292,7 @@ export class PeerTransport implements PeerLinks {
       member: this.#member,
       process: this.#self.process ?? this.#process,
       // Every version can read the records of the first level.
-      featureLevelMin: firstFeatureLevel,
+      featureLevelMin,
       featureLevelMax,
       nonce: Uint8Array.from({ length: helloNonceBytes }, () => random.below(256)),
     };

@@ -161,7 +161,6 @@ const hashes = checked(
   (list) => !isAscending(list.map(({ position }) => position)) && "positions that do not ascend",
 );
 
-const featureLevel = checked(positive, (level) => level > 0xffff && `feature level ${level}`);
 const diskAge = { starts: positive, tag: randomId, frames: varint };
 
 /** The tags are frame types, from 32 on. */
@@ -178,7 +177,7 @@ export const nodeCodec: codec.Union<NodeMessage> = codec.union<NodeMessage>("typ
   snapshotRequest: [38, snapshotRequest],
   snapshotChunk: [39, snapshotChunk],
   snapshotRefused: [40, { shard: u32, transfer: randomId, reason: oneOf(["busy", "unavailable"]) }],
-  stateHash: [41, { shard: u32, incarnation: u32, featureLevelMax: featureLevel, hashes }],
+  stateHash: [41, { shard: u32, incarnation: u32, hashes }],
   groupMade: [42, groupMade],
   groupMadeReply: [43, { group: varint, ready: flag }],
   groupDropped: [44, { group: varint }],

@@ -251,8 +251,6 @@ export interface StateHashes {
   readonly shard: number;
   /** The replica's incarnation; reports of an earlier one are obsolete. */
   readonly incarnation: number;
-  /** The highest feature level of records that the sender understands; from 1. */
-  readonly featureLevelMax: number;
   /** Ascending by position, so the newest is last. */
   readonly hashes: readonly StateHash[];
 }

@@ -83,7 +83,12 @@ export function healthOf(status: NodeStatus): NodeHealth {
   const health = healthOfService(status, warnings.length === 0);
   const { name: own, nodes = [] } = status.cluster ?? {};
   const out = nodes.flatMap((node) => (node.name === own ? undefined : droppedOutText(node, node.name)) ?? []);
-  return { ...health, sentence: [health.sentence, ...out, ...warnings].join(" ") };
+  return { ...health, sentence: [health.sentence, ...out, ...warnings, ...upgradeTexts(status)].join(" ") };
+}
+
+function upgradeTexts({ ready, cluster }: NodeStatus): readonly string[] {
+  const isUnfinished = ready && cluster !== null && (cluster.featureLevel ?? Infinity) < cluster.featureLevelMax;
+  return isUnfinished ? ["An upgrade is in progress; for the next step, run: quipu cluster upgrade"] : [];
 }
 
 /** Returns the health without warnings. `isWell` is true if there are none, so that the sentence may say "healthy". */

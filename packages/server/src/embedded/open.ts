@@ -30,6 +30,11 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "o
    * trusted only after a minute, as by a server, and calls whose result depends on it reject with OVERLOADED until then.
    */
   readonly trustClock?: boolean;
+  /**
+   * Finishes an upgrade: the directory starts using this version's formats and commands, and older versions can no
+   * longer open it. Default: false, so you can still roll your application back. A new directory needs no upgrade.
+   */
+  readonly finishUpgrade?: boolean;
   /** The steps that one request may take, as the server's setting `request-steps`. Default: 2,000,000. */
   readonly requestSteps?: number;
   /** The destination of log messages. By default, nothing is logged. */
@@ -42,7 +47,7 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "o
   readonly onFailure?: (error: unknown) => void;
 }
 
-export interface MemoryOptions extends Omit<OpenOptions, "data" | "trustClock"> {
+export interface MemoryOptions extends Omit<OpenOptions, "data" | "trustClock" | "finishUpgrade"> {
   readonly memory: true;
   /** The time at which the clock stands at first, as `new Date()` takes it. Default: `Date.now()`. */
   readonly now?: Date | number | string;
@@ -51,6 +56,7 @@ export interface MemoryOptions extends Omit<OpenOptions, "data" | "trustClock"> 
 const openOptions: OptionNames<OpenOptions & MemoryOptions> = {
   data: true,
   trustClock: true,
+  finishUpgrade: true,
   requestSteps: true,
   log: true,
   onFailure: true,
@@ -90,7 +96,8 @@ export function open(options: MemoryOptions): Promise<TestClient>;
  * The client's `close()` writes a checkpoint and releases the directory; await your calls before it. It rejects with
  * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
  *
- * @throws {QuipuError} DATA_DIRECTORY_IN_USE, DATA_DIRECTORY_UNUSABLE, LOG_CORRUPT, STORE_CORRUPT
+ * @throws {QuipuError} DATA_DIRECTORY_IN_USE, DATA_DIRECTORY_UNUSABLE, LOG_CORRUPT, STORE_CORRUPT, VERSION_TOO_OLD,
+ * VERSION_TOO_NEW
  */
 export function open(options: OpenOptions): Promise<Client>;
 export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Promise<Client> {
@@ -104,6 +111,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     memory,
     now,
     trustClock = true,
+    finishUpgrade = false,
     requestSteps,
     log = silentLog,
     onFailure = throwLater,
@@ -123,7 +131,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     const setup = { log, closers, onFatal, gate: gateWith(requestSteps) };
     const node = await (data === undefined
       ? openInMemory(now ?? Date.now(), setup)
-      : openOnDisk(data, trustClock, setup));
+      : openOnDisk(data, { trustClock, finishUpgrade }, setup));
     const ports = { connectSocket: serve(node, setup), clock: node.clock };
     const client = await connect("quipu://in-process:1", { ...options, discover: false, ports });
     endCalls = client.close.bind(client);
@@ -160,7 +168,11 @@ interface EmbeddedNode {
   readonly testClock?: TestClock;
 }
 
-async function openOnDisk(data: string, trustClock: boolean, setup: Setup): Promise<EmbeddedNode> {
+async function openOnDisk(
+  data: string,
+  { trustClock, finishUpgrade }: Required<Pick<OpenOptions, "trustClock" | "finishUpgrade">>,
+  setup: Setup,
+): Promise<EmbeddedNode> {
   const configuration = { ...loadConfiguration({ flags: { data }, environment: {} }), trustClock };
   const ports = nodePorts(() => undefined);
   const { clock } = ports;
@@ -168,6 +180,7 @@ async function openOnDisk(data: string, trustClock: boolean, setup: Setup): Prom
   const watch = new DirectoryWatch(clock, setup.log, monitor);
   const runtime = await openClusterRuntime({ ...setup, configuration, ports, watch, monitor });
   await runtime.serving;
+  if (finishUpgrade === true) await runtime.operate({ type: "upgrade", isFinish: true });
   return { runtime, clock, watch };
 }
 

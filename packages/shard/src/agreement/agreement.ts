@@ -1,20 +1,17 @@
 /**
  * Compares the states of the replicas of a shard. Once a second (less often if nothing changes), each replica sends the
- * others its state hashes at agreed positions and the feature level that it understands. Reports when a majority has
- * another state than this replica.
+ * others its state hashes at agreed positions. Reports when a majority has another state than this replica.
  *
  * The machines choose the positions (state/machine/replay-check.ts). An idle replica also hashes at the end of the log.
  */
-import type { MemberId } from "@quipu/consensus";
+import type { Configuration, MemberId } from "@quipu/consensus";
 import type { Clock, Lsn } from "@quipu/core";
 import type { StateHash, StateHashes } from "@quipu/protocol";
 import type { CounterMachine, LoggedHash } from "@quipu/state";
 import type { ShardLink } from "../snapshot/settings.ts";
 import { type Difference, RecentHashes, type Verdict } from "./comparison.ts";
-import { type FeatureLevelOptions, FeatureLevels } from "./feature-levels.ts";
 
 export interface AgreementStatus {
-  readonly featureLevel: number;
   /** The newest position at which a majority had the same state as this replica; 0 if there is none yet. */
   readonly comparedUpTo: number;
   /** The states of some replicas differ, and no majority decides which one is correct. */
@@ -35,7 +32,8 @@ export interface DivergenceReport extends Difference {
   readonly members: readonly MemberId[];
 }
 
-export interface AgreementOptions extends FeatureLevelOptions {
+export interface AgreementOptions {
+  readonly configuration: () => Configuration | undefined;
   readonly shard: number;
   readonly link: Pick<ShardLink, "member" | "near" | "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer">;
@@ -75,7 +73,6 @@ interface ComparedReplica {
 }
 
 export class Agreement {
-  readonly levels: FeatureLevels;
   readonly #options: AgreementOptions;
   readonly #recentHashes = new RecentHashes();
   #replica: ComparedReplica | undefined;
@@ -96,7 +93,6 @@ export class Agreement {
 
   constructor(options: AgreementOptions) {
     this.#options = options;
-    this.levels = new FeatureLevels(options);
     options.link.handle("stateHash", (from, message) => this.#onMessage(from, message));
   }
 
@@ -104,7 +100,6 @@ export class Agreement {
    * Called when a replica with this state starts to apply the log. Ignores all hashes of earlier replicas of this node.
    */
   begin(machine: CounterMachine, incarnation: number): void {
-    this.levels.begin(machine);
     this.end();
     this.#recentHashes.begin();
     this.#verdict = { type: "unknown" };
@@ -125,7 +120,7 @@ export class Agreement {
     return this.#agreedUpTo;
   }
 
-  get status(): Omit<AgreementStatus, "featureLevel"> {
+  get status(): AgreementStatus {
     const verdict = this.#verdict;
     const undecided = this.#undecidedRounds >= timeoutRounds && verdict.type === "undecided" ? verdict : undefined;
     return { comparedUpTo: this.#agreedUpTo, undecided, divergences: this.#divergences, reports: this.#reports };
@@ -149,14 +144,12 @@ export class Agreement {
     if (newest?.position === position) this.#add(newest);
   }
 
-  #onMessage(from: MemberId, { shard, featureLevelMax, incarnation, hashes }: StateHashes): void {
+  #onMessage(from: MemberId, { shard, incarnation, hashes }: StateHashes): void {
     if (shard !== this.#options.shard) return;
-    this.levels.supports(from, featureLevelMax);
-    this.levels.raiseInTurn();
     const isFirst = this.#recentHashes.addOther(from, incarnation, hashes);
     this.#judge();
     if (isFirst && this.#replica !== undefined) {
-      // Answer a newly started replica at once: it may be waiting to learn the feature levels of all members.
+      // A newly started replica compares its state at once, even if the shard is idle.
       this.#hasten(this.#replica);
       this.#send(this.#replica);
     }
@@ -198,16 +191,14 @@ export class Agreement {
     // A report of this round may have ended the replica.
     if (this.#replica !== replica) return;
     this.#send(replica);
-    this.levels.round();
   }
 
   #send(
-    { machine, incarnation }: ComparedReplica,
+    { incarnation }: ComparedReplica,
     hashes: readonly StateHash[] = this.#recentHashes.newest(hashesPerMessage),
   ): void {
     const { shard, link } = this.#options;
-    const { featureLevelMax } = machine;
-    const message = { type: "stateHash", shard, incarnation, featureLevelMax, hashes } as const;
+    const message = { type: "stateHash", shard, incarnation, hashes } as const;
     for (const peer of link.near()) link.send(peer, message);
   }
 

@@ -3,7 +3,7 @@
  * permanent ones.
  */
 import { type ErrorCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
-import { type ApplyFailure, recordFeatureLevel } from "@quipu/state";
+import { type ApplyFailure, recordVersionError } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 
 /**
@@ -34,12 +34,11 @@ export function gapWithoutPeers(trimmedUpTo: Lsn, applied: Lsn, isStarting: bool
  * meaning would make replicas diverge.
  */
 export function recordNotUnderstood(position: Lsn, record: Uint8Array, levelMax: number): QuipuError {
-  const level = recordFeatureLevel(record);
-  if (level !== undefined && level > levelMax) {
-    const levels = `feature level ${level}, this version knows ${levelMax}`;
-    return new QuipuError("VERSION_TOO_OLD", `the record at position ${position} is of ${levels}`);
-  }
-  return new QuipuError("LOG_CORRUPT", `the record at position ${position} is of a format that is not known`);
+  const what = `the record at position ${position}`;
+  return (
+    recordVersionError(what, record, levelMax) ??
+    new QuipuError("LOG_CORRUPT", `${what} is of a format that is not known`)
+  );
 }
 
 export function tooLarge(bytesMax: number): QuipuError {
@@ -87,13 +86,8 @@ export function replicaStopped({ position, damage }: ApplyFailure): QuipuError {
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 
-/**
- * The definite error for a command that not all members are known to support: right after a cluster starts, or during
- * an upgrade.
- */
-export function unknownToMembers(): QuipuError {
-  return new QuipuError(
-    "OVERLOADED",
-    "not all members of the cluster are known to understand this command; retry later",
-  );
+/** The definite error for a command of a higher feature level than the cluster has. */
+export function awaitsUpgrade(): QuipuError {
+  const text = "this command is available once the upgrade is finished: run quipu cluster upgrade --finish";
+  return new QuipuError("NOT_READY", text);
 }

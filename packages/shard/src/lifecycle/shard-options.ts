@@ -51,8 +51,8 @@ export interface ShardOptions {
    * never from a peer. If that state is damaged or wrong, it calls `onFatal`, and the node starts again empty.
    */
   readonly checkpointLink?: SnapshotLink | undefined;
-  /** Returns the highest feature level of a member, if that is known without a message from it. */
-  readonly featureLevelOf?: ((member: MemberId) => number | undefined) | undefined;
+  /** See {@link ReplicaOptions.featureLevel}. */
+  readonly featureLevel?: (() => number) | undefined;
   /**
    * Returns the writer identity of the next replica. Its incarnation is higher than all earlier ones and than `above`,
    * and is durable before the promise resolves.

@@ -145,8 +145,6 @@ export class Shard {
       configuration: () => this.#replication?.configuration(),
       onDiverged: (source, mayFetch) => this.#diverged(source, mayFetch),
       onReport: (report) => options.onDivergence?.(report),
-      featureLevelOf: options.featureLevelOf,
-      raise: (level) => this.#replica?.raiseFeatureLevel(level),
       onProgress: (member, position) => this.#source.onProgress(member, position),
     });
     link.handle("snapshotRequest", (from, message) => this.#source.onRequest(from, message));
@@ -184,7 +182,7 @@ export class Shard {
       appliedLsn: this.machine.appliedLsn,
       identity: this.#identity,
       ...this.#counts,
-      agreement: { ...this.#agreement.status, featureLevel: this.machine.featureLevel },
+      agreement: this.#agreement.status,
       fetching: this.#fetcher.statistics,
       chunksSent: this.#source.statistics.chunksSent,
     };
@@ -294,7 +292,6 @@ export class Shard {
     if (this.#replica === undefined) return;
     this.#replica.share();
     this.#agreement.begin(this.machine, (this.#identity as WriterIdentity).incarnation);
-    if (this.isServing) this.#agreement.levels.raiseInTurn();
   }
 
   /** True if neither another node nor a datastore could restore this replica's state. */
@@ -384,7 +381,6 @@ export class Shard {
       this.#handler.target = replica;
       this.#enter({ type: "serving", incarnation });
       this.#failure = undefined;
-      this.#agreement.levels.raiseInTurn();
       this.#receiver.distrustFiles();
       serving();
     };
@@ -540,7 +536,7 @@ export class Shard {
       },
       seed: random.uint32(),
       isShared: this.#isShared,
-      awaitsFeatureLevel: this.#isShared,
+      featureLevel: this.#options.featureLevel,
       // With other nodes this is not needed: they detect a rolled-back disk before anything is written.
       ...(this.#isShared ? {} : { raiseIncarnation: async (above) => (this.#identity = await nextIdentity(above)) }),
       markVoided: voided && ((position, record) => voided.mark(shard, position, record)),

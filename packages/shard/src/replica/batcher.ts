@@ -4,10 +4,10 @@
  *
  * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
-import { type Clock, InternalError, invariant, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
-import { unknownToMembers } from "../common/log-errors.ts";
+import { awaitsUpgrade } from "../common/log-errors.ts";
 import type {
   AddRequest,
   Caller,
@@ -159,7 +159,7 @@ export class Batcher implements Admitted {
         return;
       case "write":
         if (isSlotChange(request.command)) return this.#takeAlone(caller, tag, request);
-        if (!this.#options.knownLevel.knows(request.command)) batch.pushFailure(caller, tag, unknownToMembers());
+        if (!this.#options.knownLevel.knows(request.command)) batch.pushFailure(caller, tag, awaitsUpgrade());
         else if (batch.isEmpty) batch.pushCommand(caller, tag, request.command, this.#limits.commandBytesMax);
         else if (
           !batch.pushIfShort(caller, tag, request.command, Math.min(sharingBytesMax, this.#limits.commandBytesMax))
@@ -434,36 +434,25 @@ function overloaded(): QuipuError {
   return new QuipuError("OVERLOADED", "too much is waiting for the log; nothing was changed, retry later");
 }
 
-/**
- * Tracks the feature level that all members of a cluster are known to support
- * (docs/design/state-machine.md#feature-levels).
- */
+/** The feature level at which a replica writes (docs/design/state-machine.md#feature-levels). */
 export class KnownLevel {
   readonly #machine: CounterMachine;
-  /** The level that new records require of their readers, if it is above the level in force. */
-  #raised: number;
+  readonly #ofCluster: () => number;
 
-  /**
-   * `awaits` is true if there are other members. Commands that they may not support are then not written before
-   * {@link KnownLevel.raise} allows it.
-   */
-  constructor(machine: CounterMachine, awaits: boolean) {
+  constructor(machine: CounterMachine, ofCluster: () => number = () => machine.featureLevelMax) {
     this.#machine = machine;
-    this.#raised = awaits ? 0 : machine.featureLevelMax;
+    this.#ofCluster = ofCluster;
   }
 
   get level(): number {
-    return Math.max(this.#machine.featureLevel, this.#raised);
+    const { featureLevel, featureLevelMax } = this.#machine;
+    if (featureLevel >= featureLevelMax) return featureLevel;
+    return Math.max(featureLevel, Math.min(this.#ofCluster(), featureLevelMax));
   }
 
-  raise(level: number): void {
-    const { featureLevelMax } = this.#machine;
-    invariant(level <= featureLevelMax, `feature level ${level} > ${featureLevelMax}`);
-    this.#raised = level;
-  }
-
-  /** True if all members are known to support the command. */
+  /** True if the command exists at that level. */
   knows(command: Command): boolean {
-    return this.level >= this.#machine.featureLevelMax || featureLevelOf(command) <= this.level;
+    const { level } = this;
+    return level >= this.#machine.featureLevelMax || featureLevelOf(command) <= level;
   }
 }

@@ -60,10 +60,10 @@ export interface ReplicaOptions {
   readonly votersClocks?: VotersClocks | undefined;
   readonly latest?: NodeTime | undefined;
   /**
-   * If true, commands that older versions do not support are refused until {@link Replica.raiseFeatureLevel} says that
-   * all members support them. If absent, no other node reads the log, and the first record raises the level.
+   * Returns the feature level of the cluster. The next record raises the shard to it, and commands above it are refused.
+   * If absent, it is the highest level that the machine understands.
    */
-  readonly awaitsFeatureLevel?: boolean;
+  readonly featureLevel?: (() => number) | undefined;
   /**
    * Called if the log was trimmed past the applied position. The replica has stopped, and the owner fetches a state
    * snapshot. If absent, a gap is a broken invariant, because no other node has the state.

@@ -129,7 +129,7 @@ export class Replica implements ReplicaHandler {
     [this.#onGap, this.#hasSnapshotAt] = [options.onGap, options.hasSnapshotAt];
     this.#onApplied = options.onApplied;
     this.#onRecord = options.onRecord;
-    this.#knownLevel = new KnownLevel(options.machine, options.awaitsFeatureLevel === true);
+    this.#knownLevel = new KnownLevel(options.machine, options.featureLevel);
     this.#votersClocks = options.votersClocks;
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
@@ -296,16 +296,6 @@ export class Replica implements ReplicaHandler {
    */
   get logClock(): StampClock {
     return this.#logClock;
-  }
-
-  /**
-   * Reports that every member supports `level`. The next record raises the level; if none is in flight, an empty one is
-   * written.
-   */
-  raiseFeatureLevel(level: number): void {
-    if (!this.#isStarted || this.#stoppedBecause !== undefined) return;
-    this.#knownLevel.raise(level);
-    this.#tick();
   }
 
   /** Advances log time now, even if no client writes. */

@@ -26,6 +26,7 @@ const plannerSeed = 0x91a2;
 const crowdingSeed = 0xc70d;
 const resolutionSeed = 0x2e501;
 const sicknessSeed = 0x51c4;
+const upgradeSeed = 0x1e7e1;
 const datastoreSeed = 0xe871;
 
 /** A transaction over shards may have several copies of a set in one record. */
@@ -49,16 +50,14 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   const hasUsers = later.chance(45, 100) && others.workloads.length > 0;
   const hasPipelines = new SeededRandom((seed ^ pipelineSeed) >>> 0).chance(1, 2) && others.workloads.length > 0;
   const hasBadBlocks = new SeededRandom((seed ^ badBlockSeed) >>> 0).chance(1, 2) && others.workloads.length > 0;
+  const hasMerges = new SeededRandom((seed ^ mergeSeed) >>> 0).chance(fixed.isInDatastore === true ? 3 : 2, 5);
   const features: Features = {
     ...others,
     archives,
     badBlocks: hasBadBlocks && fixed.nodes !== 1 ? 5_000 : 0,
     standbyLoadMs: new SeededRandom((seed ^ standbyLoadSeed) >>> 0).chance(1, 2) ? 1_100 : 0,
     portsRefuse: new SeededRandom((seed ^ refusalSeed) >>> 0).chance(1, 2),
-    merges:
-      new SeededRandom((seed ^ mergeSeed) >>> 0).chance(fixed.isInDatastore === true ? 3 : 2, 5) && mayArchive
-        ? 5_000
-        : 0,
+    merges: hasMerges && mayArchive ? 5_000 : 0,
     resolvesTransactions: new SeededRandom((seed ^ resolutionSeed) >>> 0).chance(1, 4) && others.workloads.length > 0,
     sickness:
       mayArchive && fixed.nodes !== 1
@@ -85,6 +84,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
     minorityStaysFull: later.chance(1, 2),
+    upgrades: new SeededRandom((seed ^ upgradeSeed) >>> 0).chance(1, 4),
   };
   const plansShards = fixed.plansShards ?? (drawsPlanner(seed, features) && fixed.plans !== false);
   const isCrowded = fixed.isCrowded ?? (plansShards && fixed.nodes === undefined && drawsCrowding(seed, features));

@@ -42,6 +42,7 @@ export function drawFeatures(
   | "resolvesTransactions"
   | "shortages"
   | "minorityStaysFull"
+  | "upgrades"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
@@ -96,6 +97,8 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   // Faults at bad moments and competing switches interrupt most requests to switch.
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
+  "node rolled back": ({ upgrades }) => upgrades,
+  "upgrade finished": (swarm) => swarm.upgrades && !swarm.minorityStaysDead && !swarm.losesBatches,
   "shard split": ({ splits }) => splits > 0,
   "merge announced": hasMerges,
   "shards merged": hasMerges,

@@ -7,6 +7,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { DiskError, InvariantViolation, QuipuError, type Random } from "@quipu/core";
 import { isDamage } from "@quipu/shard";
 import type { Chain, VirtualLog } from "@quipu/log";
+import { featureLevelMax } from "@quipu/state";
 import { damagedFilesOf } from "@quipu/store";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { Effect } from "../effects.ts";
@@ -31,6 +32,7 @@ import type { Fullness, NodeUnderTest } from "./node-under-test.ts";
 import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
 import type { Place } from "./scattered-damage.ts";
+import { olderFeatureLevel } from "./upgrade.ts";
 import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
@@ -104,11 +106,15 @@ export class ClusterHost {
   awaitsReplacement = false;
   /** True if the disk has ever lost or changed data. */
   hasLostDisk = false;
+  /** The highest feature level of the version that is installed, and of the one that runs or ran last. */
+  installedLevel: number;
+  runningLevel = 0;
 
   constructor(node: number, isInitialMember: boolean, around: HostSurroundings) {
     this.node = node;
     this.name = nameOf(node);
     this.#around = around;
+    this.installedLevel = around.swarm.upgrades ? olderFeatureLevel : featureLevelMax;
     this.isRetired = around.swarm.grows && !isInitialMember;
     const { scheduler, swarm, split } = around;
     this.#random = split();
@@ -256,6 +262,7 @@ export class ClusterHost {
       return;
     }
     this.#incarnations += 1;
+    this.runningLevel = this.installedLevel;
     const incarnation: ProcessIncarnation = { alive: true };
     this.#incarnation = incarnation;
     this.#phase = "starting";
@@ -310,7 +317,7 @@ export class ClusterHost {
       service: this.#service,
       archive: this.#around.archive?.connect(this.node, clock),
       cluster: enrolment.settingsOf(this),
-      ...{ swarm, failpoints, wasEvicted: this.#wasEvicted },
+      ...{ swarm, failpoints, wasEvicted: this.#wasEvicted, featureLevelMax: this.runningLevel },
       note: (text) => note(`node ${this.node}: ${text}`),
       entered: (member, name) => incarnation.alive && guard(() => this.#entered(member, name)),
       onFatal: (error) => incarnation.alive && guard(() => this.#ended(error, "fatal")),
@@ -546,6 +553,9 @@ export class ClusterHost {
       this.crash("because there is no quorum");
       return;
     }
+    // An upgrade is finished without the nodes that have left the cluster or were evicted.
+    const isTooOld = cause instanceof QuipuError && cause.code === "VERSION_TOO_OLD";
+    if (isTooOld && !this.#around.chains.registered.includes(this.number)) return this.crash("because it is too old");
     if (when === "start" && this.isLeaving && describe(cause).includes("has no node named")) {
       this.met("started without a disk after its removal");
       this.crash("because it was removed");

@@ -104,6 +104,8 @@ export interface IncarnationOptions {
   readonly cluster: ClusterOptions | undefined;
   readonly swarm: ClusterSwarm;
   readonly failpoints: ClusterFailpointSet;
+  /** The highest feature level of the version that the process imitates. */
+  readonly featureLevelMax: number;
   /** True if the cluster has evicted the previous node of this host. */
   readonly wasEvicted: boolean;
   /** Undefined if the cluster has no archive. */

@@ -105,6 +105,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly shortages: number;
   /** True if one node is full from some moment on, until the others have served without it. Needs `shortages`. */
   readonly minorityStaysFull: boolean;
+  /** True if the cluster is created by an older version, and upgraded during the faults. */
+  readonly upgrades: boolean;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -268,6 +270,7 @@ export type Features = Pick<
   | "resolvesTransactions"
   | "shortages"
   | "minorityStaysFull"
+  | "upgrades"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -300,6 +303,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards" |
   adminRequests: 0,
   shortages: 0,
   minorityStaysFull: false,
+  upgrades: false,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

@@ -84,6 +84,7 @@ export class WholeNode implements NodeUnderTest {
       plannerSettings: plannerSettingsOf(swarm),
       paces: pacesOf(swarm),
       version: "simulated",
+      featureLevelMax: options.featureLevelMax,
       hasLostFiles: () => false,
       onWaiting: (text) => note(`waits for ${text}`),
     });
@@ -138,6 +139,7 @@ export class WholeNode implements NodeUnderTest {
       settings: settingsOf(swarm),
       initialEngine: swarm.initialEngine,
       shards: swarm.shards,
+      featureLevelMax: this.#options.featureLevelMax,
       isArchived: () => archive !== undefined,
       failpoints,
       onFatal,

@@ -34,6 +34,7 @@ import { inflict } from "../cluster/sicknesses.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { TotalLoss } from "../cluster/total-loss.ts";
+import { Upgrade } from "../cluster/upgrade.ts";
 import { Recoveries } from "../copies/recoveries.ts";
 import { Effects } from "../effects.ts";
 import { Epilogue } from "../epilogue.ts";
@@ -80,6 +81,7 @@ const eventsMax = 3_000_000;
 const serviceSeed = 0x5e41;
 const growthSeed = 0x6207;
 const fullSeed = 0xf011;
+const upgradeSeed = 0x0b9ade;
 const lossSeed = 0x1055;
 const sicknessSeed = 0x51c5;
 const locationSeed = 0x91ace;
@@ -233,12 +235,14 @@ export class ClusterSimulation {
     this.#growth.start();
     this.#maybeSicken();
     this.#fullNode.start();
+    const operator = { scheduler: this.#scheduler, hosts: this.#hosts, effects: this.#effects };
+    const pace = { isOn: () => this.#hasFaults, progress: () => this.#load.progress };
+    if (this.#swarm.upgrades)
+      new Upgrade({ random: new SeededRandom((this.#seed ^ upgradeSeed) >>> 0), ...operator, ...pace }).start();
     if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
     new TotalLoss({
       random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
-      ...{ scheduler: this.#scheduler, hosts: this.#hosts, datastore: this.#datastore, effects: this.#effects },
-      isOn: () => this.#hasFaults,
-      progress: () => this.#load.progress,
+      ...{ ...operator, ...pace, datastore: this.#datastore },
     }).start();
   }
 

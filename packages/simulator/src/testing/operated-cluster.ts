@@ -36,6 +36,8 @@ export class OperatedCluster extends PlacedCluster {
   useOf: ((host: number) => { readonly memory?: number; readonly disk?: number }) | undefined;
   /** The memory of the hosts that have more or less than 1 GiB. */
   readonly mebibytesByHost: Map<number, number> = new Map();
+  /** The highest feature level of the next process on a host, if it imitates an older version. */
+  readonly featureLevelsByHost: Map<number, number> = new Map();
   /** The monitor of the nodes that start from now on. By default, each has its own. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
@@ -119,8 +121,10 @@ export class OperatedCluster extends PlacedCluster {
     const isInitial = this.#initialMembers.includes(number);
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const monitor = this.monitor ?? new ControllerMonitor(clock, () => undefined);
+    const featureLevelMax = this.featureLevelsByHost.get(number);
     const control = new ControlPlane({
       ...gate,
+      featureLevelMax,
       wasEvicted: host.fatal.at(-1) instanceof Evicted,
       cluster: {
         listen: addressOf(number),
@@ -156,7 +160,13 @@ export class OperatedCluster extends PlacedCluster {
     await this.begin(control, host);
     control.start();
     control.announce(endpoints, "unready");
-    await super.start(number, false, { ...(await this.enter(control, host)), ...gate, clock, monitor });
+    await super.start(number, false, {
+      ...(await this.enter(control, host)),
+      ...gate,
+      clock,
+      monitor,
+      featureLevelMax,
+    });
     control.announce(endpoints, "ready");
   }
 

@@ -1,6 +1,6 @@
 /** The manifest of a checkpoint: one line of JSON, so that operators can read it, and a line with its CRC-32. */
 import { crc32 } from "node:zlib";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 import { z } from "zod";
 import type { StateFile } from "./state-file.ts";
 
@@ -102,7 +102,7 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
   return new TextEncoder().encode(`${text}\n${crc32(text)}\n`);
 }
 
-/** Throws STORE_CORRUPT, or VERSION_TOO_OLD. `name` is for its message. */
+/** Throws STORE_CORRUPT, VERSION_TOO_OLD or VERSION_TOO_NEW. `name` is for its message. */
 export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
   const damaged = (what: string): QuipuError => new QuipuError("STORE_CORRUPT", `${name} is damaged: ${what}`);
   const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
@@ -113,11 +113,7 @@ export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
   } catch {
     throw damaged("it is not JSON");
   }
-  const written = z.object({ format: count }).safeParse(json).data?.format ?? format;
-  if (written > format) {
-    const why = `${name} has format ${written}, and this version of Quipu reads ${format}. Install the later version that has written it`;
-    throw new QuipuError("VERSION_TOO_OLD", why);
-  }
+  requireSupported(`${name} has format`, z.object({ format: count }).safeParse(json).data?.format ?? format, format);
   const parsed = manifestSchema.safeParse(json);
   if (parsed.success) return parsed.data;
   const [issue] = parsed.error.issues;

@@ -70,6 +70,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   INTERNAL: 60,
   REPLICA_STOPPED: 61,
   VERSION_TOO_OLD: 33,
+  VERSION_TOO_NEW: 62,
   LOG_FULL: 34,
   NOQUORUM: 35,
   CONFLICT: 36,

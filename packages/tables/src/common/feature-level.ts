@@ -1,9 +1,13 @@
 /**
- * Feature levels (docs/design/state-machine.md#feature-levels). During an upgrade, the level in force decides what
- * commands mean, so that all replicas do the same. A new command, or a change of meaning, raises the highest level.
+ * Feature levels (docs/design/state-machine.md#feature-levels). The level in force decides what is written and what
+ * commands mean, so that two versions can run side by side. A new command, format or meaning needs a new level.
+ *
+ * Level 1 is that of the builds before the first release, and level 2 that of version 1.0.
  */
 
-/** The level of a new cluster. */
+/** The level of an empty state, and of data that names no level. */
 export const firstFeatureLevel = 1;
-/** The highest level that this version understands. A record contains the level that its reader needs. */
-export const featureLevelMax = 1;
+/** The lowest level at which this version can run a cluster. */
+export const featureLevelMin = 1;
+/** The highest level that this version understands. A new cluster begins at this level. */
+export const featureLevelMax = 2;

@@ -10,7 +10,7 @@
  *   node adds it when it reads the record (docs/design/state-machine.md#failed-commands).
  * - `hasEndHash`: like `hasHash`, for the state after this record. A node adds it to the last record of a copy.
  */
-import { ByteReader, ByteWriter, type Lsn } from "@quipu/core";
+import { ByteReader, ByteWriter, type Lsn, type QuipuError, versionError } from "@quipu/core";
 import { firstEpoch } from "@quipu/routing";
 import { featureLevelMax, firstFeatureLevel } from "./feature-level.ts";
 import { requestStepsRange } from "./limits.ts";
@@ -286,11 +286,15 @@ export function withEndHash(record: Uint8Array, endHash: EndHash): Uint8Array {
   return marked;
 }
 
-/** Returns the feature level needed to read the record, or undefined if it is not a record of this format. */
-export function recordFeatureLevel(record: Uint8Array): number | undefined {
-  if (record.length < recordHeaderBytes || record[0] !== recordFormat) return undefined;
-  if (!areFlags(record[flagsOffset] as number)) return undefined;
-  return record[featureLevelOffset];
+/** Returns VERSION_TOO_OLD or VERSION_TOO_NEW if the record's format or feature level is why it cannot be read. */
+export function recordVersionError(what: string, record: Uint8Array, levelMax: number): QuipuError | undefined {
+  // No version has written format 0.
+  if (record.length < recordHeaderBytes || record[0] === 0 || !areFlags(record[flagsOffset] as number))
+    return undefined;
+  return (
+    versionError(`${what} has format`, record[0] as number, recordFormat) ??
+    versionError(`${what} has feature level`, record[featureLevelOffset] as number, { min: 0, max: levelMax })
+  );
 }
 
 /** Writes the header of a record whose other bytes are complete. */

@@ -48,7 +48,16 @@ export class ChaosCluster {
   /** Address of the added node's proxy, for the other nodes. */
   addedNodeAddress: { readonly host: string; readonly port: number } = { host: "127.0.0.1", port: 0 };
 
-  static async start(directory: string, nodes: number, datastore?: Postgres): Promise<ChaosCluster> {
+  /** False if the nodes run an installed `quipu` command, in which disks and clocks cannot fail. */
+  #runsFaultNodes = true;
+
+  /** `commandOf` returns the path of the `quipu` command for an initial member. By default, it runs `fault-node.ts`. */
+  static async start(
+    directory: string,
+    nodes: number,
+    datastore?: Postgres,
+    commandOf?: (node: string) => string,
+  ): Promise<ChaosCluster> {
     const ports = new Map<string, number>();
     // One more than the initial members, for the added node.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
@@ -56,7 +65,7 @@ export class ChaosCluster {
     const cluster = await LocalCluster.prepare({
       directory,
       nodes,
-      program: [process.execPath, faultNode],
+      program: commandOf === undefined ? [process.execPath, faultNode] : (name) => [commandOf(name)],
       startTimeoutMs: timeoutMs,
       ...(datastore === undefined ? {} : { datastore: datastore.endpoints[0] as string }),
       extraArguments: ["--checkpoint-seconds", "1", ...(datastore === undefined ? [] : ["--shards", "3"])],
@@ -71,6 +80,7 @@ export class ChaosCluster {
       proxies.set(name, await PeerProxy.start(ports.get(name) as number, port));
     }
     const chaos = new ChaosCluster(cluster, directory, proxies, datastore);
+    chaos.#runsFaultNodes = commandOf === undefined;
     await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
@@ -154,6 +164,7 @@ export class ChaosCluster {
     for (const node of this.nodes) {
       if (!node.server.isRunning) continue;
       node.server.signal("SIGCONT");
+      if (!this.#runsFaultNodes) continue;
       await this.tell(node, { type: "disk", state: "good" });
       await this.tell(node, { type: "clock", offsetMs: 0, rate: 1 });
     }

@@ -18,6 +18,8 @@ export interface ChaosOptions {
   readonly nodes: number;
   /** The datastore of the cluster; the caller stops it. By default, the cluster has an own log. */
   readonly datastore?: Postgres | undefined;
+  /** See {@link ChaosCluster.start}. */
+  readonly commandOf?: (node: string) => string;
   readonly print: (line: string) => void;
   /** The series of faults, instead of a random one. */
   readonly series?: readonly Fault[];
@@ -47,7 +49,7 @@ const progressMsMax = 60_000;
 
 /** Runs the chaos test. Failures after the cluster has started are returned in `problems`, not thrown. */
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
-  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.datastore);
+  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.datastore, options.commandOf);
   const run = new ChaosRun(cluster, options);
   try {
     await run.run();

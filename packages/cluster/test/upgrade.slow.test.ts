@@ -1,0 +1,109 @@
+/** Upgrades between two versions, which the tests imitate by the highest feature level of a node. */
+import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
+import { featureLevelMax as newer } from "@quipu/state";
+import { describe, expect, test } from "vitest";
+
+const older = newer - 1;
+const [look, finish] = [{ type: "upgrade", isFinish: false } as const, { type: "upgrade", isFinish: true } as const];
+
+async function startOlder<Cluster extends OperatedCluster>(cluster: Cluster): Promise<Cluster> {
+  for (const { number } of cluster.hosts) cluster.featureLevelsByHost.set(number, older);
+  if (cluster instanceof DatastoreCluster) await cluster.startEach(1, 2, 3);
+  else await cluster.startAll();
+  return cluster;
+}
+
+async function install(cluster: OperatedCluster, level: number, ...hosts: readonly number[]): Promise<void> {
+  for (const host of hosts) {
+    await cluster.stop(host);
+    cluster.featureLevelsByHost.set(host, level);
+    await cluster.result(cluster.start(host));
+    await cluster.run(2_000);
+  }
+}
+
+/** Returns the feature levels of all replicas on the running hosts. */
+function levelsOf({ hosts }: OperatedCluster): readonly number[] {
+  const shards = hosts.flatMap(({ node }) => node?.openShards?.all() ?? []);
+  return [...new Set(shards.map(({ machine }) => machine.featureLevel))];
+}
+
+describe.each([
+  ["with an own log", () => new OperatedCluster(4, {}, 3)],
+  ["in a datastore", () => new DatastoreCluster(4, { shards: 2 })],
+])("a cluster %s", (_, create) => {
+  test("begins at the highest level, and has no upgrade to finish", async () => {
+    const cluster = create();
+    await (cluster instanceof DatastoreCluster ? cluster.startEach(1) : cluster.startAll());
+    expect(levelsOf(cluster)).toEqual([newer]);
+    expect(await cluster.operate(1, finish)).toContain("There is no upgrade to finish");
+  });
+
+  test("can be rolled back until the operator finishes the upgrade", async () => {
+    const cluster = await startOlder(create());
+    await install(cluster, newer, 1, 2, 3);
+    expect(await cluster.operate(1, look)).toContain("All nodes are ready");
+    await cluster.count(1, "k");
+    await cluster.run(20_000);
+    expect(levelsOf(cluster)).toEqual([older]);
+
+    await install(cluster, older, 2);
+    expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*Install the new version on n\d/);
+    expect(await cluster.count(2, "k")).toMatch(/\b2$/);
+    expect(levelsOf(cluster)).toEqual([older]);
+
+    await install(cluster, newer, 2);
+    expect(await cluster.operate(3, finish)).toContain("The upgrade is finished");
+    // Idle shards have the level too, and no node has to be asked twice.
+    expect(levelsOf(cluster)).toEqual([newer]);
+    expect(await cluster.operate(1, finish)).toContain("There is no upgrade to finish");
+    cluster.allFine();
+  });
+
+  test("refuses an older version afterwards, which changes nothing", async () => {
+    const cluster = await startOlder(create());
+    await install(cluster, newer, 1, 2, 3);
+    await cluster.operate(1, finish);
+    cluster.crash(2);
+    await cluster.run(30_000);
+    const [host, { registry }] = [cluster.host(2), cluster.host(1).up.topology ?? {}];
+    const writes: unknown[] = [];
+    if (!(cluster instanceof DatastoreCluster))
+      host.disk.fault = (operation) => void (operation.type === "write" && writes.push(operation));
+    cluster.featureLevelsByHost.set(2, older);
+    await expect(cluster.result(cluster.start(2))).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
+    await expect(cluster.result(cluster.start(4))).rejects.toThrow("this version of Quipu is too old");
+    expect(writes).toEqual([]);
+    expect(cluster.host(1).up.topology?.registry).toEqual(registry);
+  });
+});
+
+test("a node that does not answer may be old, so the upgrade waits for it", async () => {
+  const cluster = await startOlder(new OperatedCluster(3));
+  await install(cluster, newer, 1, 2);
+  await cluster.stop(3);
+  await cluster.run(3_000);
+  expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*No answer from n3/);
+  expect(levelsOf(cluster)).toEqual([older]);
+});
+
+test("nodes without links between them finish an upgrade through their datastore", async () => {
+  const cluster = new DatastoreCluster(3);
+  for (const host of cluster.hosts) host.isCut = true;
+  await startOlder(cluster);
+  await install(cluster, newer, 1, 2);
+  expect(await cluster.operate(3, finish)).toMatch(/^INVALID_ARGUMENT: .*Install the new version/);
+  await install(cluster, newer, 3);
+  expect(await cluster.operate(1, finish)).toContain("The upgrade is finished");
+  await cluster.until(() => levelsOf(cluster).join() === `${newer}`);
+  cluster.allFine();
+});
+
+test("a node that was rolled back just before the finish ends, and says why", async () => {
+  const cluster = await startOlder(new OperatedCluster(3));
+  await install(cluster, newer, 1, 2);
+  await cluster.result(cluster.host(1).up.topology?.change({ type: "raiseFeatureLevel", level: newer }));
+  await cluster.until(() => cluster.host(3).fatal.length > 0);
+  expect(cluster.host(3).fatal[0]).toMatchObject({ code: "VERSION_TOO_OLD" });
+  expect(await cluster.count(1, "k")).toMatch(/\b1$/);
+});

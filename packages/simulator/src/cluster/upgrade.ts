@@ -1,0 +1,85 @@
+/**
+ * Upgrades a cluster during the faults. It is created by a version with a lower feature level. Nodes then switch back and
+ * forth between the two versions, so an early write at the new level makes an old node fail. At last the operator
+ * restarts the remaining old nodes, and asks to finish the upgrade even before that is done.
+ */
+import type { Random } from "@quipu/core";
+import { featureLevelMax } from "@quipu/state";
+import type { Effects } from "../effects.ts";
+import type { Scheduler } from "../scheduler.ts";
+import type { ClusterHost } from "./host.ts";
+
+export const olderFeatureLevel: number = featureLevelMax - 1;
+
+export interface UpgradeOptions {
+  readonly random: Random;
+  readonly scheduler: Scheduler;
+  readonly hosts: readonly ClusterHost[];
+  readonly effects: Effects;
+  readonly isOn: () => boolean;
+  /** The share of their requests that clients have made. */
+  readonly progress: () => number;
+}
+
+const stepUsMax = 400_000;
+/** The most restarts with another version before the operator decides to finish. */
+const switchesMax = 6;
+/** The share of a run after which the operator decides that in any case. */
+const finishesAfter = 0.4;
+
+export class Upgrade {
+  readonly #options: UpgradeOptions;
+  #switchesLeft: number;
+  #isFinished = false;
+
+  constructor(options: UpgradeOptions) {
+    this.#options = options;
+    this.#switchesLeft = 2 + options.random.below(switchesMax - 1);
+  }
+
+  start(): void {
+    const { scheduler, random, isOn } = this.#options;
+    scheduler.schedule(random.below(stepUsMax), undefined, () => {
+      if (!isOn() || this.#isFinished) return;
+      this.#step();
+      this.start();
+    });
+  }
+
+  #step(): void {
+    const { hosts, random, progress } = this.#options;
+    const serving = hosts.filter(({ isReachable, isPaused }) => isReachable && !isPaused);
+    const host = serving[random.below(Math.max(1, serving.length))];
+    if (host === undefined) return;
+    if (progress() > finishesAfter) this.#switchesLeft = 0;
+    if (this.#switchesLeft === 0) return this.#finish(host, serving);
+    this.#switchesLeft -= 1;
+    const isBack = host.runningLevel === featureLevelMax;
+    host.installedLevel = isBack ? olderFeatureLevel : featureLevelMax;
+    if (isBack) this.#options.effects.count("node rolled back");
+    this.#restart(host);
+  }
+
+  #finish(host: ClusterHost, serving: readonly ClusterHost[]): void {
+    const { hosts, effects } = this.#options;
+    for (const each of hosts) {
+      each.installedLevel = featureLevelMax;
+      // The cluster may not know such a node yet, and would be right to refuse it.
+      if (each.runningLevel < featureLevelMax && each.phase === "starting") each.crash("for another version");
+    }
+    host.operate("request to finish the upgrade", { type: "upgrade", isFinish: true }, () => {
+      // A cluster of old nodes answers that it has nothing to finish.
+      if (this.#isFinished || host.process?.status?.cluster?.featureLevel !== featureLevelMax) return;
+      this.#isFinished = true;
+      effects.count("upgrade finished");
+    });
+    const older = serving.find(({ runningLevel }) => runningLevel < featureLevelMax);
+    if (older !== undefined) this.#restart(older);
+  }
+
+  #restart(host: ClusterHost): void {
+    host.met("restarted with another version");
+    if (this.#options.random.chance(1, 3)) host.crash("for another version");
+    else host.stop();
+  }
+}
