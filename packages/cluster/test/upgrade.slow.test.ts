@@ -1,7 +1,9 @@
 /** Upgrades between two versions, which the tests imitate by the highest feature level of a node. */
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import { featureLevelMax as newer } from "@quipu/state";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { IdentityRegister } from "@quipu/cluster";
+import { QuipuError } from "@quipu/core";
 
 const older = newer - 1;
 const [look, finish] = [{ type: "upgrade", isFinish: false } as const, { type: "upgrade", isFinish: true } as const];
@@ -66,15 +68,19 @@ describe.each([
     await cluster.operate(1, finish);
     cluster.crash(2);
     await cluster.run(30_000);
-    const [host, { registry }] = [cluster.host(2), cluster.host(1).up.topology ?? {}];
-    const writes: unknown[] = [];
-    if (!(cluster instanceof DatastoreCluster))
-      host.disk.fault = (operation) => void (operation.type === "write" && writes.push(operation));
+    const { registry } = cluster.host(1).up.topology ?? {};
     cluster.featureLevelsByHost.set(2, older);
-    await expect(cluster.result(cluster.start(2))).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
-    await expect(cluster.result(cluster.start(4))).rejects.toThrow("this version of Quipu is too old");
-    expect(writes).toEqual([]);
-    expect(cluster.host(1).up.topology?.registry).toEqual(registry);
+    const expectRefusal = (host: number): Promise<void> =>
+      expect(cluster.result(cluster.start(host))).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
+    await expectRefusal(2);
+    await expectRefusal(4);
+    cluster.crash(2);
+    cluster.host(2).wipe();
+    const { members } = cluster.host(1).up.topology ?? {};
+    await expectRefusal(2);
+    await cluster.run(5_000);
+    expect(cluster.host(2).node).toBeUndefined();
+    expect(cluster.host(1).up.topology).toMatchObject({ registry, members });
   });
 });
 
@@ -85,6 +91,32 @@ test("a node that does not answer may be old, so the upgrade waits for it", asyn
   await cluster.run(3_000);
   expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*No answer from n3/);
   expect(levelsOf(cluster)).toEqual([older]);
+});
+
+test("the operator learns if a full disk keeps a node from recording the level", async () => {
+  const cluster = await startOlder(new OperatedCluster(3));
+  await install(cluster, newer, 1, 2, 3);
+  const raise = vi.spyOn(IdentityRegister.prototype, "raiseFeatureLevel");
+  raise.mockRejectedValue(new QuipuError("DISK_FULL", "no room"));
+  onTestFinished(() => raise.mockRestore());
+  expect(await cluster.operate(1, finish)).toMatch(
+    /^INDOUBT: the cluster has feature level \d+, but it is not in force/,
+  );
+  raise.mockRestore();
+  expect(await cluster.operate(1, finish)).toContain("There is no upgrade to finish");
+  expect(cluster.host(3).up.status.identity.featureLevel).toBe(newer);
+});
+
+test("a quiet shard publishes a checkpoint of the new level, from which later versions can start", async () => {
+  const cluster = await startOlder(new DatastoreCluster(3));
+  await install(cluster, newer, 1, 2, 3);
+  const newest = () => cluster.host(1).up.topology?.state.datastore?.publishedOf(0).checkpoints.at(-1);
+  // Right after a checkpoint, one more record is no reason for the next.
+  for (const before = newest()?.upload; newest()?.upload === before; await cluster.run(500))
+    await cluster.count(1, "k");
+  await cluster.operate(1, finish);
+  await cluster.run(2_000);
+  expect(newest()?.featureLevel).toBe(newer);
 });
 
 test("nodes without links between them finish an upgrade through their datastore", async () => {

@@ -93,12 +93,24 @@ function upgradeSeries(install: (node: string, version: Version) => void): reado
       for (const [index, node] of cluster.nodes.entries()) {
         await replace(cluster, node, version, index === 1 && version === "current");
         await expectStep(cluster, 1n);
-        if (index === 0) expect(await finish(cluster)).toMatch(/^failed: .*Install the new version on n/);
+        if (index > 0) continue;
+        expect(await finish(cluster)).toMatch(/^failed: .*Install the new version on n/);
+        // Both versions take part in a split.
+        if (version === "current") await cluster.ask({ type: "splitShard", shard: 0, slots: null });
       }
     });
   const killAll = faults.find(({ name }) => name === "kill all nodes") as Fault;
   return [
     ...[roll("next"), roll("current"), roll("next")],
+    step("a version that needs the next level is refused", async (cluster) => {
+      const node = cluster.nodes[1] as LocalNode;
+      await cluster.stop(node);
+      install(node.name, "far");
+      await expect(node.server.restart()).rejects.toThrow("this version of Quipu is too new");
+      install(node.name, "next");
+      await cluster.restart(node);
+      await cluster.whenWhole();
+    }),
     step("finish", async (cluster) => {
       expect(await finish(cluster)).toContain(`The upgrade is finished: the cluster has feature level ${nextLevel}`);
       await expectStep(cluster, 2n);
@@ -110,6 +122,8 @@ function upgradeSeries(install: (node: string, version: Version) => void): reado
       await cluster.stop(node);
       install(node.name, "current");
       await expect(node.server.restart()).rejects.toThrow("this version of Quipu is too old");
+      const adopt = ["datastore", "adopt", "--datastore", cluster.datastore?.endpoints[0] ?? ""];
+      if (cluster.datastore !== undefined) expect(await quipu("current", ...adopt)).toMatch(/^failed: .*too old/s);
       install(node.name, "next");
       await cluster.restart(node);
       await cluster.whenWhole();
@@ -189,15 +203,17 @@ describe("a single server", { timeout }, () => {
     expect(await add("far", "single")).toBe(7);
 
     // A restore neither finishes an upgrade nor takes one back.
-    await quipu("next", "restore", "--from", "unfinished", "--data", "restored-unfinished");
-    expect(await add("next", "restored-unfinished")).toBe(2);
-    expect(await add("current", "restored-unfinished")).toBe(3);
+    await quipu("current", "restore", "--from", "unfinished", "--data", "restored-unfinished");
+    expect(await add("current", "restored-unfinished")).toBe(2);
+    await quipu("next", "restore", "--from", "unfinished", "--data", "restored-by-next");
+    expect(await add("next", "restored-by-next")).toBe(2);
+    expect(await add("current", "restored-by-next")).toBe(3);
     expect(await quipu("current", "restore", "--from", "finished", "--data", "refused")).toMatch(/^failed: .*too old/s);
     await quipu("next", "restore", "--from", "finished", "--data", "restored-finished");
     const isFinished = async (endpoint: readonly string[]): Promise<void> =>
       expect(await quipu("next", "cluster", "upgrade", ...endpoint)).toContain("There is no upgrade to finish");
-    expect(await add("next", "restored-finished", isFinished)).toBe(5);
     await expectRefused("current", "restored-finished", "this version of Quipu is too old");
+    expect(await add("far", "restored-finished", isFinished)).toBe(5);
   });
 });
 

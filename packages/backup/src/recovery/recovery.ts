@@ -132,7 +132,8 @@ export async function recoverInto(
     await writeCheckpoint(store, shard, machine, { logStart: cluster.logStartAbove(shard, machine) });
     pins.release();
   }
-  return await cluster.finish(map, { inherited, known: first.known });
+  const featureLevel = Math.max(first.identity.featureLevel ?? 0, ...shards.map(({ machine }) => machine.featureLevel));
+  return await cluster.finish(map, featureLevel, { inherited, known: first.known });
 }
 
 /** Returns a view of a disk on which any attempt to write is a bug. */

@@ -61,7 +61,7 @@ export class NewCluster {
   }
 
   /** Drops the stored shards that `map` lacks, and stores the identity. Resolves to the id of the cluster. */
-  async finish(map: ShardMap, { inherited, known }: Partial<StoppedNode> = {}): Promise<number> {
+  async finish(map: ShardMap, featureLevel: number, { inherited, known }: Partial<StoppedNode> = {}): Promise<number> {
     const { disk, store, random } = this.#ports;
     for (const shard of await store.shards()) if (!map.shards.includes(shard)) await store.remove(shard);
     const starts = await startsOf(map, store);
@@ -73,7 +73,15 @@ export class NewCluster {
     const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
     if (known !== undefined) await new KnownClusterRegister(metadata).store(known);
     const fresh = { generation: this.#generation, state: "new", initialMembers: [node] } as const;
-    await new IdentityRegister(metadata).store({ cluster, node, incarnation, inherited, ...fresh, ...starts });
+    await new IdentityRegister(metadata).store({
+      cluster,
+      node,
+      incarnation,
+      featureLevel,
+      inherited,
+      ...fresh,
+      ...starts,
+    });
     return cluster;
   }
 }

@@ -18,7 +18,9 @@ import {
 } from "./restored-machine.ts";
 
 export interface RestoreBackupOptions
-  extends NewClusterPorts, Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "acceptsDivergence" | "warn"> {
+  extends
+    NewClusterPorts,
+    Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "onReplayed" | "acceptsDivergence" | "warn"> {
   readonly backup: StoredBackup;
   readonly clock: Clock;
   /** The amount by which counters with an ONLYUP rule jump ahead. */
@@ -51,8 +53,8 @@ export interface RestoreReport {
 export async function restoreBackup(options: RestoreBackupOptions): Promise<RestoreReport> {
   // The first node of any cluster is 1, and the restore writes its own records as incarnation 1.
   const created = await NewCluster.begin(options, { node: 1, incarnation: 1 });
-  const { map, report } = await restoreStates(options, created);
-  return { ...report, cluster: await created.finish(map) };
+  const { map, featureLevel, report } = await restoreStates(options, created);
+  return { ...report, cluster: await created.finish(map, featureLevel) };
 }
 
 export interface RestoreStatesOptions extends Omit<RestoreBackupOptions, "disk"> {
@@ -89,14 +91,15 @@ async function restoreIn(
   const initialMember = created?.member ?? memberOf(1, newGeneration(random, undefined));
   const nowMs = Math.floor(clock.wallMs());
   const ageMs = Math.max(0, nowMs - (options.stoppedMs ?? cutMs));
-  const states = new Map<number, { epoch: number; memoryBytes: number }>();
+  const states = new Map<number, { epoch: number; featureLevel: number; memoryBytes: number }>();
   const keysByShard = new Map<number, number>();
   const restored: Omit<RestoredMachine, "machine" | "writer">[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
   const later = await givenOutBy(options.later ?? [], { clock, workspace });
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
     await workspace.saveAs(machine, shard, created?.logStartAbove(shard, machine));
-    states.set(shard, { epoch: machine.epoch, memoryBytes: Math.ceil(machine.memoryBytes + machine.filterBytes) });
+    const { epoch, featureLevel } = machine;
+    states.set(shard, { epoch, featureLevel, memoryBytes: Math.ceil(machine.memoryBytes + machine.filterBytes) });
     if (shard === 0) options.onSystemState?.(machine);
     const keys = machine.databases.reduce((sum, each) => sum + each.keys, 0);
     keysByShard.set(shard, keys);
@@ -116,7 +119,8 @@ async function restoreIn(
   const keys = map.shards.reduce((sum, shard) => sum + (keysByShard.get(shard) ?? 0), 0);
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
-  return { store, map, states, report: { cutMs, shards: map.shards.length, keys, skipped, lateByClock } };
+  const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
+  return { store, map, states, featureLevel, report: { cutMs, shards: map.shards.length, keys, skipped, lateByClock } };
 }
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).

@@ -58,6 +58,8 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly nowMs?: number;
   /** Simulations only: leaves locks and fencing tokens as they are, which saves a store entry for each slot. */
   readonly keepsLocks?: boolean | undefined;
+  /** Tests only: gets each shard as of the cut, before the restore changes it. */
+  readonly onReplayed?: ((shard: number, machine: CounterMachine) => void) | undefined;
 }
 
 /**
@@ -100,6 +102,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
       if (lastChange.hasMore) unchecked.push(lastChange);
       else replay.requireChecked(lastChange.position);
     }
+    options.onReplayed?.(shard, machine);
     const claim = claimIn(backup, replay);
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);

@@ -104,7 +104,7 @@ async function untilInForce(level: number, admin: AdminContext, untilMs: number)
     const behind = (await levelsOfNodes(admin)).find(({ inForce = level }) => inForce < level);
     if (behind === undefined) return;
     if (admin.clock.monotonicMs() < untilMs) continue;
-    const state = `the cluster has feature level ${level}, but it is not in force on ${behind.name} yet`;
+    const state = `the cluster has feature level ${level}, but it is not in force on ${behind.name} yet (quipu status there says why)`;
     throw new QuipuError("INDOUBT", `${state}. Run the command again to go on waiting`);
   }
 }

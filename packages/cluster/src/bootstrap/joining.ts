@@ -173,6 +173,7 @@ export class Joining {
         break;
       }
       case "notJoined":
+        if (message.version !== undefined) throw new QuipuError(message.version, message.text);
         if (message.isFinal) throw refused(message.text);
         this.#wait(message.text);
         break;

@@ -12,6 +12,8 @@ import { isBootstrappedAlone } from "./alone.ts";
 import { runProtocol } from "./conversation.ts";
 import { kindOfDirectory } from "./directory.ts";
 import { type ClusterMembership, joinedAs, membershipOf } from "./membership.ts";
+import { featureLevelMax } from "@quipu/state";
+import { requireFeatureLevel } from "../topology/state.ts";
 import { PeerCheck } from "./opening.ts";
 import { BootstrapProtocol } from "./protocol.ts";
 import { BootstrapRegister } from "./register.ts";
@@ -29,6 +31,8 @@ export interface PrepareClusterOptions {
   readonly onWaiting?: (text: string) => void;
   /** A stop flag, checked several times a second. When it is set, the promise rejects with SHUTTING_DOWN. */
   readonly signal?: { readonly isStopped: boolean };
+  /** See `ClusterNodeOptions.featureLevelMax`. */
+  readonly featureLevelMax?: number | undefined;
   /** Tests only. */
   readonly failpoint?: ClusterFailpoint | undefined;
 }
@@ -62,7 +66,9 @@ export async function prepareCluster(options: PrepareClusterOptions): Promise<Cl
     const result = await runProtocol(protocol, options, async (reached) => {
       if (reached.type === "initialMember") await identity.store(initialMemberOf(reached.proposal, link.name));
     });
-    return result.type === "joiner" ? joinedAs(result) : membershipOf(identity.present, "bootstrapped", register.value);
+    if (result.type !== "joiner") return membershipOf(identity.present, "bootstrapped", register.value);
+    requireFeatureLevel(result, options.featureLevelMax ?? featureLevelMax);
+    return joinedAs(result);
   } finally {
     await metadata.close?.();
   }

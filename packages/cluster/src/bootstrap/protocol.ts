@@ -30,7 +30,7 @@ import type { BootstrapRegister } from "./register.ts";
 export type BootstrapResult =
   /** The result on every initial member, including the coordinator: the proposal that it accepted was committed. */
   | { readonly type: "initialMember"; readonly proposal: Proposal }
-  | { readonly type: "joiner"; readonly cluster: number; readonly node: number };
+  | { readonly type: "joiner"; readonly cluster: number; readonly node: number; readonly featureLevel?: number };
 
 export interface BootstrapProtocolOptions {
   readonly link: BootstrapLink;
@@ -203,7 +203,8 @@ export class BootstrapProtocol {
     }
     const listed = members.find(({ number }) => typeof number === "number")?.number;
     if (typeof listed === "number") {
-      this.#result = { type: "joiner", cluster, node: listed };
+      const featureLevel = Math.max(...members.map((member) => member.featureLevel ?? 0));
+      this.#result = { type: "joiner", cluster, node: listed, ...(featureLevel > 0 && { featureLevel }) };
       return;
     }
     this.#wait(`${first.name} to let this node into its cluster`);

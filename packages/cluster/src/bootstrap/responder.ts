@@ -17,6 +17,8 @@ export interface BootstrapResponderOptions {
    * know the registry yet; the other node then asks again. A node with an empty disk has to ask for its number.
    */
   readonly numberOf: (name: string) => number | "unknown" | undefined;
+  /** Returns the feature level of the cluster, if this node knows it. */
+  readonly featureLevel?: () => number | undefined;
   /** Admits a new node. Must not reject. Absent if this node cannot admit others. */
   readonly join?: (from: string, request: JoinRequest) => Promise<JoinReply>;
 }
@@ -44,7 +46,7 @@ export class BootstrapResponder {
     if (message?.type === "join") void this.#join(from, message.question, message.request);
     if (message?.type !== "ask") return;
     const number = numberOf(from) ?? null;
-    const status = { state: "member", cluster, number } as const;
+    const status = { state: "member", cluster, number, featureLevel: this.#options.featureLevel?.() } as const;
     link.send(from, { type: "answer", question: message.question, status, names: link.names });
   }
 

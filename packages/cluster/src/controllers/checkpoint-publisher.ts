@@ -237,6 +237,8 @@ export class CheckpointPublisher {
     if (applied.position === newest?.position) return false;
     // After a split or a merge, a new node should not have to repeat it.
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
+    // A later version may no longer read a state of the previous level.
+    if (machine.featureLevel > (newest?.featureLevel ?? Infinity)) return true;
     const { datastore, clock } = this.#options;
     const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
     if (usedBytes >= datastoreShareMax * bytesMax && clock.monotonicMs() - tracked.seenMs >= fullPauseMs) return true;
@@ -254,7 +256,7 @@ export class CheckpointPublisher {
     const { topology, member } = this.#options;
     const own = { shard, node: nodeOf(member), upload };
     const { machine } = replica;
-    const { epoch } = machine;
+    const { epoch, featureLevel } = machine;
     const snapshot = await replica.makeSnapshot(0);
     if (snapshot === undefined) return;
     try {
@@ -269,7 +271,7 @@ export class CheckpointPublisher {
       const memoryBytes = Math.ceil(machine.memoryBytes + machine.filterBytes);
       tracked.ownUpload = upload;
       const replaced = begun.checkpoints.at(-1);
-      await topology.change({ type: "publishCheckpoint", ...own, position, epoch, bytes, memoryBytes });
+      await topology.change({ type: "publishCheckpoint", ...own, position, epoch, featureLevel, bytes, memoryBytes });
       if (replaced !== undefined && replaced.upload === tracked.damagedUpload) this.#options.scrubber.countRepair();
     } finally {
       snapshot.bytes.close();

@@ -28,7 +28,7 @@ export class FeatureLevelController {
   constructor(options: FeatureLevelOptions) {
     this.#options = options;
     const { clock, monitor, onFatal } = options;
-    const reconcile = (): Promise<void> => this.reconcile();
+    const reconcile = (): Promise<void> => this.#reconcile();
     const work = { name: "feature level", intervalMs, restMs: longRestMs, reconcile };
     this.#controller = new Controller({ clock, monitor, onFatal }, work);
   }
@@ -42,27 +42,21 @@ export class FeatureLevelController {
     return this.#options.shards.all().filter(({ isServing }) => isServing);
   }
 
-  /** Runs a pass now. Rejects if the level cannot be stored. */
-  async reconcile(): Promise<void> {
+  /** Runs a pass now. A failure, such as a full disk, shows in {@link levelInForce} and in the node's status. */
+  async runNow(): Promise<void> {
+    await this.#controller.attempt(() => this.#reconcile());
+  }
+
+  async #reconcile(): Promise<void> {
     const { topology, supported, store, onFatal } = this.#options;
     const level = topology.featureLevel;
     // Only a node that was rolled back while the upgrade was being finished gets here.
     const unsupported = versionError("the cluster has feature level", level, supported);
     if (unsupported !== undefined) return onFatal(unsupported);
-    if (level > this.#storedLevel) await store(level);
-    this.#storedLevel = Math.max(this.#storedLevel, level);
     // Any record raises the level of its shard, but an idle shard has none.
     for (const { machine, parts } of this.#serving) if (machine.featureLevel < level) parts.replica?.moveTime();
-    // A cluster that began with the states of another one continues at their level.
-    const highest = Math.max(...this.#serving.map(({ machine }) => machine.featureLevel));
-    if (highest <= level) return;
-    await topology.change({ type: "raiseFeatureLevel", level: highest });
-    await store(highest);
-  }
-
-  /** Runs the first pass, because a process may stop before its first interval. A failure is left to later passes. */
-  async start(): Promise<void> {
-    await this.#controller.attempt(() => this.reconcile());
+    if (level > this.#storedLevel) await store(level);
+    this.#storedLevel = Math.max(this.#storedLevel, level);
   }
 
   close(): Promise<void> {

@@ -11,13 +11,14 @@ import { bootstrappedChain, encodeSegmentStart, type ExternalService } from "@qu
 import type { ShardMap } from "@quipu/routing";
 import { snapshotOf } from "@quipu/shard";
 import { bytesOf, filesOf, type Manifest, type StateStore } from "@quipu/store";
+import { featureLevelMax } from "@quipu/state";
 import { transact } from "../metadata/transaction.ts";
 import { memberOfNode } from "../topology/datastore-nodes.ts";
 import { violationsOf } from "../topology/invariants.ts";
 import { everywhere, type Placement } from "../topology/placement.ts";
 import type { PublishedCheckpoint } from "../topology/published.ts";
 import { publishedOf } from "../topology/publishing.ts";
-import { liveShards } from "../topology/state.ts";
+import { liveShards, requireFeatureLevel } from "../topology/state.ts";
 import { registersOf } from "../topology/stored-topology.ts";
 import { Datastore, type DatastoreOptions, datastoreShareMax, untilAnswered } from "./datastore.ts";
 import { defaultMembershipSettings } from "./membership.ts";
@@ -53,7 +54,9 @@ export interface ShardStates {
   readonly store: StateStore;
   readonly map: ShardMap;
   /** What the store does not tell about each shard of the map. */
-  readonly states: ReadonlyMap<number, Pick<PublishedCheckpoint, "epoch" | "memoryBytes">>;
+  readonly states: ReadonlyMap<number, Pick<PublishedCheckpoint, "epoch" | "featureLevel" | "memoryBytes">>;
+  /** The highest level of the states, with which the cluster begins. */
+  readonly featureLevel: number;
 }
 
 /** The first nodes take such shards, as far as they have room for them. */
@@ -146,6 +149,7 @@ export async function replaceCluster<States extends ShardStates>(
 async function requireStopped(old: Datastore, { clock }: ImportOptions): Promise<void> {
   const { topology, service } = old;
   await topology.sync();
+  requireFeatureLevel(topology.state, featureLevelMax);
   if (topology.map === undefined)
     throw refuse(`the cluster in ${service.description} has never had any data. Start a new one in an empty datastore`);
   const nodes = topology.registry?.nodes ?? [];
@@ -200,7 +204,9 @@ async function fill(options: ImportOptions, root: Root, states: ShardStates): Pr
   await withDatastore(options, root, async (datastore) => {
     for (const [shard, manifest] of manifests)
       await datastore.untilAnswered(() => importShard(datastore, shard, manifest, states));
-    const imported = await datastore.untilAnswered(() => datastore.topology.change({ type: "createMap", map }));
+    const imported = await datastore.untilAnswered(() =>
+      datastore.topology.change({ type: "createMap", map, featureLevel: states.featureLevel }),
+    );
     const [violation] = violationsOf(imported);
     invariant(violation === undefined, `an imported cluster breaks ${violation}`);
   }).catch(async (error: unknown) => {

@@ -347,9 +347,8 @@ class ClusterChain {
     if (create !== undefined) {
       await this.#untilAnswered(() => topology.initialize({ ...inherited, replicas: replicas ?? inherited.replicas }));
     }
-    // A restore must not finish an upgrade, so a cluster that begins with states gets its level from them.
-    const isEmpty = present.startsAfter === 0 && present.shards === undefined;
-    const level = isEmpty ? (this.#options.featureLevelMax ?? featureLevelMax) : undefined;
+    // A restored cluster has the level of its states, because a restore must not finish an upgrade.
+    const level = present.featureLevel ?? this.#options.featureLevelMax ?? featureLevelMax;
     const map = await this.#untilAnswered(() => topology.openMap(create, level));
     if (!fits(map, shards)) {
       const text = `the cluster has ${shardsText(map)}, and this node is configured for ${shards}`;

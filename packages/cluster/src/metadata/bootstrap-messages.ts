@@ -41,7 +41,12 @@ export type BootstrapState =
    * The node belongs to a cluster. `number` is the asking node's number in the node registry: null if it is not listed,
    * "unknown" if this node cannot tell yet.
    */
-  | { readonly state: "member"; readonly cluster: number; readonly number: number | "unknown" | null };
+  | {
+      readonly state: "member";
+      readonly cluster: number;
+      readonly number: number | "unknown" | null;
+      readonly featureLevel?: number | undefined;
+    };
 
 /** A node of a cluster and its address. */
 export interface KnownNode {
@@ -82,8 +87,16 @@ export type JoinReply =
       /** Some other nodes, so that the new node can still reach the cluster if its seed fails. */
       readonly nodes: readonly KnownNode[];
     }
-  /** A refusal. If `isFinal` is true, asking again is useless. */
-  | { readonly type: "notJoined"; readonly text: string; readonly isFinal: boolean };
+  /** A refusal. If `isFinal` is true, asking again is useless. `version` is present if the node's version does not fit. */
+  | {
+      readonly type: "notJoined";
+      readonly text: string;
+      readonly isFinal: boolean;
+      readonly version?: VersionCode | undefined;
+    };
+
+export const versionCodes = ["VERSION_TOO_OLD", "VERSION_TOO_NEW"] as const;
+type VersionCode = (typeof versionCodes)[number];
 
 export type BootstrapMessage =
   | { readonly type: "ask"; readonly question: number }
@@ -147,7 +160,12 @@ const stateSchema = z.discriminatedUnion("state", [
   z.object({ state: z.literal("initializing") }),
   z.object({ state: z.literal("damaged") }),
   z.object({ state: z.literal("bootstrap"), cluster, coordinator: nameSchema }),
-  z.object({ state: z.literal("member"), cluster, number: nodeNumber.or(z.literal("unknown")).nullable() }),
+  z.object({
+    state: z.literal("member"),
+    cluster,
+    number: nodeNumber.or(z.literal("unknown")).nullable(),
+    featureLevel: count.optional(),
+  }),
 ]);
 
 const joinRequestSchema = z.object({
@@ -181,6 +199,7 @@ const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", 
     question: count,
     text: z.string().max(textCharactersMax),
     isFinal: z.boolean(),
+    version: z.enum(versionCodes).optional(),
   }),
 ]);
 

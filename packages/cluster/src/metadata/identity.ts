@@ -128,6 +128,8 @@ export function newGeneration(random: Random, last: number | undefined): number 
 }
 
 function isIdentity(value: Partial<ClusterIdentity>): boolean {
+  // Another format may have other fields. `load` refuses it, and does not call it damaged.
+  if (typeof value.format === "number" && value.format !== format) return true;
   const { cluster, node, generation, incarnation, state, initialMembers, startsAfter } = value;
   const numbers = [cluster, node, generation, incarnation, startsAfter];
   const isNumbers = numbers.every((number) => Number.isSafeInteger(number));

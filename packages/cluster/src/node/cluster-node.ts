@@ -286,7 +286,8 @@ export class ClusterNode {
     const started = shards.start();
     this.#followTopology(backend, shards);
     await started;
-    await this.#featureLevel?.start();
+    // The process may stop before the first pass.
+    await this.#featureLevel?.runNow();
   }
 
   /** The options in which the shards of a node in a datastore differ. Empty on other nodes. */
@@ -497,7 +498,7 @@ export class ClusterNode {
 
   /** Brings the cluster's feature level into force on this node without waiting for the next pass. */
   async applyFeatureLevel(): Promise<NodeLevels> {
-    await this.#featureLevel?.reconcile();
+    await this.#featureLevel?.runNow();
     return { max: this.featureLevels.max, inForce: this.#featureLevel?.levelInForce ?? 0 };
   }
 

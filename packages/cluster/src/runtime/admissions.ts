@@ -15,7 +15,7 @@ import {
 } from "@quipu/core";
 import type { AdmitRequest } from "../admin/admit-node.ts";
 import type { ClusterAnswer } from "../admin/answer.ts";
-import type { JoinReply, JoinRequest } from "../metadata/bootstrap-messages.ts";
+import { type JoinReply, type JoinRequest, versionCodes } from "../metadata/bootstrap-messages.ts";
 import type { SharedSettingsPort } from "../peers/node-context.ts";
 import type { NodeRegistryController } from "./node-registry-controller.ts";
 
@@ -40,8 +40,6 @@ const reachMsMax = 4_000;
  */
 const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
 const pollMs = 25;
-/** The errors after which a joining node gives up. */
-const finalCodes: readonly string[] = ["INVALID_ARGUMENT", "VERSION_TOO_OLD", "VERSION_TOO_NEW"];
 
 export class Admissions {
   readonly #options: AdmissionsOptions;
@@ -79,9 +77,16 @@ export class Admissions {
       if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader's answer names no admitted node");
       return { type: "joined", cluster, ...admitted };
     } catch (error) {
-      const isFinal = error instanceof QuipuError && finalCodes.includes(error.code);
+      const code = error instanceof QuipuError ? error.code : undefined;
+      const version = versionCodes.find((each) => each === code);
+      const isFinal = code === "INVALID_ARGUMENT" || version !== undefined;
       const text = error instanceof Error ? error.message : String(error);
-      return { type: "notJoined", text: isFinal ? text : `the cluster to let this node in: ${text}`, isFinal };
+      return {
+        type: "notJoined",
+        text: isFinal ? text : `the cluster to let this node in: ${text}`,
+        isFinal,
+        ...(version && { version }),
+      };
     }
   }
 

@@ -183,6 +183,7 @@ export class ClusterPeers {
       link: this.bootstrapLink,
       cluster,
       numberOf: (name) => this.#registryController.numberOf(name),
+      featureLevel: () => this.#options.node()?.topology?.state.featureLevel,
       join: (from, request) => admissions.join(from, request),
     });
     this.#opened.setSelf({ name: this.#own.name, cluster, node });

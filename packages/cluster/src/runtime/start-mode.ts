@@ -148,7 +148,12 @@ export class StartMode {
     const clusterPeers =
       this.clusterPeers ?? (await this.#open(cluster, this.#settingsOf(cluster, this.name, undefined)));
     await this.#checkSeeds(cluster, clusterPeers, options);
-    return await prepareCluster({ ...options, link: clusterPeers.bootstrapLink, failpoint: failpoints?.cluster });
+    return await prepareCluster({
+      ...options,
+      featureLevelMax: this.#options.featureLevelMax,
+      link: clusterPeers.bootstrapLink,
+      failpoint: failpoints?.cluster,
+    });
   }
 
   /** Resolves to undefined if an operator has told this node to create the cluster instead. */

@@ -7,6 +7,8 @@ export interface PublishedCheckpoint {
   /** The position and the epoch of its state. */
   readonly position: number;
   readonly epoch: number;
+  /** The feature level of its state is at least this. */
+  readonly featureLevel?: number | undefined;
   /** Its size in the datastore, and in a node's memory. */
   readonly bytes: number;
   readonly memoryBytes: number;
@@ -32,7 +34,16 @@ export const nothingPublished: Published = { checkpoints: [], lastUpload: 0 };
 
 const count = z.number().int().min(0);
 export const publishedSchema: z.ZodType<Published> = z.object({
-  checkpoints: z.array(z.object({ upload: count, position: count, epoch: count, bytes: count, memoryBytes: count })),
+  checkpoints: z.array(
+    z.object({
+      upload: count,
+      position: count,
+      epoch: count,
+      featureLevel: count.optional(),
+      bytes: count,
+      memoryBytes: count,
+    }),
+  ),
   lastUpload: count,
   uploader: count.optional(),
   damagedUpTo: count.optional(),

@@ -42,10 +42,10 @@ export function changePublishing(state: TopologyState, change: PublishingChange)
   if (upload !== present.lastUpload || node !== present.uploader) return noWrites;
   const published = new Map<number, Published>([[shard, { ...present, uploader: undefined }]]);
   if (change.type !== "publishCheckpoint" || !mayPublish(present, change)) return { published };
-  const { position, epoch, bytes, memoryBytes } = change;
+  const { position, epoch, featureLevel, bytes, memoryBytes } = change;
   // One at the same position takes the place of a damaged one.
   const older = present.checkpoints.filter((each) => each.position < position);
-  const checkpoints = [...older.slice(-1), { upload, position, epoch, bytes, memoryBytes }];
+  const checkpoints = [...older.slice(-1), { upload, position, epoch, featureLevel, bytes, memoryBytes }];
   const next = { checkpoints, lastUpload: upload, child: present.child };
   const { damagedUpTo = 0 } = present;
   published.set(shard, damagedUpTo > trimLimitOf(next) ? { ...next, damagedUpTo } : next);

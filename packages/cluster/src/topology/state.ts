@@ -25,7 +25,7 @@ export interface TopologyState {
   readonly registry: NodeRegistry | undefined;
   /** Undefined until an initial member has created it. */
   readonly map: ShardMap | undefined;
-  /** Undefined before the map exists, and in a restored cluster until a node has loaded a shard. */
+  /** Undefined before the map exists. */
   readonly featureLevel?: number | undefined;
   /** The numbers of the cluster's nodes: those of the registry, or without one, the members of the metadata group. */
   readonly nodes: readonly number[];
@@ -74,7 +74,11 @@ export function liveShards({ map }: TopologyState): readonly number[] {
 }
 
 /** Throws VERSION_TOO_OLD or VERSION_TOO_NEW unless a node with these feature levels can run in the cluster. */
-export function requireFeatureLevel({ featureLevel }: TopologyState, max: number, min: number = featureLevelMin): void {
+export function requireFeatureLevel(
+  { featureLevel }: Pick<TopologyState, "featureLevel">,
+  max: number,
+  min: number = featureLevelMin,
+): void {
   if (featureLevel !== undefined) requireSupported("the cluster has feature level", featureLevel, { min, max });
 }
 

@@ -32,13 +32,15 @@ import type { Fullness, NodeUnderTest } from "./node-under-test.ts";
 import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
 import type { Place } from "./scattered-damage.ts";
-import { olderFeatureLevel } from "./upgrade.ts";
 import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
 const snapshotQuietUs = 300_000;
 /** The interval at which a new host checks whether it is its turn to join. */
 const turnCheckUs = 50_000;
+
+/** The highest feature level of the version that creates a cluster which is upgraded later. */
+export const olderFeatureLevel: number = featureLevelMax - 1;
 
 export type HostPhase = "down" | "starting" | "serving" | "stopping";
 /** The upper limit on the mean number of events between two power cuts, in phases that are short. */

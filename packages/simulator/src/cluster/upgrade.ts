@@ -7,9 +7,7 @@ import type { Random } from "@quipu/core";
 import { featureLevelMax } from "@quipu/state";
 import type { Effects } from "../effects.ts";
 import type { Scheduler } from "../scheduler.ts";
-import type { ClusterHost } from "./host.ts";
-
-export const olderFeatureLevel: number = featureLevelMax - 1;
+import { type ClusterHost, olderFeatureLevel } from "./host.ts";
 
 export interface UpgradeOptions {
   readonly random: Random;

@@ -8,22 +8,10 @@
  * An exception in any of these methods is a bug. It is thrown as an {@link ApplyFailure}, and the machine applies and
  * stores nothing after it. The same goes for a {@link HashMismatch}: the state is not the one that a record names.
  */
-import {
-  ByteReader,
-  DecodeError,
-  invariant,
-  type Lsn,
-  QuipuError,
-  requireSupported,
-  version as ownVersion,
-} from "@quipu/core";
+import { ByteReader, DecodeError, invariant, type Lsn, QuipuError, version as ownVersion } from "@quipu/core";
 import type { SlotSet } from "@quipu/routing";
 import type { CounterFailpoint } from "@quipu/tables/common/failpoint";
-import {
-  featureLevelMax as versionsFeatureLevelMax,
-  featureLevelMin,
-  firstFeatureLevel,
-} from "@quipu/tables/common/feature-level";
+import { featureLevelMax as versionsFeatureLevelMax, requireStateLevel } from "@quipu/tables/common/feature-level";
 import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, isZero, nil, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
@@ -725,8 +713,7 @@ export class CounterMachine extends MachineView {
     const position = loadEntry(this.state, this.#reader, key, value);
     this.#loadedEntries++;
     if (position === undefined) return;
-    const min = position > 0 ? featureLevelMin : firstFeatureLevel;
-    requireSupported("the state has feature level", this.state.featureLevel, { min, max: this.featureLevelMax });
+    if (position > 0) requireStateLevel(this.state.featureLevel, this.featureLevelMax);
     this.#appliedLsn = position;
     this.state.lsn = position;
     this.#metaLoaded = true;

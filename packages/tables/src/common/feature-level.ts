@@ -4,6 +4,7 @@
  *
  * Level 1 is that of the builds before the first release, and level 2 that of version 1.0.
  */
+import { requireSupported } from "@quipu/core";
 
 /** The level of an empty state, and of data that names no level. */
 export const firstFeatureLevel = 1;
@@ -11,3 +12,8 @@ export const firstFeatureLevel = 1;
 export const featureLevelMin = 1;
 /** The highest level that this version understands. A new cluster begins at this level. */
 export const featureLevelMax = 2;
+
+/** Throws VERSION_TOO_OLD or VERSION_TOO_NEW unless a version whose highest level is `max` can load a state of this level. */
+export function requireStateLevel(level: number, max: number): void {
+  requireSupported("the state has feature level", level, { min: featureLevelMin, max });
+}
