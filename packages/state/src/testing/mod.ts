@@ -18,3 +18,4 @@ export {
   type StoredKey,
 } from "./stored-entries.ts";
 export { sha1 } from "../scripts/sha1.ts";
+export { storeKeyPrefixes } from "./store-keys.ts";
