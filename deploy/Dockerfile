@@ -12,7 +12,7 @@ RUN npm ci --ignore-scripts && npm run packages \
 
 FROM ${NODE_IMAGE}
 COPY --from=build /install/node_modules /opt/quipu/node_modules
-# deploy/kubernetes has the same user ID.
+# The Helm chart has the same user ID.
 RUN ln -s /opt/quipu/node_modules/.bin/quipu /usr/local/bin/quipu \
   && mkdir /data && chown 10001:10001 /data
 USER 10001:10001

@@ -1,4 +1,4 @@
-/** The versions of Quipu and of Node.js in the code equal those in every package.json. */
+/** The versions of Quipu and of Node.js in the code equal those in every package.json, the Python package and the chart. */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
 import { expect, test } from "vitest";
@@ -15,6 +15,13 @@ test("every package.json names the same versions", () => {
     if (directory !== ".") expect(version, directory).toBe(ownVersion);
     expect(engines?.node, directory).toBe(`>=${nodeVersionMin}`);
   }
+});
+
+test("the Python package and the Helm chart have the same version", () => {
+  const lines = (file: string): readonly string[] => readFileSync(path.join(root, file), "utf8").split("\n");
+  expect(lines("python/pyproject.toml")).toContain(`version = "${ownVersion}"`);
+  for (const field of ["version", "appVersion"])
+    expect(lines("deploy/helm/quipu/Chart.yaml")).toContain(`${field}: ${ownVersion}`);
 });
 
 test.each([

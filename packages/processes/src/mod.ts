@@ -21,4 +21,5 @@ export {
 export { type Alert, Prometheus, prometheusMissing, type PrometheusOptions } from "./prometheus.ts";
 export { type RedisOptions, startRedis } from "./redis.ts";
 export { startSwift, swiftCredentials, swiftMissing } from "./swift.ts";
+export { toolPath, toolsMissing } from "./tools.ts";
 export { startZooKeeper, zooKeeperLeader, zooKeeperMissing, type ZooKeeperOptions } from "./zookeeper.ts";

@@ -1,0 +1,164 @@
+{{- include "quipu.refusals" . }}
+{{- $name := .Release.Name }}
+{{- $datastore := .Values.datastore }}
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secretName) -}}
+apiVersion: apps/v1
+kind: {{ include "quipu.kind" . }}
+metadata:
+  name: {{ $name }}
+  labels: {{- include "quipu.labels" . | nindent 4 }}
+spec:
+  replicas: {{ include "quipu.replicas" . }}
+  {{- if $datastore.url }}
+  strategy:
+    rollingUpdate: { maxSurge: 1, maxUnavailable: 0 }
+  # Time for a new pod to load its share of the shards before the next old one stops.
+  minReadySeconds: 30
+  {{- else }}
+  serviceName: {{ $name }}-nodes
+  # A new cluster needs all of its nodes to start. Updates still replace one node at a time.
+  podManagementPolicy: Parallel
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.className }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: { storage: {{ .Values.storage.size }} }
+  {{- end }}
+  selector:
+    matchLabels: {{- include "quipu.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "quipu.selector" . | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      {{- if $datastore.url }}
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: kubernetes.io/hostname
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "quipu.selector" . | nindent 14 }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {{- include "quipu.selector" . | nindent 20 }}
+      {{- end }}
+      {{- with .Values.nodeSelector }}
+      nodeSelector: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.tolerations }}
+      tolerations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.image.pullSecrets }}
+      imagePullSecrets:
+        {{- range . }}
+        - name: {{ quote . }}
+        {{- end }}
+      {{- end }}
+      containers:
+        - name: quipu
+          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- if and $datastore.url $datastore.hasPassword }}
+          # Quipu reads this password only from its environment. Kubernetes turns $$ into $.
+          command: [sh, -ec, 'QUIPU_DATASTORE_PASSWORD=$$(cat /etc/quipu/secrets/datastore-password); export QUIPU_DATASTORE_PASSWORD; exec quipu start']
+          {{- end }}
+          ports:
+            - { name: redis, containerPort: 7379 }
+            - { name: http, containerPort: 7380 }
+            - { name: peers, containerPort: 7381 }
+            - { name: redis-cluster, containerPort: 7382 }
+          env:
+            - name: QUIPU_ADMIN_SECRET_FILE
+              value: /etc/quipu/secrets/admin-secret
+            {{- if $datastore.url }}
+            - name: QUIPU_DATASTORE
+              value: {{ quote $datastore.url }}
+            {{- else }}
+            - name: QUIPU_CLUSTER_SECRET_FILE
+              value: /etc/quipu/secrets/cluster-secret
+            - name: QUIPU_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: QUIPU_ADVERTISE
+              value: $(QUIPU_NAME).{{ $name }}-nodes:7381
+            # The first three pods create the cluster, and the others join it. So scaling restarts no pod.
+            - name: QUIPU_CLUSTER_PEERS
+              value: {{ range until 3 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}={{ $name }}-{{ . }}.{{ $name }}-nodes:7381{{ end }}
+            - name: QUIPU_JOIN
+              value: {{ range until 3 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}.{{ $name }}-nodes:7381{{ end }}
+            {{- end }}
+            {{- if .Values.tls.secretName }}
+            - name: QUIPU_TLS
+              value: /etc/quipu/tls
+            {{- end }}
+            {{- if $datastore.tlsSecretName }}
+            - name: QUIPU_DATASTORE_TLS
+              value: /etc/quipu/datastore-tls
+            {{- end }}
+            {{- range $setting, $value := .Values.settings }}
+            - name: QUIPU_{{ $setting | upper | replace "-" "_" }}
+              {{- /* As plain text, Helm would write 2000000 as 2e+06. */}}
+              value: {{ ternary (toJson $value) (join "," $value) (kindIs "float64" $value) | quote }}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+          # /healthz also answers while a node loads its shards or waits for its datastore.
+          livenessProbe:
+            httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
+            periodSeconds: 2
+            timeoutSeconds: 5
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          {{- $mounted := dict "secrets" .Values.secretName "tls" .Values.tls.secretName "datastore-tls" $datastore.tlsSecretName }}
+          volumeMounts:
+            - { name: data, mountPath: /data }
+            {{- range $volume, $secret := $mounted }}
+            {{- if $secret }}
+            - { name: {{ $volume }}, mountPath: /etc/quipu/{{ $volume }}, readOnly: true }
+            {{- end }}
+            {{- end }}
+      volumes:
+        {{- if $datastore.url }}
+        # Only a cache.
+        - name: data
+          emptyDir: {}
+        {{- end }}
+        {{- range $volume, $secret := $mounted }}
+        {{- if $secret }}
+        # 288 is mode 0440. Quipu refuses a secret that every user can read.
+        - name: {{ $volume }}
+          secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
+        {{- end }}
+        {{- end }}

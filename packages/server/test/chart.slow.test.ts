@@ -1,0 +1,207 @@
+/** Renders the Helm chart with the real Helm, and checks that Quipu accepts what its pods would be given. */
+import { spawnSync } from "node:child_process";
+import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import path from "node:path";
+import { version } from "@quipu/core";
+import { toolPath, toolsMissing } from "@quipu/processes";
+import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { describe, expect, test } from "vitest";
+import { parseAllDocuments } from "yaml";
+import { loadConfiguration } from "../src/config/load.ts";
+import { type Configuration, settingNames, settings } from "../src/config/settings.ts";
+
+const repository = path.resolve(import.meta.dirname, "../../..");
+const chart = path.join(repository, "deploy/helm/quipu");
+const read = (file: string): string => readFileSync(path.join(repository, file), "utf8");
+const directory = temporaryDirectory();
+
+interface Pod {
+  readonly securityContext: object;
+  readonly volumes: readonly { name: string; secret?: { secretName: string; defaultMode: number } }[];
+  readonly containers: readonly [
+    {
+      readonly image: string;
+      readonly command?: readonly string[];
+      readonly ports: readonly { containerPort: number }[];
+      readonly env: readonly { name: string; value?: string; valueFrom?: object }[];
+      readonly volumeMounts: readonly { name: string; mountPath: string }[];
+    },
+  ];
+}
+
+interface Resource {
+  readonly kind: string;
+  readonly metadata: { readonly name: string };
+  readonly spec: { readonly template?: { readonly metadata: { readonly labels: object }; readonly spec: Pod } };
+}
+
+const required = { image: { repository: "example/quipu" }, secretName: "keys" };
+const datastore = { url: "postgres://quipu@db/shop?sslmode=verify-full" };
+const keda = { mode: "keda", prometheusUrl: "http://prometheus:9090" };
+
+function helm(words: readonly string[], values: object): { status: number | null; stdout: string; stderr: string } {
+  const input = JSON.stringify({ ...required, ...values });
+  return spawnSync(toolPath("helm"), [...words, chart, "--values", "-"], { input, encoding: "utf8" });
+}
+
+function render(values: object): readonly Resource[] {
+  const { stdout, stderr } = helm(["template", "shop"], values);
+  expect(stderr).toBe("");
+  return parseAllDocuments(stdout).map((each) => each.toJS() as Resource);
+}
+
+const namesOf = (all: readonly Resource[]): string[] => all.map((each) => `${each.kind} ${each.metadata.name}`).sort();
+const specOf = (all: readonly Resource[], kind: string) => all.find((each) => each.kind === kind)?.spec;
+const templateOf = (all: readonly Resource[]) => all.find(({ spec }) => spec.template)?.spec.template;
+const podOf = (all: readonly Resource[]): Pod => templateOf(all)?.spec as Pod;
+
+/** The keys of each Secret. */
+function secrets(): Readonly<Record<string, Readonly<Record<string, string>>>> {
+  const words = "req -x509 -newkey ed25519 -nodes -subj /CN=quipu -keyout tls.key -out tls.crt";
+  expect(spawnSync("openssl", words.split(" "), { cwd: directory }).status).toBe(0);
+  const [key = "", crt = ""] = ["tls.key", "tls.crt"].map((name) => readFileSync(path.join(directory, name), "utf8"));
+  return {
+    keys: { "admin-secret": "a".repeat(32), "cluster-secret": "c".repeat(32), "datastore-password": "p$w 'd\n" },
+    certificate: { "tls.key": key, "tls.crt": crt, "ca.crt": crt },
+    authority: { "ca.crt": crt },
+  };
+}
+
+/** Does what the kubelet does for a pod, below a directory, and returns the configuration that `quipu start` gets. */
+function configurationOf({ containers: [container], volumes }: Pod, podName: string): Configuration {
+  const root = mkdtempSync(path.join(directory, "pod-"));
+  const all = secrets();
+  for (const { name, mountPath } of container.volumeMounts) {
+    mkdirSync(root + mountPath, { recursive: true });
+    const { secretName = "", defaultMode: mode } = volumes.find((each) => each.name === name)?.secret ?? {};
+    for (const [key, text] of Object.entries(all[secretName] ?? {}))
+      writeFileSync(path.join(root, mountPath, key), text, { mode });
+  }
+  const ofImage = /^ENV (.*)$/m.exec(read("deploy/Dockerfile"))?.[1]?.split(" ") ?? [];
+  const env = Object.fromEntries(ofImage.map((each) => each.split("="))) as Record<string, string>;
+  const expand = (text: string): string =>
+    text
+      .replaceAll(/\$\$|\$\((\w+)\)/g, (same, name?: string) => (name === undefined ? "$" : (env[name] ?? same)))
+      .replaceAll("/etc/quipu/", `${root}/etc/quipu/`);
+  for (const { name, value, valueFrom } of container.env) {
+    if (valueFrom !== undefined) expect(valueFrom).toEqual({ fieldRef: { fieldPath: "metadata.name" } });
+    env[name] = expand(value ?? podName);
+  }
+  // This `quipu` prints its environment.
+  const quipu = `#!${process.execPath}\nconsole.log(JSON.stringify(process.env));`;
+  writeFileSync(path.join(root, "quipu"), quipu, { mode: 0o755 });
+  const [program = "", ...words] = (container.command ?? ["quipu"]).map(expand);
+  const { stdout } = spawnSync(program, words, { env: { ...env, PATH: `${root}:/usr/bin:/bin` }, encoding: "utf8" });
+  return loadConfiguration({ flags: {}, environment: JSON.parse(stdout) as Record<string, string> });
+}
+
+describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
+  test.each([{}, { datastore }])("passes helm lint, and fits the image and the scrape job: %j", (values) => {
+    expect(helm(["lint", "--strict"], values)).toMatchObject({ status: 0 });
+    const all = render(values);
+    const { securityContext, containers } = podOf(all);
+    const user = Number(/^USER (\d+):\1$/m.exec(read("deploy/Dockerfile"))?.[1]);
+    expect(securityContext).toMatchObject({ runAsUser: user, runAsGroup: user, fsGroup: user });
+    const { respPort, httpPort, cluster, clusterPort, dataDirectory } = configurationOf(podOf(all), "shop-0");
+    const ports = [respPort, httpPort, cluster?.listen.port, clusterPort];
+    expect(containers[0].ports.map(({ containerPort }) => containerPort)).toEqual(ports);
+    expect(read("deploy/Dockerfile")).toContain(`EXPOSE ${ports.join(" ")}\n`);
+    expect(containers[0].volumeMounts).toContainEqual({ name: "data", mountPath: dataDirectory });
+    expect(containers[0].image).toBe(`example/quipu:${version}`);
+    const labels = Object.entries(templateOf(all)?.metadata.labels ?? {});
+    const [, label, value] = /_pod_label_(\w+),.*\n *regex: (\w+);7380/.exec(read("docs/operate/monitoring.md")) ?? [];
+    expect(labels.map(([name, text]) => [name.replaceAll(/\W/g, "_"), text])).toContainEqual([label, value]);
+  });
+
+  test("with an own log, three pods create the cluster, and the others join it", () => {
+    const all = render({ replicas: 5 });
+    expect(namesOf(all)).toEqual([
+      "PodDisruptionBudget shop",
+      "Service shop",
+      "Service shop-nodes",
+      "StatefulSet shop",
+    ]);
+    expect(specOf(all, "StatefulSet")).toMatchObject({ replicas: 5, serviceName: "shop-nodes" });
+    const [first, fifth] = ["shop-0", "shop-4"].map((name) => configurationOf(podOf(all), name));
+    const addresses = [0, 1, 2].map((number) => ({ host: `shop-${number}.shop-nodes`, port: 7381 }));
+    expect([...(first?.cluster?.peers.values() ?? [])]).toEqual(addresses);
+    expect(first?.adminSecrets).toEqual(["a".repeat(32)]);
+    expect(fifth?.cluster).toMatchObject({ join: addresses, advertise: { host: "shop-4.shop-nodes" } });
+    expect(fifth?.cluster?.peers.size).toBe(0);
+    // Scaling must not restart the pods.
+    expect(templateOf(all)).toEqual(templateOf(render({})));
+  });
+
+  test("in a datastore, the pods have no lasting volume, and get the password from a file", () => {
+    const all = render({ datastore: { ...datastore, tlsSecretName: "authority" } });
+    expect(namesOf(all)).toEqual(["Deployment shop", "PodDisruptionBudget shop", "Service shop"]);
+    expect(podOf(all).volumes).toContainEqual({ name: "data", emptyDir: {} });
+    const { service } = configurationOf(podOf(all), "shop-x");
+    expect(service).toMatchObject({ engine: "postgresql", login: { password: "p$w 'd" } });
+    expect(service?.tls?.ca).toContain("CERTIFICATE");
+    const open = render({ datastore: { url: "etcd://etcd:2379", hasPassword: false } });
+    expect(configurationOf(podOf(open), "shop-x").service).toMatchObject({ engine: "etcd", login: undefined });
+  });
+
+  test.each([{}, { datastore }])("TLS covers clients, nodes and probes: %j", (values) => {
+    const pod = podOf(render({ ...values, tls: { secretName: "certificate" } }));
+    const { tls, cluster } = configurationOf(pod, "shop-0");
+    for (const files of [tls?.files, cluster?.tls]) expect(files?.ca).toContain("CERTIFICATE");
+    const probe = { httpGet: { scheme: "HTTPS" } };
+    expect(pod.containers[0]).toMatchObject({ livenessProbe: probe, readinessProbe: probe });
+  });
+
+  test("passes on settings of every type", () => {
+    const given = { "request-steps": 3_000_000, "allow-flush": true, "log-level": "warn", label: ["a=1", "b=2"] };
+    const configuration = configurationOf(podOf(render({ settings: given })), "shop-0");
+    expect(configuration).toMatchObject({ requestSteps: 3_000_000, allowFlush: true, logLevel: "warn" });
+    expect(configuration.cluster?.labels).toEqual(given.label);
+  });
+
+  test("autoscalers target the nodes, and never stop one that has an own log", () => {
+    const byCpu = render({ datastore, replicas: 2, autoscaling: { mode: "cpu", maxReplicas: 8 } });
+    const scaleTargetRef = { kind: "Deployment", name: "shop" };
+    expect(specOf(byCpu, "HorizontalPodAutoscaler")).toMatchObject({ scaleTargetRef, minReplicas: 2, maxReplicas: 8 });
+    expect(specOf(render({ datastore, autoscaling: keda }), "ScaledObject")).toMatchObject({ scaleTargetRef });
+    const byKeda = render({ autoscaling: keda });
+    expect(specOf(byKeda, "StatefulSet")).toMatchObject({ replicas: 3 });
+    expect(specOf(byKeda, "ScaledObject")).toMatchObject({
+      ...{ scaleTargetRef: { kind: "StatefulSet", name: "shop" }, minReplicaCount: 3, maxReplicaCount: 9 },
+      advanced: { horizontalPodAutoscalerConfig: { behavior: { scaleDown: { selectPolicy: "Disabled" } } } },
+      triggers: [{ metadata: { serverAddress: keda.prometheusUrl } }],
+    });
+  });
+
+  test.each<readonly [string, object]>([
+    ["image.repository is required", { image: { repository: "" } }],
+    ["secretName is required", { secretName: "" }],
+    ["replicaCount", { replicaCount: 5 }],
+    ["needs at least 3", { replicas: 2 }],
+    ["is not the URL of a datastore", { datastore: { url: "mysql://db" } }],
+    ["contains a password", { datastore: { url: "postgres://quipu:hunter2@db/shop" } }],
+    ["contains a password", { datastore: { url: "postgres://quipu@db/shop?password=hunter2" } }],
+    ["needs both a user", { datastore: { url: "etcd://etcd:2379" } }],
+    ["tlsSecretName needs datastore.url", { datastore: { tlsSecretName: "authority" } }],
+    ["engine does not work with datastore.url", { datastore, settings: { engine: "raft" } }],
+    ["cpu needs datastore.url", { autoscaling: { mode: "cpu" } }],
+    ["needs resources.requests.cpu", { datastore, autoscaling: { mode: "cpu" }, resources: { requests: null } }],
+    ["needs autoscaling.prometheusUrl", { autoscaling: { mode: "keda" } }],
+    ["less than replicas (10)", { replicas: 10, autoscaling: keda }],
+    ["settings.resp-port is set by the chart", { settings: { "resp-port": 6379 } }],
+    ["use tls.secretName", { settings: { tls: "/tls" } }],
+    ["tls-optional needs tls.secretName", { settings: { "tls-optional": true } }],
+    ["lock out the probes", { settings: { "require-client-certificates": true } }],
+    ...settingNames
+      .filter((name) => settings[name].isSecret)
+      .map((name) => [`settings.${name} would expose a secret`, { settings: { [name]: "hunter2" } }] as const),
+  ])("refuses: %s", (message, values) => {
+    const { status, stderr } = helm(["template", "shop"], values);
+    expect(stderr).toContain(message);
+    expect(stderr).not.toContain("hunter2");
+    expect(status).toBe(1);
+  });
+
+  test("refuses a release name that no Service can have", () => {
+    expect(helm(["template", "1.shop"], {}).stderr).toContain("cannot name a Service");
+  });
+});
