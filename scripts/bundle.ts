@@ -5,7 +5,7 @@
 import { copyFileSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build, type Plugin } from "esbuild";
-import { licensesOf } from "./packages/licenses.ts";
+import { bundledListName, licensesOf, packagesOf } from "./packages/licenses.ts";
 
 const server = path.resolve(import.meta.dirname, "../packages/server");
 /** The output is at the same depth as `dist`, so that paths relative to a module stay correct. */
@@ -104,5 +104,6 @@ const written = new Set(Object.keys(metafile.outputs).map((file) => path.basenam
 // Check the licenses here, so that every build fails if a new dependency has no license notice.
 const bundled = [metafile, pageMetafile].flatMap(({ inputs }) => Object.keys(inputs));
 writeFileSync(path.join(output, licensesName), licensesOf(bundled, process.cwd()));
-written.add(licensesName).add("page");
+writeFileSync(path.join(output, bundledListName), JSON.stringify(packagesOf(bundled, process.cwd())));
+written.add(licensesName).add(bundledListName).add("page");
 for (const file of readdirSync(output)) if (!written.has(file)) rmSync(path.join(output, file));

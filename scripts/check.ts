@@ -1,5 +1,5 @@
 /**
- * `npm run check` checks format, layering, the reference pages, types, lint and dead code. It writes only build output;
+ * `npm run check` checks format, layering, the reference pages, types, lint, dead code and the reports in api/. It writes only build output;
  * `npm run fix` repairs what the tools can repair. Each step prints one line with its time, and the output of its tool
  * if it fails. `npm run check -- lint types` runs only these steps.
  */
@@ -24,6 +24,7 @@ const stages: readonly (readonly Step[])[] = [
   [
     { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
     { name: "dead code", command: ["knip"] },
+    { name: "api", command: ["tsx", "scripts/api.ts", "--check"] },
   ],
 ];
 const steps = stages.flat();
@@ -58,7 +59,7 @@ for (const stage of stages) {
 }
 if (failed.length > 0) {
   console.log(
-    `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference and some lint)`,
+    `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference, api and some lint)`,
   );
   process.exitCode = 1;
 }

@@ -3,8 +3,6 @@
  * Redis commands. Each page keeps its text above the marker. `npm run fix` runs this script; with `--check`, as in
  * `npm run check`, it changes nothing and fails if a page is stale.
  */
-import { readFileSync, writeFileSync } from "node:fs";
-import path from "node:path";
 import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
@@ -13,6 +11,7 @@ import type { MetricDescription } from "quipudb/metrics/families";
 import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";
 import { errorAdvice } from "./reference/error-advice.ts";
+import { readGenerated, updateGenerated } from "./reference/generated-file.ts";
 
 const code = (text: string): string => `\`${text}\``;
 const section = (title: string, body: string): string =>
@@ -103,14 +102,7 @@ const lists = {
 };
 for (const [name, list] of Object.entries(lists)) {
   const page = `docs/reference/${name}.md`;
-  const file = path.resolve(import.meta.dirname, "..", page);
-  const present = readFileSync(file, "utf8");
-  const [head] = /^.*?^<!-- generated: [^\n]*\n/ms.exec(present) ?? [];
+  const [head] = /^.*?^<!-- generated: [^\n]*\n/ms.exec(readGenerated(page)) ?? [];
   if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
-  const wanted = `${head}\n${list}\n`;
-  if (present === wanted) continue;
-  if (process.argv.includes("--check")) {
-    console.error(`${page} is stale; npm run fix rewrites it`);
-    process.exitCode = 1;
-  } else writeFileSync(file, wanted);
+  updateGenerated(page, `${head}\n${list}\n`);
 }

@@ -7,10 +7,16 @@ import path from "node:path";
 
 const repository = path.resolve(import.meta.dirname, "../..");
 
-interface Manifest {
+/** The file in a bundle that lists its {@link BundledPackage}s. */
+export const bundledListName = "third-party-packages.json";
+
+export interface BundledPackage {
   readonly name: string;
   readonly version: string;
-  readonly license?: string;
+  readonly license?: string | undefined;
+}
+
+interface Manifest extends BundledPackage {
   readonly author?: string | { readonly name: string };
 }
 
@@ -24,13 +30,24 @@ const grant = /Permission is hereby granted|Permission to use, copy|Redistributi
  * @throws Error if the notice of a package cannot be found
  */
 export function licensesOf(inputs: readonly string[], root: string): string {
-  const directories = new Set(inputs.flatMap((file) => packageOf(file, root) ?? []));
-  const texts = [...directories].toSorted().map((directory) => {
-    const manifest = JSON.parse(readFileSync(path.join(directory, "package.json"), "utf8")) as Manifest;
+  const texts = manifestsOf(inputs, root).map(({ directory, manifest }) => {
     const notice = noticeIn(directory) ?? standardNotice(manifest);
     return `${manifest.name} ${manifest.version} (${manifest.license ?? "see below"})\n\n${notice}`;
   });
   return `This package contains code of these packages:\n\n${texts.join("\n\n---\n\n")}\n`;
+}
+
+/** Lists the packages in a bundle, each version once. */
+export function packagesOf(inputs: readonly string[], root: string): readonly BundledPackage[] {
+  const all = manifestsOf(inputs, root).map(({ manifest: { name, version, license } }) => ({ name, version, license }));
+  return [...new Map(all.map((each) => [`${each.name}@${each.version}`, each])).values()];
+}
+
+function manifestsOf(inputs: readonly string[], root: string): readonly { directory: string; manifest: Manifest }[] {
+  const directories = new Set(inputs.flatMap((file) => packageOf(file, root) ?? []));
+  return [...directories].toSorted().map((directory) => {
+    return { directory, manifest: JSON.parse(readFileSync(path.join(directory, "package.json"), "utf8")) as Manifest };
+  });
 }
 
 /** Returns the text of a package's license files, or else the license section of its README. */

@@ -1,0 +1,61 @@
+/**
+ * Writes the reports in api/ from the build: the types of both npm packages, the OpenAPI document and the table of Redis
+ * commands. So no change to them goes unnoticed in a review. `npm run fix` runs this script; with `--check`, as in
+ * `npm run check`, it changes nothing and fails if a report differs.
+ */
+import { readFileSync } from "node:fs";
+import path from "node:path";
+import { silentLog } from "@quipu/platform/process/log";
+import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory";
+import { loadConfiguration } from "quipudb/config/load";
+import { openNode } from "quipudb/node/node";
+import { commandTable } from "quipudb/resp/commands/command-table";
+import { updateGenerated } from "./reference/generated-file.ts";
+import { publicTypes } from "./reference/public-types.ts";
+
+function typesOf(name: string): string {
+  const read = (file: string): string => readFileSync(path.resolve(import.meta.dirname, "../packages", file), "utf8");
+  return publicTypes(`${name}/dist/mod.d.ts`, read);
+}
+
+/** What `COMMAND INFO` and `COMMAND DOCS` tell clients about each command, without the prose. */
+function commands(): string {
+  return [...commandTable.entries()]
+    .flatMap((entry) => (entry.action.type === "container" ? [entry, ...entry.action.subcommands] : [entry]))
+    .toSorted((left, right) => (left.name < right.name ? -1 : 1))
+    .map(({ name, syntax = "", shortName, arity, flags, keys, keyCountAt, keyUse, group, categories, since }) => {
+      const facts = Object.entries({ shortName, arity, flags, keys, keyCountAt, keyUse, group, categories, since })
+        .filter(([, value]) => String(value ?? "") !== "")
+        .map(([fact, value]) => `${fact}: ${String(value)}`);
+      return `${`${name.toUpperCase().replace("|", " ")} ${syntax}`.trimEnd()}\n  ${facts.join("; ")}\n`;
+    })
+    .join("");
+}
+
+/** Asks a real node, because its parts decide which routes there are. */
+async function openApi(): Promise<string> {
+  const directory = new TemporaryDirectory("api");
+  const flags = { data: directory.path, "resp-port": 0 };
+  const token = "the-token-of-a-node-that-has-users";
+  const node = await openNode({
+    configuration: loadConfiguration({ flags, environment: { QUIPU_ADMIN_SECRET: token } }),
+    log: silentLog,
+    onFatal: (error) => {
+      throw error;
+    },
+  });
+  try {
+    const url = `http://127.0.0.1:${node.endpoints.http.port}/openapi.json`;
+    const response = await fetch(url, { headers: { authorization: `Bearer ${token}` } });
+    if (!response.ok) throw new Error(`GET /openapi.json failed: ${await response.text()}`);
+    return `${JSON.stringify(await response.json(), undefined, 2)}\n`;
+  } finally {
+    await node.close();
+    directory.remove();
+  }
+}
+
+updateGenerated("api/quipudb-client.txt", typesOf("client"));
+updateGenerated("api/quipudb.txt", typesOf("server"));
+updateGenerated("api/commands.txt", commands());
+updateGenerated("api/openapi.json", await openApi());
