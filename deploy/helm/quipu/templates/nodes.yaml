@@ -120,8 +120,7 @@ spec:
             {{- end }}
             {{- range $setting, $value := .Values.settings }}
             - name: QUIPU_{{ $setting | upper | replace "-" "_" }}
-              {{- /* As plain text, Helm would write 2000000 as 2e+06. */}}
-              value: {{ ternary (toJson $value) (join "," $value) (kindIs "float64" $value) | quote }}
+              value: {{ join "," $value | quote }}
             {{- end }}
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
