@@ -18,13 +18,12 @@ const stages: readonly (readonly Step[])[] = [
   [
     { name: "format", command: ["oxfmt", "--check"] },
     { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
-    { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
     { name: "types", command: ["tsc", "-b"] },
   ],
   [
     { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
     { name: "dead code", command: ["knip"] },
-    { name: "api", command: ["tsx", "scripts/api.ts", "--check"] },
+    { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
   ],
 ];
 const steps = stages.flat();
@@ -59,7 +58,7 @@ for (const stage of stages) {
 }
 if (failed.length > 0) {
   console.log(
-    `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference, api and some lint)`,
+    `check failed: ${failed.map((step) => step.name).join(", ")} (npm run fix repairs format, reference and some lint)`,
   );
   process.exitCode = 1;
 }

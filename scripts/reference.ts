@@ -1,7 +1,7 @@
 /**
  * Generates the lists in docs/reference from the tables in the code: settings, commands of `quipu`, errors, metrics and
- * Redis commands. Each page keeps its text above the marker. `npm run fix` runs this script; with `--check`, as in
- * `npm run check`, it changes nothing and fails if a page is stale.
+ * Redis commands. Each page keeps its text above the marker. It also writes the reports in api/. `npm run fix` runs
+ * this script; with `--check`, as in `npm run check`, it changes nothing and fails if a file is stale.
  */
 import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
@@ -10,6 +10,7 @@ import { reservedNames } from "quipudb/config/load";
 import type { MetricDescription } from "quipudb/metrics/families";
 import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";
+import { apiReports } from "./reference/api-reports.ts";
 import { errorAdvice } from "./reference/error-advice.ts";
 import { readGenerated, updateGenerated } from "./reference/generated-file.ts";
 
@@ -106,3 +107,4 @@ for (const [name, list] of Object.entries(lists)) {
   if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
   updateGenerated(page, `${head}\n${list}\n`);
 }
+for (const [file, report] of Object.entries(await apiReports())) updateGenerated(file, report);

@@ -1,7 +1,6 @@
 /**
- * Writes the reports in api/ from the build: the types of both npm packages, the OpenAPI document and the table of Redis
- * commands. So no change to them goes unnoticed in a review. `npm run fix` runs this script; with `--check`, as in
- * `npm run check`, it changes nothing and fails if a report differs.
+ * Makes the reports in api/: the types of both npm packages, the OpenAPI document and the table of Redis commands. They
+ * turn every change of these into a diff that a reviewer sees. The types come from the build.
  */
 import { readFileSync } from "node:fs";
 import path from "node:path";
@@ -10,11 +9,10 @@ import { TemporaryDirectory } from "@quipu/platform/process/temporary-directory"
 import { loadConfiguration } from "quipudb/config/load";
 import { openNode } from "quipudb/node/node";
 import { commandTable } from "quipudb/resp/commands/command-table";
-import { updateGenerated } from "./reference/generated-file.ts";
-import { publicTypes } from "./reference/public-types.ts";
+import { publicTypes } from "./public-types.ts";
 
 function typesOf(name: string): string {
-  const read = (file: string): string => readFileSync(path.resolve(import.meta.dirname, "../packages", file), "utf8");
+  const read = (file: string): string => readFileSync(path.resolve(import.meta.dirname, "../../packages", file), "utf8");
   return publicTypes(`${name}/dist/mod.d.ts`, read);
 }
 
@@ -55,7 +53,12 @@ async function openApi(): Promise<string> {
   }
 }
 
-updateGenerated("api/quipudb-client.txt", typesOf("client"));
-updateGenerated("api/quipudb.txt", typesOf("server"));
-updateGenerated("api/commands.txt", commands());
-updateGenerated("api/openapi.json", await openApi());
+/** Returns the text of each report, by its path. */
+export async function apiReports(): Promise<Readonly<Record<string, string>>> {
+  return {
+    "api/quipudb-client.txt": typesOf("client"),
+    "api/quipudb.txt": typesOf("server"),
+    "api/commands.txt": commands(),
+    "api/openapi.json": await openApi(),
+  };
+}
