@@ -12,7 +12,8 @@ import { commandTable } from "quipudb/resp/commands/command-table";
 import { publicTypes } from "./public-types.ts";
 
 function typesOf(name: string): string {
-  const read = (file: string): string => readFileSync(path.resolve(import.meta.dirname, "../../packages", file), "utf8");
+  const read = (file: string): string =>
+    readFileSync(path.resolve(import.meta.dirname, "../../packages", file), "utf8");
   return publicTypes(`${name}/dist/mod.d.ts`, read);
 }
 
