@@ -1,5 +1,5 @@
 /**
- * `npm run check` checks format, layering, the reference pages, types, lint and dead code. It writes only build output;
+ * `npm run check` checks format, layering, the reference pages, types, lint, dead code and the reports in api/. It writes only build output;
  * `npm run fix` repairs what the tools can repair. Each step prints one line with its time, and the output of its tool
  * if it fails. `npm run check -- lint types` runs only these steps.
  */
@@ -18,12 +18,12 @@ const stages: readonly (readonly Step[])[] = [
   [
     { name: "format", command: ["oxfmt", "--check"] },
     { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
-    { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
     { name: "types", command: ["tsc", "-b"] },
   ],
   [
     { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
     { name: "dead code", command: ["knip"] },
+    { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
   ],
 ];
 const steps = stages.flat();
