@@ -5,6 +5,7 @@ import path from "node:path";
 import type { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { invariant, version } from "@quipu/core";
 import { type Postgres, startPostgres } from "@quipu/processes";
+import { CounterMachine, RestoreWriter } from "@quipu/state";
 import { delay } from "@quipu/testkit/delay";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { RawConnection, RawError, type RawReply } from "@quipu/testkit/raw-connection";
@@ -117,8 +118,8 @@ async function fill(data: string, backups: string, flags: readonly string[]): Pr
   try {
     await quipu("user", "add", "shop", "--write", "stock:");
     await send(server, first);
-    const [session] = (await send(server, ["Q.SESSION"])) as readonly RawReply[];
-    await send(server, [`Q.BATCH ${String(session)} 1 1 ADD in-session 1`]);
+    const [session] = (await send(server, ["Q.SESSION"])) as readonly [id: string, expiresAtMs: number];
+    await send(server, [`Q.BATCH ${session} 1 1 ADD in-session 1`]);
     await quipu("shards", "split", "1");
     await delay(settleMs);
     const { id } = JSON.parse(await quipu("backup", "create", "--to", backups, "--output", "json")) as { id: string };
@@ -144,21 +145,39 @@ async function send({ respPort }: ChildServer, lines: readonly string[]): Promis
   return reply;
 }
 
-/** Some kinds of entries exist only for a moment. Returns the smallest state of the stored logs that has each kind. */
+/** Some kinds of entries exist only for a moment. Returns the smallest known state that has each kind. */
 function statesWithEachKind(): readonly StoredState[] {
   const smallest = new Map<number, { readonly bytes: number; readonly state: StoredState }>();
   const base64 = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64");
-  for (const run of readStoredRuns()) {
-    replayRun(run, ({ machine, shard, position }) => {
-      const snapshot = machine.snapshot();
-      const bytes = snapshot.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
-      for (const kind of new Set(snapshot.map(({ key }) => key[0] as number))) {
-        if (bytes >= (smallest.get(kind)?.bytes ?? Infinity)) continue;
-        const entries = snapshot.map(({ key, value }) => [base64(key), base64(value)] as const);
-        const name = `${run.name}, shard ${shard} at ${position}`;
-        smallest.set(kind, { bytes, state: { name, hash: machine.stateHash(), entries } });
-      }
-    });
-  }
+  const consider = (name: string, machine: CounterMachine): void => {
+    const snapshot = machine.snapshot();
+    const bytes = snapshot.reduce((sum, { key, value }) => sum + key.length + value.length, 0);
+    for (const kind of new Set(snapshot.map(({ key }) => key[0] as number))) {
+      if (bytes >= (smallest.get(kind)?.bytes ?? Infinity)) continue;
+      const entries = snapshot.map(({ key, value }) => [base64(key), base64(value)] as const);
+      smallest.set(kind, { bytes, state: { name, hash: machine.stateHash(), entries } });
+    }
+  };
+  for (const run of readStoredRuns())
+    replayRun(run, ({ machine, shard, position }) => consider(`${run.name}, shard ${shard} at ${position}`, machine));
+  consider("a warning, and a command that waits", warnedAndWaiting());
   return [...new Map([...smallest.values()].map(({ state }) => [state.name, state])).values()];
+}
+
+/** Returns a state with what the stored logs lack: a warning, and a command that waits for a prepared transaction. */
+function warnedAndWaiting(): CounterMachine {
+  const machine = new CounterMachine();
+  const writer = new RestoreWriter(machine, 1, 1_000);
+  const name = { database: 0, key: new TextEncoder().encode("stock") } as const;
+  const add = (delta: number) => ({ type: "add", ...name, delta }) as const;
+  const warnBelow = { amount: 5, isPercent: false };
+  for (const command of [add(10), { type: "setKeyRule", ...name, change: { warnBelow } } as const, add(-7)])
+    writer.write([command]);
+  const transaction = { primarySlot: 0, node: 2, incarnation: 1, number: 1 };
+  const work = { watches: [], conditions: [], atomicity: "all", operations: [add(-1)], indexes: [0] } as const;
+  const times = { startedAtMs: 1_000, deadlineMs: 6_000 };
+  const protocol = { protocol: "two", participants: [0, 1], remembers: false, once: null } as const;
+  writer.write([{ type: "prepare", transaction, work, ...times, ...protocol }]);
+  writer.write([{ type: "delete", database: 0, keys: [name.key] }]);
+  return machine;
 }
