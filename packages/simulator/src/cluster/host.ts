@@ -557,7 +557,9 @@ export class ClusterHost {
     }
     // An upgrade is finished without the nodes that have left the cluster or were evicted.
     const isTooOld = cause instanceof QuipuError && cause.code === "VERSION_TOO_OLD";
-    if (isTooOld && !this.#around.chains.registered.includes(this.number)) return this.crash("because it is too old");
+    const { registered } = this.#around.chains;
+    if (isTooOld && registered.length > 0 && !registered.includes(this.number))
+      return this.crash("because it is too old");
     if (when === "start" && this.isLeaving && describe(cause).includes("has no node named")) {
       this.met("started without a disk after its removal");
       this.crash("because it was removed");
