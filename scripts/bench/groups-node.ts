@@ -29,7 +29,7 @@ const logs: Loglet[] = [];
 
 const transport = await PeerTransport.start({
   self: { name: `node-${node}`, cluster: 7, node },
-  secret: Buffer.from("only for this benchmark"),
+  secrets: { values: ["only for this benchmark"] },
   listen: { host: "127.0.0.1", port: 0 },
   peers: new Map(),
   clock,

@@ -6,11 +6,12 @@ import { connect as connectTcp } from "node:net";
 import { connect as connectTls, type ConnectionOptions, type TLSSocket } from "node:tls";
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { type Log, silentLog } from "@quipu/platform/process/log";
-import { CertificateFiles, renewalCheckMs } from "@quipu/platform/tls/certificate-files";
+import { silentLog } from "@quipu/platform/process/log";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { createClientListener } from "@quipu/platform/tls/tls-listener";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
+import { watchedSecrets } from "@quipu/testkit/fixtures/watched-secrets";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { Redis } from "ioredis";
 import { connect, type TlsSettings } from "quipudb-client";
@@ -158,20 +159,7 @@ test("a renewed certificate is used without a restart; a broken one is not", asy
   };
   place("node", ["tls.crt", "tls.key"]);
   const files = new CertificateFiles(directory, "--tls", { certificate: true, ca: false });
-  let look = (): void => undefined;
-  const clock = {
-    monotonicMs: () => 0,
-    wallMs: () => Date.now(),
-    endOfTurn: () => undefined,
-    setTimer: (delayMs: number, callback: () => void) => {
-      expect(delayMs === 0 || delayMs === renewalCheckMs).toBe(true);
-      look = callback;
-      return () => undefined;
-    },
-  };
-  const errors: string[] = [];
-  const log: Log = { ...silentLog, error: (_fields, message) => void errors.push(message) };
-  afterTest(files.watch(clock, log));
+  const watch = watchedSecrets(files);
   const tls = { files, requiresClientCertificate: false };
   const server = createClientListener(
     {},
@@ -192,16 +180,15 @@ test("a renewed certificate is used without a restart; a broken one is not", asy
         socket.destroy();
       });
     });
-  look();
   expect(await subject()).toBe("node");
   place("renewed", ["tls.crt"]);
-  look();
+  await watch.check(1);
   expect(await subject(), "the new key is not there yet").toBe("node");
-  expect(errors).toEqual([]);
-  look();
-  expect(errors).toEqual(["the old certificate stays in use"]);
+  expect(watch.errors).toEqual([]);
+  await watch.check(1);
+  expect(watch.errors).toEqual([expect.stringContaining("do not work")]);
   place("renewed", ["tls.key"]);
-  look();
+  await watch.check();
   expect(await subject()).toBe("renewed");
 });
 

@@ -126,12 +126,22 @@ export class EtcdClient {
   async #tokenOf(): Promise<string | undefined> {
     const { user } = this.#settings;
     if (user === undefined) return undefined;
-    const token = (this.#token ??= this.#authenticate(user.name, user.password));
+    const token = (this.#token ??= this.#logIn(user.name, user.passwords()));
     try {
       return await token;
     } catch (error) {
       if (this.#token === token) this.#token = undefined;
       throw error;
+    }
+  }
+
+  /** Tries the passwords in turn. There are two while one replaces the other. */
+  async #logIn(name: string, [password = "", ...others]: readonly string[]): Promise<string> {
+    try {
+      return await this.#authenticate(name, password);
+    } catch (error) {
+      if (others.length === 0 || (error as QuipuError).code !== "INVALID_CONFIGURATION") throw error;
+      return await this.#logIn(name, others);
     }
   }
 

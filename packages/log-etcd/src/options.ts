@@ -28,7 +28,7 @@ export interface EtcdOptions {
   readonly prefix?: string;
   /** Returns the current certificates. `ca` replaces the certificates that the system trusts. */
   readonly tls?: () => EtcdTls;
-  readonly user?: { readonly name: string; readonly password: string };
+  readonly user?: { readonly name: string; readonly passwords: () => readonly string[] };
   readonly clock: Clock;
   /** Timeout of a request. Default: 5 s, about what etcd itself allows for an election. */
   readonly requestTimeoutMs?: number;

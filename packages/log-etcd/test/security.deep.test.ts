@@ -13,14 +13,14 @@ import { ask, encode, makeNode, record } from "./harness.ts";
 describe.skipIf(etcdMissing() !== undefined)("etcd with users", () => {
   let members: LocalService;
   let endpoint = "";
-  const user = { name: "quipu", password: "right" };
+  const user = { name: "quipu", passwords: () => ["right"] };
   beforeAll(async () => {
     // Tokens expire after a second, so that the tests see it.
     members = await startEtcd({ arguments: ["--auth-token-ttl=1"] });
     [endpoint = ""] = members.endpoints;
     await ask(endpoint, "/v3/auth/user/add", { name: "root", password: "root" });
     await ask(endpoint, "/v3/auth/user/grant", { user: "root", role: "root" });
-    await ask(endpoint, "/v3/auth/user/add", { name: user.name, password: user.password });
+    await ask(endpoint, "/v3/auth/user/add", { name: user.name, password: "right" });
     await ask(endpoint, "/v3/auth/role/add", { name: "quipu" });
     const perm = { permType: "READWRITE", key: encode("/quipu/"), range_end: encode("/quipu0") };
     await ask(endpoint, "/v3/auth/role/grant", { name: "quipu", perm });
@@ -42,8 +42,27 @@ describe.skipIf(etcdMissing() !== undefined)("etcd with users", () => {
     await service.close();
   });
 
+  test("a client with two passwords goes on when one replaces the other", async () => {
+    const { service } = makeNode({ endpoints: [endpoint], user: { ...user, passwords: () => ["right", "next"] } });
+    const asRoot = async (path: string, body: object, authorization = ""): Promise<{ token: string }> =>
+      (await (
+        await fetch(endpoint + path, {
+          method: "POST",
+          body: JSON.stringify(body),
+          headers: authorization ? { authorization } : {},
+        })
+      ).json()) as { token: string };
+    for (const password of ["next", "right"]) {
+      await service.registers.get("none");
+      const { token } = await asRoot("/v3/auth/authenticate", { name: "root", password: "root" });
+      expect(await asRoot("/v3/auth/user/changepw", { name: user.name, password }, token)).toHaveProperty("header");
+      expect(await service.registers.compareAndSet(password, 0, Uint8Array.of(1))).toBe(true);
+    }
+    await service.close();
+  });
+
   test.each([
-    ["a wrong password", { user: { ...user, password: "wrong" } }, /authentication failed/],
+    ["a wrong password", { user: { ...user, passwords: () => ["wrong"] } }, /authentication failed/],
     ["no user", {}, /user name is empty/],
     ["a prefix without rights", { user, prefix: "/else/" }, /permission denied/],
   ])("%s is INVALID_CONFIGURATION, with endpoint and cause", async (_, options, cause) => {

@@ -12,6 +12,7 @@ import {
   connectFailure,
   type Failure,
   readOnly,
+  refusesPassword,
   refusesUser,
   statementFailure,
   type StatementKind,
@@ -48,6 +49,17 @@ interface Server {
   readonly port: number;
 }
 
+/** The secrets with which a connection is opened. */
+interface Credentials extends PostgresqlTls {
+  readonly passwords: readonly string[] | undefined;
+}
+
+function areSame(old: Credentials | undefined, { passwords, ca, cert, key }: Credentials): boolean {
+  return (
+    old?.passwords?.join("\n") === passwords?.join("\n") && old?.ca === ca && old?.cert === cert && old?.key === key
+  );
+}
+
 const requestTimeoutMsDefault = 5_000;
 const connectTimeoutMsDefault = 3_000;
 /** One for appends, one for heads, and two for everything else. */
@@ -71,6 +83,7 @@ export class PostgresqlClient {
   #current = 0;
   readonly #shared = new SharedConnections(connectionsMax - 2);
   #serverClock: { readonly offsetMs: number; readonly atMs: number } | undefined;
+  readonly #openedWith = new WeakMap<ClientBase, Credentials>();
   #isClosed = false;
 
   /** Throws INVALID_CONFIGURATION for invalid endpoints. */
@@ -147,10 +160,19 @@ export class PostgresqlClient {
 
   #poolOf(configuration: () => ClientConfig): pg.Pool {
     const { connectTimeoutMs = connectTimeoutMsDefault } = this.#options;
-    /** Reads the certificates again for each connection. */
+    const [openedWith, present] = [this.#openedWith, (): Credentials => this.#credentials];
+    let refused: string | undefined;
+    /** Reads the password and the certificates again for each connection. */
     class Connection extends pg.Client {
       constructor() {
-        super({ ...configuration(), keepAlive: true, connectionTimeoutMillis: connectTimeoutMs });
+        const credentials = present();
+        const password = credentials.passwords?.find((each) => each !== refused) ?? credentials.passwords?.[0];
+        const login = password === undefined ? {} : { password };
+        super({ ...configuration(), ...login, keepAlive: true, connectionTimeoutMillis: connectTimeoutMs });
+        openedWith.set(this, credentials);
+        this.connection.on("errorMessage", (error) => {
+          if (refusesPassword(error)) refused = password;
+        });
         // After a login that node-postgres gives up itself, it leaves the socket open, which keeps the process alive.
         this.connection.on("error", () => this.connection.stream.destroy());
       }
@@ -166,10 +188,28 @@ export class PostgresqlClient {
     return pool;
   }
 
+  get #credentials(): Credentials {
+    return { ...this.#options.tls?.(), passwords: this.#options.user?.passwords() };
+  }
+
+  /** Returns a connection that was opened with the present secrets, and closes those that were not. */
+  async #connect({ pool }: Server): Promise<PoolClient> {
+    for (let refusals = 0; ;) {
+      try {
+        const client = await pool.connect();
+        if (areSame(this.#openedWith.get(client), this.#credentials)) return client;
+        client.release(true);
+      } catch (error) {
+        // The next connection tries the other password.
+        if (!refusesPassword(error) || ++refusals >= (this.#credentials.passwords?.length ?? 0)) throw error;
+      }
+    }
+  }
+
   async #attempt<Row extends FromServer>(server: Server, send: Send<Row>, timeoutMs: number): Promise<Answer<Row>> {
     let client: PoolClient;
     try {
-      client = await server.pool.connect();
+      client = await this.#connect(server);
     } catch (error) {
       return { ok: false, failure: connectFailure(server.endpoint, error) };
     }
@@ -346,7 +386,6 @@ function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, 
     port: Number(url.port === "" ? 5432 : url.port),
     database: decodeURIComponent(url.pathname.slice(1)) || name,
     user: name,
-    ...(user === undefined ? {} : { password: user.password }),
     application_name: url.searchParams.get("application_name") ?? "quipu",
     enableChannelBinding: ["prefer", "require"].includes(url.searchParams.get("channel_binding") ?? ""),
   };

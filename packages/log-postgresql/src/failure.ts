@@ -42,7 +42,7 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
 const advice: Readonly<Record<string, string>> = {
   ENOTFOUND: "check the host in the URL",
   ECONNREFUSED: "check the host and port in the URL, and that the server runs",
-  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD",
+  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD or --datastore-password-file",
   "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
   "3D000": "check the database in the URL, or create it",
   "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",
@@ -89,6 +89,12 @@ export function statementFailure(endpoint: string, error: unknown, isAlive: bool
   const isUntouched = isAlive && !isLost(state);
   const code = isUntouched && state !== readOnly ? codeOf(state) : undefined;
   return { message: textOf(endpoint, error), code, isUntouched, state, cause: error };
+}
+
+/** True if PostgreSQL or PgBouncer has refused a password. PgBouncer has no SQLSTATE of its own for that. */
+export function refusesPassword(error: unknown): boolean {
+  const state = stateOf(error);
+  return state === "28P01" || (state === "08P01" && /authentication failed/.test((error as Error).message));
 }
 
 /** True if the server refused the login, or the database or privilege that the user needs. */

@@ -20,8 +20,11 @@ export interface PostgresqlOptions {
   readonly endpoints: readonly string[];
   /** All tables of Quipu are in this schema. Default: `quipu`. */
   readonly schema?: string;
-  /** The login. `name` overrides the user name in the endpoints. */
-  readonly user?: { readonly name?: string | undefined; readonly password: string };
+  /**
+   * The login. `name` overrides the user name in the endpoints. `passwords` returns one, or two while one replaces the
+   * other.
+   */
+  readonly user?: { readonly name?: string | undefined; readonly passwords: () => readonly string[] };
   /** With certificates, `sslmode` is `verify-full` unless an endpoint says otherwise. */
   readonly tls?: () => PostgresqlTls;
   readonly clock: Clock;

@@ -14,7 +14,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
   const openssl = (...words: readonly string[]): void => {
     execFileSync("openssl", words, { cwd: directory.path, stdio: "ignore" });
   };
-  const user = { password: "right" };
+  const user = { passwords: () => ["right"] };
   let server: Postgres;
   let endpoint = "";
 
@@ -70,8 +70,30 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     expect(await open("?sslmode=require").registers.get("none")).toBeUndefined();
   });
 
+  test("of two passwords, the one that works is used; new passwords replace the connections", async () => {
+    const [primary = ""] = server.endpoints;
+    let passwords = ["right"];
+    const { registers } = open("?sslmode=require&application_name=renewed", { user: { passwords: () => passwords } });
+    const read = (): Promise<unknown> => Promise.all(["a", "b", "c"].map((name) => registers.get(name)));
+    const sessions = (): Promise<readonly unknown[]> =>
+      ask(primary, "SELECT pid FROM pg_stat_activity WHERE application_name = 'renewed'");
+    for (const next of [["wrong", "right"], ["right", "wrong"], ["right"]]) {
+      await read();
+      const before = await sessions();
+      expect(before).not.toEqual([]);
+      passwords = next;
+      await read();
+      for (const session of before) await expect.poll(sessions).not.toContainEqual(session);
+    }
+  });
+
   test.each([
-    ["a wrong password", "?sslmode=require", { user: { password: "wrong" } }, /password authentication failed/],
+    [
+      "a wrong password",
+      "?sslmode=require",
+      { user: { passwords: () => ["wrong"] } },
+      /password authentication failed/,
+    ],
     ["no password", "?sslmode=require", { user: undefined }, /password/],
     ["no TLS", "", {}, /pg_hba.conf rejects connection/],
     ["a foreign authority", "?sslmode=verify-ca&sslrootcert=stranger.crt", {}, /certificate/],

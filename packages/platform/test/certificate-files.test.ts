@@ -2,20 +2,19 @@
 import path from "node:path";
 import { generateKeyPairSync } from "node:crypto";
 import { cpSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { silentLog } from "../src/process/log.ts";
-import { CertificateFiles, renewalCheckMs } from "../src/tls/certificate-files.ts";
+import { CertificateFiles } from "../src/tls/certificate-files.ts";
 import { createCertificates } from "../src/tls/create-certificates.ts";
-import { ControllerMonitor } from "@quipu/shard";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
-import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { TimerClock } from "@quipu/testkit/fixtures/timer-clock";
+import { watchedSecrets } from "@quipu/testkit/fixtures/watched-secrets";
 import { beforeAll, expect, test } from "vitest";
 
 const root = temporaryDirectory();
 let certificates: TestCertificates;
+let others: TestCertificates;
 beforeAll(async () => {
   certificates = await testCertificates(root, "old", "new");
+  others = await testCertificates(path.join(root, "others"), "new");
   await createCertificates(root, [{ name: "expired", hosts: [] }], -0.01);
 });
 
@@ -24,22 +23,22 @@ const place = (name: string, directory: string): void =>
   cpSync(certificates.directory(name), directory, { recursive: true });
 
 /** `spoil` gets the directory after a renewal. */
-function expectOldFiles(spoil: (directory: string) => void, problem: RegExp): void {
+async function expectOldFiles(spoil: (directory: string) => void, problem: RegExp): Promise<void> {
   const directory = mkdtempSync(path.join(root, "node-"));
   place("old", directory);
   const files = new CertificateFiles(directory, "--tls", { certificate: true, ca: false });
-  const [clock, errors] = [new TimerClock(), [] as unknown[]];
-  const monitor = new ControllerMonitor(clock, () => undefined);
-  afterTest(files.watch(clock, { ...silentLog, error: ({ error }) => errors.push(error) }, monitor));
+  files.isForNodes = true;
+  const watch = watchedSecrets(files);
+  const { errors, monitor } = watch;
   place("new", directory);
   spoil(directory);
-  clock.runOut(0);
-  clock.runOut(renewalCheckMs);
+  await watch.check(3);
   expect([files.certificate, files.key, files.ca]).toEqual(names.map((name) => certificates.read("old", name)));
   expect(errors).toEqual([expect.stringMatching(problem)]);
-  expect(monitor.status).toMatchObject([{ name: "certificates", failures: 2, lastError: errors[0] }]);
+  expect(monitor.status).toMatchObject([{ name: "secrets", needsAttention: true, lastError: errors[0] }]);
   place("new", directory);
-  clock.runOut(renewalCheckMs);
+  await watch.check();
+  expect(monitor.status).toMatchObject([{ needsAttention: false }]);
   expect(files.certificate).toBe(certificates.read("new", "tls.crt"));
 }
 
@@ -54,21 +53,35 @@ const damages: Readonly<Record<string, (text: string) => string>> = {
 for (const name of names) {
   test.each(Object.entries(damages))(`${name} is %s`, (_, damage) => {
     const text = damage(certificates.read("new", name));
-    expectOldFiles((directory) => writeFileSync(path.join(directory, name), text), new RegExp(`${name} is empty`));
+    return expectOldFiles(
+      (directory) => writeFileSync(path.join(directory, name), text),
+      new RegExp(`${name} is empty`),
+    );
   });
 
   test(`${name} is missing`, () => {
-    expectOldFiles((directory) => rmSync(path.join(directory, name)), new RegExp(`cannot read .*${name}`));
+    return expectOldFiles((directory) => rmSync(path.join(directory, name)), new RegExp(`cannot read .*${name}`));
   });
 }
 
 test("the new key is of another type, and its certificate is not there yet", () => {
   const key = generateKeyPairSync("ed25519").privateKey.export({ type: "pkcs8", format: "pem" });
-  expectOldFiles((directory) => writeFileSync(path.join(directory, "tls.key"), key), /is not the key of/);
+  return expectOldFiles((directory) => writeFileSync(path.join(directory, "tls.key"), key), /is not the key of/);
 });
 
 test("the new certificate has expired", () => {
-  expectOldFiles((directory) => place("expired", directory), /has expired/);
+  return expectOldFiles((directory) => place("expired", directory), /has expired/);
+});
+
+test.each([
+  ["only ca.crt", ["ca.crt"]],
+  ["only the certificate", ["tls.crt", "tls.key"]],
+  ["all at once", names],
+] as const)("a node does not move to another authority without trusting both: %s", (_, files) => {
+  const spoil = (directory: string): void => {
+    for (const file of files) writeFileSync(path.join(directory, file), others.read("new", file));
+  };
+  return expectOldFiles(spoil, /ca.crt lacks the authority/);
 });
 
 test("a server does not start with an empty file", () => {

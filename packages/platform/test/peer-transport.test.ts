@@ -97,7 +97,7 @@ describe("refused nodes get a reason", () => {
   }
 
   test("a different secret", async () => {
-    const n2 = await startNode("n2", { secret: Buffer.from("another secret of many bytes") });
+    const n2 = await startNode("n2", { secrets: { values: ["another secret of many bytes"] } });
     await refusal(await startNode("n1"), n2, /wrong cluster secret/);
   });
 
@@ -321,7 +321,7 @@ test("close leaves nothing open", async () => {
 });
 
 test("a secret that is too short, a port in use", async () => {
-  await expect(startNode("n1", { secret: secret.subarray(0, 15) })).rejects.toMatchObject({
+  await expect(startNode("n1", { secrets: { values: [secret.slice(0, 15)] } })).rejects.toMatchObject({
     code: "INVALID_CONFIGURATION",
   });
   const n1 = await startNode("n1");

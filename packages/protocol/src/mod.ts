@@ -29,6 +29,8 @@ export {
   linkVersionMin,
   refusalBytesMax,
   writeLinkHeader,
+  proofBytes,
+  proofsMax,
 } from "./peer/link-frame.ts";
 export {
   decodeJournalRecord,

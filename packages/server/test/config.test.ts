@@ -52,7 +52,6 @@ test("by default, the server listens on the fixed ports of this machine only", (
     checkpointSeconds: 5,
     trustClock: false,
     logLevel: "info",
-    adminSecrets: [],
     cluster: undefined,
     shards: undefined,
     splitLoad: 2_000,
@@ -91,7 +90,7 @@ test("names reserved for later releases are refused with a reason", () => {
 
 test("variables of clients and tests are ignored", () => {
   const environment = { QUIPU_ENDPOINT: "x", QUIPU_TOKEN: "x" };
-  expect(loadConfiguration({ flags: { data: "d" }, environment }).adminSecrets).toEqual([]);
+  expect(loadConfiguration({ flags: { data: "d" }, environment }).adminSecrets).toBeUndefined();
 });
 
 test("variables that Kubernetes and Docker create for a service named quipu are ignored", () => {
@@ -131,10 +130,10 @@ test("the password in the URL of a datastore is split off, because addresses are
   const flags = { datastore: "postgres://quipu:s%40fe@db:5432,other/shop?sslmode=require" };
   expect(loadConfiguration({ flags, environment: {} }).service).toMatchObject({
     endpoints: ["db", "other"].map((host) => `postgres://quipu@${host}:5432/shop?sslmode=require`),
-    login: { name: "quipu", password: "s@fe" },
+    login: { name: "quipu", passwords: { values: ["s@fe"] } },
   });
   const environment = { QUIPU_DATASTORE_PASSWORD: "other" };
-  expect(loadConfiguration({ flags, environment }).service?.login?.password).toBe("other");
+  expect(loadConfiguration({ flags, environment }).service?.login?.passwords.values).toEqual(["other"]);
   expect(refusal({ datastore: "etcd://a" }, environment).message).toMatch(/needs both a user in the URL and/);
 });
 
@@ -171,13 +170,12 @@ test("an unusable configuration file is reported", async () => {
 
 test("the admin's secret comes from the environment or a private file", () => {
   const file = fileWith("admin-secret", `${token}\n`);
-  const load = (flags: Record<string, unknown>, environment = {}): readonly string[] =>
-    loadConfiguration({ flags: { data: "d", ...flags }, environment }).adminSecrets;
+  const load = (flags: Record<string, unknown>, environment = {}): unknown =>
+    loadConfiguration({ flags: { data: "d", ...flags }, environment }).adminSecrets?.values;
   expect(load({ "admin-secret-file": file })).toEqual([token]);
   expect(load({}, { QUIPU_ADMIN_SECRET_FILE: file })).toEqual([token]);
   expect(load({}, { QUIPU_ADMIN_SECRET: token })).toEqual([token]);
-  const tokens = { QUIPU_ADMIN_SECRET: token, QUIPU_TOKENS: `${token}-2, ${token}-3` };
-  expect(load({}, tokens)).toEqual([token, `${token}-2`, `${token}-3`]);
+  expect(load({}, { QUIPU_ADMIN_SECRET: `${token}\n${token}-2` })).toEqual([token, `${token}-2`]);
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "short" }).message).toMatch(/5 characters, at least 16/);
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "" }).code).toBe("INVALID_CONFIGURATION");
   expect(refusal({ "admin-secret-file": fileWith("nothing", "\n") }).message).toMatch(
@@ -234,7 +232,7 @@ describe("a cluster", () => {
       ["n2", { host: "fd00::2", port: 7381 }],
       ["n3", { host: "n3.example.org", port: 7391 }],
     ]);
-    expect(new TextDecoder().decode(cluster?.secret)).toBe(token);
+    expect(cluster?.secrets?.values).toEqual([token]);
   });
 
   test("listens for other nodes on every address, or only on loopback if --cluster-peers uses loopback", () => {
@@ -296,6 +294,6 @@ describe("a cluster", () => {
       flags: { data: "d", ...others },
       environment: { QUIPU_CLUSTER_SECRET: token },
     });
-    expect(new TextDecoder().decode(cluster?.secret)).toBe(token);
+    expect(cluster?.secrets?.values).toEqual([token]);
   });
 });

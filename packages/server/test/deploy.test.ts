@@ -72,6 +72,6 @@ test("the nodes in a datastore start with the variables of their files, and have
   for (const own of [services.quipu.environment, Object.fromEntries(ofPod ?? [])]) {
     const { datastore, service } = loadConfiguration({ flags: {}, environment: { ...ofImage, ...own } });
     expect(datastore?.engine).toBe("postgresql");
-    expect(service?.login?.password).toBeDefined();
+    expect(service?.login?.passwords).toBeDefined();
   }
 });

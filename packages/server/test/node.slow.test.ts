@@ -2,6 +2,7 @@
 import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { NodeStatus } from "@quipu/cluster";
+import { SecretList } from "../src/config/secret-list.ts";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
@@ -150,7 +151,9 @@ test("a directory with a missing part is refused instead of being reinitialized"
 
 test("tokens protect both protocols", async () => {
   const token = "0123456789abcdef0123456789abcdef";
-  const node = await open("guarded", { adminSecrets: [token] });
+  const node = await open("guarded", {
+    adminSecrets: new SecretList({ setting: "a test", text: token, parse: String }),
+  });
   await expect(connect(respUrl(node, "wrong-token-wrong-token"))).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   const client = await connect(respUrl(node, token));
   expect(await client.counter("x").add(2)).toBe(2n);

@@ -12,7 +12,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { readSecretFile } from "../src/config/cluster-settings.ts";
+import { readSecretFile } from "../src/config/secret-list.ts";
 import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { open } from "../src/mod.ts";

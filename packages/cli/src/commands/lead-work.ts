@@ -4,9 +4,12 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import { type ErrorCode, QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
 import type { Log } from "@quipu/platform/process/log";
 import { handleSignals } from "@quipu/platform/process/signals";
+import { watchSecrets } from "@quipu/platform/secrets/secret-watch";
+import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import type { Client, Lock } from "quipudb-client";
 
 /**
@@ -82,7 +85,7 @@ export async function leadUntilStopped(
     log: options.log,
   });
   standardLines(1).write(`${command} is ready\n`);
-  await served;
+  await served.finally(watchSecrets([TrustedAuthorities.ofProcess()], { clock: new NodeClock(), log: options.log }));
 }
 
 /** Does the work whenever this process is the leader, until `signal` aborts. */

@@ -35,7 +35,12 @@ export function datastoreOf(flags: DatastoreFlags): DatastoreAccess | undefined 
   const datastore = parseDatastoreUrl(url, flags.datastore === undefined ? "QUIPU_DATASTORE" : "--datastore");
   const tls = flags.datastoreTls ?? env["QUIPU_DATASTORE_TLS"];
   const onWaiting = (reason: string): void => void process.stderr.write(`waiting for the datastore: ${reason}\n`);
-  return { datastore, service: datastoreSettings(datastore, env["QUIPU_DATASTORE_PASSWORD"], tls), onWaiting };
+  const secrets = {
+    password: env["QUIPU_DATASTORE_PASSWORD"],
+    passwordFile: env["QUIPU_DATASTORE_PASSWORD_FILE"],
+    tls,
+  };
+  return { datastore, service: datastoreSettings(datastore, secrets), onWaiting };
 }
 
 /** Rejects with INVALID_CONFIGURATION if the target is not empty, and with the error of a datastore that is away. */

@@ -12,8 +12,12 @@ import {
   type Retention,
 } from "@quipu/backup";
 import { ClusterPin, QuipuError } from "@quipu/core";
+import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { describeError } from "@quipu/platform/process/exit";
+import { createLog } from "@quipu/platform/process/log";
+import { watchSecrets } from "@quipu/platform/secrets/secret-watch";
 import { countOf } from "@quipu/platform/terminal/table";
+import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { openLocation } from "quipudb/backup/location";
 import { requireCluster } from "@quipu/connectors/gateway/discovery";
@@ -49,6 +53,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
     say: (text) => void process.stdout.write(`${text}\n`),
     warn: (text) => void process.stderr.write(`${text}\n`),
   });
+  watchSecrets([TrustedAuthorities.ofProcess()], { clock: new NodeClock(), log: createLog("warn") });
   for (;;) await pause(await schedule.step());
 }
 

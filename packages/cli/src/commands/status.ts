@@ -71,6 +71,7 @@ function describe(status: NodeStatus, endpoint: string): string {
   const clock = shard === undefined ? undefined : clockText(shard);
   if (clock !== undefined) pairs.push(["clock", clock]);
   pairs.push(...lineageLines(status), ...capacityLines(status), ...restoreLines(status), ...settingLines(status));
+  pairs.push(...secretLines(status));
   const { cluster } = status;
   if (cluster === null) return formatPairs(pairs);
   const drained = drainedLines(endpoint, cluster.nodes);
@@ -124,6 +125,23 @@ function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair
     ],
     ["last backup", lastBackupMs === null ? "none" : new Date(lastBackupMs).toISOString()],
   ];
+}
+
+/** Returns a line for each secret: its fingerprints, and which nodes have which. */
+function secretLines({ secrets = {}, cluster }: NodeStatus): readonly Pair[] {
+  const nodes = (cluster?.nodes ?? []).map((node) => (node.name === cluster?.name ? { ...node, secrets } : node));
+  const kinds = new Set([secrets, ...nodes.map((node) => node.secrets ?? {})].flatMap((each) => Object.keys(each)));
+  return [...kinds].map((kind, at) => {
+    const holders = new Map<string, string[]>();
+    for (const { name, secrets: held } of nodes) {
+      const text = held === undefined ? "unknown" : (held[kind] ?? "none");
+      holders.set(text, [...(holders.get(text) ?? []), name]);
+    }
+    const texts = [...holders].map(
+      ([text, names]) => `${text} on ${holders.size === 1 ? "all nodes" : names.join(", ")}`,
+    );
+    return [at === 0 ? "secrets" : "", `${kind} ${nodes.length > 1 ? texts.join("; ") : secrets[kind]}`];
+  });
 }
 
 function settingLines({ settings }: NodeStatus): readonly Pair[] {

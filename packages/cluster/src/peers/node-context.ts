@@ -51,6 +51,8 @@ export interface MachinePort {
 export interface SharedSettingsPort {
   /** The names of the settings in which this node differs from its cluster. */
   readonly differing: readonly string[];
+  /** The fingerprints of the secrets and certificates that this node uses, by name. */
+  readonly secrets?: Readonly<Record<string, string>>;
   /** This node's settings, encoded for its join request. */
   readonly forJoining: string;
   /**

@@ -119,6 +119,8 @@ export const nodeReportSchema = z.object({
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
   differing: z.array(z.string().max(64)).max(64).optional(),
+  /** The fingerprints of the secrets and certificates that the node uses, by name. */
+  secrets: z.record(z.string().max(64), z.string().max(64)).optional(),
   /** Absent until the node serves Redis Cluster clients. */
   scans: scanReportSchema.optional(),
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */

@@ -292,6 +292,7 @@ export class ControlPlane {
       }),
       links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,
+      secrets: settings?.secrets,
       failing: failing.length === 0 ? undefined : failing,
       ...this.#health.report,
       stalled: stalled.length === 0 ? undefined : stalled,

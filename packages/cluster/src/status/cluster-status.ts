@@ -116,6 +116,7 @@ function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPe
     http: report?.http ?? null,
     ...usageOf(report),
     ...(report?.differing === undefined ? {} : { differingSettings: report.differing }),
+    ...(report?.secrets === undefined ? {} : { secrets: report.secrets }),
     ...(report?.failing === undefined ? {} : { failingControllers: report.failing }),
     ...(report?.sickness === undefined ? {} : { sickness: report.sickness }),
     ...(report?.stalled === undefined ? {} : { stalledShards: report.stalled }),

@@ -12,6 +12,10 @@ const address = z.object({ host: z.string(), port: z.number().int() });
 const count = z.number().int();
 const position = z.string();
 
+const secretsSchema = z
+  .record(z.string(), z.string())
+  .describe("Fingerprints of the secrets and certificates that the node uses, by name; only for admins");
+
 const chainSchema = z.array(
   z.object({
     base: position.describe("The first position of the segment"),
@@ -142,6 +146,7 @@ const clusterSchema = z
           .readonly()
           .exactOptional()
           .describe("Settings in which it differs from the cluster"),
+        secrets: secretsSchema.exactOptional(),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),
@@ -265,6 +270,7 @@ export const nodeStatusSchema = z
     capacity: z.array(capacitySchema).readonly().exactOptional(),
     controllers: z.array(controllerSchema).readonly().exactOptional().describe("The background work of this node"),
     notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
+    secrets: secretsSchema.exactOptional(),
     settings: z
       .object({
         values: z.record(z.string(), z.string()).describe("Without those that are off or have their default"),

@@ -5,6 +5,7 @@
  */
 import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
+import { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { Balancer, type PolicyName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
@@ -51,6 +52,7 @@ export class GatewayNodes {
   readonly #balancer: Balancer;
   readonly #nodes = new Map<string, GatewayNode>();
   readonly #refused = new Set<string>();
+  readonly #tokenRefused: RareWarning;
   #loop: readonly Controller[] = [];
 
   constructor(options: GatewayNodesOptions) {
@@ -59,7 +61,9 @@ export class GatewayNodes {
     this.pin.onMove(() => {
       for (const node of this.all) this.#setReady(node, false, "its cluster has a successor");
     });
-    const { policy, random, zone } = options;
+    const { policy, random, zone, log, clock } = options;
+    const refused = "a node refuses QUIPU_TOKEN, so the gateway finds no new nodes: restart it with a valid token";
+    this.#tokenRefused = new RareWarning(log, clock, refused);
     this.#balancer = new Balancer({ policy, random, zone });
   }
 
@@ -146,7 +150,9 @@ export class GatewayNodes {
         if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
         const fields = { endpoint, error: error instanceof Error ? error.message : String(error) };
         const text = "could not read the cluster's status from a node; the gateway tries again";
-        if (isFirst) this.#options.log.warn(fields, text);
+        const isRefused = error instanceof QuipuError && error.code === "UNAUTHENTICATED";
+        if (isRefused) this.#tokenRefused.warn(fields);
+        else if (isFirst) this.#options.log.warn(fields, text);
         else this.#options.log.debug(fields, text);
       }
     }

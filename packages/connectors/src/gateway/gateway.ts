@@ -6,7 +6,9 @@ import { isLoopback } from "@quipu/core";
 import { descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { Closers } from "@quipu/platform/process/closers";
 import { listenOn } from "@quipu/platform/process/listen-failure";
+import { watchSecrets } from "@quipu/platform/secrets/secret-watch";
 import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
+import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import { GatewayNodes, type GatewayNodesOptions } from "./gateway-nodes.ts";
 import { HttpProxy } from "./http-proxy.ts";
 import { connectionsMaxWithin } from "./limits.ts";
@@ -42,8 +44,11 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     resp.leaveUnready();
     http.leaveUnready();
   };
-  if (tls !== undefined) closers.add("the watch over certificates", tls.files.watch(clock, log));
-  else if (!isLoopback(bind)) log.warn({ bind }, clientsWithoutTls);
+  closers.add(
+    "the watch over certificates",
+    watchSecrets([tls?.files, TrustedAuthorities.ofProcess()], { clock, log }),
+  );
+  if (tls === undefined && !isLoopback(bind)) log.warn({ bind }, clientsWithoutTls);
   try {
     await nodes.start();
     closers.add("the health checks", () => nodes.close());

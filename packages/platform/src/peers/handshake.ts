@@ -1,16 +1,17 @@
 /**
  * The handshake by which two nodes authenticate a connection: each sends its identity with a fresh nonce, and then a
- * proof, computed over both messages, that it knows the cluster's secret. This code is pure except for the hash.
+ * proof, computed over both messages, that it knows the cluster's secret. The dialler proves each secret that it has,
+ * and the acceptor answers with one that they share. This code is pure except for the hash.
  *
  *   dialler                                acceptor
  *   hello          ──────────────────────▶
  *                  ◀──────────────────────  hello
- *   proof          ──────────────────────▶  checked
+ *   proofs         ──────────────────────▶  checked
  *                  ◀──────────────────────  proof, and welcome or refusal
  */
 import { createHmac, timingSafeEqual } from "node:crypto";
 import { clusterText, isJoiningName } from "@quipu/core";
-import type { LinkHello } from "@quipu/protocol";
+import { type LinkHello, proofBytes } from "@quipu/protocol";
 
 export type LinkRole = "dialler" | "acceptor";
 
@@ -25,7 +26,7 @@ export interface Transcript {
  * HMAC-SHA256 over both hellos as they were sent. It covers the role, so a proof cannot be reflected to its sender; the
  * nonces, so a proof cannot be replayed; and the versions, so an attacker cannot force an older one.
  */
-export function proofOf(role: LinkRole, secret: Uint8Array, transcript: Transcript): Uint8Array {
+export function proofOf(role: LinkRole, secret: string, transcript: Transcript): Uint8Array {
   const hmac = createHmac("sha256", secret).update(`quipu peer link, ${role}`);
   for (const part of [transcript.diallerHello, transcript.acceptorHello, transcript.binding]) {
     const length = Buffer.alloc(4);
@@ -35,9 +36,18 @@ export function proofOf(role: LinkRole, secret: Uint8Array, transcript: Transcri
   return hmac.digest();
 }
 
-export function isProof(proof: Uint8Array, role: LinkRole, secret: Uint8Array, transcript: Transcript): boolean {
-  const expected = proofOf(role, secret, transcript);
-  return proof.length === expected.length && timingSafeEqual(proof, expected);
+/** Returns the first of `secrets` for which `proofs`, one after the other, has a proof. Undefined if there is none. */
+export function provenSecret(
+  proofs: Uint8Array,
+  role: LinkRole,
+  secrets: readonly string[],
+  transcript: Transcript,
+): string | undefined {
+  if (proofs.length % proofBytes !== 0) return undefined;
+  const given = Array.from({ length: proofs.length / proofBytes }, (_, at) =>
+    proofs.subarray(at * proofBytes, (at + 1) * proofBytes),
+  );
+  return secrets.find((secret) => given.some((proof) => timingSafeEqual(proof, proofOf(role, secret, transcript))));
 }
 
 /** Returns an error text if the two nodes have no version of the stream in common. */

@@ -1,7 +1,7 @@
 /** All connections that other nodes opened: unauthenticated ones, and one link for each node name. */
 import type { Socket } from "node:net";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { isProof, printable, proofOf, type Transcript, versionProblem } from "./handshake.ts";
+import { printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf } from "./tls.ts";
@@ -11,6 +11,8 @@ export class IncomingLinks {
   readonly #onAdmitted: (name: string, socket: Socket) => void;
   readonly #unauthenticated = new Set<IncomingLink>();
   readonly #byName = new Map<string, IncomingLink>();
+  /** The links that are being replaced, each with the monotonic time at which it is closed at the latest. */
+  readonly #retiring = new Map<IncomingLink, number>();
 
   constructor(context: LinkContext, onAdmitted: (name: string, socket: Socket) => void) {
     this.#onAdmitted = onAdmitted;
@@ -26,7 +28,7 @@ export class IncomingLinks {
   }
 
   links(): Iterable<IncomingLink> {
-    return this.#byName.values();
+    return new Set([...this.#byName.values(), ...this.#retiring.keys()]);
   }
 
   take(socket: Socket): void {
@@ -39,18 +41,37 @@ export class IncomingLinks {
       if (nowMs - link.connection.startedMs > handshakeMs) link.refuse(`did not authenticate within ${handshakeMs} ms`);
     }
     for (const link of this.#byName.values()) link.connection.beat(nowMs);
+    for (const [link, untilMs] of this.#retiring) {
+      if (nowMs <= untilMs) continue;
+      if (this.#byName.get(link.hello?.name ?? "") !== link) link.connection.end("the same node has connected again");
+      else link.refuse("did not connect again after a secret or certificate was replaced");
+    }
+  }
+
+  /** Asks all nodes to replace their connections, and closes those that do not in time. */
+  relink(): void {
+    for (const link of this.#unauthenticated) link.connection.destroy("a secret or certificate was replaced");
+    for (const link of this.#byName.values()) {
+      link.connection.post(linkKind.relink);
+      this.#retire(link);
+    }
+  }
+
+  #retire(link: IncomingLink): void {
+    const { clock, settings } = this.#owner;
+    if (!this.#retiring.has(link)) this.#retiring.set(link, clock.monotonicMs() + settings.handshakeMs);
   }
 
   /** Asks all nodes to connect again. */
   renew(): void {
-    for (const link of [...this.#unauthenticated, ...this.#byName.values()]) {
+    for (const link of [...this.#unauthenticated, ...this.links()]) {
       link.connection.post(linkKind.renewal);
       link.connection.end("renewed");
     }
   }
 
   close(): void {
-    for (const link of [...this.#unauthenticated, ...this.#byName.values()]) link.connection.end("closed");
+    for (const link of [...this.#unauthenticated, ...this.links()]) link.connection.end("closed");
   }
 
   #admit(link: IncomingLink): string | undefined {
@@ -66,13 +87,16 @@ export class IncomingLinks {
     }
     this.#byName.set(hello.name, link);
     this.#unauthenticated.delete(link);
-    present?.connection.end("the same node has connected again");
+    // A node that replaces its connection closes the old one itself, after the last frames on it.
+    if (present?.hello?.process === hello.process) this.#retire(present);
+    else present?.connection.end("the same node has connected again");
     this.#onAdmitted(hello.name, link.connection.socket);
     return undefined;
   }
 
   #closed(link: IncomingLink): void {
     this.#unauthenticated.delete(link);
+    this.#retiring.delete(link);
     const name = link.hello?.name;
     if (name !== undefined && this.#byName.get(name) === link) this.#byName.delete(name);
   }
@@ -155,11 +179,12 @@ class IncomingLink {
     const { hello } = this;
     const transcript = this.#transcript;
     if (hello === undefined || transcript === undefined) return this.refuse("sent a proof before a hello");
-    if (!isProof(payload, "dialler", this.#owner.secret, transcript)) {
+    const secret = provenSecret(payload, "dialler", this.#owner.secrets.values, transcript);
+    if (secret === undefined) {
       return this.refuse(`wrong cluster secret: ${hello.name} and ${this.#own.name} have different ones`);
     }
     this.#isProven = true;
-    this.connection.post(linkKind.proof, proofOf("acceptor", this.#owner.secret, transcript));
+    this.connection.post(linkKind.proof, proofOf("acceptor", secret, transcript));
     const refusal = this.#owner.refusalOf(this.#own, hello) ?? this.#owner.admitIncoming(this);
     if (refusal !== undefined) return this.refuse(refusal);
     this.connection.post(linkKind.welcome);

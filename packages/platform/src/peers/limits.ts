@@ -14,7 +14,10 @@ export interface PeerSettings {
    * idle links.
    */
   readonly idleBeats: number;
-  /** Timeout of a handshake. Between machines, it takes a few round trips; a slower connection only occupies a slot. */
+  /**
+   * Timeout of a handshake. Between machines, it takes a few round trips; a slower connection only occupies a slot.
+   * A connection that is being replaced lasts as long.
+   */
   readonly handshakeMs: number;
   /**
    * If an accepted link has received something within this time, it is alive, and another process with the same node

@@ -6,8 +6,16 @@ import { refusalLogMs, refusalsRememberedMax } from "./limits.ts";
 import type { ConnectionServices } from "./peer-connection.ts";
 import type { PeerTlsSettings } from "./tls.ts";
 
+/** The cluster's secret, or two while one replaces the other. Two nodes connect if they have one in common. */
+export interface PeerSecrets {
+  /** Read for each handshake, because they can be replaced. */
+  readonly values: readonly string[];
+  /** Calls `listener` when the values have changed. Returns a function that removes the listener. */
+  onRenewal?(listener: () => void): () => void;
+}
+
 export interface LinkContext extends ConnectionServices {
-  readonly secret: Uint8Array;
+  readonly secrets: PeerSecrets;
   readonly tls: PeerTlsSettings | undefined;
   readonly refusals: RefusalLog;
   /** Creates a hello with a new nonce. */

@@ -5,7 +5,7 @@
  */
 import type { PeerAddress } from "@quipu/core";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { isProof, printable, proofOf, type Transcript, versionProblem } from "./handshake.ts";
+import { printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf, dialPeer } from "./tls.ts";
@@ -39,6 +39,8 @@ export class OutgoingLink {
   problem: string | undefined;
   readonly #owner: OutgoingOwner;
   #attempt: Attempt | undefined;
+  /** An open connection that is in use until {@link #attempt} succeeds, but no longer than the monotonic time `untilMs`. */
+  #retiring: { readonly attempt: Attempt; readonly untilMs: number } | undefined;
   #cancelWait: (() => void) | undefined;
   #failures = 0;
   #quickAttemptsLeft = 0;
@@ -55,7 +57,7 @@ export class OutgoingLink {
 
   /** The open connection, or undefined while the link is down. */
   get connection(): PeerConnection | undefined {
-    const connection = this.#attempt?.connection;
+    const connection = (this.#retiring?.attempt ?? this.#attempt)?.connection;
     return connection?.isOpen === true ? connection : undefined;
   }
 
@@ -71,6 +73,18 @@ export class OutgoingLink {
     this.#dial();
   }
 
+  /** Connects again with the present secrets and certificates. The open connection carries the frames meanwhile. */
+  relink(): void {
+    const attempt = this.#attempt;
+    const { clock, settings } = this.#owner;
+    this.#attempt = undefined;
+    this.#failures = 0;
+    if (attempt?.connection.isOpen === true)
+      this.#retiring = { attempt, untilMs: clock.monotonicMs() + settings.handshakeMs };
+    else attempt?.connection.destroy("renewed");
+    this.#dial();
+  }
+
   stop(): void {
     this.#isStopped = true;
     this.#cancelWait?.();
@@ -79,6 +93,10 @@ export class OutgoingLink {
   }
 
   beat(nowMs: number): void {
+    if (this.#retiring !== undefined && nowMs > this.#retiring.untilMs)
+      this.#retiring.attempt.connection.end(
+        this.problem ?? "no new connection after a secret or certificate was replaced",
+      );
     const connection = this.#attempt?.connection;
     if (connection === undefined) return;
     const { handshakeMs } = this.#owner.settings;
@@ -88,12 +106,11 @@ export class OutgoingLink {
   }
 
   #drop(reason: string): void {
-    const attempt = this.#attempt;
-    if (attempt === undefined) return;
-    const wasOpen = attempt.connection.isOpen;
-    // Clear it first, so that the close does not count as a failure.
-    this.#attempt = undefined;
-    attempt.connection.end(reason);
+    const attempts = [this.#attempt, this.#retiring?.attempt];
+    const wasOpen = this.connection !== undefined;
+    // Clear them first, so that the close does not count as a failure.
+    this.#attempt = this.#retiring = undefined;
+    for (const attempt of attempts) attempt?.connection.end(reason);
     if (wasOpen) this.#owner.outgoingChanged(this, false);
   }
 
@@ -127,7 +144,7 @@ export class OutgoingLink {
   }
 
   #onFrame(attempt: Attempt, kind: number, payload: Uint8Array): void {
-    if (attempt !== this.#attempt) return;
+    if (attempt !== this.#attempt && attempt !== this.#retiring?.attempt) return;
     switch (kind) {
       case linkKind.hello:
         return this.#onHello(attempt, payload);
@@ -140,6 +157,8 @@ export class OutgoingLink {
       case linkKind.renewal:
         // Only an authenticated node may make this node reconnect without a pause.
         return attempt.connection.isOpen ? this.renew() : attempt.connection.end("renewed within the handshake");
+      case linkKind.relink:
+        return this.relink();
       case linkKind.control: {
         const fault = this.#owner.onControl(this.name, payload);
         return fault === undefined ? undefined : attempt.connection.refuse(`sent ${fault}`);
@@ -158,14 +177,16 @@ export class OutgoingLink {
     // The other node finds the same mismatch; it does not matter which one closes first.
     if (problem !== undefined) return connection.refuse(problem);
     const binding = bindingOf(connection.socket);
-    attempt.transcript = { diallerHello: attempt.ownBytes, acceptorHello: payload, binding };
-    connection.post(linkKind.proof, proofOf("dialler", this.#owner.secret, attempt.transcript));
+    const transcript = (attempt.transcript = { diallerHello: attempt.ownBytes, acceptorHello: payload, binding });
+    const proofs = this.#owner.secrets.values.map((secret) => proofOf("dialler", secret, transcript));
+    connection.post(linkKind.proof, Buffer.concat(proofs));
   }
 
   #onProof(attempt: Attempt, payload: Uint8Array): void {
     const { transcript, connection } = attempt;
     if (transcript === undefined) return connection.refuse("sent a proof before a hello");
-    if (!isProof(payload, "acceptor", this.#owner.secret, transcript)) return connection.refuse("wrong cluster secret");
+    if (provenSecret(payload, "acceptor", this.#owner.secrets.values, transcript) === undefined)
+      return connection.refuse("wrong cluster secret");
     attempt.isProven = true;
   }
 
@@ -179,6 +200,9 @@ export class OutgoingLink {
         : `${hello.name} answers at the address of ${this.name}`);
     if (refusal !== undefined) return connection.refuse(refusal);
     connection.open(this.#owner.trafficOf(this.name));
+    const replaced = this.#retiring?.attempt;
+    this.#retiring = undefined;
+    replaced?.connection.end("replaced");
     this.hello = hello;
     this.#lostMember = this.#quickAttemptsLeft = 0;
     this.problem = undefined;
@@ -186,6 +210,11 @@ export class OutgoingLink {
   }
 
   #onClosed(attempt: Attempt, reason: string): void {
+    if (attempt === this.#retiring?.attempt) {
+      this.#retiring = undefined;
+      this.#lostMember = attempt.hello?.member ?? 0;
+      return this.#owner.outgoingChanged(this, false);
+    }
     if (attempt !== this.#attempt) return;
     this.#attempt = undefined;
     this.problem = reason;
@@ -197,11 +226,13 @@ export class OutgoingLink {
     }
     if (wasOpen) this.#lostMember = attempt.hello?.member ?? 0;
     const { host, port } = this.address;
-    refusals.warnIfUnexpected(wasOpen ? "lost the link to a node" : "cannot reach a node", {
-      address: `${host}:${port}`,
-      name: this.name,
-      reason,
-    });
+    // The other node may have ended the handshake because it is replacing its secrets too.
+    if (this.#retiring === undefined)
+      refusals.warnIfUnexpected(wasOpen ? "lost the link to a node" : "cannot reach a node", {
+        address: `${host}:${port}`,
+        name: this.name,
+        reason,
+      });
     // Half of the wait is random, so that two nodes that lost each other do not retry in step forever.
     const waitMs = Math.min(settings.backoffMsMax, settings.backoffMsMin * 2 ** this.#failures);
     const isQuick = this.#quickAttemptsLeft > 0;

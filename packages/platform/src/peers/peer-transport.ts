@@ -40,7 +40,7 @@ import {
   type PeerSettings,
   secretBytesMin,
 } from "./limits.ts";
-import { type LinkContext, RefusalLog } from "./link-context.ts";
+import { type LinkContext, type PeerSecrets, RefusalLog } from "./link-context.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
 import { Flusher, newTraffic } from "./peer-connection.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
@@ -48,8 +48,8 @@ import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.t
 export type { PeerTlsSettings } from "./tls.ts";
 
 export interface PeerTransportOptions extends PeerLinksOptions {
-  /** Content of the cluster's secret file, trimmed; at least 16 bytes. */
-  readonly secret: Uint8Array;
+  /** Each has at least 16 bytes. */
+  readonly secrets: PeerSecrets;
   readonly tls?: PeerTlsSettings | undefined;
   readonly clock: Clock;
   readonly random: Random;
@@ -86,11 +86,12 @@ export class PeerTransport implements PeerLinks {
   #stopTicks: () => void = () => {};
 
   private constructor(options: PeerTransportOptions) {
-    const { secret, self, random } = options;
+    const { secrets, self, random } = options;
     this.#options = options;
     this.#self = self;
-    if (secret.length < secretBytesMin) {
-      const text = `the cluster secret has ${secret.length} bytes, but needs at least ${secretBytesMin}`;
+    const secretBytes = Math.min(...secrets.values.map((secret) => Buffer.byteLength(secret)));
+    if (secretBytes < secretBytesMin) {
+      const text = `the cluster secret has ${secretBytes} bytes, but needs at least ${secretBytesMin}`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     if (!isNodeName(self.name)) throw new QuipuError("INVALID_CONFIGURATION", `invalid node name: ${self.name}`);
@@ -231,7 +232,20 @@ export class PeerTransport implements PeerLinks {
     // Run heartbeats after all waiting input was read, and skip them if this process was paused: a late timer does not
     // mean that other nodes were silent.
     this.#stopTicks = startTicks(clock, { tickMs: beatMs, pauseMs: beatMs }, () => this.#beat()).stop;
+    for (const source of [this.#options.secrets, this.#options.tls]) {
+      const stopRenewals = source?.onRenewal?.(() => this.#relink());
+      this.#server.once("close", () => stopRenewals?.());
+    }
     this.setPeers(this.#options.peers);
+  }
+
+  /** Replaces every connection without a gap, so that none outlives the secret or certificate that opened it. */
+  #relink(): void {
+    if (this.#isClosed) return;
+    // A handshake in progress may have passed its checks already.
+    while (this.#unauthenticated.size > 0) this.#unauthenticated.evictOldest();
+    this.#incoming.relink();
+    for (const link of this.#outgoing.values()) link.relink();
   }
 
   #beat(): void {
@@ -260,10 +274,10 @@ export class PeerTransport implements PeerLinks {
   }
 
   #newContext(): OutgoingOwner {
-    const { clock, random, secret, tls, log, onReachable, acceptsAnyName = false } = this.#options;
+    const { clock, random, secrets, tls, log, onReachable, acceptsAnyName = false } = this.#options;
     const context: LinkContext = {
       clock,
-      secret,
+      secrets,
       tls,
       settings: this.#settings,
       acceptsAnyName,

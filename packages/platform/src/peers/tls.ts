@@ -13,8 +13,8 @@ export interface PeerTlsSettings {
   readonly certificate: string | undefined;
   /** Both sides accept only certificates of these authorities. */
   readonly ca: string | undefined;
-  /** Calls `listener` when the texts have changed. */
-  onRenewal?(listener: () => void): void;
+  /** Calls `listener` when the texts have changed. Returns a function that removes the listener. */
+  onRenewal?(listener: () => void): () => void;
   /** True if other nodes may also connect without TLS. Set while a running cluster is being switched to TLS. */
   readonly isOptional?: boolean;
 }
@@ -44,7 +44,8 @@ export function createPeerServer(
   };
   const options = { ...current(), handshakeTimeout, requestCert: true, rejectUnauthorized: true };
   const server = tls.createServer(options, (socket) => handlers.onSocket(socket));
-  settings.onRenewal?.(() => server.setSecureContext(current()));
+  const stopRenewals = settings.onRenewal?.(() => server.setSecureContext(current()));
+  server.once("close", () => stopRenewals?.());
   server.on("tlsClientError", (error, socket) => handlers.onTlsFailure(error, socket));
   const onPlainText = (socket: Socket): void => {
     if (settings.isOptional === true) return handlers.onSocket(socket);

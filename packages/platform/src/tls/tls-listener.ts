@@ -1,7 +1,15 @@
 /** A listener for clients, with TLS if there are certificates for it. */
+import { X509Certificate } from "node:crypto";
 import { createServer, type Server, type ServerOpts, type Socket } from "node:net";
-import { createServer as createTlsServer, type Server as TlsServer, type TlsOptions } from "node:tls";
+import {
+  createServer as createTlsServer,
+  type DetailedPeerCertificate,
+  type Server as TlsServer,
+  type TlsOptions,
+  TLSSocket,
+} from "node:tls";
 import type { CertificateFiles } from "./certificate-files.ts";
+import { authorityOf, certificatesIn } from "./pem.ts";
 
 /** The TLS settings of a listener for clients. */
 export interface ClientTls {
@@ -65,7 +73,11 @@ export function guardTlsServer(
   plainText: string,
   admit: (socket: Socket) => boolean,
 ): void {
-  tls.files.onRenewal(() => server.setSecureContext(tlsOptions(tls)));
+  server.once(
+    "close",
+    tls.files.onRenewal(() => server.setSecureContext(tlsOptions(tls))),
+  );
+  if (tls.requiresClientCertificate) closeDistrusted(server, tls);
   // Do not log: it is common that a client disconnects during the handshake, or speaks another protocol.
   server.on("tlsClientError", (_error, socket) => socket.destroy());
   const { handshakeTimeoutMs = handshakeTimeoutMsDefault } = tls;
@@ -76,6 +88,45 @@ export function guardTlsServer(
     // be lost.
     socket.setTimeout(handshakeTimeoutMs, () => void socket.destroy());
   });
+}
+
+/** When an authority is removed from `ca.crt`, closes the connections of the clients that have its certificates. */
+function closeDistrusted(
+  server: TlsServer,
+  { files, handshakeTimeoutMs = handshakeTimeoutMsDefault }: ClientTls,
+): void {
+  const open = new Set<TLSSocket>();
+  let authorities = certificatesIn(files.ca);
+  /** Handshakes that end before this time may have begun with the removed authority. */
+  let doubtedUntilMs = -Infinity;
+  const check = (socket: TLSSocket): void => {
+    if (!socket.destroyed && authorityOf(chainOf(socket), authorities) === undefined) socket.destroy();
+  };
+  server.on("secureConnection", (socket) => {
+    if (!(socket instanceof TLSSocket)) return;
+    open.add(socket);
+    socket.once("close", () => open.delete(socket));
+    if (performance.now() < doubtedUntilMs) check(socket);
+  });
+  const onRenewal = (): void => {
+    const before = authorities;
+    authorities = certificatesIn(files.ca);
+    if (before.every(({ raw }) => authorities.some((each) => each.raw.equals(raw)))) return;
+    doubtedUntilMs = performance.now() + 2 * handshakeTimeoutMs;
+    for (const socket of open) check(socket);
+  };
+  server.once("close", files.onRenewal(onRenewal));
+}
+
+/** More certificates than any real chain has. A root is its own issuer, so the list of Node.js has no end. */
+const chainLengthMax = 8;
+
+function chainOf(socket: TLSSocket): readonly X509Certificate[] {
+  const chain: X509Certificate[] = [];
+  let next: Partial<DetailedPeerCertificate> | undefined = socket.getPeerCertificate(true);
+  for (; next?.raw !== undefined && chain.length < chainLengthMax; next = next.issuerCertificate)
+    chain.push(new X509Certificate(next.raw));
+  return chain;
 }
 
 /**

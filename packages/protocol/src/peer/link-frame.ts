@@ -27,6 +27,8 @@ export const linkKind = {
   control: 17,
   ping: 18,
   pong: 19,
+  /** The sender has new secrets or certificates: open another connection, and use this one until then. */
+  relink: 20,
 } as const;
 
 /** Length and kind. */
@@ -38,6 +40,8 @@ export const linkHeaderBytes: number = plainHeaderBytes + 2;
 export const helloBytesMax = 512;
 /** SHA-256. */
 export const proofBytes = 32;
+/** A node proves each of its secrets. It has two while one replaces the other. */
+export const proofsMax = 2;
 /** One readable sentence. */
 export const refusalBytesMax = 512;
 /** JSON of a control message: names and numbers of one cluster, no user data. */
@@ -50,7 +54,7 @@ const checksumBytes = 4;
 /** Minimum and maximum size of the payload, by kind. */
 const payloadBytes: ReadonlyMap<number, readonly [min: number, max: number]> = new Map([
   [linkKind.hello, [1, helloBytesMax]],
-  [linkKind.proof, [proofBytes, proofBytes]],
+  [linkKind.proof, [proofBytes, proofsMax * proofBytes]],
   [linkKind.welcome, [0, 0]],
   [linkKind.refusal, [0, refusalBytesMax]],
   [linkKind.renewal, [0, 0]],
@@ -58,6 +62,7 @@ const payloadBytes: ReadonlyMap<number, readonly [min: number, max: number]> = n
   [linkKind.control, [checksumBytes, checksumBytes + controlBytesMax]],
   [linkKind.ping, [beatBytes, beatBytes]],
   [linkKind.pong, [beatBytes, beatBytes]],
+  [linkKind.relink, [0, 0]],
 ]);
 
 const firstOpenKind = 16;

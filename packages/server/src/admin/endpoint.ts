@@ -20,6 +20,20 @@ export interface ClientEnvironment {
   readonly QUIPU_TOKEN?: string | undefined;
 }
 
+/** The login of a node at another one, or at itself. Its tokens can change, and are tried in turn. */
+interface NodeLogin extends ClientEnvironment {
+  readonly tokens: () => readonly string[];
+}
+
+/** Returns the login of a node: `QUIPU_TOKEN`, or else its admin's tokens, the last line of their file first. */
+export function nodeLogin(adminSecrets: { readonly values: readonly string[] } | undefined): ClientEnvironment {
+  const given = process.env["QUIPU_TOKEN"];
+  const login: NodeLogin = {
+    tokens: () => (given === undefined ? (adminSecrets?.values.toReversed() ?? []) : [given]),
+  };
+  return login;
+}
+
 /** Fetches the node's status with `GET /v1/cluster`. */
 export async function fetchStatus(endpoint: string, environment: ClientEnvironment): Promise<NodeStatus> {
   return (await requestDocument(endpoint, "GET", "/v1/cluster", environment)) as NodeStatus;
@@ -112,7 +126,8 @@ async function request(
   body?: unknown,
 ): Promise<Response> {
   const url = addressOf(endpoint, path);
-  const token = environment.QUIPU_TOKEN;
+  const { tokens } = environment as Partial<NodeLogin>;
+  const [token, ...others] = typeof tokens === "function" ? tokens() : [environment.QUIPU_TOKEN];
   const { header } = ClusterPin.ofAddresses([endpoint]);
   let response: Response;
   try {
@@ -127,6 +142,11 @@ async function request(
     });
   } catch (cause) {
     throw noAnswer(url, options.method !== "GET", cause);
+  }
+  if (response.status === 401 && others.length > 0) {
+    await response.body?.cancel();
+    const login: NodeLogin = { tokens: () => others as readonly string[] };
+    return await request(endpoint, path, login, options, body);
   }
   if (!response.ok) throw refusal(response.status, (await response.json().catch(() => undefined)) as unknown);
   return response;

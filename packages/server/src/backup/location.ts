@@ -9,7 +9,7 @@ import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { readSecretFile } from "../config/cluster-settings.ts";
+import { readSecretFile } from "../config/secret-list.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;

@@ -433,7 +433,7 @@ class ClusterRuntime implements NodeRuntime {
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {
-      hasSecret: configuration.cluster?.secret !== undefined,
+      hasSecret: configuration.cluster?.secrets !== undefined,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });
@@ -585,9 +585,9 @@ function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort
   let meter: UsageMeter | undefined;
   return {
     openLinks: (options, stored) => {
-      const { secret = stored && new TextEncoder().encode(stored), tls } = configuration.cluster ?? {};
-      invariant(secret instanceof Uint8Array, "a node without a secret opens a peer port");
-      return PeerTransport.start({ ...options, secret, tls, clock: ports.clock, random: new CryptoRandom(), log });
+      const { secrets = stored === undefined ? undefined : { values: [stored] }, tls } = configuration.cluster ?? {};
+      invariant(secrets !== undefined, "a node without a secret opens a peer port");
+      return PeerTransport.start({ ...options, secrets, tls, clock: ports.clock, random: new CryptoRandom(), log });
     },
     ownHosts,
     measure: () => (meter ??= new UsageMeter()).measure(memoryBytesOf(configuration)),

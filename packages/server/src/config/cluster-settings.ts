@@ -2,11 +2,10 @@
  * The settings that make a process a node of a cluster: the secret that all nodes share, and the addresses at which it
  * finds them.
  */
-import { readFileSync, statSync } from "node:fs";
 import type { ClusterOptions } from "@quipu/cluster";
 import { clusterNodesMax, formatAddress, isJoiningName, labelsMax, namePattern, type PeerAddress } from "@quipu/core";
-import { fileProblem } from "@quipu/platform/process/file-problem";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { SecretList } from "./secret-list.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
 /** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
@@ -15,7 +14,7 @@ const secretBytesMin = 16;
 /** The cluster settings that a process was started with. */
 export interface ClusterSettings extends ClusterOptions {
   /** Undefined if the nodes use the one in their datastore. */
-  readonly secret: Uint8Array | undefined;
+  readonly secrets: SecretList | undefined;
   /** Undefined if the nodes connect without TLS. */
   readonly tls: CertificateFiles | undefined;
 }
@@ -98,43 +97,25 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
   return peers;
 }
 
-/**
- * Returns the cluster secret from `file`, or else from `text`, without surrounding white space such as a final line
- * break.
- */
-export function readSecret(file: string | undefined, text: string | undefined): Uint8Array {
+/** Returns the cluster secret from `file`, or else from `text`, without surrounding white space. */
+export function clusterSecrets(file: string | undefined, text: string | undefined): SecretList {
   if (file === undefined && text === undefined) {
     throw invalidConfiguration(
       "a cluster needs a secret that its nodes share: --cluster-secret-file or QUIPU_CLUSTER_SECRET. Create one: (umask 077; openssl rand -hex 32 > cluster-secret)",
     );
   }
-  const secret = new TextEncoder().encode((file === undefined ? (text as string) : readSecretFile(file)).trim());
-  if (secret.length >= secretBytesMin) return secret;
-  const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
-  throw invalidConfiguration(
-    `${where} has ${secret.length} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`,
-  );
-}
-
-/** The directory of Docker's secrets. They are readable by all users of the container, but it has only one. */
-const containerSecrets = "/run/secrets/";
-const readableByOthers = 0o004;
-
-/**
- * Reads a file that holds a secret.
- * @throws {QuipuError} INVALID_CONFIGURATION if it cannot be read, or if every user of the machine can read it.
- */
-export function readSecretFile(file: string): string {
-  let secret: string;
-  let mode: number;
-  try {
-    secret = readFileSync(file, "utf8");
-    ({ mode } = statSync(file));
-  } catch (error) {
-    throw invalidConfiguration(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
-  }
-  if ((mode & readableByOthers) === 0 || file.startsWith(containerSecrets)) return secret;
-  throw invalidConfiguration(
-    `every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`,
-  );
+  const parse = (line: string): string => {
+    const bytes = Buffer.byteLength(line.trim());
+    if (bytes >= secretBytesMin) return line.trim();
+    const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
+    throw invalidConfiguration(
+      `${where} has ${bytes} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`,
+    );
+  };
+  return new SecretList({
+    setting: file === undefined ? "QUIPU_CLUSTER_SECRET" : "--cluster-secret-file",
+    file,
+    text,
+    parse,
+  });
 }

@@ -7,6 +7,7 @@
  */
 import type { DatastoreKind } from "@quipu/core";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { SecretList } from "./secret-list.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
 export interface DatastoreUrl {
@@ -24,7 +25,7 @@ export interface DatastoreUrl {
 /** What a client needs to connect to a datastore. */
 export interface ServiceSettings extends Pick<DatastoreUrl, "engine" | "endpoints" | "prefix"> {
   /** Only PostgreSQL can have a password without a name. */
-  readonly login: { readonly name: string | undefined; readonly password: string } | undefined;
+  readonly login: { readonly name: string | undefined; readonly passwords: SecretList } | undefined;
   readonly tls: CertificateFiles | undefined;
 }
 
@@ -79,20 +80,32 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   return { ...common, password: secret, text, endpoints, prefix };
 }
 
-/** Returns the settings for connecting to a datastore. `password` and `tls` are those of the other settings. */
-export function datastoreSettings(
-  url: DatastoreUrl,
-  password: string | undefined = url.password,
-  tls?: string,
-): ServiceSettings {
+function parsePassword(line: string, where: string): string {
+  if (line === "") throw invalidConfiguration(`${where}: there is no password`);
+  return line;
+}
+
+/** The values of `datastore-password`, `datastore-password-file` and `datastore-tls`. */
+interface DatastoreSecrets {
+  readonly password?: string | undefined;
+  readonly passwordFile?: string | undefined;
+  readonly tls?: string | undefined;
+}
+
+/** Returns the settings for connecting to a datastore. */
+export function datastoreSettings(url: DatastoreUrl, secrets: DatastoreSecrets = {}): ServiceSettings {
+  const { password: text = url.password, passwordFile: file, tls } = secrets;
+  const setting = file === undefined ? "QUIPU_DATASTORE_PASSWORD" : "--datastore-password-file";
+  const passwords =
+    (file ?? text) === undefined ? undefined : new SecretList({ setting, file, text, parse: parsePassword });
   const { engine, endpoints, prefix, user: name } = url;
-  if (engine !== "postgresql" && (name === undefined) !== (password === undefined))
+  if (engine !== "postgresql" && (name === undefined) !== (passwords === undefined))
     throw invalidConfiguration(`a login to ${engine} needs both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
   return {
     engine,
     endpoints,
     prefix,
-    login: password === undefined ? undefined : { name, password },
+    login: passwords && { name, passwords },
     tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", { certificate: false, ca: true }),
   };
 }

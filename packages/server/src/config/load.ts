@@ -4,8 +4,9 @@ import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
-import { type ClusterSettings, readSecret, readSecretFile } from "./cluster-settings.ts";
+import { type ClusterSettings, clusterSecrets } from "./cluster-settings.ts";
 import { datastoreSettings } from "./datastore-url.ts";
+import { readSecretFile, SecretList } from "./secret-list.ts";
 import {
   type Configuration,
   fieldOf,
@@ -33,6 +34,8 @@ const makeCluster: readonly SettingName[] = [
 ];
 /** The settings that are refused without a cluster. Those that only say where to listen for peers are harmless. */
 const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
+/** The settings that are refused without a datastore. */
+const needDatastore: readonly SettingName[] = ["datastore-password", "datastore-password-file", "datastore-tls"];
 /** The settings that a standby cannot have, because they would change or share its log. */
 const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 /** The settings that only a cluster with an own log can have. */
@@ -65,7 +68,13 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
     adminSecrets: adminSecrets(values, given),
     cluster: clusterSettings(values, given, tls),
     commitProtocol: values.commitProtocol === "3pc" ? "three" : "two",
-    service: datastore && datastoreSettings(datastore, values.datastorePassword, values.datastoreTls),
+    service:
+      datastore &&
+      datastoreSettings(datastore, {
+        password: values.datastorePassword,
+        passwordFile: values.datastorePasswordFile,
+        tls: values.datastoreTls,
+      }),
   };
   checkSecretsAlone(configuration, given);
   checkEngine(configuration);
@@ -75,7 +84,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
 }
 
 function checkDatastore({ datastore, replicas = 1 }: SettingValues, given: Given): void {
-  const stray = firstGiven(given, datastore === undefined ? ["datastore-password", "datastore-tls"] : notForDatastores);
+  const stray = firstGiven(given, datastore === undefined ? needDatastore : notForDatastores);
   if (stray !== undefined) {
     const why = "does not work with --datastore: the datastore has the log, and the nodes find each other there";
     throw invalidConfiguration(`${stray} ${datastore === undefined ? "needs --datastore" : why}`);
@@ -126,9 +135,12 @@ function webhookSecrets(
   throw invalidConfiguration(`${given.get("webhook")} needs --webhook-secret-file, so that the receiver can trust it`);
 }
 
-function adminSecrets({ adminSecretFile, adminSecret, tokens = [] }: SettingValues, given: Given): readonly string[] {
-  const fromFile = adminSecretFile && parseToken(readSecretFile(adminSecretFile), given.get("admin-secret-file") ?? "");
-  return [fromFile, adminSecret, ...tokens].filter((token) => token !== undefined);
+function adminSecrets(
+  { adminSecretFile: file, adminSecret: text }: SettingValues,
+  given: Given,
+): SecretList | undefined {
+  const setting = firstGiven(given, ["admin-secret-file", "admin-secret"]);
+  return setting === undefined ? undefined : new SecretList({ setting, file, text, parse: parseToken });
 }
 
 function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | undefined): ClusterSettings | undefined {
@@ -141,13 +153,15 @@ function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | u
   const peers = initialPeers(values);
   const { clusterSecretFile, clusterSecret, datastore } = values;
   const isStored = datastore !== undefined && (clusterSecretFile ?? clusterSecret) === undefined;
-  const secret = isStored ? undefined : readSecret(clusterSecretFile, clusterSecret);
+  const secrets = isStored ? undefined : clusterSecrets(clusterSecretFile, clusterSecret);
   const own = name === undefined ? undefined : peers.get(name);
   const port =
     values.peerPort ?? own?.port ?? told?.port ?? portBeside(values.respPort, portSteps.peers) ?? peerPortDefault;
   const advertise = told === undefined ? own : { host: told.host, port: told.port ?? port };
   const host = values.peerBind ?? (advertise !== undefined && isLoopback(advertise.host) ? advertise.host : "0.0.0.0");
-  return { name, peers, join, advertise, labels, listen: { host, port }, secret, tls: peerTls(values, tls) };
+  const files = peerTls(values, tls);
+  if (files !== undefined) files.isForNodes = true;
+  return { name, peers, join, advertise, labels, listen: { host, port }, secrets, tls: files };
 }
 
 /** Checks --cluster-peers. A node that is not in the list is accepted only with --join, and then ignores the list. */
@@ -217,7 +231,7 @@ function checkPorts(configuration: Configuration): void {
 }
 
 function checkBind(configuration: Configuration): void {
-  if (isLoopback(configuration.bind) || configuration.adminSecrets.length > 0) return;
+  if (isLoopback(configuration.bind) || configuration.adminSecrets !== undefined) return;
   throw new QuipuError(
     "PUBLIC_BIND_REFUSED",
     `--bind ${configuration.bind} accepts connections from other machines, but anyone could change every counter. ` +

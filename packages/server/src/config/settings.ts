@@ -20,6 +20,7 @@ import {
   parsePeers,
 } from "./cluster-settings.ts";
 import { type DatastoreUrl, parseDatastoreUrl, type ServiceSettings } from "./datastore-url.ts";
+import type { SecretList } from "./secret-list.ts";
 import {
   checked,
   flag,
@@ -29,7 +30,6 @@ import {
   invalidConfiguration,
   listOf,
   parsed,
-  parseToken,
   port,
   text,
   type ValueType,
@@ -73,6 +73,12 @@ class SettingTable {
     argument: "URL",
     help: "keep all data in postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181. All nodes with the same URL form a cluster",
     details: "See [run on PostgreSQL](../operate/datastore.md).",
+  };
+  readonly "datastore-password-file": Setting<string | undefined> = {
+    type: text,
+    argument: "FILE",
+    help: "file with the password of the user in the URL of the datastore",
+    details: "See [replace secrets](../operate/secrets.md#the-database-password).",
   };
   readonly "datastore-password": Setting<string | undefined> = {
     type: text,
@@ -233,14 +239,9 @@ class SettingTable {
     details: "See [users](../operate/configuration.md#users).",
   };
   readonly "admin-secret": Setting<string | undefined> = {
-    type: parsed(parseToken),
+    type: text,
     isSecret: true,
     help: "the token of the user admin",
-  };
-  readonly "tokens": Setting<readonly string[] | undefined> = {
-    type: listOf(parseToken),
-    isSecret: true,
-    help: "more tokens of the user admin, separated by commas, for example while you replace its secret",
   };
   readonly "change-settings": Setting<readonly SharedName[]> = {
     type: listOf(sharedName),
@@ -414,8 +415,8 @@ export interface Configuration extends Omit<SettingValues, "tls" | "archive" | "
   readonly archive: ArchiveSettings | undefined;
   /** The secrets that sign warnings. Without `--webhook` they are for the webhook of the cluster. */
   readonly webhookSecrets: readonly Uint8Array[];
-  /** The tokens of the user admin. If there are none, everyone who reaches the server may do everything. */
-  readonly adminSecrets: readonly string[];
+  /** The tokens of the user admin. Undefined if everyone who reaches the server may do everything. */
+  readonly adminSecrets: SecretList | undefined;
   /** Undefined for a node without cluster settings. */
   readonly cluster: ClusterSettings | undefined;
   readonly commitProtocol: CommitProtocol;

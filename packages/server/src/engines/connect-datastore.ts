@@ -6,7 +6,11 @@ import type { ControllerMonitor } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
 
 export interface ConnectOptions {
-  readonly settings: ServiceSettings;
+  readonly settings: Omit<ServiceSettings, "login"> & {
+    readonly login:
+      | { readonly name: string | undefined; readonly passwords: { readonly values: readonly string[] } }
+      | undefined;
+  };
   readonly clock: Clock;
   readonly log: Log;
   /** Gets the failures of the background work. */
@@ -37,7 +41,7 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
     prefix: `${prefix}/`,
     clock,
     presentLimits: () => presentLimits?.(),
-    ...(login?.name === undefined ? {} : { user: { name: login.name, password: login.password } }),
+    ...(login?.name === undefined ? {} : { user: { name: login.name, passwords: () => login.passwords.values } }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     onRefusal: (error) => health?.failed(error.message, 0),
     onPressure: (pressure) => {
@@ -57,7 +61,9 @@ async function zooKeeper(
   return zooKeeperService({
     endpoints,
     prefix,
-    ...(login?.name === undefined ? {} : { credentials: { user: login.name, password: login.password } }),
+    ...(login?.name === undefined
+      ? {}
+      : { credentials: { user: login.name, password: login.passwords.values[0] ?? "" } }),
   });
 }
 
@@ -70,7 +76,7 @@ async function postgresql(options: ConnectOptions, prefix: string): Promise<Exte
     // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
     schema: prefix.replace(/^\//, ""),
     clock,
-    ...(login === undefined ? {} : { user: login }),
+    ...(login === undefined ? {} : { user: { name: login.name, passwords: () => login.passwords.values } }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
     onReplication: (replication) => {

@@ -26,7 +26,15 @@ import type { Turns } from "../common/turns.ts";
 import { refusalOfBody } from "./json-limits.ts";
 import { failedLoginWarning, type Users } from "../users/users.ts";
 import { admitClients, type HttpClients } from "./client-connections.ts";
-import { commandPath, countConnection, hasUser, identify, identifyAgain, openPaths } from "./request-user.ts";
+import {
+  commandPath,
+  countConnection,
+  endFormerAdmins,
+  hasUser,
+  identify,
+  identifyAgain,
+  openPaths,
+} from "./request-user.ts";
 import { type InTurn, requestTurns } from "./request-turns.ts";
 import { refusalOfPage } from "./web-pages.ts";
 
@@ -123,6 +131,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
 function authenticate(application: HttpApplication, options: ApplicationOptions, { slots }: HttpClients): void {
   const { users, log } = options;
   const failedLogins = new RareWarning(log, new NodeClock(), failedLoginWarning);
+  const watchAdmin = endFormerAdmins(application, users);
   application.addHook("onRequest", (request, reply, done) => {
     const refusal =
       refusalWhileClosed(request, options) ??
@@ -130,6 +139,7 @@ function authenticate(application: HttpApplication, options: ApplicationOptions,
       countConnection(request, reply, users, slots.max) ??
       refusalOfHeaders(request);
     const { socket, headers } = request.raw;
+    watchAdmin(request, reply);
     if (hasUser(request) || !users.areRequired) slots.unauthenticated.loggedIn(socket);
     else {
       void reply.header("connection", "close");

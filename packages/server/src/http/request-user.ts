@@ -5,9 +5,9 @@
 import type { Socket } from "node:net";
 import { invariant, QuipuError } from "@quipu/core";
 import type { RequestHandler } from "@quipu/shard";
-import type { FastifyReply, FastifyRequest } from "fastify";
+import type { FastifyInstance, FastifyReply, FastifyRequest } from "fastify";
 import { authorizingHandler, namingHandler } from "../users/authorizing-handler.ts";
-import { everyone, type User } from "../users/rights.ts";
+import { adminName, everyone, type User } from "../users/rights.ts";
 import { tooManyConnections } from "../users/user-connections.ts";
 import type { Users } from "../users/users.ts";
 import { bearerToken } from "./bearer-token.ts";
@@ -91,6 +91,27 @@ export function identify(request: FastifyRequest, users: Users): QuipuError | un
 /** Repeats {@link identify} if the users have changed since. */
 export function identifyAgain(request: FastifyRequest, users: Users): QuipuError | undefined {
   return (identifiedAt.get(request) ?? users.changes) === users.changes ? undefined : identify(request, users);
+}
+
+/**
+ * Ends the requests in progress whose token of the user admin is removed. A backup or a standby's stream is checked only
+ * when it begins. Returns a function to call with each request.
+ */
+export function endFormerAdmins(
+  { server }: Pick<FastifyInstance, "server">,
+  users: Users,
+): (request: FastifyRequest, reply: FastifyReply) => void {
+  const running = new Set<FastifyRequest>();
+  const stop = users.onChange(() => {
+    for (const request of running) if (users.renewed(userOf(request)) === undefined) request.raw.socket.destroy();
+  });
+  server.once("close", stop);
+  return (request, reply) => {
+    const user = usersOfRequests.get(request);
+    if (user?.name !== adminName || user.tokenHash === undefined || request.raw.socket.destroyed) return;
+    running.add(request);
+    reply.raw.once("close", () => running.delete(request));
+  };
 }
 
 const countedSockets = new WeakSet<Socket>();

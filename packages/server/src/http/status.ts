@@ -9,6 +9,7 @@ import { problemReply, problems } from "../clients/http-problem.ts";
 import type { Metrics } from "../metrics/metrics.ts";
 import type { HttpApplication } from "./application.ts";
 import type { Probes } from "./probes.ts";
+import { userOf } from "./request-user.ts";
 
 const okSchema = z.object({ status: z.literal("ok") });
 
@@ -60,14 +61,22 @@ export function registerStatus(
         response: { 200: nodeStatusSchema as z.ZodType<NodeStatus>, ...problems },
       },
     },
-    () =>
-      (hashed ??= hashAhead(watched?.())
+    async (request) => {
+      const { isAdmin } = userOf(request);
+      const whole = await (hashed ??= hashAhead(watched?.())
         .then(() => status(true))
-        .finally(() => (hashed = undefined))),
+        .finally(() => (hashed = undefined)));
+      return isAdmin ? whole : withoutFingerprints(whole);
+    },
   );
   application.get("/metrics", { schema: { hide: true } }, async (_request, reply) =>
     reply.type(metrics.contentType).send(await (text ??= metrics.text().finally(() => (text = undefined)))),
   );
+}
+
+/** With a fingerprint, a user could test guesses at a weak password. */
+function withoutFingerprints({ secrets: _, cluster, ...rest }: NodeStatus): NodeStatus {
+  return { ...rest, cluster: cluster && { ...cluster, nodes: cluster.nodes.map(({ secrets: __, ...node }) => node) } };
 }
 
 /** Hashing this many changed entries takes less than a millisecond. */

@@ -16,7 +16,6 @@ import { WatchedPath } from "@quipu/platform/ports/watched-path";
 import { Closers } from "@quipu/platform/process/closers";
 import type { Log } from "@quipu/platform/process/log";
 import { collectGarbage, readMemory } from "@quipu/platform/process/machine";
-import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { clientsWithoutTls } from "@quipu/platform/tls/tls-listener";
 import { type ControllerMonitor, defaultReplicaLimits, KeyEvents, machinesOf, WriteGate } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
@@ -40,6 +39,7 @@ import { Users } from "../users/users.ts";
 import { endClients } from "./end-clients.ts";
 import { Outlets } from "./outlets.ts";
 import { openRespServers, type RespServers } from "./resp-servers.ts";
+import { certificatesOf, followSecrets } from "./secrets.ts";
 
 export interface NodeOptions {
   readonly configuration: Configuration;
@@ -76,6 +76,7 @@ export interface QuipuServer {
  */
 export async function openNode(options: NodeOptions): Promise<QuipuServer> {
   const closers = new Closers();
+  warnOfPlainText(options);
   try {
     return await open(options, closers);
   } catch (error) {
@@ -110,7 +111,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls, archive } = configuration;
   const monitor = loggingMonitor(clock, log);
-  watchCertificates(options, ports, monitor, closers);
+  closers.add("the watch over secrets", followSecrets(configuration, { clock, log, monitor }));
   const opened = archive && (await openLocation(archive.location, archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
@@ -133,7 +134,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
-  const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets), log };
+  const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets?.values ?? []), log };
   const probes = new Probes();
   const servers: Pick<RespServer, "close" | "endClients">[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
@@ -264,6 +265,7 @@ function withProblems(
     ...status,
     controllers: monitor.status,
     capacity: capacity.status,
+    secrets: settings.secrets,
     ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
     ...(shared === undefined ? {} : { settings: shared }),
     ...(archive === undefined ? {} : { archive }),
@@ -291,7 +293,7 @@ async function followSettings(
 ): Promise<void> {
   let wanted = configuration.maxClients;
   const apply = (): void => {
-    users.useAdminHashes(settings.values.login);
+    users.useAdminHashes(settings.values.login ?? settings.own.values.login ?? []);
     for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = settings.get("allow-flush");
     gate.stepsMax = settings.get("request-steps");
     const memory = settings.get("client-memory-mebibytes");
@@ -384,21 +386,8 @@ function clientFigures(
   return () => ({ ...shared, certificates, peers: runtime.peers, linesLost: log.linesLost?.() ?? 0 });
 }
 
-/** Returns the node's certificates, by purpose. */
-function certificatesOf({ tls, cluster, service }: Configuration): ReadonlyMap<string, CertificateFiles> {
-  const all = { clients: tls?.files, nodes: cluster?.tls, datastore: service?.tls };
-  return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
-}
-
-function watchCertificates(
-  { configuration, log }: NodeOptions,
-  { clock }: NodePorts,
-  monitor: ControllerMonitor,
-  closers: Closers,
-): void {
+function warnOfPlainText({ configuration, log }: NodeOptions): void {
   const { tls, cluster, bind } = configuration;
-  for (const files of new Set(certificatesOf(configuration).values()))
-    closers.add("the watch over certificates", files.watch(clock, log, monitor));
   if ((tls?.files ?? cluster?.tls)?.isOptional === true) {
     log.warn(
       {},

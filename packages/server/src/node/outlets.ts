@@ -15,6 +15,7 @@ import type { HeldPort } from "@quipu/platform/connections/held-port";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, submit } from "@quipu/shard";
 import { isAddress, openLocation } from "../backup/location.ts";
+import { nodeLogin } from "../admin/endpoint.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import type { ArchiveSettings, Configuration } from "../config/settings.ts";
 import { HistoryReader } from "../history/history-reader.ts";
@@ -22,7 +23,6 @@ import type { Metrics } from "../metrics/metrics.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import { archiveKeyFileOf, areEqual, lackOf } from "../shared-settings/shared-values.ts";
-import { hashOf } from "../users/users.ts";
 import type { WarnedMachine } from "../webhook/shard-delivery.ts";
 import { Webhook, type WebhookOptions } from "../webhook/webhook.ts";
 
@@ -151,24 +151,12 @@ export class Outlets {
     const location = (isOwn ? opened : undefined) ?? (await openLocation(wanted.location, wanted.keyFile));
     const running = new ServerArchive(runtime, {
       ...{ location: { ...location, clock }, name: wanted.location, log, monitor },
-      others: this.#wholeCluster(),
+      others: wholeCluster(configuration, this.#options.held.port),
       endMs: () => promotion.lastChangeMs,
     });
     this.#archive = { settings: wanted, running };
     this.history.archive = wanted;
     metrics.figures.archive = running;
-  }
-
-  /**
-   * Returns a backup source for all shards. It uses only admin tokens that the cluster knows, since this node may have
-   * others too.
-   */
-  #wholeCluster(): ReturnType<typeof wholeCluster> {
-    const { configuration, settings, held } = this.#options;
-    const adminSecrets = configuration.adminSecrets.filter(
-      (each) => settings.values.login?.includes(hashOf(each)) ?? true,
-    );
-    return wholeCluster({ ...configuration, adminSecrets }, held.port);
   }
 }
 
@@ -265,5 +253,5 @@ export class ServerArchive {
 function wholeCluster({ bind, tls, adminSecrets }: Configuration, httpPort: number): BackupSource {
   const host = bind === "0.0.0.0" ? "127.0.0.1" : bind === "::" ? "[::1]" : bind.includes(":") ? `[${bind}]` : bind;
   const endpoint = `${tls === undefined ? "http" : "https"}://${host}:${httpPort}`;
-  return new RemoteSource([endpoint], { QUIPU_TOKEN: process.env["QUIPU_TOKEN"] ?? adminSecrets[0] });
+  return new RemoteSource([endpoint], nodeLogin(adminSecrets));
 }

@@ -15,14 +15,18 @@ import {
   sharedNames,
   type SharedRowName,
 } from "../config/settings.ts";
+import { fingerprintsOf } from "../config/fingerprints.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { RuntimeSettings } from "../runtime/runtime-start.ts";
 import {
+  areEqual,
+  loginOf,
   noSettings,
   type OwnSettings,
   ownSettingsOf,
   ownSettingsSchema,
   refusalOf,
+  settingsAfterNewTokens,
   settingsAfterStart,
   type SettingWarning,
   type SharedValues,
@@ -42,7 +46,8 @@ const entry = new SystemEntry("settings", storedSettingsSchema);
 const checkIntervalMs = 200;
 
 export class SettingsController implements RuntimeSettings {
-  readonly own: OwnSettings;
+  /** Has new tokens of the admin only once the cluster has them too. */
+  own: OwnSettings;
   /** Called when {@link values} has changed, after {@link settle} has resolved. */
   onChange: () => void = () => undefined;
   readonly #configuration: Configuration;
@@ -56,6 +61,8 @@ export class SettingsController implements RuntimeSettings {
    */
   #isStored = false;
   #warnings: readonly SettingWarning[] = [];
+  /** The tokens of the admin whose hashes are in {@link own}. */
+  #tokens: readonly string[] | undefined;
   #loop: Controller | undefined;
   #isClosed = false;
 
@@ -65,6 +72,7 @@ export class SettingsController implements RuntimeSettings {
     this.#clock = clock;
     this.#log = log;
     this.own = ownSettingsOf(configuration);
+    this.#tokens = configuration.adminSecrets?.values;
   }
 
   /** The cluster's settings or, until the node knows them, its own. */
@@ -91,6 +99,10 @@ export class SettingsController implements RuntimeSettings {
     const dropped = this.#present?.dropped ?? {};
     // A dropped setting concerns the whole cluster, and every node warns about it.
     return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
+  }
+
+  get secrets(): Readonly<Record<string, string>> {
+    return fingerprintsOf(this.#configuration, this.own.values.login);
   }
 
   get mayArchive(): boolean {
@@ -187,10 +199,29 @@ export class SettingsController implements RuntimeSettings {
   }
 
   async #reconcile(runtime: NodeRuntime): Promise<void> {
+    await this.#followTokens(runtime);
     if (!this.#isStored) return await this.#store(runtime, false).catch((error: unknown) => this.#loop?.failed(error));
     const known = knownTo(runtime);
     // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);
+  }
+
+  /** Passes a change of this node's file of admin tokens on to the cluster. */
+  async #followTokens(runtime: NodeRuntime): Promise<void> {
+    const tokens = this.#configuration.adminSecrets?.values;
+    if (tokens === this.#tokens) return;
+    const [before = [], login = []] = [this.own.values.login, loginOf(this.#configuration)];
+    const next = (stored: StoredSettings): StoredSettings => settingsAfterNewTokens(stored, before, login);
+    const isNews = this.#isStored && !areEqual(before, login);
+    const stored = isNews
+      ? await this.#loop?.attempt(() => entry.change(runtime.handler, next, noSettings))
+      : undefined;
+    if (isNews && stored === undefined) return;
+    this.#tokens = tokens;
+    this.own = { ...this.own, values: { ...this.own.values, login } };
+    if (stored !== undefined) this.#take(stored, true);
+    // The node's own tokens count if its cluster has none.
+    if (!this.#isClosed) this.onChange();
   }
 
   #take(settings: StoredSettings, isStored: boolean): void {

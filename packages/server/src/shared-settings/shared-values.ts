@@ -68,13 +68,13 @@ export const ownSettingsSchema = z.object({
  * read.
  */
 export function ownSettingsOf(configuration: Configuration): OwnSettings {
-  const { adminSecrets, archive, webhook } = configuration;
+  const { archive, webhook } = configuration;
   const key = readKey(archiveKeyFileOf(configuration));
   const archiveKey = key && hashOfSecret(key);
   const webhookSecrets = sorted(configuration.webhookSecrets.map(hashOfSecret));
   const rows = sharedRowNames.map((name) => [name, configuration[fieldOf(name)]] as const);
   const values: SharedValues = {
-    login: adminSecrets.length === 0 ? undefined : sorted(adminSecrets.map(hashOf)),
+    login: loginOf(configuration),
     tls: tlsLevelOf(configuration),
     // Make the path absolute, because other nodes have another working directory.
     archive: archive && {
@@ -85,6 +85,11 @@ export function ownSettingsOf(configuration: Configuration): OwnSettings {
     ...Object.fromEntries(rows.filter(([name, value]) => value !== settings[name].default)),
   };
   return { values, archiveKey, webhookSecrets, changes: configuration.changeSettings };
+}
+
+/** Returns the hashes of the admin's tokens that the node has now. */
+export function loginOf({ adminSecrets }: Configuration): SharedValues["login"] {
+  return adminSecrets && sorted(adminSecrets.values.map(hashOf));
 }
 
 export function archiveKeyFileOf({ archive, archiveKeyFile }: Configuration): string | undefined {
@@ -186,6 +191,25 @@ export function settingsAfterStart(
   return isSame ? stored : { version: stored.version + 1, owner, wasChanged, values, dropped };
 }
 
+/**
+ * Applies the change of one node's file of admin tokens to the cluster: the tokens that the file has gained, and those
+ * that it has lost. So a node whose file is behind never brings a removed token back.
+ */
+export function settingsAfterNewTokens(
+  stored: StoredSettings,
+  before: readonly string[],
+  after: readonly string[],
+): StoredSettings {
+  const { login: present } = stored.values;
+  if (present === undefined) return stored;
+  const kept = present.filter((hash) => after.includes(hash) || !before.includes(hash));
+  const changed = sorted([...kept, ...after.filter((hash) => !before.includes(hash))]);
+  // A cluster without tokens would admit everyone.
+  const login = changed.length === 0 ? after : changed;
+  if (areEqual(login, present)) return stored;
+  return { ...stored, version: stored.version + 1, values: { ...stored.values, login } };
+}
+
 function valuesFrom(sourceOf: (name: SharedName) => SharedValues): SharedValues {
   const entries = sharedNames.map((name) => [name, sourceOf(name)[name]] as const);
   return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
@@ -253,6 +277,10 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
     const lack = lackOf(values, own, name);
     if (lack !== undefined) return { name, text: `The setting ${name} has changed: ${lack}. Restart it with that.` };
     if (isContradicted(values, own, name)) {
+      if (name === "login" && values.login !== undefined) {
+        const todo = `give all nodes the same --admin-secret-file, or restart this one with ${change}`;
+        return { name, text: `The admin's tokens on this node differ from the cluster's setting login: ${todo}.` };
+      }
       const present = textOfValue(values, name) ?? "not set";
       const what = `The flags of this node differ from the cluster's setting ${name} (${present})`;
       return { name, text: `${what}: correct them, or restart it with ${change}.` };

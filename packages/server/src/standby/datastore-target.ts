@@ -55,7 +55,7 @@ export function datastoreTargetOf(
         return await withConnection(access, async (connection) => {
           const restored = await restoreStates({ ...connection, store, backup, skip, isComplete });
           const id = await importCluster(
-            { ...connection, hasSecret: cluster?.secret !== undefined, standbyOf },
+            { ...connection, hasSecret: cluster?.secrets !== undefined, standbyOf },
             restored,
           );
           await release();

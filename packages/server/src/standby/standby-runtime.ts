@@ -28,6 +28,7 @@ import { Closers } from "@quipu/platform/process/closers";
 import type { RequestHandler } from "@quipu/shard";
 import { storeDirectory } from "@quipu/store";
 import { locationOf } from "../backup/location.ts";
+import { nodeLogin } from "../admin/endpoint.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
@@ -62,8 +63,7 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   });
   closers.add("the data directory", release);
   // Both clusters have the same users, so this server's token is valid there.
-  const token = process.env["QUIPU_TOKEN"] ?? configuration.adminSecrets[0];
-  const parts = { directory, link: new RemoteSource(endpoints, { QUIPU_TOKEN: token }), log, monitor };
+  const parts = { directory, link: new RemoteSource(endpoints, nodeLogin(configuration.adminSecrets)), log, monitor };
   const { owner } = files;
   // A node that is started again with the same flags may have another directory.
   const isPromoted = owner === "promoted" || (!files.isBecomingPrimary && (await target?.hasPromoted()) === true);

@@ -81,7 +81,6 @@ const checkIntervalMs = 200;
 const timesDifferMs = 1_000;
 
 export class Users {
-  readonly #ownHashes: readonly string[];
   #adminHashes: readonly string[];
   readonly #listeners = new Set<() => void>();
   /** The stored users. Undefined until the state is loaded. */
@@ -98,15 +97,13 @@ export class Users {
 
   /** `adminSecrets` are the tokens of the user admin. If there are none, everyone may connect and do everything. */
   constructor(adminSecrets: readonly string[]) {
-    this.#adminHashes = this.#ownHashes = adminSecrets.map(hashOf);
+    this.#adminHashes = adminSecrets.map(hashOf);
   }
 
-  /**
-   * Replaces this node's admin tokens with those that the cluster has stored, even for open connections. `hashes` is
-   * undefined if the cluster has none.
-   */
-  useAdminHashes(hashes: readonly string[] | undefined): void {
-    this.#adminHashes = hashes ?? this.#ownHashes;
+  /** Replaces the hashes of the admin's tokens, even for open connections. */
+  useAdminHashes(hashes: readonly string[]): void {
+    this.#adminHashes = hashes;
+    this.changes += 1;
     for (const listener of this.#listeners) listener();
   }
 

@@ -31,7 +31,8 @@ export interface ControllerOptions {
   readonly intervalMs: number | (() => number);
   /**
    * The interval while the node rests. Give it only if all work follows from events that stir the node's {@link Activity}:
-   * after such an event, the next pass comes within `intervalMs`. A watch over something outside the process has none.
+   * after such an event, the next pass comes within `intervalMs`. A watch over something outside the process has none,
+   * unless it may be that late.
    */
   readonly restMs?: number | undefined;
   /** Runs one pass. It throws or rejects if it could not do its work. */
