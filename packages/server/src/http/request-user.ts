@@ -110,7 +110,8 @@ export function endFormerAdmins(
     const user = usersOfRequests.get(request);
     if (user?.name !== adminName || user.tokenHash === undefined || request.raw.socket.destroyed) return;
     running.add(request);
-    reply.raw.once("close", () => running.delete(request));
+    // A stream already has as many listeners as Node.js allows without a warning.
+    reply.raw.setMaxListeners(reply.raw.getMaxListeners() + 1).once("close", () => running.delete(request));
   };
 }
 
