@@ -68,7 +68,8 @@ test.each([
   ["removes a token", "ab", "ab", "b", "b"],
   ["brings no removed token back", "b", "a", "ab", "b"],
   ["keeps the tokens of other nodes", "abc", "ab", "b", "bc"],
-  ["never leaves the cluster without a token", "a", "ab", "b", "b"],
+  ["neither removes the last token nor puts a removed one in its place", "b", "ab", "a", "b"],
+  ["counts for nothing if the file was out of date", "c", "a", "ab", "c"],
 ])("a change of the admin's file %s", (_, cluster, before, after, expected) => {
   const stored = { ...noSettings, values: { login: cluster.split("") } };
   const { values, version } = settingsAfterNewTokens(stored, before.split(""), after.split(""));

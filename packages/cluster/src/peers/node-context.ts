@@ -52,7 +52,7 @@ export interface SharedSettingsPort {
   /** The names of the settings in which this node differs from its cluster. */
   readonly differing: readonly string[];
   /** The fingerprints of the secrets and certificates that this node uses, by name. */
-  readonly secrets?: Readonly<Record<string, string>>;
+  readonly secrets?: Readonly<Record<string, string>> | undefined;
   /** This node's settings, encoded for its join request. */
   readonly forJoining: string;
   /**

@@ -3,14 +3,24 @@ import { fingerprintDigits } from "@quipu/platform/secrets/secret-watch";
 import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import type { Configuration } from "./settings.ts";
 
-/** Returns the fingerprints by name. `adminHashes` are the SHA-256 of the admin's tokens, in hexadecimal. */
+/** The SHA-256 of the admin's tokens, in hexadecimal. */
+export interface AdminHashes {
+  /** The tokens with which a login at this node succeeds. */
+  readonly accepted: readonly string[];
+  /** The tokens in this node's file. */
+  readonly own: readonly string[];
+  /** False while the cluster has not stored a change of that file. */
+  readonly isStored: boolean;
+}
+
+/** Returns the fingerprints by name. */
 export function fingerprintsOf(
   { cluster, service, tls }: Configuration,
-  adminHashes: readonly string[] | undefined,
+  admin: AdminHashes,
 ): Readonly<Record<string, string>> {
   const lists: Record<string, readonly string[] | undefined> = {
     "cluster-secret": cluster?.secrets?.fingerprints,
-    "admin-secret": adminHashes?.map((hash) => hash.slice(0, fingerprintDigits)),
+    "admin-secret": admin.accepted.length === 0 ? undefined : [textOfAdmin(admin)],
     "datastore-password": service?.login?.passwords.fingerprints,
   };
   const peerTls = cluster?.tls === tls?.files ? undefined : cluster?.tls;
@@ -22,4 +32,19 @@ export function fingerprintsOf(
   const trusted = TrustedAuthorities.ofProcess();
   if (trusted?.fingerprints) all[trusted.setting] = trusted.fingerprints;
   return all;
+}
+
+export function textOfHashes(hashes: readonly string[]): string {
+  return hashes.map((hash) => hash.slice(0, fingerprintDigits)).join(" ");
+}
+
+function textOfAdmin({ accepted, own, isStored }: AdminHashes): string {
+  const extra = accepted.filter((hash) => !own.includes(hash));
+  const rejected = own.filter((hash) => !accepted.includes(hash));
+  const notes = [
+    ...(extra.length === 0 ? [] : [`accepted but not in the file: ${textOfHashes(extra)}`]),
+    ...(rejected.length === 0 ? [] : [`in the file but rejected: ${textOfHashes(rejected)}`]),
+    ...(isStored ? [] : ["not stored yet"]),
+  ];
+  return textOfHashes(accepted) + (notes.length === 0 ? "" : ` (${notes.join(", ")})`);
 }

@@ -66,7 +66,8 @@ export function registerStatus(
       const whole = await (hashed ??= hashAhead(watched?.())
         .then(() => status(true))
         .finally(() => (hashed = undefined)));
-      return isAdmin ? whole : withoutFingerprints(whole);
+      // Until the node knows its cluster's settings, it accepts the tokens of its own file, which may have been revoked.
+      return isAdmin && whole.settings !== undefined ? whole : withoutFingerprints(whole);
     },
   );
   application.get("/metrics", { schema: { hide: true } }, async (_request, reply) =>

@@ -135,6 +135,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
   const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets?.values ?? []), log };
+  settings.onChange = () => shared.users.useAdminHashes(settings.adminHashes);
   const probes = new Probes();
   const servers: Pick<RespServer, "close" | "endClients">[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
@@ -260,12 +261,12 @@ function withProblems(
   status: NodeStatus,
   { promotion, settings, outlets, monitor, capacity }: StatusSources,
 ): NodeStatus {
-  const [shared, { archive }, { sinceMs }] = [settings.status, outlets, promotion];
+  const [{ status: shared, secrets }, { archive }, { sinceMs }] = [settings, outlets, promotion];
   return {
     ...status,
     controllers: monitor.status,
     capacity: capacity.status,
-    secrets: settings.secrets,
+    ...(secrets === undefined ? {} : { secrets }),
     ...(sinceMs === undefined ? {} : { replacedAt: new Date(sinceMs).toISOString() }),
     ...(shared === undefined ? {} : { settings: shared }),
     ...(archive === undefined ? {} : { archive }),
@@ -293,7 +294,7 @@ async function followSettings(
 ): Promise<void> {
   let wanted = configuration.maxClients;
   const apply = (): void => {
-    users.useAdminHashes(settings.values.login ?? settings.own.values.login ?? []);
+    users.useAdminHashes(settings.adminHashes);
     for (const server of [resp.plain, resp.cluster]) server.isFlushAllowed = settings.get("allow-flush");
     gate.stepsMax = settings.get("request-steps");
     const memory = settings.get("client-memory-mebibytes");

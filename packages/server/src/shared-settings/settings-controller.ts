@@ -45,10 +45,15 @@ const entry = new SystemEntry("settings", storedSettingsSchema);
  */
 const checkIntervalMs = 200;
 
+/** A change of the node's file of admin tokens, as hashes. */
+interface TokenEdit {
+  readonly before: readonly string[];
+  readonly after: readonly string[];
+}
+
 export class SettingsController implements RuntimeSettings {
-  /** Has new tokens of the admin only once the cluster has them too. */
   own: OwnSettings;
-  /** Called when {@link values} has changed, after {@link settle} has resolved. */
+  /** Called when {@link values} or {@link adminHashes} has changed. */
   onChange: () => void = () => undefined;
   readonly #configuration: Configuration;
   readonly #clock: Pick<Clock, "setTimer">;
@@ -61,8 +66,11 @@ export class SettingsController implements RuntimeSettings {
    */
   #isStored = false;
   #warnings: readonly SettingWarning[] = [];
-  /** The tokens of the admin whose hashes are in {@link own}. */
-  #tokens: readonly string[] | undefined;
+  /** The edits that the cluster has not stored yet, the oldest first. On this node they are in effect already. */
+  #edits: readonly TokenEdit[] = [];
+  /** The {@link adminHashes} at the last call of {@link onChange}. */
+  #announced: readonly string[] | undefined;
+  readonly #stopListening: (() => void) | undefined;
   #loop: Controller | undefined;
   #isClosed = false;
 
@@ -72,12 +80,17 @@ export class SettingsController implements RuntimeSettings {
     this.#clock = clock;
     this.#log = log;
     this.own = ownSettingsOf(configuration);
-    this.#tokens = configuration.adminSecrets?.values;
+    this.#stopListening = configuration.adminSecrets?.onRenewal(() => this.#noteEdit());
   }
 
   /** The cluster's settings or, until the node knows them, its own. */
   get values(): SharedValues {
     return this.#present?.values ?? this.own.values;
+  }
+
+  /** The hashes of the admin's tokens that this node accepts. Its own count if its cluster has none, or none is known. */
+  get adminHashes(): readonly string[] {
+    return (this.#present && afterEdits(this.#present, this.#edits).values.login) ?? this.own.values.login ?? [];
   }
 
   /** Returns the value in effect of a shared setting. */
@@ -101,8 +114,11 @@ export class SettingsController implements RuntimeSettings {
     return this.#warnings.map(({ name }) => name).filter((name) => dropped[name] === undefined);
   }
 
-  get secrets(): Readonly<Record<string, string>> {
-    return fingerprintsOf(this.#configuration, this.own.values.login);
+  /** Undefined until the node knows the settings, and so which tokens its cluster accepts. */
+  get secrets(): Readonly<Record<string, string>> | undefined {
+    if (this.#present === undefined) return undefined;
+    const admin = { accepted: this.adminHashes, own: this.own.values.login ?? [], isStored: this.#edits.length === 0 };
+    return fingerprintsOf(this.#configuration, admin);
   }
 
   get mayArchive(): boolean {
@@ -158,6 +174,7 @@ export class SettingsController implements RuntimeSettings {
 
   close(): void {
     this.#isClosed = true;
+    this.#stopListening?.();
     void this.#loop?.close();
   }
 
@@ -182,6 +199,8 @@ export class SettingsController implements RuntimeSettings {
       return after;
     };
     const known = knownTo(runtime) ?? noSettings;
+    // A standby has the tokens of its own file, and stores them when it is promoted.
+    if (follows !== undefined) this.#edits = [];
     // Neither a standby nor a node whose shard 0 is stopped can write. The latter must still start, or nobody could
     // void the command that stopped it.
     if (follows !== undefined || stoppedReplicas?.some(({ shard }) => shard === 0) === true) {
@@ -199,43 +218,57 @@ export class SettingsController implements RuntimeSettings {
   }
 
   async #reconcile(runtime: NodeRuntime): Promise<void> {
-    await this.#followTokens(runtime);
     if (!this.#isStored) return await this.#store(runtime, false).catch((error: unknown) => this.#loop?.failed(error));
+    if (this.#edits.length > 0) await this.#loop?.attempt(() => this.#storeEdits(runtime));
     const known = knownTo(runtime);
     // While a replica loads a snapshot, it has no settings or older ones.
     if (known !== undefined && known.version > (this.#present?.version ?? 0)) this.#take(known, true);
   }
 
-  /** Passes a change of this node's file of admin tokens on to the cluster. */
-  async #followTokens(runtime: NodeRuntime): Promise<void> {
-    const tokens = this.#configuration.adminSecrets?.values;
-    if (tokens === this.#tokens) return;
-    const [before = [], login = []] = [this.own.values.login, loginOf(this.#configuration)];
-    const next = (stored: StoredSettings): StoredSettings => settingsAfterNewTokens(stored, before, login);
-    const isNews = this.#isStored && !areEqual(before, login);
-    const stored = isNews
-      ? await this.#loop?.attempt(() => entry.change(runtime.handler, next, noSettings))
-      : undefined;
-    if (isNews && stored === undefined) return;
-    this.#tokens = tokens;
-    this.own = { ...this.own, values: { ...this.own.values, login } };
-    if (stored !== undefined) this.#take(stored, true);
-    // The node's own tokens count if its cluster has none.
-    if (!this.#isClosed) this.onChange();
+  #noteEdit(): void {
+    const [before = [], after = []] = [this.own.values.login, loginOf(this.#configuration)];
+    if (areEqual(before, after)) return;
+    this.#edits = [...this.#edits, { before, after }];
+    this.own = { ...this.own, values: { ...this.own.values, login: after } };
+    this.#warn();
+    this.#announce();
+  }
+
+  async #storeEdits(runtime: NodeRuntime): Promise<void> {
+    const edits = this.#edits;
+    const stored = await entry.change(runtime.handler, (present) => afterEdits(present, edits), noSettings);
+    this.#edits = this.#edits.slice(edits.length);
+    this.#take(stored, true);
   }
 
   #take(settings: StoredSettings, isStored: boolean): void {
     if (this.#isClosed) return;
     const isNew = JSON.stringify(settings.values) !== JSON.stringify(this.#present?.values);
-    const told = this.#warnings.map(({ text }) => text);
     this.#present = settings;
     this.#isStored = isStored;
-    this.#warnings = warningsOf(settings, this.own);
-    for (const { name, text } of this.#warnings) if (!told.includes(text)) this.#log.warn({ setting: name }, text);
-    if (!isNew) return;
-    this.#log.info({ settings: this.status?.values }, "these settings of the cluster are in effect");
+    this.#warn();
+    if (isNew) this.#log.info({ settings: this.status?.values }, "these settings of the cluster are in effect");
+    if (isNew || !areEqual(this.adminHashes, this.#announced)) this.#announce();
+  }
+
+  #announce(): void {
+    this.#announced = this.adminHashes;
     this.onChange();
   }
+
+  #warn(): void {
+    if (this.#present === undefined) return;
+    const told = this.#warnings;
+    this.#warnings = warningsOf(afterEdits(this.#present, this.#edits), this.own);
+    for (const warning of this.#warnings) {
+      const { name, text, ...details } = warning;
+      if (!told.some((each) => areEqual(each, warning))) this.#log.warn({ setting: name, ...details }, text);
+    }
+  }
+}
+
+function afterEdits(settings: StoredSettings, edits: readonly TokenEdit[]): StoredSettings {
+  return edits.reduce((result, { before, after }) => settingsAfterNewTokens(result, before, after), settings);
 }
 
 function knownTo({ handler }: NodeRuntime): StoredSettings | undefined {

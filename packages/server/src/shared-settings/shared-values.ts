@@ -7,6 +7,7 @@ import path from "node:path";
 import type { Frozen } from "@quipu/core";
 import { z } from "zod";
 import { isAddress, readKey } from "../backup/location.ts";
+import { textOfHashes } from "../config/fingerprints.ts";
 import {
   type Configuration,
   fieldOf,
@@ -193,7 +194,8 @@ export function settingsAfterStart(
 
 /**
  * Applies the change of one node's file of admin tokens to the cluster: the tokens that the file has gained, and those
- * that it has lost. So a node whose file is behind never brings a removed token back.
+ * that it has lost. It ignores the change if the file had none of the cluster's tokens, because such a file is out of
+ * date, or if no token would remain.
  */
 export function settingsAfterNewTokens(
   stored: StoredSettings,
@@ -201,12 +203,11 @@ export function settingsAfterNewTokens(
   after: readonly string[],
 ): StoredSettings {
   const { login: present } = stored.values;
-  if (present === undefined) return stored;
+  if (present === undefined || !before.some((hash) => present.includes(hash))) return stored;
   const kept = present.filter((hash) => after.includes(hash) || !before.includes(hash));
-  const changed = sorted([...kept, ...after.filter((hash) => !before.includes(hash))]);
+  const login = sorted([...kept, ...after.filter((hash) => !before.includes(hash))]);
   // A cluster without tokens would admit everyone.
-  const login = changed.length === 0 ? after : changed;
-  if (areEqual(login, present)) return stored;
+  if (login.length === 0 || areEqual(login, present)) return stored;
   return { ...stored, version: stored.version + 1, values: { ...stored.values, login } };
 }
 
@@ -268,6 +269,8 @@ export interface SettingWarning {
   readonly name: SharedName;
   /** A message for the operator that says what is wrong and what to do. */
   readonly text: string;
+  /** The fingerprints of the tokens concerned, for the log. They are not in `text`, which every user may read. */
+  readonly fingerprints?: string;
 }
 
 /** Returns a warning for each disagreement between a running node and its cluster's settings. */
@@ -277,10 +280,7 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
     const lack = lackOf(values, own, name);
     if (lack !== undefined) return { name, text: `The setting ${name} has changed: ${lack}. Restart it with that.` };
     if (isContradicted(values, own, name)) {
-      if (name === "login" && values.login !== undefined) {
-        const todo = `give all nodes the same --admin-secret-file, or restart this one with ${change}`;
-        return { name, text: `The admin's tokens on this node differ from the cluster's setting login: ${todo}.` };
-      }
+      if (name === "login" && values.login !== undefined) return warningOfTokens(values.login, own.values.login ?? []);
       const present = textOfValue(values, name) ?? "not set";
       const what = `The flags of this node differ from the cluster's setting ${name} (${present})`;
       return { name, text: `${what}: correct them, or restart it with ${change}.` };
@@ -290,6 +290,19 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
     const todo = `restart with --${name} and ${change}, or only with ${change} if it is to stay off`;
     return { name, text: `The setting ${name} was ${before}, and this start has not taken it over: ${todo}.` };
   });
+}
+
+function warningOfTokens(accepted: readonly string[], own: readonly string[]): SettingWarning {
+  const restart = "restart this node with --change-settings login";
+  const extra = accepted.filter((hash) => !own.includes(hash));
+  if (extra.length === 0) {
+    const what = "This node's --admin-secret-file has a token that the cluster rejects";
+    return { name: "login", text: `${what}: delete its line or, if it should be accepted, ${restart}.` };
+  }
+  const what = "The cluster accepts an admin token that is not in this node's --admin-secret-file";
+  const where = "quipu status shows its fingerprint to admins";
+  const text = `${what} (${where}). If it is new, add it to the file. To revoke it, ${restart}.`;
+  return { name: "login", text, fingerprints: textOfHashes(extra) };
 }
 
 /** True if the node was started with a different value from the cluster's. */
