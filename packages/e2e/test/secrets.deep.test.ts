@@ -2,7 +2,7 @@
  * Follows docs/operate/secrets.md on real processes: three nodes, a gateway and a standby. Clients that never retry
  * write all the time, so one lost message would fail the test.
  */
-import { createHash, X509Certificate } from "node:crypto";
+import { createHash, scryptSync, X509Certificate } from "node:crypto";
 import { once } from "node:events";
 import { cpSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
@@ -164,9 +164,14 @@ class Site {
   }
 
   /** Puts `secrets` into everyone's file `name`, one on each line. */
-  rollLines(name: string, secrets: readonly string[], between?: () => Promise<void>): Promise<void> {
-    const expected = secrets.map(fingerprintOf).toSorted().join(" ");
-    return this.roll(name, expected, (holder) => this.write(holder, name, `${secrets.join("\n")}\n`), between);
+  async rollLines(name: string, secrets: readonly string[], between?: () => Promise<void>): Promise<void> {
+    const salt = `quipu password ${(await this.status("n2")).cluster?.id}`;
+    const ofPassword = (secret: string): string => scryptSync(secret, salt, 4).toString("hex");
+    const expected = secrets
+      .map(name === "datastore-password" ? ofPassword : fingerprintOf)
+      .toSorted()
+      .join(" ");
+    await this.roll(name, expected, (holder) => this.write(holder, name, `${secrets.join("\n")}\n`), between);
   }
 }
 

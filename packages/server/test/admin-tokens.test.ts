@@ -55,13 +55,18 @@ function nodeWith(...tokens: readonly string[]) {
 }
 
 test("a token that was deleted while the node was stopped is in its status and its log", async () => {
-  const { settings, settle, warn } = nodeWith(next);
+  const { cluster, settings, settle, warn } = nodeWith(next);
   await settle();
   const both = [old, next].map(fingerprintOf).toSorted().join(" ");
   expect(settings.secrets?.["admin-secret"]).toBe(`${both} (accepted but not in the file: ${fingerprintOf(old)})`);
   const advice = expect.stringContaining("To revoke it, restart this node with --change-settings login");
   expect(warn.mock.calls).toEqual([[{ setting: "login", fingerprints: fingerprintOf(old) }, advice]]);
   expect(JSON.stringify(settings.status), "every user may read it").not.toContain(fingerprintOf(old));
+
+  settings.own = { ...settings.own, changes: ["login"] };
+  settings.close();
+  await settle();
+  expect(cluster.stored.values.login, "the advice works").toEqual(hashesOf(next));
 });
 
 test.each(["stopped", "leaderless"] as const)(

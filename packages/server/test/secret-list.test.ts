@@ -1,10 +1,13 @@
 /** A running node takes a new file of secrets only if it is whole, and cannot lock the node out. */
+import { scryptSync } from "node:crypto";
 import { chmodSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { watchedSecrets } from "@quipu/testkit/fixtures/watched-secrets";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { clusterSecrets } from "../src/config/cluster-settings.ts";
+import { fingerprintsOf } from "../src/config/fingerprints.ts";
+import { loadConfiguration } from "../src/config/load.ts";
 import { noSettings, settingsAfterNewTokens } from "../src/shared-settings/shared-values.ts";
 
 const root = temporaryDirectory();
@@ -51,16 +54,37 @@ test.each<[RegExp, (file: string) => void]>([
   expect(watch.monitor.status).toMatchObject([{ needsAttention: false }]);
 });
 
-test("a password replaces the old one as soon as it works", async () => {
+test("a refused password is tried ever more rarely, and replaces the old one when it works", async () => {
   const { write, list, watch } = watched();
-  let valid = old;
-  list.tryOut = (values) => (values.includes(valid) ? Promise.resolve() : Promise.reject(new Error("refused")));
+  let [valid, logins] = [old, 0];
+  list.tryOut = (values) => {
+    logins += 1;
+    return values.includes(valid) ? Promise.resolve() : Promise.reject(new Error("refused"));
+  };
+  const now = vi.spyOn(watch.clock, "monotonicMs");
+  const loginsAt = async (minutes: number): Promise<number> => {
+    now.mockReturnValue(minutes * 60_000);
+    await watch.check(3);
+    return logins;
+  };
+  write("a password with a typing error");
+  expect([await loginsAt(0), await loginsAt(1), await loginsAt(2), await loginsAt(3)]).toEqual([1, 2, 2, 3]);
   write(next);
-  await watch.check();
+  expect(await loginsAt(3), "other content is tried at once").toBe(4);
   expect([list.values, watch.errors]).toEqual([[old], [expect.stringContaining("no secret that works: refused")]]);
+  expect(watch.monitor.status).toMatchObject([{ needsAttention: true }]);
   valid = next;
-  await watch.check(1);
+  await loginsAt(4);
   expect(list.values).toEqual([next]);
+});
+
+test("the fingerprint of a database password is a slow hash, salted with the cluster", () => {
+  const flags = { datastore: "postgres://quipu@127.0.0.1/postgres" };
+  const configuration = loadConfiguration({ flags, environment: { QUIPU_DATASTORE_PASSWORD: "weak" } });
+  for (const cluster of ["7", "8"]) {
+    const shown = fingerprintsOf(configuration, { accepted: [], own: [], isStored: true }, cluster);
+    expect(shown["datastore-password"]).toBe(scryptSync("weak", `quipu password ${cluster}`, 4).toString("hex"));
+  }
 });
 
 test.each([

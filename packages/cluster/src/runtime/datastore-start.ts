@@ -28,8 +28,8 @@ import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
 export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engine"> {
   readonly disk: Disk;
   readonly store: StateStore;
-  /** True if the operator has given the nodes a secret for their links. Otherwise they use the one in the datastore. */
-  readonly hasSecret: boolean;
+  /** The secrets that the operator has given the node for its links. Without them, it uses the one in the datastore. */
+  readonly secrets?: readonly string[] | undefined;
   /** Returns the memory that the node may use. The limit of a container can change. */
   readonly memoryBytes: () => number;
   readonly health: Pick<HealthWatch, "isAside" | "datastoreReads">;
@@ -117,7 +117,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     await peers.open(
       cluster.listen,
       { ...identity, process: memberOfNode(self) },
-      entry.hasSecret ? undefined : datastore.root.secret,
+      entry.secrets === undefined ? datastore.root.secret : undefined,
     );
     const member = { ...identity, network: peers.network, datastore, membership, archiving };
     return { name: self.name, peers, member, close };
@@ -150,12 +150,13 @@ function archivingOf(
 
 async function open(
   options: DatastoreOptions,
-  { disk, store, hasSecret }: DatastoreEntry,
+  { disk, store, secrets }: DatastoreEntry,
 ): Promise<readonly [Datastore, RootWatch]> {
   const { service, random, onFatal } = options;
   const cache = await openCacheDirectory(disk, store, onFatal);
   try {
-    const wanted = { service, random, hasSecret, newCluster: drawCluster(random), cachedCluster: cache.cluster };
+    const own = { hasSecret: secrets !== undefined, secrets };
+    const wanted = { service, random, ...own, newCluster: drawCluster(random), cachedCluster: cache.cluster };
     const root = await untilAnswered(options, () => openRoot(wanted));
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);

@@ -14,6 +14,8 @@ export const secretCheckMs = 1_000;
 export interface FileChange {
   /** Equal for two reads if the files have not changed in between. */
   readonly content: string;
+  /** True if {@link accept} logs in somewhere. Many failed logins can lock an account, so it is repeated rarely. */
+  readonly logsIn?: boolean;
   /** Checks the new content and uses it. Throws or rejects, and changes nothing, if it is unfit. */
   accept(): Promise<void> | void;
 }
@@ -74,6 +76,9 @@ const dayMs = 86_400_000;
 /** A warning is logged if a certificate expires within this many days. */
 const expiryWarningDays = 14;
 
+/** The pause after a failed login doubles from the first of these to the second, while the content stays the same. */
+const [loginPauseMsMin, loginPauseMsMax] = [60_000, 900_000];
+
 class Watch {
   /** Why the content of the files is not in use. */
   problem: string | undefined;
@@ -81,6 +86,8 @@ class Watch {
   readonly #context: WatchContext;
   /** The content of the change that the last check found. */
   #seen: string | undefined;
+  /** Set after a login with that content has failed. */
+  #pause: { readonly ms: number; readonly endMs: number } | undefined;
   #warnedAtMs = -Infinity;
 
   constructor(files: SecretFiles, context: WatchContext) {
@@ -89,14 +96,16 @@ class Watch {
   }
 
   async check(): Promise<void> {
-    const { log, monitor } = this.#context;
+    const { clock, log, monitor } = this.#context;
     const { setting } = this.#files;
     this.#warnOfExpiry();
     const [before, change] = [this.#seen, this.#findChange()];
     this.#seen = change?.content;
+    if (this.#seen !== before) this.#pause = undefined;
     if (change === undefined) return void (this.problem = undefined);
     // Files may be written in place, and one after the other. So only what two checks in a row have found counts.
     if (change.content !== before) return monitor?.activity.alert();
+    if (clock.monotonicMs() < (this.#pause?.endMs ?? -Infinity)) return;
     try {
       await change.accept();
       this.problem = undefined;
@@ -105,6 +114,9 @@ class Watch {
       const { message } = error as Error;
       if (message !== this.problem) log.error({ error: message }, "the old secret or certificate stays in use");
       this.problem = message;
+      if (change.logsIn !== true) return;
+      const ms = this.#pause === undefined ? loginPauseMsMin : Math.min(2 * this.#pause.ms, loginPauseMsMax);
+      this.#pause = { ms, endMs: clock.monotonicMs() + ms };
     }
   }
 

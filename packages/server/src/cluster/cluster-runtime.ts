@@ -433,7 +433,7 @@ class ClusterRuntime implements NodeRuntime {
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {
-      hasSecret: configuration.cluster?.secrets !== undefined,
+      secrets: configuration.cluster?.secrets?.values,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });

@@ -1,4 +1,5 @@
 /** Describes the secrets and certificates that a node uses, so that an operator can compare the nodes. */
+import { scryptSync } from "node:crypto";
 import { fingerprintDigits } from "@quipu/platform/secrets/secret-watch";
 import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import type { Configuration } from "./settings.ts";
@@ -13,15 +14,16 @@ export interface AdminHashes {
   readonly isStored: boolean;
 }
 
-/** Returns the fingerprints by name. */
+/** Returns the fingerprints by name. `clusterId` is the salt for passwords. */
 export function fingerprintsOf(
   { cluster, service, tls }: Configuration,
   admin: AdminHashes,
+  clusterId: string,
 ): Readonly<Record<string, string>> {
   const lists: Record<string, readonly string[] | undefined> = {
     "cluster-secret": cluster?.secrets?.fingerprints,
     "admin-secret": admin.accepted.length === 0 ? undefined : [textOfAdmin(admin)],
-    "datastore-password": service?.login?.passwords.fingerprints,
+    "datastore-password": service?.login && fingerprintsOfPasswords(service.login.passwords.values, clusterId),
   };
   const peerTls = cluster?.tls === tls?.files ? undefined : cluster?.tls;
   const directories = { tls: tls?.files, "peer-tls": peerTls, "datastore-tls": service?.tls };
@@ -32,6 +34,18 @@ export function fingerprintsOf(
   const trusted = TrustedAuthorities.ofProcess();
   if (trusted?.fingerprints) all[trusted.setting] = trusted.fingerprints;
   return all;
+}
+
+/** Every report of a node has the fingerprints, and scrypt takes tens of milliseconds. */
+const hashed = new WeakMap<readonly string[], { readonly salt: string; readonly fingerprints: readonly string[] }>();
+
+/** A person may have chosen a password, so each guess must be expensive, and good for only one cluster. */
+function fingerprintsOfPasswords(passwords: readonly string[], clusterId: string): readonly string[] {
+  const [salt, known] = [`quipu password ${clusterId}`, hashed.get(passwords)];
+  if (known?.salt === salt) return known.fingerprints;
+  const fingerprints = passwords.map((password) => scryptSync(password, salt, fingerprintDigits / 2).toString("hex"));
+  hashed.set(passwords, { salt, fingerprints });
+  return fingerprints;
 }
 
 export function textOfHashes(hashes: readonly string[]): string {

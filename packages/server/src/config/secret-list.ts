@@ -55,7 +55,9 @@ export class SecretList extends SecretFiles {
   findChange(): FileChange | undefined {
     const { file } = this.#source;
     const content = file === undefined ? this.#text : readSecretFile(file);
-    return content === this.#text ? undefined : { content, accept: () => this.#renew(content) };
+    return content === this.#text
+      ? undefined
+      : { content, logsIn: this.tryOut !== undefined, accept: () => this.#renew(content) };
   }
 
   async #renew(text: string): Promise<void> {

@@ -134,8 +134,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   metrics.watch(status);
   metrics.watchDisk(new DiskUsage(runtime.dataDirectory, clock));
   const clients = shareClients(configuration, log, clock, () => phase === "starting");
-  const shared = { replica: runtime.handler, users: new Users(configuration.adminSecrets?.values ?? []), log };
-  settings.onChange = () => shared.users.useAdminHashes(settings.adminHashes);
+  const shared = { replica: runtime.handler, users: usersOf(configuration, settings), log };
   const probes = new Probes();
   const servers: Pick<RespServer, "close" | "endClients">[] = [];
   // Close the ports together, so that all stop listening at once and none waits for slow clients of another.
@@ -207,6 +206,13 @@ function stopOf(
       log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
     },
   };
+}
+
+/** Returns the users. The admin follows its file from now on, although a start may wait long for the cluster. */
+function usersOf({ adminSecrets }: Configuration, settings: SettingsController): Users {
+  const users = new Users(adminSecrets?.values ?? []);
+  settings.onChange = () => users.useAdminHashes(settings.adminHashes);
+  return users;
 }
 
 function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {

@@ -118,7 +118,7 @@ export class SettingsController implements RuntimeSettings {
   get secrets(): Readonly<Record<string, string>> | undefined {
     if (this.#present === undefined) return undefined;
     const admin = { accepted: this.adminHashes, own: this.own.values.login ?? [], isStored: this.#edits.length === 0 };
-    return fingerprintsOf(this.#configuration, admin);
+    return fingerprintsOf(this.#configuration, admin, this.#present.owner ?? "");
   }
 
   get mayArchive(): boolean {

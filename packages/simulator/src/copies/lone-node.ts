@@ -27,5 +27,5 @@ export function enterAlone({ clock, random, onFatal, ...entry }: LonePorts): Pro
     ...{ clock, random, onFatal, log: silentLog, version: "simulated", shards: undefined },
     ...{ node: nothing, onWaiting: nothing, hasLostFiles: () => false },
   });
-  return control.enterDatastore({ ...entry, hasSecret: false, memoryBytes: () => 2 ** 30, settings });
+  return control.enterDatastore({ ...entry, memoryBytes: () => 2 ** 30, settings });
 }

@@ -73,7 +73,7 @@ export class DatastoreCluster extends OperatedCluster {
     this.#services.set(number, service);
     const atStartBytes = this.memoryBytes;
     const memoryBytes = (): number => this.memoryBytesByHost.get(number) ?? atStartBytes;
-    const own = { disk, store, memoryBytes, hasSecret: false, settings: { checkpointRecords: 8 } };
+    const own = { disk, store, memoryBytes, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
     return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage } });
