@@ -2,12 +2,17 @@
 import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { buffer } from "node:stream/consumers";
+import { silentLog } from "@quipu/platform/process/log";
 import { fingerprintOf } from "@quipu/platform/secrets/secret-watch";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, onTestFinished, test } from "vitest";
 import { fetchStatus, nodeLogin, openStream, requestDocument } from "../src/admin/endpoint.ts";
 import { SecretList } from "../src/config/secret-list.ts";
+import { createApplication } from "../src/http/application.ts";
+import { registerStatus } from "../src/http/status.ts";
+import { Metrics } from "../src/metrics/metrics.ts";
+import { Users } from "../src/users/users.ts";
 
 const root = temporaryDirectory();
 const [old, next] = ["the-old-token-of-the-admin", "the-new-token-of-the-admin"];
@@ -50,4 +55,16 @@ test("both tokens work for a while; then the old one is refused, and its stream 
   const rights = { read: [], write: [], rules: [], isAdmin: false };
   const user = await requestDocument(endpoint, "PUT", "/v1/users/shop", { QUIPU_TOKEN: next }, rights);
   expect(await fetchStatus(endpoint, { QUIPU_TOKEN: (user as { token: string }).token })).not.toHaveProperty("secrets");
+});
+
+test("even an admin gets no fingerprints from a node that does not know its cluster's settings", async () => {
+  const node = await openNodeIn(path.join(root, "starting"));
+  onTestFinished(() => node.close());
+  const status = { ...node.status(), secrets: { "cluster-secret": "1f0c8a52" } };
+  delete status.settings;
+  const application = await createApplication({ users: new Users([old]), log: silentLog });
+  onTestFinished(() => application.close());
+  registerStatus(application, { status: () => status, metrics: new Metrics() });
+  const reply = await application.inject({ url: "/v1/cluster", headers: { authorization: `Bearer ${old}` } });
+  expect([reply.statusCode, reply.body.includes("1f0c8a52")]).toEqual([200, false]);
 });
