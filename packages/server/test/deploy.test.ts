@@ -41,5 +41,5 @@ test("the nodes in a datastore start with the variables of their compose file, a
   const environment = { ...ofImage, ...services.quipu.environment };
   const { datastore, service } = loadConfiguration({ flags: {}, environment });
   expect(datastore?.engine).toBe("postgresql");
-  expect(service?.login?.password).toBeDefined();
+  expect(service?.login?.passwords).toBeDefined();
 });
