@@ -21,7 +21,6 @@ interface Pod {
   readonly containers: readonly [
     {
       readonly image: string;
-      readonly command?: readonly string[];
       readonly ports: readonly { containerPort: number }[];
       readonly env: readonly { name: string; value?: string; valueFrom?: object }[];
       readonly volumeMounts: readonly { name: string; mountPath: string }[];
@@ -87,12 +86,7 @@ function configurationOf({ containers: [container], volumes }: Pod, podName: str
     if (valueFrom !== undefined) expect(valueFrom).toEqual({ fieldRef: { fieldPath: "metadata.name" } });
     env[name] = expand(value ?? podName);
   }
-  // This `quipu` prints its environment.
-  const quipu = `#!${process.execPath}\nconsole.log(JSON.stringify(process.env));`;
-  writeFileSync(path.join(root, "quipu"), quipu, { mode: 0o755 });
-  const [program = "", ...words] = (container.command ?? ["quipu"]).map(expand);
-  const { stdout } = spawnSync(program, words, { env: { ...env, PATH: `${root}:/usr/bin:/bin` }, encoding: "utf8" });
-  return loadConfiguration({ flags: {}, environment: JSON.parse(stdout) as Record<string, string> });
+  return loadConfiguration({ flags: {}, environment: env });
 }
 
 describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
@@ -125,7 +119,7 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     const [first, fifth] = ["shop-0", "shop-4"].map((name) => configurationOf(podOf(all), name));
     const addresses = [0, 1, 2].map((number) => ({ host: `shop-${number}.shop-nodes`, port: 7381 }));
     expect([...(first?.cluster?.peers.values() ?? [])]).toEqual(addresses);
-    expect(first?.adminSecrets).toEqual(["a".repeat(32)]);
+    expect(first?.adminSecrets?.values).toEqual(["a".repeat(32)]);
     expect(fifth?.cluster).toMatchObject({ join: addresses, advertise: { host: "shop-4.shop-nodes" } });
     expect(fifth?.cluster?.peers.size).toBe(0);
     // Scaling must not restart the pods.
@@ -137,7 +131,7 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     expect(namesOf(all)).toEqual(["Deployment shop", "PodDisruptionBudget shop", "Service shop"]);
     expect(podOf(all).volumes).toContainEqual({ name: "data", emptyDir: {} });
     const { service } = configurationOf(podOf(all), "shop-x");
-    expect(service).toMatchObject({ engine: "postgresql", login: { password: "p$w 'd" } });
+    expect(service).toMatchObject({ engine: "postgresql", login: { passwords: { values: ["p$w 'd"] } } });
     expect(service?.tls?.ca).toContain("CERTIFICATE");
     const open = render({ datastore: { url: "etcd://etcd:2379", hasPassword: false } });
     expect(configurationOf(podOf(open), "shop-x").service).toMatchObject({ engine: "etcd", login: undefined });

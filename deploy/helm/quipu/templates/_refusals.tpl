@@ -54,9 +54,9 @@
 {{- fail "autoscaling.mode keda needs autoscaling.prometheusUrl: the address of the Prometheus that scrapes the pods" }}
 {{- end }}
 
-{{- $secrets := list "admin-secret" "cluster-secret" "datastore-password" "tokens" "webhook-secret" }}
+{{- $secrets := list "admin-secret" "cluster-secret" "datastore-password" "webhook-secret" }}
 {{- $fixed := list "data" "bind" "resp-port" "http-port" "cluster-port" "peer-port" "peer-bind" "name" "advertise" "join" "cluster-peers" }}
-{{- $elsewhere := dict "datastore" "datastore.url" "datastore-tls" "datastore.tlsSecretName" "tls" "tls.secretName" "admin-secret-file" "secretName" }}
+{{- $elsewhere := dict "datastore" "datastore.url" "datastore-tls" "datastore.tlsSecretName" "tls" "tls.secretName" "admin-secret-file" "secretName" "datastore-password-file" "secretName" }}
 {{- if not $url }}{{ $_ := set $elsewhere "cluster-secret-file" "secretName" }}{{ end }}
 {{- range $name, $value := .Values.settings }}
 {{- if has $name $secrets }}

@@ -81,10 +81,6 @@ spec:
         - name: quipu
           image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          {{- if and $datastore.url $datastore.hasPassword }}
-          # Quipu reads this password only from its environment. Kubernetes turns $$ into $.
-          command: [sh, -ec, 'QUIPU_DATASTORE_PASSWORD=$$(cat /etc/quipu/secrets/datastore-password); export QUIPU_DATASTORE_PASSWORD; exec quipu start']
-          {{- end }}
           ports:
             - { name: redis, containerPort: 7379 }
             - { name: http, containerPort: 7380 }
@@ -96,6 +92,10 @@ spec:
             {{- if $datastore.url }}
             - name: QUIPU_DATASTORE
               value: {{ quote $datastore.url }}
+            {{- if $datastore.hasPassword }}
+            - name: QUIPU_DATASTORE_PASSWORD_FILE
+              value: /etc/quipu/secrets/datastore-password
+            {{- end }}
             {{- else }}
             - name: QUIPU_CLUSTER_SECRET_FILE
               value: /etc/quipu/secrets/cluster-secret
