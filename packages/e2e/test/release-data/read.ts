@@ -50,7 +50,7 @@ export async function hashesOfRestore(unpacked: string, id?: string): Promise<re
 export async function hashesOfDump(unpacked: string, url: string): Promise<readonly string[]> {
   execFileSync("psql", ["--quiet", "-v", "ON_ERROR_STOP=1", "--file", path.join(unpacked, parts.dump), url]);
   const datastore = parseDatastoreUrl(url, "the test");
-  const access = { datastore, service: datastoreSettings(datastore, undefined, undefined), onWaiting: () => undefined };
+  const access = { datastore, service: datastoreSettings(datastore), onWaiting: () => undefined };
   const lines: string[] = [];
   const onReplayed = (shard: number, machine: CounterMachine): void => void lines.push(lineOf(shard, machine));
   await withWorkspace(({ store }) =>
