@@ -21,9 +21,6 @@ const rareEffects: readonly string[] = [
   "customer erased in steps",
   "grant waited for its start",
   "grant charged back",
-  // Each needs several restarts before the faults end: about 35 % of the runs.
-  "node rolled back",
-  "upgrade finished",
 ];
 const rareShareMin = 1 / 8;
 /** The limit on runs: enough that bad luck does not fail the test. A few runs nearly always suffice. */

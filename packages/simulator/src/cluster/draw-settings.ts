@@ -84,7 +84,7 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
     forwardingLimits: [{ rememberedMax: 0 }, { appendingBytesMax: 60 }][later.below(6)] ?? {},
     shortages: later.chance(1, 3) && others.workloads.length > 0 ? 1 + later.below(2) : 0,
     minorityStaysFull: later.chance(1, 2),
-    upgrades: new SeededRandom((seed ^ upgradeSeed) >>> 0).chance(1, 4),
+    ...drawUpgrade(new SeededRandom((seed ^ upgradeSeed) >>> 0)),
   };
   const plansShards = fixed.plansShards ?? (drawsPlanner(seed, features) && fixed.plans !== false);
   const isCrowded = fixed.isCrowded ?? (plansShards && fixed.nodes === undefined && drawsCrowding(seed, features));
@@ -107,6 +107,10 @@ export function drawSettings(seed: number, split: () => Random, given: Partial<C
   };
   const swarm = usual.isInDatastore ? { ...usual, ...drawDatastoreSwarm(ofDatastore, usual), ...fixed } : usual;
   return consistent(swarm);
+}
+
+function drawUpgrade(random: Random): Pick<Features, "upgrades" | "rollbacks"> {
+  return { upgrades: random.chance(1, 4), rollbacks: random.below(3) };
 }
 
 /** Only a cluster that shrinks makes the planner merge, so most of those have it. */

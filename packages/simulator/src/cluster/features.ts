@@ -43,6 +43,7 @@ export function drawFeatures(
   | "shortages"
   | "minorityStaysFull"
   | "upgrades"
+  | "rollbacks"
 > {
   const percent = (chance: number): boolean => random.chance(chance, 100);
   const pick = (...values: readonly number[]): number => values[random.below(values.length)] as number;
@@ -97,8 +98,9 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   // Faults at bad moments and competing switches interrupt most requests to switch.
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
-  "node rolled back": ({ upgrades }) => upgrades,
-  "upgrade finished": (swarm) => swarm.upgrades && !swarm.minorityStaysDead && !swarm.losesBatches,
+  "node rolled back": ({ upgrades, rollbacks }) => upgrades && rollbacks > 0,
+  "upgrade finished": (swarm) =>
+    swarm.upgrades && swarm.rollbacks === 0 && !swarm.minorityStaysDead && !swarm.losesBatches,
   "shard split": ({ splits }) => splits > 0,
   "merge announced": hasMerges,
   "shards merged": hasMerges,

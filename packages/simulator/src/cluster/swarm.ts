@@ -107,6 +107,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly minorityStaysFull: boolean;
   /** True if the cluster is created by an older version, and upgraded during the faults. */
   readonly upgrades: boolean;
+  /** The number of nodes that are rolled back first. That often leaves no time to finish. Needs `upgrades`. */
+  readonly rollbacks: number;
   readonly clients: number;
   /** The number of clients that only read. */
   readonly readers: number;
@@ -271,6 +273,7 @@ export type Features = Pick<
   | "shortages"
   | "minorityStaysFull"
   | "upgrades"
+  | "rollbacks"
 >;
 
 /** Settings with all features off: clients only count, on one shard. */
@@ -304,6 +307,7 @@ export const noFeatures: Features & Pick<ClusterSwarm, "plans" | "plansShards" |
   shortages: 0,
   minorityStaysFull: false,
   upgrades: false,
+  rollbacks: 0,
 };
 
 /** Draws the sizes and faults of a run. {@link drawSettings} adds the features. */

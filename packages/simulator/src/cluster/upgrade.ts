@@ -1,6 +1,6 @@
 /**
- * Upgrades a cluster during the faults. It is created by a version with a lower feature level. Nodes then switch back and
- * forth between the two versions, so an early write at the new level makes an old node fail. At last the operator
+ * Upgrades a cluster during the faults. It is created by a version with a lower feature level. In some runs, nodes then go
+ * up and back, so an early write at the new level makes an old node fail. At last the operator
  * restarts the remaining old nodes, and asks to finish the upgrade even before that is done.
  */
 import type { Random } from "@quipu/core";
@@ -14,25 +14,24 @@ export interface UpgradeOptions {
   readonly scheduler: Scheduler;
   readonly hosts: readonly ClusterHost[];
   readonly effects: Effects;
+  readonly rollbacks: number;
   readonly isOn: () => boolean;
   /** The share of their requests that clients have made. */
   readonly progress: () => number;
 }
 
-const stepUsMax = 400_000;
-/** The most restarts with another version before the operator decides to finish. */
-const switchesMax = 6;
+const stepUsMax = 100_000;
 /** The share of a run after which the operator decides that in any case. */
-const finishesAfter = 0.4;
+const finishesAfter = 0.5;
 
 export class Upgrade {
   readonly #options: UpgradeOptions;
-  #switchesLeft: number;
+  #rollbacksLeft: number;
   #isFinished = false;
 
   constructor(options: UpgradeOptions) {
     this.#options = options;
-    this.#switchesLeft = 2 + options.random.below(switchesMax - 1);
+    this.#rollbacksLeft = options.rollbacks;
   }
 
   start(): void {
@@ -47,12 +46,15 @@ export class Upgrade {
   #step(): void {
     const { hosts, random, progress } = this.#options;
     const serving = hosts.filter(({ isReachable, isPaused }) => isReachable && !isPaused);
-    const host = serving[random.below(Math.max(1, serving.length))];
+    // A restart takes much of a run, so a node of the new version goes back as soon as it serves.
+    const newer = serving.find(({ runningLevel }) => runningLevel === featureLevelMax);
+    const host = newer ?? serving[random.below(Math.max(1, serving.length))];
     if (host === undefined) return;
-    if (progress() > finishesAfter) this.#switchesLeft = 0;
-    if (this.#switchesLeft === 0) return this.#finish(host, serving);
-    this.#switchesLeft -= 1;
-    const isBack = host.runningLevel === featureLevelMax;
+    if (progress() > finishesAfter) this.#rollbacksLeft = 0;
+    if (this.#rollbacksLeft === 0) return this.#finish(host, serving);
+    const isBack = host === newer;
+    if (isBack) this.#rollbacksLeft -= 1;
+    else if (hosts.some(({ installedLevel }) => installedLevel === featureLevelMax) && !random.chance(1, 10)) return;
     host.installedLevel = isBack ? olderFeatureLevel : featureLevelMax;
     if (isBack) this.#options.effects.count("node rolled back");
     this.#restart(host);
@@ -71,8 +73,7 @@ export class Upgrade {
       this.#isFinished = true;
       effects.count("upgrade finished");
     });
-    const older = serving.find(({ runningLevel }) => runningLevel < featureLevelMax);
-    if (older !== undefined) this.#restart(older);
+    for (const each of serving) if (each.runningLevel < featureLevelMax) this.#restart(each);
   }
 
   #restart(host: ClusterHost): void {

@@ -237,8 +237,14 @@ export class ClusterSimulation {
     this.#fullNode.start();
     const operator = { scheduler: this.#scheduler, hosts: this.#hosts, effects: this.#effects };
     const pace = { isOn: () => this.#hasFaults, progress: () => this.#load.progress };
-    if (this.#swarm.upgrades)
-      new Upgrade({ random: new SeededRandom((this.#seed ^ upgradeSeed) >>> 0), ...operator, ...pace }).start();
+    const { upgrades, rollbacks } = this.#swarm;
+    if (upgrades)
+      new Upgrade({
+        random: new SeededRandom((this.#seed ^ upgradeSeed) >>> 0),
+        rollbacks,
+        ...operator,
+        ...pace,
+      }).start();
     if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
     new TotalLoss({
       random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
