@@ -99,8 +99,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "operator switched the engine": (swarm) => hasRequests(swarm) && swarm.opportunism === 0 && swarm.switches <= 500,
   "operator chose the leader": (swarm) => hasRequests(swarm) && swarm.nodes > 1,
   "node rolled back": ({ upgrades, rollbacks }) => upgrades && rollbacks > 0,
-  "upgrade finished": (swarm) =>
-    swarm.upgrades && swarm.rollbacks === 0 && !swarm.minorityStaysDead && !swarm.losesBatches,
+  "upgrade finished": (swarm) => swarm.upgrades && !swarm.minorityStaysDead && !swarm.losesBatches,
   "shard split": ({ splits }) => splits > 0,
   "merge announced": hasMerges,
   "shards merged": hasMerges,
