@@ -6,7 +6,6 @@
 import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
-import { reservedNames } from "quipudb/config/load";
 import type { MetricDescription } from "quipudb/metrics/families";
 import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";
@@ -39,8 +38,7 @@ function settingsList(): string {
     const meaning = [`${markdownOf(row.help)}.`, row.details, ...notes].filter((text) => text !== undefined).join(" ");
     return [code(name), markdownOf(defaultTextOf(row) ?? (row.default === false ? "false" : "none")), meaning];
   });
-  const reserved = `Reserved for later versions, and rejected until then: ${reservedNames.map(code).join(", ")}.`;
-  return `${table(["setting", "default", "meaning"], rows)}\n\n${reserved}`;
+  return table(["setting", "default", "meaning"], rows);
 }
 
 async function helpOf(words: readonly string[]): Promise<string> {

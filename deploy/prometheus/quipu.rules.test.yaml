@@ -30,8 +30,8 @@ tests:
           values: "0+100x30",
         }
       # "Sold out" is not a fault of the server.
-      - { series: 'quipu_errors_total{instance="n1", protocol="resp", reason="OUT_OF_BOUNDS"}', values: "0+6000x30" }
-      - { series: 'quipu_logins_refused_total{instance="n1"}', values: "0+1x30" }
+      - { series: 'quipu_errors_total{instance="n1", protocol="resp", code="OUT_OF_BOUNDS"}', values: "0+6000x30" }
+      - { series: 'quipu_login_failures_total{instance="n1"}', values: "0+1x30" }
       - { series: 'quipu_resp_connections{instance="n1"}', values: "60x30" }
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
       - { series: 'quipu_certificate_expiry_timestamp_seconds{instance="n1", use="clients"}', values: "2000000x30" }
@@ -71,12 +71,12 @@ tests:
           series: 'quipu_write_stage_duration_seconds_bucket{instance="n1", stage="commit", le="+Inf"}',
           values: "0+100x30",
         }
-      - { series: 'quipu_errors_total{instance="n1", protocol="resp", reason="OVERLOADED"}', values: "0+50x30" }
-      - { series: 'quipu_errors_total{instance="n1", protocol="http", reason="OVERLOADED"}', values: "0+50x30" }
+      - { series: 'quipu_errors_total{instance="n1", protocol="resp", code="OVERLOADED"}', values: "0+50x30" }
+      - { series: 'quipu_errors_total{instance="n1", protocol="http", code="OVERLOADED"}', values: "0+50x30" }
       - { series: 'quipu_capacity_used_bytes{instance="n1", resource="disk"}', values: "60x30" }
       - { series: 'quipu_capacity_limit_bytes{instance="n1", resource="disk"}', values: "100x30" }
       - { series: 'quipu_capacity_full_in_seconds{instance="n1", resource="disk"}', values: "40000x30" }
-      - { series: 'quipu_logins_refused_total{instance="n1"}', values: "0+60x30" }
+      - { series: 'quipu_login_failures_total{instance="n1"}', values: "0+60x30" }
       - { series: 'quipu_resp_connections{instance="n1"}', values: "95x30" }
       - { series: 'quipu_resp_connections_limit{instance="n1"}', values: "100x30" }
       - { series: 'quipu_certificate_expiry_timestamp_seconds{instance="n1", use="clients"}', values: "1000000x30" }
@@ -84,7 +84,7 @@ tests:
       - { series: 'quipu_damaged_files{instance="n1"}', values: "0x10 1x20" }
       - { series: 'quipu_shard_stopped{instance="n1", shard="0"}', values: "0x20 1x10" }
       - { series: 'quipu_shard_stalled{instance="n1", shard="0"}', values: "0x20 1x10" }
-      - { series: 'quipu_node_dropped_out{instance="n1"}', values: "0x20 1x10" }
+      - { series: 'quipu_node_evacuated{instance="n1"}', values: "0x20 1x10" }
       - { series: 'quipu_node_sick{instance="n1"}', values: "0x20 1x10" }
       - { series: 'quipu_clock_offset_seconds{instance="n1", shard="0"}', values: "-3600x30" }
     promql_expr_test:

@@ -58,7 +58,7 @@ groups:
           action: quipu status says which it is. Repair that, or replace the node. It serves again by itself when it has recovered.
 
       - alert: QuipuNodeDroppedOut
-        expr: quipu_node_dropped_out == 1
+        expr: quipu_node_evacuated == 1
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} has dropped out, because its disk or its memory is full"
@@ -130,17 +130,17 @@ groups:
       - alert: QuipuRefusals
         # These errors are caused by the server. Clients cause the others, such as OUT_OF_BOUNDS: sold out.
         expr: >-
-          sum by (instance, reason) (rate(quipu_errors_total{
-          reason=~"OVERLOADED|NOQUORUM|DISK_FULL|LOG_FULL|DATA_DIRECTORY_LOST|INDOUBT|CONFLICT"}[5m])) > 1
+          sum by (instance, code) (rate(quipu_errors_total{
+          code=~"OVERLOADED|NOQUORUM|DISK_FULL|LOG_FULL|DATA_DIRECTORY_LOST|INDOUBT|CONFLICT"}[5m])) > 1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second: {{ $labels.reason }}"
+          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second: {{ $labels.code }}"
           meaning: docs/reference/errors.md explains the reason. Clients should repeat these requests, with the same idempotency key.
           action: Look at the other alerts first, and at quipu status. Without any, there is more load than the node can take.
 
       - alert: QuipuLoginsRefused
-        expr: rate(quipu_logins_refused_total[5m]) > 0.2
+        expr: rate(quipu_login_failures_total[5m]) > 0.2
         for: 5m
         labels: { severity: warning }
         annotations:

@@ -118,7 +118,7 @@ class Calls(unittest.TestCase):
     def test_wrong_arguments_are_not_sent(self) -> None:
         self.assertRaises(ValueError, admin.run_idempotent, "multi")
         self.assertRaises(ValueError, admin.grant, "t:credit:naive", "a", 1, expires=datetime(2100, 1, 1))
-        self.assertRaises(ValueError, admin.held_as("t:any").settle, {})
+        self.assertRaises(ValueError, admin.hold_by_id("t:any").settle, {})
         self.assertRaises(ValueError, Quipu, f"{ADDRESS}?clutser=a")
         with self.assertRaises(TypeError):
             admin.add("t:none", None)  # type: ignore[arg-type]
@@ -127,7 +127,7 @@ class Calls(unittest.TestCase):
         untyped: Any = admin
         self.assertRaisesRegex(TypeError, "`expires` must be a datetime", untyped.grant, "t:a", "a", 1, expires=2**31)
         self.assertRaisesRegex(TypeError, "must be a date", untyped.set_period, "{a}", "month", anchor="2027-01-17")
-        self.assertRaisesRegex(TypeError, "amounts by key", untyped.held_as("t:any").settle, 400)
+        self.assertRaisesRegex(TypeError, "amounts by key", untyped.hold_by_id("t:any").settle, 400)
 
     def test_a_wrong_address_says_what_it_needs(self) -> None:
         with Quipu(f"quipu://{NODES}") as quipu:
@@ -144,7 +144,7 @@ class Calls(unittest.TestCase):
             job.settle({key: 101})
         self.assertEqual((admin.get(key), admin.available(key)), (25, 75))
         with self.assertRaises(HoldEnded) as caught:
-            admin.held_as(job.id).settle()
+            admin.hold_by_id(job.id).settle()
         self.assertEqual(caught.exception.state, "released")
 
     def test_a_part_names_what_is_unbooked(self) -> None:

@@ -21,7 +21,7 @@ export function copyDeclarations(entry: string, output: string): string {
     if (done.has(file)) continue;
     done.add(file);
     const from = file;
-    const text = readFileSync(path.join(packages, file), "utf8")
+    const text = withoutInternals(readFileSync(path.join(packages, file), "utf8"))
       .replace(importPattern, (same, before: string, specifier: string | undefined) => {
         if (specifier === undefined || specifier === "quipudb-client") return same;
         const target = declarationOf(from, specifier);
@@ -35,6 +35,11 @@ export function copyDeclarations(entry: string, output: string): string {
     writeFileSync(index, text);
   }
   return indexOf(entry);
+}
+
+/** Removes the one-line members that are marked `@internal`: other packages of the workspace use them, but users may not. */
+export function withoutInternals(declarations: string): string {
+  return declarations.replaceAll(/^ +\/\*\* @internal .*\*\/\n.*;\n/gm, "");
 }
 
 /**

@@ -2,7 +2,7 @@
  * Lists the types that the users of a package can reach: its exports, and every declaration that those refer to. It reads
  * the declaration files as text, because TypeScript 7 has no stable API. There, tsc starts each statement on a new line.
  */
-import { declarationOf } from "../packages/declarations.ts";
+import { declarationOf, withoutInternals } from "../packages/declarations.ts";
 
 /** A name in a declaration file. */
 interface Place {
@@ -20,7 +20,7 @@ const reference = /import\("([^"]+)"\)\.(\w+)|"(?:[^"\\]|\\.)*"|(\b[A-Z]\w*|(?<=
 export function publicTypes(entry: string, read: (file: string) => string): string {
   const files = new Map<string, readonly string[]>();
   const statementsIn = (file: string): readonly string[] => {
-    if (!files.has(file)) files.set(file, statementsOf(read(file)));
+    if (!files.has(file)) files.set(file, statementsOf(withoutInternals(read(file))));
     return files.get(file) ?? [];
   };
   const exports = statementsIn(entry).flatMap((statement) => {

@@ -2,8 +2,8 @@ apiVersion: v2
 name: quipu
 description: A Quipu cluster, with its own log or in your PostgreSQL, etcd or ZooKeeper.
 type: application
-version: 0.1.0
-appVersion: 0.1.0
+version: 1.0.0
+appVersion: 1.0.0
 kubeVersion: ">=1.23.0-0"
 annotations:
   licenses: Apache-2.0

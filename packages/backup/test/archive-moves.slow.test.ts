@@ -49,7 +49,9 @@ test("after a recovery, the archive keeps the lost changes, reports a gap, and g
   const lostEnd = cluster.host(4).up.openShards?.of(1).machine.appliedLsn;
   for (const node of [4, 5]) cluster.crash(node);
   await cluster.run(3_000);
-  expect(await cluster.operate(1, { type: "recoverShard", shard: 1, skip: 0, acceptLoss: true })).toContain("on n3");
+  expect(await cluster.operate(1, { type: "recoverShard", shard: 1, skip: 0, acceptDataLoss: true })).toContain(
+    "on n3",
+  );
   await cluster.until(() => location.gaps === 1);
   expect(await cluster.count(1, cluster.keyOf(1))).toBe("1:1");
   await cluster.run(1_000);

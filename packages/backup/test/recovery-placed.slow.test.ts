@@ -75,7 +75,7 @@ test("if only shard 0 has lost its majority, the advice to stop and recover the 
   for (const number of [2, 3]) cluster.crash(number);
   held.drop();
   await cluster.run(3_000);
-  expect(await cluster.operate(1, { type: "recoverShard", shard: 0, skip: 1_000, acceptLoss: true })).toContain(
+  expect(await cluster.operate(1, { type: "recoverShard", shard: 0, skip: 1_000, acceptDataLoss: true })).toContain(
     "stop the cluster, and use quipu cluster recover",
   );
   for (const number of [1, 4, 5]) await cluster.stop(number);

@@ -14,7 +14,7 @@ const overview: Overview = {
     remedies: [{ when: "Now", command: "quipu start", asksNode: false }],
   },
   cluster: {
-    ...{ name: "n1", version: "0.1.0", engine: "raft", keys: 3, respPort: 7379, respHost: "::", shards: [] },
+    ...{ name: "n1", version: "1.0.0", engine: "raft", keys: 3, respPort: 7379, respHost: "::", shards: [] },
     capacity: [],
     nodes: [
       {
@@ -38,7 +38,7 @@ const overview: Overview = {
     isWhole: false,
     oldest: [
       {
-        ...{ database: 0, id: "cart:1", owner: "anna", openedAtMs: nowMs - 61_000, endsAtMs: nowMs + 9_000 },
+        ...{ database: 0, id: "cart:1", owner: "anna", openedAtMs: nowMs - 61_000, expiresAtMs: nowMs + 9_000 },
         amounts: [{ key: "mug", delta: "-5" }],
       },
     ],

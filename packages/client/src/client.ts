@@ -63,7 +63,7 @@ export interface HoldListOptions {
   readonly key?: string;
   readonly owner?: string;
   /** Lists only holds that have been open for this many milliseconds. */
-  readonly olderMs?: number;
+  readonly olderThanMs?: number;
   /** The most holds to list: 100 by default, and at most 10,000. */
   readonly limit?: number;
 }
@@ -115,7 +115,7 @@ export async function connectParsed(parsed: Address, options: ClientOptions = {}
  * change is applied once. Calls reject with a QuipuError, whose `outcome` tells if the change may have been made.
  */
 export class Client {
-  /** The calls for programs that load a lot of data. */
+  /** @internal The calls with which `quipu import` loads data. */
   readonly bulk: Bulk;
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
@@ -287,9 +287,9 @@ export class Client {
 
   /** Lists open holds, the oldest first. The server looks at every hold; {@link Hold.info} finds one by its id. */
   async holds(options: HoldListOptions = {}): Promise<readonly HoldInfo[]> {
-    checkOptions(options, { key: true, owner: true, olderMs: true, limit: true });
-    const { key, owner, olderMs, limit } = options;
-    const filter = [...optionWords("KEY", key), ...optionWords("OWNER", owner), ...optionWords("OLDER", olderMs)];
+    checkOptions(options, { key: true, owner: true, olderThanMs: true, limit: true });
+    const { key, owner, olderThanMs, limit } = options;
+    const filter = [...optionWords("KEY", key), ...optionWords("OWNER", owner), ...optionWords("OLDER", olderThanMs)];
     return await sendAlone(this.#lanes, listHolds, key ?? [], ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)]);
   }
 
@@ -303,7 +303,7 @@ export class Client {
   }
 
   /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
-  heldAs(id: string, options?: never): Hold {
+  holdById(id: string, options?: never): Hold {
     refuseOptions(options);
     checkText(id, "the id of a hold");
     return new Hold(id, new Map(), this.#lanes);
@@ -419,7 +419,7 @@ export class Client {
     return new Promise((resolve) => this.#pool.close(resolve));
   }
 
-  /** Resolves when every session is usable. Used by {@link connect}. */
+  /** @internal Resolves when every session is usable. Used by {@link connect}. */
   whenUsable(): Promise<void> {
     return new Promise((resolve, reject) => {
       const { refusedTimeoutMs, connectTimeoutMs, ports } = this.#options;

@@ -89,7 +89,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#pool = pool;
     this.#open = open;
     this.route = new Route(pool);
-    this.#backoff = new Backoff(options.backoffFirstMs, options.backoffMaxMs, options.ports.random);
+    this.#backoff = new Backoff(options.initialBackoffMs, options.maxBackoffMs, options.ports.random);
     this.#sessions = new SessionSource(options.sessionTtlMs, options.ports.clock);
   }
 

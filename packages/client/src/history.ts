@@ -21,10 +21,10 @@ export async function readHistory(
   { sinceMs, untilMs, limit }: HistoryOptions,
 ): Promise<CounterHistory> {
   const reply = await requests.send([
-    ...["Q.WHY", key],
+    ...["Q.HISTORY", key],
     ...(sinceMs === undefined ? [] : ["SINCE", digitsOf(sinceMs)]),
     ...(untilMs === undefined ? [] : ["UNTIL", digitsOf(untilMs)]),
-    ...(limit === undefined ? [] : ["LIMIT", digitsOf(limit)]),
+    ...(limit === undefined ? [] : ["COUNT", digitsOf(limit)]),
   ]);
   const result = readResult(historyOf(key), reply);
   if (result instanceof QuipuError) throw result;
@@ -46,7 +46,7 @@ function historyOf(key: string): Operation {
       omitted: numberIn(reply, "omitted"),
     });
   };
-  return readOnly("Q.WHY", read);
+  return readOnly("Q.HISTORY", read);
 }
 
 function changeOf(reply: ReplyValue): CounterChange {

@@ -104,7 +104,7 @@ export class Hold implements AsyncDisposable {
   readonly id: string;
   /**
    * The total of each counter, by key, as opened or last grown. Empty if another call has made the hold
-   * ({@link Client.heldAs}).
+   * ({@link Client.holdById}).
    */
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #amounts: Map<string, bigint>;
@@ -113,7 +113,7 @@ export class Hold implements AsyncDisposable {
   readonly #isTogether: boolean;
   #isOver = false;
 
-  /** Use {@link Client.hold} or {@link Client.heldAs}. */
+  /** Use {@link Client.hold} or {@link Client.holdById}. */
   constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
     this.#isTogether = isTogether;
     this.id = id;

@@ -61,7 +61,7 @@ export class Lanes {
     this.#options = options;
     this.#pool = pool;
     this.#turns = new Turns(options.ports.clock);
-    this.#open = new OpenOperations(options.operationsOpenMax);
+    this.#open = new OpenOperations(options.maxPendingOperations);
     while (this.#lanes.length < options.sessions) this.#addLane();
     this.#isDivided = options.sessions > 1 || (pool.balanced && options.followLeaders);
     const slots = this.#isDivided ? slotCount : 0;

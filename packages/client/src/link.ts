@@ -40,7 +40,7 @@ export class Link {
     this.#address = address;
     this.#options = options;
     this.#events = events;
-    this.#backoff = new Backoff(options.backoffFirstMs, options.backoffMaxMs, options.ports.random);
+    this.#backoff = new Backoff(options.initialBackoffMs, options.maxBackoffMs, options.ports.random);
   }
 
   /** The connection to send on, if one is ready. */

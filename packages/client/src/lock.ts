@@ -144,7 +144,7 @@ export class Lock implements AsyncDisposable, Fence {
     if (!isLost) await released;
   }
 
-  /** Marks the lock as lost. Called when the client is closed, because nothing renews the lock after that. */
+  /** @internal Marks the lock as lost. Called when the client is closed, because nothing renews the lock after that. */
   abandon(): void {
     this.#lose(new QuipuError("CONNECTION_LOST", `the client was closed, so the lock ${this.name} ends soon`));
   }
@@ -271,7 +271,7 @@ async function acquire(
     const fence = { name, token: taken.token };
     if (taken.isHeld) return { ...fence, forMs, sentAtMs };
     progress.isQueued = true;
-    const polling = { signal, onTrouble: () => void (progress.isQueued = false) };
+    const polling = { signal, onError: () => void (progress.isQueued = false) };
     const giveUp = (): void => leave(ports, fence);
     if (signal.aborted) giveUp();
     signal.addEventListener("abort", giveUp);
@@ -321,7 +321,7 @@ export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "dela
   /** Ends the candidacy. It does not interrupt running work, so pass this signal to the work too. */
   readonly signal?: AbortSignal;
   /** Called when an outage has made a request for the lock fail. The candidate then asks again. */
-  readonly onTrouble?: (error: QuipuError) => void;
+  readonly onError?: (error: QuipuError) => void;
 }
 
 /** The longest wait for the lock in one request. After it, the candidate asks again. */
@@ -337,14 +337,14 @@ export async function lead<Result>(
   work: (leadership: Lock) => Promise<Result>,
   options: LeadOptions,
 ): Promise<Result | undefined> {
-  checkOptions(options, { forMs: true, owner: true, delayMs: true, signal: true, onTrouble: true });
-  const { onTrouble, ...terms } = options;
+  checkOptions(options, { forMs: true, owner: true, delayMs: true, signal: true, onError: true });
+  const { onError, ...terms } = options;
   const { signal } = terms;
   while (signal?.aborted !== true) {
     const leadership = await takeLock(ports, name, { ...terms, waitMs: candidacyMs }).catch(async (error: unknown) => {
       if (signal?.aborted === true) return null;
       if (!isOutage(error) || ports.requests.isClosed) throw error;
-      onTrouble?.(error);
+      onError?.(error);
       await sleep(ports.clock, outagePauseMs);
       return null;
     });

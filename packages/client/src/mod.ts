@@ -1,7 +1,6 @@
 /** The TypeScript SDK: sessions, batches, exact counts through reconnects. */
 export { type ErrorCode, type Outcome, QuipuError, type RefusalFields } from "@quipu/core";
-export type { PolicyName } from "@quipu/routing";
-export type { BatchId, BatchResult, Bulk, StoredSession } from "./bulk.ts";
+export type { BalancerName } from "@quipu/routing";
 export {
   type Client,
   connect,
@@ -28,7 +27,6 @@ export type {
   ThrottleOptions,
 } from "./counter.ts";
 export type { Customer, CustomerChangeOptions, Period } from "./customer.ts";
-export type { Endpoint } from "./endpoints.ts";
 export {
   commonFailureCodes,
   type Failure,
@@ -43,7 +41,7 @@ export type { Amounts, Hold, HoldOptions } from "./hold.ts";
 export type { LeadOptions, Lock, LockOptions } from "./lock.ts";
 export type { Presence, PresenceOptions } from "./presence.ts";
 export type { CommandReply, Reply } from "./operations.ts";
-export { batchesInFlightMax, type ClientOptions, keyBytesMax, operationsPerBatchMax, sessionsMax } from "./options.ts";
+export type { ClientOptions } from "./options.ts";
 export type {
   AddWithinResult,
   Bounds,
@@ -69,8 +67,8 @@ export type {
   ThrottleResult,
   UsageWindow,
 } from "./results.ts";
-export type { CounterChanged, CounterWarning, EventsMissing, WatchEvent, WatchOptions } from "./watch.ts";
+export type { ChangeEvent, WarningEvent, GapEvent, WatchEvent, WatchOptions } from "./watch.ts";
 export type { WindowRange } from "./windows.ts";
 export type { KeyRule, KeyRuleOptions, ListedRule, RuleOptions, RuleProperties } from "./rules.ts";
 export type { Requirement, Step, StepResults, TransactionBuilder, TransactionOptions } from "./transaction.ts";
-export type { ClientPorts, ClientSocket, ConnectSocket, SocketEvents, TlsSettings } from "./ports.ts";
+export type { TlsSettings } from "./ports.ts";

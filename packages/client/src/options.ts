@@ -1,6 +1,6 @@
 /** The options of a client with their defaults, and its fixed limits. */
 import { checkOptions, type OptionNames, QuipuError } from "@quipu/core";
-import { type PolicyName, policyNames } from "@quipu/routing";
+import { type BalancerName, balancerNames } from "@quipu/routing";
 import { nodePorts } from "./node-ports.ts";
 import type { Address } from "./endpoints.ts";
 import type { ClientPorts, TlsSettings } from "./ports.ts";
@@ -62,7 +62,7 @@ export interface ClientOptions {
    */
   readonly followLeaders?: boolean;
   /** The policy for choosing an endpoint where no leader is followed. Default `power-of-two-choices`. */
-  readonly balancer?: PolicyName;
+  readonly balancer?: BalancerName;
   /**
    * Where no leaders are followed: the number of sessions over which the keys are spread, by hash slot. Each chooses its
    * own endpoint, so with several a busy process uses several endpoints at a time. Default 1.
@@ -77,7 +77,7 @@ export interface ClientOptions {
    * With several endpoints: minimum time to wait for a reply (normally four times the usual latency) before the same
    * batch is also sent through another endpoint, under the same number. Default 250.
    */
-  readonly hedgeMinMs?: number;
+  readonly minHedgeDelayMs?: number;
   /**
    * If true, the client asks the cluster for its other endpoints. Default: true only if several are given, because a
    * single one may be a tunnel.
@@ -103,12 +103,12 @@ export interface ClientOptions {
   /** The time for which the server keeps a session, which it needs to detect retries. Default 600,000. */
   readonly sessionTtlMs?: number;
   /** First and longest pause before another attempt; it doubles in between, with jitter. Default 10 and 1,000. */
-  readonly backoffFirstMs?: number;
-  readonly backoffMaxMs?: number;
+  readonly initialBackoffMs?: number;
+  readonly maxBackoffMs?: number;
   /** Maximum number of unanswered operations; further ones are refused with OVERLOADED. Default 65,536. */
-  readonly operationsOpenMax?: number;
+  readonly maxPendingOperations?: number;
   readonly tls?: TlsSettings;
-  /** Sockets, clock and randomness, for tests and simulations. */
+  /** @internal Sockets, clock and randomness, for tests and simulations. */
   readonly ports?: Partial<ClientPorts>;
 }
 
@@ -120,15 +120,15 @@ export interface ResolvedOptions extends Required<Omit<ClientOptions, "ports" | 
 
 const numberDefaults = {
   sessions: 1,
-  hedgeMinMs: 250,
+  minHedgeDelayMs: 250,
   requestTimeoutMs: 30_000,
   connectTimeoutMs: 10_000,
   refusedTimeoutMs: 3_000,
   silenceTimeoutMs: 4_000,
   sessionTtlMs: 600_000,
-  backoffFirstMs: 10,
-  backoffMaxMs: 1000,
-  operationsOpenMax: 65_536,
+  initialBackoffMs: 10,
+  maxBackoffMs: 1000,
+  maxPendingOperations: 65_536,
 };
 
 const clientOptions: OptionNames<ClientOptions> = {
@@ -138,16 +138,16 @@ const clientOptions: OptionNames<ClientOptions> = {
   weights: true,
   zone: true,
   zones: true,
-  hedgeMinMs: true,
+  minHedgeDelayMs: true,
   discover: true,
   requestTimeoutMs: true,
   connectTimeoutMs: true,
   refusedTimeoutMs: true,
   silenceTimeoutMs: true,
   sessionTtlMs: true,
-  backoffFirstMs: true,
-  backoffMaxMs: true,
-  operationsOpenMax: true,
+  initialBackoffMs: true,
+  maxBackoffMs: true,
+  maxPendingOperations: true,
   tls: true,
   ports: true,
 };
@@ -184,10 +184,10 @@ export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Add
   if (resolved.sessions < 1 || resolved.sessions > sessionsMax) {
     throw new QuipuError("INVALID_CONFIGURATION", `sessions must be 1 to ${sessionsMax}: ${resolved.sessions}`);
   }
-  if (!policyNames.includes(resolved.balancer)) {
+  if (!balancerNames.includes(resolved.balancer)) {
     throw new QuipuError(
       "INVALID_CONFIGURATION",
-      `unknown balancer ${resolved.balancer}; use one of ${policyNames.join(", ")}`,
+      `unknown balancer ${resolved.balancer}; use one of ${balancerNames.join(", ")}`,
     );
   }
   for (const [endpoint, weight] of Object.entries(resolved.weights)) {

@@ -14,7 +14,7 @@ const hedgeFactor = 4;
 const slowestPerMille = 10;
 
 /**
- * A reply is overdue after this time at the latest (unless `hedgeMinMs` is higher), so that a slow period does not make
+ * A reply is overdue after this time at the latest (unless `minHedgeDelayMs` is higher), so that a slow period does not make
  * the client wait too long. It leaves another node a second to answer, of the two that a hung one may cost.
  */
 const hedgeMaxMs = 1000;
@@ -118,7 +118,7 @@ export class Pool {
   /** After this time without a reply, a batch is also sent through another endpoint. */
   get hedgeDelayMs(): number {
     const usualMs = this.#latencies.slowest(slowestPerMille);
-    return Math.max(this.#options.hedgeMinMs, Math.min(hedgeMaxMs, hedgeFactor * usualMs));
+    return Math.max(this.#options.minHedgeDelayMs, Math.min(hedgeMaxMs, hedgeFactor * usualMs));
   }
 
   /** Calls `done` once all sockets are closed. */

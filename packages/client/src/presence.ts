@@ -52,14 +52,14 @@ export class Presence implements AsyncDisposable {
   }
 
   /** Deletes the counter. If that fails, the counter expires after `forMs`. */
-  async end(): Promise<void> {
+  async release(): Promise<void> {
     this.#cancelRenewal();
     if (!this.signal.aborted) await this.#unlessFailed(this.#counter.delete({ fence: this.#lock }));
     await this.#lock[Symbol.asyncDispose]();
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.end();
+    await this.release();
   }
 
   #renewLater(): void {

@@ -70,7 +70,7 @@ function grantOf(item: ReplyValue): Grant {
     expired: readInteger(grant.expired) ?? 0n,
     revoked: readInteger(grant.revoked) ?? 0n,
     startsAtMs: timeOf(grant.startsAtMs),
-    endsAtMs: timeOf(grant.endsAtMs),
+    expiresAtMs: timeOf(grant.expiresAtMs),
   });
 }
 
@@ -98,7 +98,7 @@ export function holdInfoOf(id: string): Operation {
       state: textOf(fields.get("state")) as HoldInfo["state"],
       owner: textOf(fields.get("owner")),
       openedAtMs: timeOf(fields.get("opened-at-ms")),
-      endsAtMs: Number(fields.get("ends-at-ms")),
+      expiresAtMs: Number(fields.get("expires-at-ms")),
       amounts: amountsOf(itemsOf(fields.get("amounts"))),
       booked: amountsOf(itemsOf(fields.get("booked"))),
     });
@@ -107,8 +107,8 @@ export function holdInfoOf(id: string): Operation {
 
 export const listHolds: Operation = readOnly("Q.HOLDS", (reply) =>
   itemsOf(reply).map((item) => {
-    const { id, owner, openedAtMs, endsAtMs, rest } = namedResult("listedHold", itemsOf(item));
-    const times = { openedAtMs: timeOf(openedAtMs), endsAtMs: Number(endsAtMs) };
+    const { id, owner, openedAtMs, expiresAtMs, rest } = namedResult("listedHold", itemsOf(item));
+    const times = { openedAtMs: timeOf(openedAtMs), expiresAtMs: Number(expiresAtMs) };
     return new HoldInfo({
       id: textOf(id) ?? "",
       state: "open",
@@ -129,7 +129,7 @@ function amountsOf(items: readonly ReplyValue[]): HoldInfo["amounts"] {
 export const listLocks: Operation = readOnly("Q.LOCKS", (reply) => withJson(itemsOf(reply).map(listedLock)));
 
 function listedLock(item: ReplyValue): ListedLock {
-  const { name, token, state, permits, owner, sinceMs, endsAtMs } = namedResult("listedLock", itemsOf(item));
+  const { name, token, state, permits, owner, sinceMs, expiresAtMs } = namedResult("listedLock", itemsOf(item));
   return {
     name: textOf(name) ?? "",
     token: readInteger(token) ?? 0n,
@@ -137,7 +137,7 @@ function listedLock(item: ReplyValue): ListedLock {
     permits: Number(permits),
     owner: textOf(owner),
     sinceMs: Number(sinceMs),
-    endsAtMs: Number(endsAtMs),
+    expiresAtMs: Number(expiresAtMs),
   };
 }
 

@@ -140,7 +140,7 @@ export interface Grant {
   /** In milliseconds since the Unix epoch. Null once the grant has started. */
   readonly startsAtMs: number | null;
   /** In milliseconds since the Unix epoch. Null if the grant never expires. */
-  readonly endsAtMs: number | null;
+  readonly expiresAtMs: number | null;
 }
 
 /** What a counter has used in one window. Times are in milliseconds since the Unix epoch. */
@@ -222,7 +222,7 @@ export class HoldInfo extends Result<HoldInfo> {
   declare readonly owner: string | null;
   declare readonly openedAtMs: number | null;
   /** The time at which it ends, or has ended. */
-  declare readonly endsAtMs: number;
+  declare readonly expiresAtMs: number;
   /** The amount that it still holds of each counter, by key. */
   declare readonly amounts: Readonly<Record<string, bigint>>;
   /** What {@link Hold.settlePart} has booked, by key. Null in {@link Client.holds}, which does not read it. */
@@ -238,7 +238,7 @@ export interface ListedLock {
   readonly permits: number;
   readonly owner: string | null;
   readonly sinceMs: number;
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
 }
 
 export class Bounds<Self = unknown> extends Result<Self> {
@@ -252,7 +252,7 @@ export class RuleResult extends Bounds<RuleResult> {
   /** 0n if the counter does not exist. It may be outside the bounds, and can then only move towards them. */
   declare readonly value: bigint;
   /** The end of the current window, in milliseconds since 1970. Null if the key has no windows. */
-  declare readonly windowEndsAtMs: number | null;
+  declare readonly windowEndMs: number | null;
 }
 
 /** A counter's value, bounds, expiry, holds and grants, as {@link Counter.info} and {@link Client.list} return them. */

@@ -169,9 +169,9 @@ export async function listRules(lanes: Lanes, prefix: string): Promise<readonly 
 }
 
 export const setKeyRule: Operation = operation("Q.BOUND", (reply) => {
-  const { min, max, value, windowEndsAtMs: end } = namedResult("keyRule", integersIn(reply));
+  const { min, max, value, windowEndMs: end } = namedResult("keyRule", integersIn(reply));
   if (min === undefined || max === undefined || typeof value !== "bigint" || end === undefined) return invalidReply;
-  return new RuleResult({ min, max, value, windowEndsAtMs: end === null ? null : Number(end) });
+  return new RuleResult({ min, max, value, windowEndMs: end === null ? null : Number(end) });
 });
 
 const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {

@@ -29,7 +29,7 @@ export interface PollOptions {
   /** Ends the polling, and closes its connection. */
   readonly signal?: AbortSignal | undefined;
   /** Called with each failure after which the command is sent again. */
-  readonly onTrouble?: ((error: QuipuError) => void) | undefined;
+  readonly onError?: ((error: QuipuError) => void) | undefined;
 }
 
 export class SlowRequests {
@@ -63,7 +63,7 @@ export class SlowRequests {
   async *poll<Result>(
     operation: Operation,
     words: () => readonly string[],
-    { signal, onTrouble }: PollOptions,
+    { signal, onError }: PollOptions,
   ): AsyncGenerator<Result, void, undefined> {
     let opened: Opened | undefined;
     let failed: Link | undefined;
@@ -84,7 +84,7 @@ export class SlowRequests {
           opened = undefined;
           if (isAborted()) return;
           if (!isOutage(error) || this.isClosed) throw error;
-          onTrouble?.(error);
+          onError?.(error);
           await sleep(this.#clock, outagePauseMs);
         }
       }

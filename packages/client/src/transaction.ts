@@ -153,7 +153,7 @@ export class TransactionBuilder {
     return this.#command(setKeyRule, ["Q.BOUND", key, ...wordsOf(rule)]);
   }
 
-  /** Opens a hold, which {@link Client.heldAs} finds by its id. Resolves to what is held, in the order of `amounts`. */
+  /** Opens a hold, which {@link Client.holdById} finds by its id. Resolves to what is held, in the order of `amounts`. */
   hold(
     amounts: Amounts,
     options: Omit<HoldOptions, keyof ChangeOptions> & { readonly id: string },
@@ -192,7 +192,7 @@ export class TransactionBuilder {
     return step;
   }
 
-  /** Returns the encoded transaction, or undefined if it is empty. */
+  /** @internal Returns the encoded transaction, or undefined if it is empty. */
   take(): TransactionWords | undefined {
     if (this.#keys.length === 0) return undefined;
     const head = this.#requirements?.take();

@@ -26,16 +26,16 @@ export interface WatchOptions {
    * Called with the error for each failure that the client retries automatically, and with undefined for each
    * successful reply.
    */
-  readonly onTrouble?: (error: QuipuError | undefined) => void;
+  readonly onStatus?: (error: QuipuError | undefined) => void;
 }
 
-export interface CounterChanged {
+export interface ChangeEvent {
   readonly type: "change";
   readonly key: string;
-  /** The new value. Null if the key no longer exists or is not a counter (see `holds`). */
+  /** The new value. Null if the key no longer exists or is not a counter (see `valueType`). */
   readonly value: bigint | null;
   /** The type of the key's new value. */
-  readonly holds: "integer" | "string" | "hash" | "set" | "zset" | "none";
+  readonly valueType: "integer" | "string" | "hash" | "set" | "zset" | "none";
   /**
    * The position to pass as `after`. Null if the next event happened at the same moment; that one has the position of
    * both.
@@ -47,7 +47,7 @@ export interface CounterChanged {
  * A warning of a rule (`WARN BELOW 10`). It is sent once for each crossing, and again only after the value has moved
  * back by a tenth.
  */
-export interface CounterWarning {
+export interface WarningEvent {
   readonly type: "warning";
   readonly key: string;
   /** Set if the counter is a field of a hash, whose key is `key`. */
@@ -56,16 +56,16 @@ export interface CounterWarning {
   readonly is: "below" | "above";
   /** The threshold that was crossed. */
   readonly limit: bigint;
-  /** The position to pass as `after`, as in {@link CounterChanged}. */
+  /** The position to pass as `after`, as in {@link ChangeEvent}. */
   readonly position: string | null;
 }
 
 /** Reports that events were missed. Read the counters again. */
-export interface EventsMissing {
+export interface GapEvent {
   readonly type: "gap";
 }
 
-export type WatchEvent = CounterChanged | CounterWarning | EventsMissing;
+export type WatchEvent = ChangeEvent | WarningEvent | GapEvent;
 
 /** The time for which a server waits for a change before it replies. */
 const waitMs = 10_000;
@@ -82,19 +82,19 @@ const watchCommand: Operation = operation("Q.EVENTS", (reply) => {
 });
 
 function eventOf(reply: ReplyValue): WatchEvent {
-  const [position = null, type = null, key = null, holds = null, value = null] = itemsOf(reply);
+  const [position = null, type = null, key = null, valueType = null, value = null] = itemsOf(reply);
   if (replyText(type) === "gap") return { type: "gap" };
   if (replyText(type) === "warning") return warningOf(itemsOf(reply));
   return {
     type: "change",
     key: replyText(key) ?? "",
     value: readInteger(value) ?? null,
-    holds: (replyText(holds) ?? "none") as CounterChanged["holds"],
+    valueType: (replyText(valueType) ?? "none") as ChangeEvent["valueType"],
     position: replyText(position) ?? null,
   };
 }
 
-function warningOf(items: readonly ReplyValue[]): CounterWarning {
+function warningOf(items: readonly ReplyValue[]): WarningEvent {
   const [position = null, , key = null, end = null, value = null, limit = null, field = null] = items;
   return {
     type: "warning",
@@ -111,7 +111,7 @@ export async function* watch(
   requests: SlowRequests,
   options: WatchOptions,
 ): AsyncGenerator<WatchEvent, void, undefined> {
-  checkOptions(options, { key: true, prefix: true, only: true, after: true, signal: true, onTrouble: true });
+  checkOptions(options, { key: true, prefix: true, only: true, after: true, signal: true, onStatus: true });
   if ((options.only ?? "warnings") !== "warnings")
     throw new QuipuError("INVALID_ARGUMENT", 'the option only must be "warnings"');
   const { key, prefix } = options;
@@ -128,7 +128,7 @@ export async function* watch(
     position === undefined ? words : [...words, "AFTER", position, "WAIT", String(waitMs)];
   for await (const page of requests.poll<Page>(watchCommand, request, options)) {
     position = page.position;
-    options.onTrouble?.(undefined);
+    options.onStatus?.(undefined);
     yield* page.events;
   }
 }

@@ -1,12 +1,6 @@
 /** The client's public API: values, errors with outcomes, batching, limits, deadlines, closing. */
-import {
-  batchesInFlightMax,
-  type Client,
-  type ClientOptions,
-  connect,
-  keyBytesMax,
-  operationsPerBatchMax,
-} from "quipudb-client";
+import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { batchesInFlightMax, keyBytesMax, operationsPerBatchMax } from "quipudb-client/internal";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { FakeServer } from "./fake-server.ts";
 import { ManualClock } from "./manual-clock.ts";
@@ -180,7 +174,7 @@ describe("batching", () => {
   });
 
   test("more operations than allowed are refused, definite; the others are not disturbed", async () => {
-    const client = await open({ operationsOpenMax: 100 });
+    const client = await open({ maxPendingOperations: 100 });
     const adds = Array.from({ length: 150 }, () => client.counter("a").add());
     const settled = await Promise.allSettled(adds);
     expect(settled.filter((each) => each.status === "fulfilled").length).toBe(100);
@@ -223,7 +217,7 @@ describe("deadlines", () => {
 
   test.each(["OVERLOADED", "NOQUORUM"])("only refused: %s, definite", async (word) => {
     const clock = new ManualClock();
-    const client = await open({ requestTimeoutMs: 1000, backoffFirstMs: 2000, backoffMaxMs: 2000, ports: { clock } });
+    const client = await open({ requestTimeoutMs: 1000, initialBackoffMs: 2000, maxBackoffMs: 2000, ports: { clock } });
     server.fault = () => `error:${word} not now`;
     const add = client.counter("a").add();
     const watched = expect(add).rejects.toMatchObject({ code: word, outcome: "definite" });
@@ -259,14 +253,14 @@ describe("errors of a whole batch", () => {
   });
 
   test("after an attempt without an answer the same refusal is unknown", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     let batch = 0;
     server.fault = () => (++batch === 1 ? "drop-after" : "error:NOAUTH Authentication required.");
     await expect(client.counter("a").add()).rejects.toMatchObject({ code: "UNAUTHENTICATED", outcome: "unknown" });
   });
 
   test("so is that of one operation, if the user has lost the right to its key since that attempt", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     const apply = server.store.batch.bind(server.store);
     let batch = 0;
     server.fault = () => (++batch === 1 ? "drop-after" : "none");
@@ -281,7 +275,7 @@ describe("errors of a whole batch", () => {
 
 describe("TRYAGAIN", () => {
   test("fails definite; after an attempt without an answer it is repeated until it is known what became of that", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     server.fault = () => "error:TRYAGAIN others held it";
     await expect(client.counter("a").add()).rejects.toMatchObject({ code: "CONFLICT", outcome: "definite" });
     const faults = ["drop-after", "error:TRYAGAIN others held it"] as const;
@@ -294,7 +288,7 @@ describe("TRYAGAIN", () => {
 
 describe("INDOUBT", () => {
   test("is repeated under the same number; what comes after it cannot be definite", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     let batch = 0;
     server.fault = () => (++batch === 1 ? "applied:INDOUBT gave up" : "error:SESSIONEXPIRED too late");
     await expect(client.counter("a").add()).rejects.toMatchObject({ code: "SESSION_EXPIRED", outcome: "unknown" });
@@ -315,7 +309,7 @@ describe("INDOUBT", () => {
 
   test("past the deadline: unknown", async () => {
     const clock = new ManualClock();
-    const client = await open({ requestTimeoutMs: 1000, backoffFirstMs: 5000, backoffMaxMs: 5000, ports: { clock } });
+    const client = await open({ requestTimeoutMs: 1000, initialBackoffMs: 5000, maxBackoffMs: 5000, ports: { clock } });
     server.fault = () => "error:INDOUBT gave up";
     const failed = expect(client.counter("a").add()).rejects.toMatchObject({
       code: "CONNECTION_LOST",
@@ -329,7 +323,7 @@ describe("INDOUBT", () => {
 
 describe("hostile or foreign servers", () => {
   test("a reply that does not match the batch ends the connection; the batch is asked for again", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     server.garble = 3;
     expect(await client.counter("a").add()).toBe(1n);
     expect(server.store.replayed).toBe(3);
@@ -337,7 +331,7 @@ describe("hostile or foreign servers", () => {
   });
 
   test("operations wait through a time without a session", async () => {
-    const client = await open({ backoffFirstMs: 0, backoffMaxMs: 0, sessionTtlMs: 1000 });
+    const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0, sessionTtlMs: 1000 });
     await client.counter("a").add();
     server.store.nowMs += 1000;
     server.refuseSessions = "OVERLOADED no room for sessions";
@@ -393,7 +387,7 @@ describe("connect", () => {
   test("without a server, connect retries and then fails with the cause", async () => {
     const { url } = server;
     await server.stop();
-    await expect(connect(url, { connectTimeoutMs: 100, backoffFirstMs: 1 })).rejects.toMatchObject({
+    await expect(connect(url, { connectTimeoutMs: 100, initialBackoffMs: 1 })).rejects.toMatchObject({
       code: "CONNECTION_LOST",
       outcome: "definite",
       message: expect.stringMatching(/no usable server at 127\.0\.0\.1:\d+ within 100 ms: .*ECONNREFUSED/),

@@ -4,9 +4,10 @@
  */
 import { type Random, SeededRandom } from "@quipu/core";
 import { sample } from "@quipu/processes/testing";
-import { type Client, type ClientOptions, connect, operationsPerBatchMax, QuipuError } from "quipudb-client";
+import { type Client, type ClientOptions, connect, QuipuError } from "quipudb-client";
+import { operationsPerBatchMax } from "quipudb-client/internal";
 import { addMany, checkExact, VirtualClock } from "quipudb-client/testing";
-import { policyNames } from "@quipu/routing";
+import { balancerNames } from "@quipu/routing";
 import { beforeEach, describe, expect, test } from "vitest";
 import { FakeCluster } from "./fake-cluster.ts";
 
@@ -81,7 +82,7 @@ function trouble(
 }
 
 describe("exact", () => {
-  test.each(sample(policyNames.flatMap((balancer) => [1, 2].map((seed) => [balancer, seed] as const))))(
+  test.each(sample(balancerNames.flatMap((balancer) => [1, 2].map((seed) => [balancer, seed] as const))))(
     "%s, seed %i: servers crash, hang, refuse, lose requests and replies",
     async (balancer, seed) => {
       setUp(seed);
@@ -202,7 +203,7 @@ describe("outcomes", () => {
     "seed %i: definite means not made, resolved means made, whatever was attempted",
     async (seed) => {
       setUp(seed);
-      const client = await open({ requestTimeoutMs: 120, hedgeMinMs: 40, sessionTtlMs: 3000 }, seed);
+      const client = await open({ requestTimeoutMs: 120, minHedgeDelayMs: 40, sessionTtlMs: 3000 }, seed);
       const advance = (): void => {
         cluster.store.nowMs = Math.max(cluster.store.nowMs, clock.wallMs());
         clock.setTimer(50, advance);

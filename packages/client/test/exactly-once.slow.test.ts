@@ -7,7 +7,7 @@ import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
 import { type Fault, FakeServer } from "./fake-server.ts";
 import { ManualClock } from "./manual-clock.ts";
 
-const impatient = { backoffFirstMs: 0, backoffMaxMs: 0, requestTimeoutMs: 0 } as const;
+const impatient = { initialBackoffMs: 0, maxBackoffMs: 0, requestTimeoutMs: 0 } as const;
 
 let server: FakeServer | undefined;
 let client: Client | undefined;

@@ -2,9 +2,10 @@
  * Several endpoints: the time to fail over, the spread of load, the number of duplicate requests, and the choice of
  * servers.
  */
-import { type Client, type ClientOptions, connect, sessionsMax } from "quipudb-client";
+import { type Client, type ClientOptions, connect } from "quipudb-client";
+import { sessionsMax } from "quipudb-client/internal";
 import { SeededRandom } from "@quipu/core";
-import { policyNames, retriesPerSecond, savedRetriesMax } from "@quipu/routing";
+import { balancerNames, retriesPerSecond, savedRetriesMax } from "@quipu/routing";
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import { FakeCluster, firstPort } from "./fake-cluster.ts";
 import { VirtualClock } from "quipudb-client/testing";
@@ -105,7 +106,7 @@ describe("failover", () => {
   });
 
   test("a server that refuses is left at once, without a pause", async () => {
-    const client = await open({ backoffFirstMs: 500 });
+    const client = await open({ initialBackoffMs: 500 });
     for (const refusal of ["OVERLOADED queue full", "NOQUORUM no leader", "INDOUBT gave up", "LOADING not ready"]) {
       const [server] = cluster.servers;
       if (server !== undefined) server.refusal = refusal;
@@ -117,7 +118,7 @@ describe("failover", () => {
 });
 
 describe("spreading", () => {
-  test.each(policyNames)("%s: one caller after another uses every server", async (balancer) => {
+  test.each(balancerNames)("%s: one caller after another uses every server", async (balancer) => {
     const client = await open({ balancer });
     await longestWaitMs(client, 4000);
     const counts = received();
@@ -164,7 +165,7 @@ describe("retry budget", () => {
   test.each(["refusals", "lost connections"])(
     "a total outage by %s: few repetitions beyond those paced by backoff",
     async (outage) => {
-      const client = await open({ backoffFirstMs: 100, backoffMaxMs: 100 });
+      const client = await open({ initialBackoffMs: 100, maxBackoffMs: 100 });
       for (const server of cluster.servers) {
         if (outage === "refusals") server.refusal = "OVERLOADED queue full";
         else server.cutsOnBatch = true;

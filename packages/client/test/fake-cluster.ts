@@ -4,7 +4,7 @@
  * or arrive after it has ended.
  */
 import { formatLineage, type Lineage, type Random } from "@quipu/core";
-import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client";
+import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client/internal";
 import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
 import { writeBatchReply } from "./fake-server.ts";

@@ -1,6 +1,7 @@
 /** A full batch does not wait for the end of the turn, so that the server works while the callers fill the next one. */
 import { SeededRandom } from "@quipu/core";
-import { connect, type ConnectSocket } from "quipudb-client";
+import { connect } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { VirtualClock } from "quipudb-client/testing";
 import { expect, test } from "vitest";
 import { FakeCluster } from "./fake-cluster.ts";

@@ -78,7 +78,7 @@ test("keys follow an election, a split and a merge, with one session for each le
 test("a new node is used, however many have come and gone", async () => {
   const all = cluster.rows ?? [];
   cluster.rows = all.slice(0, 2);
-  await open({ discover: true, backoffFirstMs: 1e6, backoffMaxMs: 1e6 }, `quipu://server:${firstPort}`);
+  await open({ discover: true, initialBackoffMs: 1e6, maxBackoffMs: 1e6 }, `quipu://server:${firstPort}`);
   cluster.rows = [
     ...all.slice(0, 2),
     ...Array.from({ length: linksMax }, (_, n) => [`gone${n}`, "hidden", n + 1] as const),
@@ -176,7 +176,7 @@ test.each([
       Buffer.from(bytes).includes("Q.HOLD") ? void ports.add(endpoint.port) : socket.write(bytes);
     return { ...socket, write };
   });
-  await open({ hedgeMinMs: 10_000 });
+  await open({ minHedgeDelayMs: 10_000 });
   await receivers();
   for (const key of ["b", "c", "d"]) client.hold(amountsOf(key), { forMs: 1_000 }).catch(() => undefined);
   await clock.pass(20);
@@ -184,7 +184,7 @@ test.each([
 });
 
 test("a hold that gets no answer draws no transaction into its lane", async () => {
-  await open({ hedgeMinMs: 10_000 });
+  await open({ minHedgeDelayMs: 10_000 });
   await receivers();
   Object.assign(cluster.servers[0] as object, { latencyMs: 5_000 });
   client.hold({ b: 1, a: 1 }, { forMs: 1_000 }).catch(() => undefined);

@@ -47,7 +47,7 @@ test("they share one request, also with other calls between them, and each gets 
 });
 
 test("a refusal fails only its transaction, and later calls see the others", async () => {
-  await open({ operationsOpenMax: 5 });
+  await open({ maxPendingOperations: 5 });
   for (const round of [1n, 2n]) {
     const calls = [move("b", "a"), move("b", "stock"), move("c", "d")];
     const moved = `${round},-${round}`;
@@ -88,7 +88,7 @@ test("if such a batch is refused for good, none of its transactions is blamed", 
 });
 
 test("the parts of a batch end at its deadline, and when the client is closed", async () => {
-  await open({ requestTimeoutMs: 300, backoffFirstMs: 1_000, backoffMaxMs: 1_000 });
+  await open({ requestTimeoutMs: 300, initialBackoffMs: 1_000, maxBackoffMs: 1_000 });
   refuseWith("NOQUORUM no majority");
   expect(await all(move("b", "a"), move("b", "a"))).toEqual(Array(2).fill("NOQUORUM definite"));
   await clock.pass(2_000);

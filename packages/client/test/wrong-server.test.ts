@@ -1,7 +1,8 @@
 /** connect() fails soon if no server or the wrong kind of server listens, and says what it found and what to do. */
 import { createServer as createHttpServer } from "node:http";
 import { type AddressInfo, createServer, type Server } from "node:net";
-import { connect, type ConnectSocket } from "quipudb-client";
+import { connect } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { afterEach, expect, test } from "vitest";
 import { FakeServer } from "./fake-server.ts";
 
@@ -52,7 +53,7 @@ test.each(["ENOTFOUND", "EAI_AGAIN"])("a host name without an address (%s) is na
 
 test("a server that starts listening within that time is found", async () => {
   const address = await unused();
-  const connecting = connect(`quipu://${address}`, { refusedTimeoutMs: 1_000_000_000, backoffFirstMs: 1 });
+  const connecting = connect(`quipu://${address}`, { refusedTimeoutMs: 1_000_000_000, initialBackoffMs: 1 });
   const server = new FakeServer();
   await server.start(Number(address.split(":")[1]));
   await (await connecting).close();

@@ -408,7 +408,7 @@ test("a command is voided once every member has stopped at it or is evicted, and
   await cluster.count(1, "poison");
   await cluster.until(() => stoppedReplicas(cluster.host(2).up).length > 0);
   const command = stoppedReplicas(cluster.host(2).up)[0]?.command ?? "";
-  const request = { type: "voidCommand", shard: 0, command, acceptLoss: true } as const;
+  const request = { type: "voidCommand", shard: 0, command, acceptDataLoss: true } as const;
   cluster.lose(3);
   expect(await cluster.operate(2, request)).toMatch(/no answer from n3.*lost for good, wait until it is evicted/);
   await cluster.until(() => cluster.registered(1).length === 2);

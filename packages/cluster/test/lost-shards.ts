@@ -31,9 +31,9 @@ export async function lose(cluster: OperatedCluster, ...nodes: readonly number[]
 export function askToRecover(
   cluster: OperatedCluster,
   shard: number,
-  acceptLoss: boolean,
+  acceptDataLoss: boolean,
 ): Promise<string | undefined> {
-  return cluster.operate(2, { type: "recoverShard", shard, skip: 1_000, acceptLoss });
+  return cluster.operate(2, { type: "recoverShard", shard, skip: 1_000, acceptDataLoss });
 }
 
 /** Recovers a shard, and waits until n3 serves it. */

@@ -153,7 +153,7 @@ test("limits that the cluster cannot keep are refused", async () => {
     requireInCharge: () => undefined,
   } as unknown as AdminContext;
   const ask = async (min: number, max: number): Promise<unknown> =>
-    await autoscale.run({ type: "autoscale", limits: { min, max, calmSeconds: 1 } }, admin);
+    await autoscale.run({ type: "autoscale", limits: { min, max, scaleDownSeconds: 1 } }, admin);
   await expect(ask(5, 4)).rejects.toThrow("--min 5 is above --max 4");
   await expect(ask(1, 4)).rejects.toThrow("a shard has 3 replicas, so --min has to be 3 at least");
 });

@@ -215,7 +215,7 @@ test("the latest copy is chosen, and another one if its node is lost too", async
   expect(await askToRecover(cluster, 1, false)).toContain("Its best copy is on n6");
   // It stores the new state, and dies before it can say so.
   const finish = cluster.holdFrames({ from: 6, type: "forward" });
-  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 0, acceptLoss: true });
+  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 0, acceptDataLoss: true });
   await cluster.until(() => finish.messages.length > 0 && cluster.placement(1).recovery !== undefined);
   await cluster.run(1_000);
   expect((await cluster.host(6).store.manifest(1))?.position).toBe(cluster.placement(1).recovery?.jumpsTo);
@@ -234,7 +234,7 @@ test("a recovery is refused while a replica does not answer, and a retry succeed
   const cluster = await fiveNodes();
   const key = await countWithoutSurvivor(cluster);
   vi.spyOn(cluster.host(3).up, "copyOf").mockReturnValueOnce(new Promise(() => undefined));
-  const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptLoss: true } as const;
+  const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptDataLoss: true } as const;
   expect(await cluster.operate(1, request)).toMatch(/^OVERLOADED: n3 runs, .* but does not answer; retry/);
   await recover(cluster);
   expect(await cluster.count(3, key)).toBe("1:2");
@@ -250,7 +250,7 @@ test("a recovery goes on after crashes of the survivor, and counters jump once",
   await lose(cluster, 4, 5);
   const host = cluster.host(3);
   const { complete } = host;
-  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 1_000, acceptLoss: true });
+  void cluster.request(1, { type: "recoverShard", shard: 1, skip: 1_000, acceptDataLoss: true });
   // Each process gets a little further with its disk, from the moment at which it knows of the recovery.
   let crashes = 0;
   for (let isDone = false; !isDone; crashes++) {

@@ -12,7 +12,7 @@ const stoppedAt = (position: number, command: string | null): ReplicaProgress =>
 const stopped = stoppedAt(7, "7/2");
 
 /** The leader has no replica of the shard. `others`: their answers; undefined: none. */
-async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptLoss = true): Promise<string> {
+async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptDataLoss = true): Promise<string> {
   const voters = [1, ...others.map((_, at) => at + 2)].map((number) => memberOf(number, 1));
   let writes = 0;
   const node = {
@@ -29,7 +29,7 @@ async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptL
   };
   const text = await voidCommandInCluster(
     node,
-    { type: "voidCommand", shard: 1, command: "7/2", acceptLoss },
+    { type: "voidCommand", shard: 1, command: "7/2", acceptDataLoss },
     members,
   ).then(
     (answer) => answer.text,
@@ -54,6 +54,6 @@ test.each([
   expect(await tryVoid(others)).toContain(text);
 });
 
-test("without --accept-loss nothing is stored", async () => {
-  expect(await tryVoid([stopped], false)).toContain("repeat with --accept-loss");
+test("without --accept-data-loss nothing is stored", async () => {
+  expect(await tryVoid([stopped], false)).toContain("repeat with --accept-data-loss");
 });

@@ -97,10 +97,10 @@ async function afterVoiding(step: TransactionStep["type"], cause = causes[step])
   server.bug = undefined;
   for (const { shard, command, what } of stoppedReplicas(node)) {
     expect(what).toContain(`command ${command} (step "${step}"`);
-    const request = { type: "voidCommand", shard, command: command ?? "", acceptLoss: false } as const;
+    const request = { type: "voidCommand", shard, command: command ?? "", acceptDataLoss: false } as const;
     const peers = { nameOf: () => "n1", ask: () => undefined };
     await expect(voidCommandInCluster(node, request, peers)).rejects.toThrow("on some shards only");
-    await cluster.result(voidCommandInCluster(node, { ...request, acceptLoss: true }, peers));
+    await cluster.result(voidCommandInCluster(node, { ...request, acceptDataLoss: true }, peers));
   }
   await cluster.until(
     () => stoppedReplicas(node).length === 0 && node.openShards?.all().every((each) => each.isServing) === true,

@@ -3,7 +3,8 @@ import path from "node:path";
 import { RespReplyParser } from "@quipu/protocol";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { type Client, type CommandWords, connect, type ConnectSocket } from "quipudb-client";
+import { type Client, type CommandWords, connect } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { expect, test } from "vitest";
 import { Additions } from "../src/import-export/additions.ts";
 import { creationOf } from "../src/import-export/create-entry.ts";
@@ -32,7 +33,7 @@ class FakeServer {
   }
 
   async connect(): Promise<Client> {
-    const client = await connect("quipu://fake", { backoffFirstMs: 1, ports: { connectSocket: this.#open } });
+    const client = await connect("quipu://fake", { initialBackoffMs: 1, ports: { connectSocket: this.#open } });
     afterTest(() => client.close());
     return client;
   }

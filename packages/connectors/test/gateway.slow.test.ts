@@ -6,7 +6,7 @@ import type { NodeStatus } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { silentLog } from "@quipu/platform/process/log";
-import { policyNames } from "@quipu/routing";
+import { balancerNames } from "@quipu/routing";
 import { RawClient } from "@quipu/testkit/fixtures/resp-client";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
@@ -126,7 +126,7 @@ class HastyClock extends NodeClock {
 const unready = "-OVERLOADED no node behind the gateway is ready; retry\r\n";
 
 describe("choice of a node", () => {
-  test.each(policyNames)(
+  test.each(balancerNames)(
     "%s: every ready node gets connections, and the gateway discovers all nodes from one",
     async (policy) => {
       const nodes = await fakeCluster("n1", "n2", "n3");

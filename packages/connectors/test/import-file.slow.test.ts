@@ -119,7 +119,7 @@ describe.each(["jsonl", "csv"] as const)("%s", (format) => {
     test("it says so if a replaced counter does not get its grants", async () => {
       const quipu = await openQuipu();
       await quipu.client.counter("a").set(7);
-      const grants = [{ id: "payment", amount: 9, left: 9, endsAtMs: Date.now() + 86_400_000 }];
+      const grants = [{ id: "payment", amount: 9, left: 9, expiresAtMs: Date.now() + 86_400_000 }];
       const file = fileWith(JSON.stringify({ key: "a", value: "9", grants }), "grants.jsonl");
       expect(await load(quipu, file, format, true)).toMatchObject({ problems: [{ key: "a" }] });
     });

@@ -13,7 +13,7 @@ export const resultFields = {
    * One grant of Q.INFO. `state` is pending, active, expired or revoked; one of the last two is listed only while it is held.
    * `amount` is the sum of `left`, `held`, `spent`, `expired` and `revoked`. `startsAtMs` is nil once it has started.
    */
-  listedGrant: ["id", "amount", "left", "endsAtMs", "state", "startsAtMs", "held", "spent", "expired", "revoked"],
+  listedGrant: ["id", "amount", "left", "expiresAtMs", "state", "startsAtMs", "held", "spent", "expired", "revoked"],
   /** Q.GRANT. `isNew` is 0 if the id was used before, also by a revocation, and otherwise 1. */
   grant: ["isNew", "value"],
   /**
@@ -40,7 +40,7 @@ export const resultFields = {
   /** CL.THROTTLE. `isLimited` is 0 or 1, and `retryAfterSeconds` is -1 if there is nothing to wait for. */
   throttle: ["isLimited", "limit", "remaining", "retryAfterSeconds", "resetAfterSeconds"],
   /** Q.RULE SET … EXACT and Q.BOUND: what now holds. `value` is 0 for a missing counter, and may be outside the bounds. */
-  keyRule: ["min", "max", "value", "windowEndsAtMs"],
+  keyRule: ["min", "max", "value", "windowEndMs"],
   /** SCAN. `keys` is an array. */
   scan: ["cursor", "keys"],
   /**
@@ -53,14 +53,14 @@ export const resultFields = {
   /** An amount that counts for the window that admitted it, and not for the current one. If `windowEndMs` is nil, it is the excess of a part, and was not booked. */
   pastBooking: ["key", "amount", "windowEndMs"],
   /** One item of Q.HOLDS. The key and the amount of each counter follow. */
-  listedHold: ["id", "owner", "openedAtMs", "endsAtMs"],
+  listedHold: ["id", "owner", "openedAtMs", "expiresAtMs"],
   /**
    * One entry of a hold. `parts` has the names of its other entries, and `[key, amount, booked]` follows for each counter. A
    * settled or released hold has only the first two items.
    */
-  holdInfo: ["state", "endsAtMs", "openedAtMs", "owner", "parts"],
+  holdInfo: ["state", "expiresAtMs", "openedAtMs", "owner", "parts"],
   /** One item of Q.LOCKS. `permits` is 0 if the lock is shared. */
-  listedLock: ["name", "token", "state", "permits", "owner", "sinceMs", "endsAtMs"],
+  listedLock: ["name", "token", "state", "permits", "owner", "sinceMs", "expiresAtMs"],
   /** One item of Q.RULE SHOW. `prefix` is that of the rule, or nil for the rule of the key itself. */
   ruleLine: ["property", "value", "prefix"],
   /** Q.SESSION. */

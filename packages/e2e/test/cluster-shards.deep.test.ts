@@ -5,7 +5,8 @@ import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/lo
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { connect, type ConnectSocket } from "quipudb-client";
+import { connect } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { afterEach, expect, test } from "vitest";
 
 /** Long enough for a busy machine. */

@@ -224,7 +224,7 @@ export class Books {
     const shop = await connectTo(site, `shop:${token}`);
     await expect(shop.counter("orders").get()).rejects.toMatchObject({ code: "NOT_PERMITTED" });
     await expect(shop.counter("kept:seats").add(-8n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
-    expect(await shop.heldAs("kept:basket").settle()).toMatchObject({ isLate: false, values: [7n] });
+    expect(await shop.holdById("kept:basket").settle()).toMatchObject({ isLate: false, values: [7n] });
     await client.counter("kept:credit").grant("welcome", 500n, { expiresAtMs: Date.now() + hourMs });
     expect(await client.counter("kept:credit").get()).toBe(500n);
     await shop.close();

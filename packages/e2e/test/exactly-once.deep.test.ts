@@ -9,7 +9,7 @@ import { type Client, connect } from "quipudb-client";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
 import { afterAll, expect, test } from "vitest";
 
-const impatient = { backoffFirstMs: 0, backoffMaxMs: 20, requestTimeoutMs: 0 } as const;
+const impatient = { initialBackoffMs: 0, maxBackoffMs: 20, requestTimeoutMs: 0 } as const;
 const root = temporaryDirectory();
 const servers: ChildServer[] = [];
 

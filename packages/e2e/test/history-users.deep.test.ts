@@ -59,7 +59,7 @@ test.each([1, 2])("each change has its user, with %i shards", { timeout: 120_000
   };
   expect(await told("a")).toEqual(expected);
   expect(await told("b")).toEqual(["1 bob"]);
-  // The SDK asks with Q.WHY.
+  // The SDK asks with Q.HISTORY.
   const { changes } = await client.counter("a").history();
   expect(changes.map(({ value, by }) => `${value} ${by.user}`)).toEqual(expected);
   const { stdout } = await runCli(["history", "a", "--from", archive]);

@@ -35,10 +35,10 @@ test("a user reads why a counter has its value", { timeout: 120_000 }, async () 
   ]);
   expect((await server.ask(token, "GET", "/v1/counters/visits/history"))[0]).toBe(403);
 
-  const reply = (await shop("Q.WHY", "stock:7", "LIMIT", "1")) as readonly unknown[];
+  const reply = (await shop("Q.HISTORY", "stock:7", "COUNT", "1")) as readonly unknown[];
   expect(reply.slice(0, 4)).toEqual(["value", 12, "held", 0]);
   expect(reply.at(-1)).toEqual([expect.arrayContaining(["change", -8, "idempotency-key", "order-1041"])]);
-  expect(await shop("Q.WHY", "visits")).toMatch(/^-NOPERM/);
+  expect(await shop("Q.HISTORY", "visits")).toMatch(/^-NOPERM/);
   const client = await connect(`quipu://:${token}@127.0.0.1:${server.respPort}`);
   afterTest(() => client.close());
   const { changes } = await client.counter("stock:7").history();

@@ -173,7 +173,7 @@ test("the errors of open() are those of the SDK, imported or required", async ()
     import { QuipuError } from "quipudb-client";
     const required = createRequire(import.meta.url)("quipudb-client");
     const client = await open({ data: "./errors" });
-    for (const fail of [() => client.heldAs("none").release(), () => open({ data: "./errors" })])
+    for (const fail of [() => client.holdById("none").release(), () => open({ data: "./errors" })])
       await fail().catch((error) => console.log(error.code, error instanceof QuipuError, error instanceof required.QuipuError));
     await client.close();`;
   expect(await runTypeScript("errors", source)).toBe("NO_HOLD true true\nDATA_DIRECTORY_IN_USE true true\n");

@@ -39,7 +39,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
 
   const address = (): string => `postgresql://postgres@127.0.0.1:${postgres.ports[0]}/postgres`;
   const compare = (...words: readonly string[]): ReturnType<typeof runCli> =>
-    runCli(["recount", address(), "--sql", query, "--prefix", "sold:", "--settle", "2", ...words], {
+    runCli(["recount", address(), "--sql", query, "--prefix", "sold:", "--recheck-seconds", "2", ...words], {
       QUIPU_ENDPOINT: server.url,
     });
 

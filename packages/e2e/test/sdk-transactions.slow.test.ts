@@ -70,7 +70,7 @@ describe("the SDK", () => {
   test("executes each transaction once, whatever the connection loses", async () => {
     const proxy = new FaultyProxy(server.respPort, new SeededRandom(3));
     await proxy.start();
-    const impatient = { backoffFirstMs: 0, backoffMaxMs: 20, requestTimeoutMs: 0 } as const;
+    const impatient = { initialBackoffMs: 0, maxBackoffMs: 20, requestTimeoutMs: 0 } as const;
     const caller = await connect(proxy.url, impatient);
     proxy.faults = { chance: 1, of: 5 };
     const [callers, each] = [8, 50];

@@ -56,7 +56,7 @@ export class Load {
   }
 
   async #run(url: string, key: string, callers: number): Promise<void> {
-    const client = await connect(url, { backoffFirstMs: 5, backoffMaxMs: 100, requestTimeoutMs: 0 });
+    const client = await connect(url, { initialBackoffMs: 5, maxBackoffMs: 100, requestTimeoutMs: 0 });
     const add = async (): Promise<void> => {
       while (!this.#isStopped) {
         await client.counter(key).add();

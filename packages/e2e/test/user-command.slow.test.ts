@@ -20,5 +20,5 @@ test("quipu user sets limits, shows the usage, and ends sessions", async () => {
   );
   expect(await user("limit", "shop", "keyz=2")).toMatch(/^2 .*the resources are keys, bytes/);
   expect(await user("usage")).toMatch(/shop +keys +2 +2 +gets no more/);
-  expect(await user("end", "shop", "--sessions")).toBe("0 shop: its sessions are ended\n");
+  expect(await user("kill", "shop", "--sessions")).toBe("0 shop: its sessions are ended\n");
 });

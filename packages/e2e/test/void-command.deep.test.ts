@@ -46,8 +46,8 @@ test("a single server starts although its only shard stops in the replay, and go
   expect(metrics).toContain('quipu_shard_stopped{shard="0"} 1');
   const checked = await quipu(server, ...words);
   expect(checked.code).not.toBe(0);
-  expect(checked.stderr).toMatch(/"\{b\}poison".*--accept-loss/);
-  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  expect(checked.stderr).toMatch(/"\{b\}poison".*--accept-data-loss/);
+  expect(await quipu(server, ...words, "--accept-data-loss")).toMatchObject({ code: 0 });
   await restarted;
   await expect.poll(() => ask(server, "MGET", "b", "{b}other"), patience).toBe('["5",null]');
   expect(await ask(server, "DBSIZE")).toBe("1");
@@ -72,7 +72,7 @@ test("a retry that finds a damaged file before the scrub does is voided, and doe
   const { stdout } = await quipu(server, "status");
   expect(stdout).toMatch(/^A damaged file has stopped shard 0.*Restore a backup/);
   const words = /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
-  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  expect(await quipu(server, ...words, "--accept-data-loss")).toMatchObject({ code: 0 });
   await expect.poll(() => ask(server, "GET", "orders"), patience).toBe('"1"');
   expect(await ask(server, ...request)).toContain("OVERLOADED");
   expect(await ask(server, "INCR", "orders")).toBe("2");
@@ -92,7 +92,7 @@ test("a step of a transaction over shards is voided, and the other shard gives i
   onTestFinished(() => server.killNow());
   expect(await ask(server, "Q.TRANSACTION", "INCR", "a", "INCR", "{b}poison")).toContain("INDOUBT");
   const words = await advisedWords(server, 'step "decide" of a transaction: add');
-  expect(await quipu(server, ...words, "--accept-loss")).toMatchObject({ code: 0 });
+  expect(await quipu(server, ...words, "--accept-data-loss")).toMatchObject({ code: 0 });
   await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe("[null,null]");
   expect(await quipu(server, "status")).toMatchObject({ code: 0 });
 });
@@ -104,7 +104,7 @@ test("a cluster serves its other shard, and voids the command only when every no
   const [first, second, third] = cluster.nodes.map(({ server }) => server) as [ChildServer, ChildServer, ChildServer];
   await expect.poll(() => ask(first, "SET", "b", "5"), patience).toContain("OK");
   await expect.poll(() => ask(first, "INCR", "{b}poison"), patience).toContain("INDOUBT");
-  const words = [...(await advisedWords(second)), "--accept-loss"];
+  const words = [...(await advisedWords(second)), "--accept-data-loss"];
   expect(await ask(second, "INCR", "a")).toBe("1");
   await third.stop("SIGKILL");
   await expect.poll(async () => (await quipu(first, ...words)).stderr, patience).toContain("no answer from n3");
@@ -124,7 +124,7 @@ test("a node that is lost for good can be taken out while shard 0 is stopped, an
   // This request succeeds when the cluster has listed its nodes.
   await expect.poll(async () => (await quipu(first, "cluster", "promote", "n3")).code, patience).toBe(0);
   await ask(first, "INCR", "{b}poison");
-  const words = [...(await advisedWords(first)), "--accept-loss"];
+  const words = [...(await advisedWords(first)), "--accept-data-loss"];
   await third.stop("SIGKILL");
   await expect.poll(() => quipu(first, "cluster", "replace", "n3"), patience).toMatchObject({ code: 0 });
   await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");

@@ -24,8 +24,8 @@ export class GrowthWatcher {
   }
 
   async #watch(client: Client, prefix: string, onReply: () => void): Promise<void> {
-    const onTrouble = (error: unknown): void => (error === undefined ? onReply() : undefined);
-    for await (const event of client.watch({ prefix, signal: this.#ending.signal, onTrouble })) {
+    const onStatus = (error: unknown): void => (error === undefined ? onReply() : undefined);
+    for await (const event of client.watch({ prefix, signal: this.#ending.signal, onStatus })) {
       if (event.type === "gap") this.#faults.push("events are missing");
       if (event.type !== "change") continue;
       const [before, value] = [this.#values.get(event.key) ?? 0n, event.value ?? 0n];

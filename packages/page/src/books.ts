@@ -3,7 +3,7 @@
 export interface Grant extends Readonly<Record<"id" | "amount" | "left" | "held" | "spent", string>> {
   readonly state: "pending" | "active" | "expired" | "revoked";
   readonly startsAtMs: string | null;
-  readonly endsAtMs: string | null;
+  readonly expiresAtMs: string | null;
 }
 
 /** A counter with its bounds, and what holds and grants make of its value. */

@@ -79,7 +79,7 @@ export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element 
 }
 
 function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
-  const { state, startsAtMs, endsAtMs, amount: granted, spent, held, left } = grant;
+  const { state, startsAtMs, expiresAtMs, amount: granted, spent, held, left } = grant;
   const stateText = state === "active" ? state : `${state}, but still held`;
   return (
     <>
@@ -92,7 +92,7 @@ function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
         </td>
       ))}
       <td class="number" data-name="expires">
-        {endsAtMs === null ? "never" : moment(Number(endsAtMs))}
+        {expiresAtMs === null ? "never" : moment(Number(expiresAtMs))}
       </td>
     </>
   );

@@ -126,9 +126,9 @@ export function CounterHolds({ database, names, overview, onReleased }: CounterH
   );
 }
 
-interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "endsAtMs"> {
+interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "expiresAtMs"> {
   readonly openedAtMs: string;
-  readonly endsAtMs: string;
+  readonly expiresAtMs: string;
 }
 
 async function listHolds(database: number, names: readonly string[]): Promise<readonly OpenHold[]> {
@@ -140,7 +140,7 @@ async function listHolds(database: number, names: readonly string[]): Promise<re
     for (const hold of holds) {
       // Each list has only the amounts of its counter.
       const amounts = [...(found.get(hold.id)?.amounts ?? []), ...hold.amounts];
-      const times = { openedAtMs: Number(hold.openedAtMs), endsAtMs: Number(hold.endsAtMs) };
+      const times = { openedAtMs: Number(hold.openedAtMs), expiresAtMs: Number(hold.expiresAtMs) };
       found.set(hold.id, { ...hold, ...times, database, amounts });
     }
   }
@@ -193,7 +193,7 @@ function HoldTable({
             {duration(nowMs - hold.openedAtMs)}
           </td>
           <td class="number" data-name="ends in">
-            {duration(hold.endsAtMs - nowMs)}
+            {duration(hold.expiresAtMs - nowMs)}
           </td>
           <td class="number">
             {user !== undefined && cluster !== undefined && mayRelease(user, hold) && (

@@ -132,7 +132,7 @@ export interface OpenHold {
   readonly id: string;
   readonly owner: string | null;
   readonly openedAtMs: number;
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   readonly amounts: readonly { readonly key: string; readonly delta: string }[];
   /** The number of further amounts, which are left out because they are many or have long keys. */
   readonly omitted?: number;

@@ -4,7 +4,7 @@ import type { OpenHold } from "../src/overview.ts";
 import { type ChosenOwner, ownerChoices } from "../src/owners.ts";
 
 const holdOf = (owner: string | null): OpenHold => ({
-  ...{ database: 0, id: "cart", owner, openedAtMs: 0, endsAtMs: 1 },
+  ...{ database: 0, id: "cart", owner, openedAtMs: 0, expiresAtMs: 1 },
   amounts: [{ key: "mug", delta: "-1" }],
 });
 const counts = (owners: readonly (string | null)[], chosen?: ChosenOwner): readonly (readonly [unknown, number])[] =>

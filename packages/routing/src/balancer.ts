@@ -5,7 +5,7 @@
 import { invariant, type Random } from "@quipu/core";
 import { EndpointLoad } from "./endpoint-load.ts";
 import { isEjected, OutlierEjection } from "./outlier-ejection.ts";
-import { type Choose, policy, type PolicyName } from "./policies.ts";
+import { type Choose, policy, type BalancerName } from "./policies.ts";
 
 /**
  * The load of an endpoint that returns grows to its full share over this time, because its caches and its JIT are cold.
@@ -25,7 +25,7 @@ export interface EndpointTraits {
 }
 
 export interface BalancerOptions {
-  readonly policy: PolicyName;
+  readonly policy: BalancerName;
   readonly random: Random;
   /** The zone of the caller, for `locality`. */
   readonly zone?: string | undefined;

@@ -11,7 +11,7 @@ export {
   ejectionMaxMs,
   rateWindowMs,
 } from "./outlier-ejection.ts";
-export { type PolicyName, policyNames } from "./policies.ts";
+export { type BalancerName, balancerNames } from "./policies.ts";
 export { retriesPerSecond, RetryBudget, savedRetriesMax } from "./retry-budget.ts";
 export {
   type AnnouncedMerge,

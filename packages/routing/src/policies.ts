@@ -2,7 +2,7 @@
 import { type Random, unreachable } from "@quipu/core";
 import type { EndpointLoad } from "./endpoint-load.ts";
 
-export const policyNames = [
+export const balancerNames = [
   "random",
   "round-robin",
   "weighted",
@@ -12,7 +12,7 @@ export const policyNames = [
   "locality",
 ] as const;
 
-export type PolicyName = (typeof policyNames)[number];
+export type BalancerName = (typeof balancerNames)[number];
 
 /**
  * Chooses one of `candidates`, which are at least one and sorted by index. `present` is the endpoint that the caller
@@ -21,7 +21,7 @@ export type PolicyName = (typeof policyNames)[number];
 export type Choose = (candidates: readonly EndpointLoad[], nowMs: number, present?: EndpointLoad) => EndpointLoad;
 
 /** Creates the policy with this name. `zone` is the caller's own zone, for `locality`. */
-export function policy(name: PolicyName, random: Random, zone: string | undefined): Choose {
+export function policy(name: BalancerName, random: Random, zone: string | undefined): Choose {
   switch (name) {
     case "random":
       return (candidates) => drawn(candidates, random);

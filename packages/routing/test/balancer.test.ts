@@ -8,15 +8,15 @@ import {
   ejectionFirstMs,
   ejectionMaxMs,
   type EndpointTraits,
-  type PolicyName,
-  policyNames,
+  type BalancerName,
+  balancerNames,
   rateWindowMs,
   slowStartMs,
 } from "@quipu/routing";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 
-function make(policy: PolicyName, traits: readonly EndpointTraits[], seed = 1, zone?: string): Balancer {
+function make(policy: BalancerName, traits: readonly EndpointTraits[], seed = 1, zone?: string): Balancer {
   const balancer = new Balancer({ policy, random: new SeededRandom(seed), zone });
   for (const each of traits) balancer.add(each);
   return balancer;
@@ -66,7 +66,7 @@ function converge(balancer: Balancer, servers: readonly ModelServer[], callers =
 }
 
 describe("fairness", () => {
-  test.each(policyNames.filter((name) => name !== "locality"))("%s: equal servers get equal shares", (name) => {
+  test.each(balancerNames.filter((name) => name !== "locality"))("%s: equal servers get equal shares", (name) => {
     fc.assert(
       fc.property(fc.integer({ min: 2, max: 6 }), fc.nat(1000), (count, seed) => {
         const servers = plain(count).map(() => ({ latencyMs: 2 }));
@@ -127,7 +127,7 @@ describe("fairness", () => {
 });
 
 /** Runs one caller that awaits each answer, for `seconds`. Returns each server's share of the calls. */
-function alone(policy: PolicyName, latenciesMs: readonly number[], seconds = 20): number[] {
+function alone(policy: BalancerName, latenciesMs: readonly number[], seconds = 20): number[] {
   const balancer = make(policy, plain(latenciesMs.length));
   const random = new SeededRandom(3);
   const counts = latenciesMs.map(() => 0);
@@ -171,7 +171,7 @@ describe("convergence", () => {
   );
 
   test("latency-aware leaves a slow server sooner than counting alone, and tries it again when it has faded", () => {
-    const counts = (name: PolicyName): number => converge(make(name, plain(3)), slow, 3)[2] ?? 0;
+    const counts = (name: BalancerName): number => converge(make(name, plain(3)), slow, 3)[2] ?? 0;
     expect(counts("latency-aware")).toBeLessThan(counts("power-of-two-choices") / 4);
     const balancer = make("latency-aware", plain(2));
     balancer.started(0);
@@ -191,7 +191,7 @@ describe("convergence", () => {
     expect(balancer.pick(200_001)).toBe(1);
   });
 
-  test.each(policyNames)("%s: a server that fails everything, quickly, is left", (name) => {
+  test.each(balancerNames)("%s: a server that fails everything, quickly, is left", (name) => {
     const counts = converge(make(name, plain(3)), [
       { latencyMs: 2 },
       { latencyMs: 2 },
@@ -264,7 +264,7 @@ function play(
 }
 
 describe("invariants", () => {
-  test.each(policyNames)("%s: no endpoint that is down, and no ejected one while others are left", (name) => {
+  test.each(balancerNames)("%s: no endpoint that is down, and no ejected one while others are left", (name) => {
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 6 }), steps, fc.nat(1000), (count, script, seed) => {
         const balancer = make(name, plain(count), seed);
@@ -282,7 +282,7 @@ describe("invariants", () => {
     );
   });
 
-  test.each(policyNames)("%s: the same seed gives the same picks", (name) => {
+  test.each(balancerNames)("%s: the same seed gives the same picks", (name) => {
     fc.assert(
       fc.property(fc.integer({ min: 1, max: 6 }), steps, fc.nat(1000), (count, script, seed) => {
         const picks = (): (number | undefined)[] => {
@@ -336,7 +336,7 @@ describe("ejection", () => {
 });
 
 describe("slow start", () => {
-  test.each(policyNames)("%s: an endpoint that returns gets a growing share", (name) => {
+  test.each(balancerNames)("%s: an endpoint that returns gets a growing share", (name) => {
     const balancer = make(name, plain(3));
     balancer.setUp(2, false, 0);
     balancer.setUp(2, true, 1000);

@@ -84,10 +84,6 @@ test("unknown names are refused, with the most similar known name", async () => 
   expect(refusal({ nonsense: 1 }).message).toBe("unknown setting --nonsense");
 });
 
-test("names reserved for later releases are refused with a reason", () => {
-  expect(refusal({}, { QUIPU_WORKERS: "2" }).message).toMatch(/QUIPU_WORKERS is reserved/);
-});
-
 test("variables of clients and tests are ignored", () => {
   const environment = { QUIPU_ENDPOINT: "x", QUIPU_TOKEN: "x" };
   expect(loadConfiguration({ flags: { data: "d" }, environment }).adminSecrets).toBeUndefined();

@@ -62,7 +62,7 @@ describe.each(["never", "before open", "after open"])("timers are faked %s", (wh
   test("a watcher has seen an expiry when the move resolves, and keeps its connection", async () => {
     await quipu.counter("trial").set(5, { expiresInMs: 30 * dayMs });
     const seen: unknown[] = [];
-    const events = quipu.watch({ key: "trial", onTrouble: (error) => void (error && seen.push(error)) });
+    const events = quipu.watch({ key: "trial", onStatus: (error) => void (error && seen.push(error)) });
     expect((await events.next()).value).toMatchObject({ value: 5n });
     void events.next().then(({ value }) => seen.push(value));
     await quipu.clock.advance(20 * dayMs);

@@ -153,7 +153,7 @@ test("grants are listed with their starts, revoked and charged back, and erased 
   await ok("POST", `${path}:grant`, { id: "paid", amount: "500" });
   await ok("POST", `${path}:grant`, { id: "march", amount: "70", startsAtMs });
   await ok("POST", `${path}:add`, { delta: "-120" });
-  const none = { endsAtMs: null, held: "0", expired: "0", revoked: "0" };
+  const none = { expiresAtMs: null, held: "0", expired: "0", revoked: "0" };
   const grants = [
     { ...none, id: "paid", state: "active", startsAtMs: null, amount: "500", left: "380", spent: "120" },
     { ...none, id: "march", state: "pending", startsAtMs, amount: "70", left: "70", spent: "0" },

@@ -35,7 +35,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     for (const isNew of [true, false]) {
       expect((await http.send("POST", "/v1/counters/c:grant", grant)).body).toEqual({ key: "c", isNew, value: "500" });
     }
-    const grants = [{ id: "p", amount: "500", left: "500", endsAtMs: grant.expiresAtMs }];
+    const grants = [{ id: "p", amount: "500", left: "500", expiresAtMs: grant.expiresAtMs }];
     expect((await http.send("GET", "/v1/counters/c/available")).body).toMatchObject({ available: "500", grants });
   });
 
@@ -49,7 +49,9 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       });
     }
     expect((await http.send("GET", "/v1/holds?counter=stock:7&owner=web")).body).toEqual({
-      holds: [{ id: "cart/17", owner: "web", openedAtMs: expect.any(String), endsAtMs: expect.any(String), amounts }],
+      holds: [
+        { id: "cart/17", owner: "web", openedAtMs: expect.any(String), expiresAtMs: expect.any(String), amounts },
+      ],
     });
     expect((await http.send("GET", "/v1/holds?owner=other")).body).toEqual({ holds: [] });
     expect((await http.send("GET", "/v1/holds/cart%2F17")).body).toMatchObject({
@@ -69,7 +71,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(refused.body?.["detail"]).toMatch(/^stock:7 has 5, 2 of them held until /);
 
     const longer = await http.send("POST", "/v1/holds/cart%2F17:extend", { forMs: "900000" });
-    expect(Number(longer.body?.["endsAtMs"])).toBeGreaterThan(Date.now() + 800_000);
+    expect(Number(longer.body?.["expiresAtMs"])).toBeGreaterThan(Date.now() + 800_000);
     const settle = { id: "cart/17", isLate: false, pastWindows: [], unbooked: [], values: ["3"] };
     for (let attempt = 0; attempt < 2; attempt++) {
       const key = { "idempotency-key": "payment-1" };

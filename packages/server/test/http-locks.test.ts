@@ -34,14 +34,14 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const listed = async (): Promise<readonly unknown[]> =>
       (await http.send("GET", "/v1/locks?match=job*&owner=web")).body?.["locks"] as readonly unknown[];
     await until(async () => (await listed()).length === 2);
-    const times = { sinceMs: expect.any(String), endsAtMs: expect.any(String) };
+    const times = { sinceMs: expect.any(String), expiresAtMs: expect.any(String) };
     const place = { name: "job/7", permits: 1, owner: "web", ...times };
     expect(await listed()).toEqual([
       { ...place, token: "1", state: "held" },
       { ...place, token: "2", state: "waiting", sinceMs: null },
     ]);
     const renewed = await http.send("POST", "/v1/locks/job%2F7:renew", { token: "1", forMs: "90000" });
-    expect(Number(renewed.body?.["endsAtMs"])).toBeGreaterThan(Date.now() + 80_000);
+    expect(Number(renewed.body?.["expiresAtMs"])).toBeGreaterThan(Date.now() + 80_000);
     expect((await http.send("POST", "/v1/locks/job%2F7:unlock", { token: "1" })).body).toEqual({
       name: "job/7",
       wasHeld: true,

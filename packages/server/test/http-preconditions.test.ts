@@ -109,7 +109,7 @@ describe("a content type", () => {
       expect((await read({ "content-type": type })).status).toBe(200);
       expect((await remove({ "content-type": type })).body).toMatchObject({ deleted: true });
       expect((await remove({ "content-type": type, "content-length": "0" })).body).toMatchObject({ deleted: false });
-      const resolved = await http.send("POST", "/v1/transactions/1-2-3-4/resolve", undefined, { "content-type": type });
+      const resolved = await http.send("POST", "/v1/transactions/1-2-3-4:resolve", undefined, { "content-type": type });
       expect(resolved.body).toMatchObject({ code: "NOT_FOUND" });
       expect((await http.send("POST", `${url}:add`, undefined, { "content-type": type })).status).toBe(400);
     },

@@ -387,7 +387,7 @@ describe("the node", () => {
   test("/metrics contains Quipu's metrics, and no label contains a key", async () => {
     await add("secret-key-name", "1");
     const text = (await application.inject("/metrics")).body;
-    expect(text).toMatch(/^quipu_keys\{shard="0"\} 4$/m);
+    expect(text).toMatch(/^quipu_entries\{shard="0"\} 4$/m);
     expect(text).toMatch(/^quipu_records_applied_total\{shard="0"\} 7$/m);
     expect(text).toMatch(/^quipu_build_info\{version="1.2.3"\} 1$/m);
     expect(text).toMatch(/quipu_http_requests_total\{method="POST",route="[^"]*:add",status="200"\} \d+/);
@@ -512,9 +512,9 @@ test("the server forgets pipelined requests whose connection has closed before t
 
 test("transactions over several shards can be listed and resolved", async () => {
   expect(await send("GET", "/v1/transactions")).toMatchObject({ status: 200, body: { transactions: [open] } });
-  expect((await send("POST", `/v1/transactions/${open.id}/resolve`, {})).status).toBe(200);
-  expect((await send("POST", "/v1/transactions/1-2-3-4/resolve", {})).status).toBe(404);
-  expect((await send("POST", "/v1/transactions/everything/resolve", {})).status).toBe(400);
+  expect((await send("POST", `/v1/transactions/${open.id}:resolve`, {})).status).toBe(200);
+  expect((await send("POST", "/v1/transactions/1-2-3-4:resolve", {})).status).toBe(404);
+  expect((await send("POST", "/v1/transactions/everything:resolve", {})).status).toBe(400);
 });
 
 test("a status hashes the changes in slices, with turns for other clients in between", async () => {

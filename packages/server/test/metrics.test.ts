@@ -52,11 +52,11 @@ test("commands, errors, logins, disk and the stages of a write are counted", asy
     expect([series, line]).not.toEqual([series, undefined]);
     return Number(line?.split(" ").at(-1));
   };
-  expect(value('quipu_keys{shard="0"}')).toBe(51);
-  expect(value('quipu_errors_total{protocol="resp",reason="NOT_AN_INTEGER"}')).toBe(2);
-  expect(value('quipu_errors_total{protocol="resp",reason="WRONGPASS"}')).toBe(1);
-  expect(value('quipu_errors_total{protocol="http",reason="NOT_FOUND"}')).toBe(1);
-  expect(value("quipu_logins_refused_total")).toBe(2);
+  expect(value('quipu_entries{shard="0"}')).toBe(51);
+  expect(value('quipu_errors_total{protocol="resp",code="NOT_AN_INTEGER"}')).toBe(2);
+  expect(value('quipu_errors_total{protocol="resp",code="WRONGPASS"}')).toBe(1);
+  expect(value('quipu_errors_total{protocol="http",code="NOT_FOUND"}')).toBe(1);
+  expect(value("quipu_login_failures_total")).toBe(2);
   expect(value("quipu_resp_connections")).toBe(1);
   expect(value("quipu_node_accepts_changes")).toBe(1);
   expect(value("quipu_disk_free_bytes")).toBeLessThan(value("quipu_disk_size_bytes"));

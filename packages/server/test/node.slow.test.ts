@@ -41,7 +41,7 @@ test("after a restart, a node continues with the same state and the next incarna
   const overHttp = (await (await fetch(httpUrl(second, "/v1/counters/c0"))).json()) as { readonly value: string };
   expect(overHttp.value).toBe("144");
   const metrics = await (await fetch(httpUrl(second, "/metrics"))).text();
-  expect(metrics).toMatch(/^quipu_keys\{shard="0"\} 7$/m);
+  expect(metrics).toMatch(/^quipu_entries\{shard="0"\} 7$/m);
   const page = readFileSync(path.resolve(import.meta.dirname, "../../../docs/reference/metrics.md"), "utf8");
   const documented = new Set([...page.matchAll(/quipu_\w+/g)].map(([name]) => name.replace(/_bucket$/, "")));
   expect(new Set([...metrics.matchAll(/^# TYPE (quipu_\w+)/gm)].map((match) => match[1]))).toEqual(documented);

@@ -13,7 +13,7 @@ import { HandClock } from "./hand-clock.ts";
 
 const status = {
   ...{
-    version: "0.1.0",
+    version: "1.0.0",
     node: 1,
     ready: true,
     overloaded: false,

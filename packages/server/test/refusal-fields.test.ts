@@ -101,7 +101,7 @@ test("a hold tells nothing about a counter that the user may not read", async ()
   await admin.hold({ "q:b": 1, "q:a": 1 }, { id: "job:2", forMs });
   await admin.hold({ "q:a": 1 }, { id: "other", forMs });
   const forbidden = { code: "NOT_PERMITTED", message: expect.not.stringContaining("secret") };
-  await expect(client.heldAs("job:1").settle({ "q:a": 500 })).rejects.toMatchObject(forbidden);
-  for (const id of ["job:1", "other"]) await expect(client.heldAs(id).info()).rejects.toMatchObject(forbidden);
-  expect((await client.heldAs("job:2").info())?.amounts).toEqual({ "q:a": 1n, "q:b": 1n });
+  await expect(client.holdById("job:1").settle({ "q:a": 500 })).rejects.toMatchObject(forbidden);
+  for (const id of ["job:1", "other"]) await expect(client.holdById(id).info()).rejects.toMatchObject(forbidden);
+  expect((await client.holdById("job:2").info())?.amounts).toEqual({ "q:a": 1n, "q:b": 1n });
 });

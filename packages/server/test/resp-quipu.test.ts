@@ -314,7 +314,7 @@ describe("INFO", () => {
     for (const line of [
       "# Server",
       "redis_version:7.0.15",
-      "quipu_version:0.1.0",
+      "quipu_version:1.0.0",
       "# Clients",
       "connected_clients:1",
       "# Memory",

@@ -30,7 +30,7 @@ async function openClient(open: Open, adminSecret?: string): Promise<{ client: R
   const { replica, close } = await open();
   const users = knownUsers(replica, adminSecret);
   const clock = new NodeClock();
-  const options = { allowFlush: true, version: "0.1.0", limits: { closeWaitMs: 100 } };
+  const options = { allowFlush: true, version: "1.0.0", limits: { closeWaitMs: 100 } };
   const random = new SeededRandom(1);
   const server = await startRespServer({
     replica,

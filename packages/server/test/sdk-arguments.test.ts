@@ -66,7 +66,7 @@ const calls: readonly ((client: Client, value: never) => Promise<unknown>)[] = [
   (client, value) => client.list({ prefix: value }).next(),
   (client, value) => client.hold(value, { forMs: 1 }),
   (client, value) => client.hold({ a: -1 }, { forMs: 1, id: value, owner: value }),
-  async (client, value) => await client.heldAs(value).settle(value, value),
+  async (client, value) => await client.holdById(value).settle(value, value),
   (client, value) => client.lock(value, { owner: value }).then((lock) => lock?.release()),
   (client, value) => client.transaction((t) => [t.run(value, "a", value)]),
   (client, value) => client.transaction((t) => [t.add("a")], { commitProtocol: value, idempotencyKey: value }),
@@ -210,13 +210,13 @@ test("every call on a hold takes an idempotency key and a fence", async () => {
   const fence = { name: "cart:lock", token: 99n };
   const fenced = [paid.settle(undefined, { fence }), paid.release({ fence }), paid.extend(1, { fence })];
   for (const result of await Promise.allSettled(fenced)) expect(result).toMatchObject({ reason: { code: "FENCED" } });
-  const endsAtMs = await paid.extend(90_000, { idempotencyKey: "longer" });
+  const expiresAtMs = await paid.extend(90_000, { idempotencyKey: "longer" });
   for (let attempt = 0; attempt < 2; attempt++) {
-    const { values: left } = await client.heldAs("cart:1").settle(undefined, { idempotencyKey: "payment" });
+    const { values: left } = await client.holdById("cart:1").settle(undefined, { idempotencyKey: "payment" });
     expect(left).toEqual([-1n, -2n]);
     await dropped.release({ idempotencyKey: "cancel" });
   }
-  expect(await paid.extend(90_000, { idempotencyKey: "longer" })).toBe(endsAtMs);
+  expect(await paid.extend(90_000, { idempotencyKey: "longer" })).toBe(expiresAtMs);
   expect((await hold("cart:1")).amounts).toEqual(paid.amounts);
   await expect(client.hold(amounts, { forMs: 1, idempotencyKey: "k" })).rejects.toThrow(/needs an id too/);
 });

@@ -102,9 +102,9 @@ test("grants start later, are listed with all their parts, and are revoked and c
   await credit.grant("payment", 100);
   await credit.add(-10);
   const hold = await client.hold({ [credit.key]: -20 }, { forMs: hourMs });
-  const none = { held: 0n, spent: 0n, expired: 0n, revoked: 0n, startsAtMs: null, endsAtMs: null };
+  const none = { held: 0n, spent: 0n, expired: 0n, revoked: 0n, startsAtMs: null, expiresAtMs: null };
   expect((await credit.info())?.grants).toEqual([
-    { ...none, id: "february", state: "pending", amount: 500n, left: 500n, startsAtMs, endsAtMs: expiresAtMs },
+    { ...none, id: "february", state: "pending", amount: 500n, left: 500n, startsAtMs, expiresAtMs: expiresAtMs },
     { ...none, id: "payment", state: "active", amount: 100n, left: 70n, held: 20n, spent: 10n },
   ]);
   const revoked = { value: 20n, amount: 100n, revoked: 70n, held: 20n, spent: 10n, expired: 0n, charged: 0n };
@@ -128,7 +128,7 @@ class JanuaryClock extends NodeClock {
 
 describe("on five shards", () => {
   async function connected(url: string): Promise<Client> {
-    const client = await connect(url, { backoffFirstMs: 1, backoffMaxMs: 2 });
+    const client = await connect(url, { initialBackoffMs: 1, maxBackoffMs: 2 });
     afterTest(() => client.close());
     return client;
   }
@@ -160,11 +160,11 @@ describe("on five shards", () => {
       for (const tokens of [60, 60, 10])
         expect(await hold.settlePart(totals(tokens))).toEqual({ values: [440n, 60n], pastWindows: [], unbooked: {} });
       expect(await hold.grow(totals(300))).toEqual([-300n, 300n]);
-      expect(await client.heldAs(hold.id).grow({ [use]: 200 })).toEqual([300n]);
+      expect(await client.holdById(hold.id).grow({ [use]: 200 })).toEqual([300n]);
       await expect(hold.grow(totals(501))).rejects.toMatchObject({ code: "OUT_OF_BOUNDS", refusal: { key: credit } });
       expect([...hold.amounts.values()]).toEqual([-300n, 300n]);
       expect(await client.available([credit, use])).toEqual([200n, 700n]);
-      await client.heldAs(hold.id).settlePart(totals(250));
+      await client.holdById(hold.id).settlePart(totals(250));
       expect(await hold.info()).toMatchObject({ amounts: { [use]: 50n }, booked: { [credit]: -250n, [use]: 250n } });
       await expect(hold.settle(totals(249))).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
     }
@@ -182,7 +182,7 @@ describe("on five shards", () => {
     proxy.faults = { chance: 1, of: 1 };
     const part = hold.settlePart({ "use:a": 60 });
     await expect.poll(() => other.counter("use:a").get(), { timeout: 10_000 }).toBe(60n);
-    await other.heldAs(hold.id).release();
+    await other.holdById(hold.id).release();
     proxy.faults = { chance: 0, of: 1 };
     expect(await part).toMatchObject({ values: [60n] });
   });

@@ -112,11 +112,11 @@ describe("a counter that lives as long as a process", () => {
     const { port } = await openTestServer();
     const [first, second] = [await client(port), await client(port)];
     const presence = await first.presence("online:anna", { forMs: 3_000, value: 7n });
-    const endsAtMs = async (): Promise<number> => (await second.counter("online:anna").info())?.expiresAtMs ?? 0;
-    const beganMs = await endsAtMs();
-    await until(async () => (await endsAtMs()) > beganMs);
+    const expiresAtMs = async (): Promise<number> => (await second.counter("online:anna").info())?.expiresAtMs ?? 0;
+    const beganMs = await expiresAtMs();
+    await until(async () => (await expiresAtMs()) > beganMs);
     expect([await second.counter("online:anna").get(), await second.presence("online:anna")]).toEqual([7n, null]);
-    await presence?.end();
+    await presence?.release();
     expect(await second.counter("online:anna").info()).toBeNull();
     expect(await second.presence("online:anna")).not.toBeNull();
   });
@@ -136,7 +136,7 @@ describe("a counter that lives as long as a process", () => {
     const presence = await first.presence("online:eve", { forMs: 60_000 });
     await second.run(["Q.UNLOCK", "online:eve", "1"]);
     await second.presence("online:eve", { value: 2n });
-    await presence?.end();
+    await presence?.release();
     expect(await second.counter("online:eve").get()).toBe(2n);
   });
 });

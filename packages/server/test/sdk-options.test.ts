@@ -1,6 +1,5 @@
 /** Every call refuses an unknown option. The compiler asks for a line here when a class gets a new method. */
 import {
-  type Bulk,
   type Client,
   connect,
   type Counter,
@@ -10,6 +9,7 @@ import {
   QuipuError,
   type TransactionBuilder,
 } from "quipudb-client";
+import type { Bulk } from "quipudb-client/internal";
 import { expect, onTestFinished, test } from "vitest";
 import { open } from "../src/embedded/open.ts";
 
@@ -28,7 +28,7 @@ const ofClient: Calls<Client> = {
   hash: ["a", bad],
   customer: ["{a}", bad],
   windows: [bad],
-  heldAs: ["h", bad],
+  holdById: ["h", bad],
   transaction: [(t: TransactionBuilder) => [t.add("a")], bad],
   run: [["INCR", "a"], bad],
   hold: [{ a: 1 }, holdTerms],
@@ -148,7 +148,7 @@ test("every method refuses an unknown option, and changes nothing", async () => 
     ...(await accepting(client, { setRule: ["r", { min: 0, ...bad }] })),
     ...(await accepting(client.counter("a"), ofCounter)),
     ...(await accepting(client.hash("hash"), ofHash)),
-    ...(await accepting(client.heldAs("h"), ofHold)),
+    ...(await accepting(client.holdById("h"), ofHold)),
     ...(await accepting(client.customer("{a}"), ofCustomer)),
     ...(await accepting(client.customer("{a}"), { setPeriod: [{ every: "month", ...bad }] })),
     ...(await accepting(client.bulk, ofBulk)),

@@ -6,7 +6,7 @@ import { expect, test } from "vitest";
 
 const shown = (event: WatchEvent): string => {
   if (event.type === "gap") return "gap";
-  if (event.type === "change") return `${event.key}=${String(event.value ?? event.holds)}`;
+  if (event.type === "change") return `${event.key}=${String(event.value ?? event.valueType)}`;
   return `${event.key}${event.field === undefined ? "" : `.${event.field}`} ${event.value} ${event.is} ${event.limit}`;
 };
 

@@ -18,7 +18,7 @@ async function portOf(shards: string): Promise<number> {
     random: new SeededRandom(1),
     bind: "127.0.0.1",
     port: 0,
-    options: { version: "0.1.0" },
+    options: { version: "1.0.0" },
     log: silentLog,
   });
   afterTest(async () => {
@@ -129,16 +129,16 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
       await client.transaction((t) => [t.grant("credit", "q", 1), t.hold(amounts, terms), t.available("credit")]),
     ).toEqual([{ isNew: true, value: 501n }, Object.values(amounts), 301n]);
     const grants = [
-      { id: "p", amount: "500", left: "300", held: "200", endsAtMs: expiresAtMs },
-      { id: "q", amount: "1", left: "1", held: "0", endsAtMs: null },
+      { id: "p", amount: "500", left: "300", held: "200", expiresAtMs: expiresAtMs },
+      { id: "q", amount: "1", left: "1", held: "0", expiresAtMs: null },
     ];
     expect(JSON.parse(JSON.stringify(await credit.info()))).toMatchObject({ held: "200", holds: 1, grants });
-    const job = client.heldAs("job");
+    const job = client.holdById("job");
     expect(await job.info()).toMatchObject({ state: "open", owner: "web", amounts });
     expect(await client.holds({ owner: "web" })).toMatchObject([{ id: "job", amounts }]);
     expect(await client.holds({ key: "other" })).toEqual([]);
     expect(await client.transaction((t) => [t.settle("job", { credit: -1 })])).toMatchObject([{ values: [500n] }]);
-    expect([(await job.info())?.state, await client.heldAs("none").info()]).toEqual(["settled", null]);
+    expect([(await job.info())?.state, await client.holdById("none").info()]).toEqual(["settled", null]);
     const short = await client.hold(amounts, { forMs: 1 });
     await expect.poll(() => short.info(), { timeout: 10_000 }).toMatchObject({ state: "expired", amounts });
     await client.transaction((t) => [t.release(short.id)]);
@@ -271,10 +271,10 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
 
     // Another process has the payment.
     const { id } = await client.hold({ stock: -9n }, { ...options, upTo: true });
-    expect(await client.heldAs(id).extend(1)).toBeGreaterThan(Date.now() + 50_000);
-    const result = await client.heldAs(id).settle({ stock: -1n, sold: 1n });
+    expect(await client.holdById(id).extend(1)).toBeGreaterThan(Date.now() + 50_000);
+    const result = await client.holdById(id).settle({ stock: -1n, sold: 1n });
     expect(JSON.stringify(result)).toBe('{"isLate":false,"values":["2","1"],"pastWindows":[]}');
-    await expect(client.heldAs(id).release()).rejects.toMatchObject({ code: "HOLD_ENDED", outcome: "definite" });
+    await expect(client.holdById(id).release()).rejects.toMatchObject({ code: "HOLD_ENDED", outcome: "definite" });
   });
 
   test("an idempotency key makes each change once, whoever repeats it", async () => {
@@ -314,7 +314,7 @@ test("bounds are an exception from a rule until they return to it; what a rule f
   await expect(stock.add(-1n)).rejects.toMatchObject({ code: "OUT_OF_BOUNDS" });
   expect(await stock.setRule({ min: -5n })).toMatchObject({ min: -5n, max: null });
   expect(await stock.add(-1n)).toBe(-1n);
-  expect(await stock.setRule({ min: "rule" })).toMatchObject({ min: 0n, max: null, value: -1n, windowEndsAtMs: null });
+  expect(await stock.setRule({ min: "rule" })).toMatchObject({ min: 0n, max: null, value: -1n, windowEndMs: null });
   const invoice = client.counter("invoice:a");
   await expect(invoice.set(5n)).rejects.toMatchObject({ code: "ONLY_UP", outcome: "definite" });
   await expect(invoice.set(5n, { idempotencyKey: "k" })).rejects.toMatchObject({
@@ -477,18 +477,18 @@ describe("each method fails with the codes that its type names", () => {
       HOLD_ENDED: [ended, (client) => client.hold({ b: 1n }, { forMs: 60_000, id: "ended" })],
     },
     settle: {
-      GONE: [gone, (client) => client.heldAs("gone").settle()],
+      GONE: [gone, (client) => client.holdById("gone").settle()],
       OUT_OF_BOUNDS: [bounded, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: -1n })],
       OVERFLOW: [full, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
       NOT_AN_INTEGER: [words, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
       ONLY_UP: [grown, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ "up:a": -1n })],
-      HOLD_ENDED: [ended, (client) => client.heldAs("ended").settle()],
-      NO_HOLD: [nothing, (client) => client.heldAs("none").settle()],
+      HOLD_ENDED: [ended, (client) => client.holdById("ended").settle()],
+      NO_HOLD: [nothing, (client) => client.holdById("none").settle()],
     },
     settlePart: {
-      GONE: [gone, (client) => client.heldAs("gone").settlePart({ g: 1n })],
-      HOLD_ENDED: [ended, (client) => client.heldAs("ended").settlePart({ b: 1n })],
-      NO_HOLD: [nothing, (client) => client.heldAs("none").settlePart({ b: 1n })],
+      GONE: [gone, (client) => client.holdById("gone").settlePart({ g: 1n })],
+      HOLD_ENDED: [ended, (client) => client.holdById("ended").settlePart({ b: 1n })],
+      NO_HOLD: [nothing, (client) => client.holdById("none").settlePart({ b: 1n })],
     },
     grow: {
       OUT_OF_BOUNDS: [
@@ -499,17 +499,17 @@ describe("each method fails with the codes that its type names", () => {
         },
       ],
       OVERFLOW: [held, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).grow({ b: max })],
-      GONE: [gone, (client) => client.heldAs("gone").grow({ g: 2n })],
-      HOLD_ENDED: [ended, (client) => client.heldAs("ended").grow({ b: 2n })],
-      NO_HOLD: [nothing, (client) => client.heldAs("none").grow({ b: 2n })],
+      GONE: [gone, (client) => client.holdById("gone").grow({ g: 2n })],
+      HOLD_ENDED: [ended, (client) => client.holdById("ended").grow({ b: 2n })],
+      NO_HOLD: [nothing, (client) => client.holdById("none").grow({ b: 2n })],
     },
     release: {
-      HOLD_ENDED: [ended, (client) => client.heldAs("ended").release()],
-      NO_HOLD: [nothing, (client) => client.heldAs("none").release()],
+      HOLD_ENDED: [ended, (client) => client.holdById("ended").release()],
+      NO_HOLD: [nothing, (client) => client.holdById("none").release()],
     },
     extend: {
-      HOLD_ENDED: [ended, (client) => client.heldAs("ended").extend(1_000)],
-      NO_HOLD: [nothing, (client) => client.heldAs("none").extend(1_000)],
+      HOLD_ENDED: [ended, (client) => client.holdById("ended").extend(1_000)],
+      NO_HOLD: [nothing, (client) => client.holdById("none").extend(1_000)],
     },
     transaction: {
       GONE: [gone, (client) => client.transaction((t) => [t.settle("gone")])],

@@ -58,7 +58,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
       }
       expect(replies, `round ${round}`).toEqual([1, 2, 3].flatMap((n) => [n, n, [n, n]]));
     }
-    const [, renewed] = await server.ask(adminSecret, "POST", "/v1/users/shop/renew", {});
+    const [, renewed] = await server.ask(adminSecret, "POST", "/v1/users/shop:rotate", {});
     expect(await (await server.client((renewed as { token: string }).token))("Q.ONCE", "k1", "INCR", "n")).toBe(2);
     // Nor does the admin meet them with the bytes under which they are stored.
     expect(await clients[0]?.("Q.ONCE", "\0\u0004shopk1", "INCR", "n")).toBe(4);
@@ -161,7 +161,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
     for (const n of ["1", "2", "3"]) await a("Q.HOLD", `a:cart${n}`, "60000", "ADD", "a:1", "-1", "ADD", "a:2", "-1");
     await b("Q.HOLD", "b:cart", "60000", "ADD", "b:1", "-1");
     expect((await usageOf(server, "a"))?.usage.sessions).toBe(1);
-    const ended = await server.ask(adminSecret, "POST", "/v1/users/a/end", { sessions: true, holds: true });
+    const ended = await server.ask(adminSecret, "POST", "/v1/users/a:kill", { sessions: true, holds: true });
     expect(ended).toEqual([200, { name: "a", releasedHolds: 3 }]);
     expect((await usageOf(server, "a"))?.usage.sessions).toBe(0);
     expect([await a("Q.AVAILABLE", "a:2"), await b("Q.SETTLE", "b:cart")]).toEqual([0, ["SETTLED", -1]]);
@@ -180,14 +180,14 @@ test("holds are not released if another user could have made them", async () => 
   const a = await clientAs(server, "a", { write: ["cart:"] });
   await server.add("b", { write: ["cart:b:"] });
   await a("Q.HOLD", "cart:1", "60000", "ADD", "cart:n", "1");
-  const refusal = await server.ask(adminSecret, "POST", "/v1/users/a/end", { holds: true });
+  const refusal = await server.ask(adminSecret, "POST", "/v1/users/a:kill", { holds: true });
   expect(refusal).toMatchObject([
     400,
     { detail: expect.stringContaining("user b may also change keys that begin with cart:") },
   ]);
   expect(await a("Q.SETTLE", "cart:1")).toEqual(["SETTLED", 1]);
   await server.add("b", { write: ["cart:b:"], isAdmin: true });
-  expect((await server.ask(adminSecret, "POST", "/v1/users/a/end", { holds: true }))[0]).toBe(200);
+  expect((await server.ask(adminSecret, "POST", "/v1/users/a:kill", { holds: true }))[0]).toBe(200);
 });
 
 test("without any limit, a user gets only its share of the keys of a shard", async () => {
@@ -230,7 +230,7 @@ test("a user gets only its share of the connections, and an admin can close them
     { detail: expect.stringContaining("user a has as many connections") },
   ]);
   expect((await logIn(server, b))[1]).toBe("+OK\r\n");
-  await server.ask(adminSecret, "POST", "/v1/users/a/end", { connections: true });
+  await server.ask(adminSecret, "POST", "/v1/users/a:kill", { connections: true });
   await until(async () => (await usageOf(server, "a"))?.usage.connections === 0);
   expect((await usageOf(server, "b"))?.usage.connections).toBe(1);
   expect((await logIn(server, a))[1]).toBe("+OK\r\n");
@@ -284,7 +284,7 @@ test("the usage tells that a user has its whole share of the scripts", async () 
 test("a user that is added again under its name does not get the sessions of the removed one", async () => {
   const server = await openSecured();
   const [session = ""] = (await (await clientAs(server, "a", { write: ["a:"] }))("Q.SESSION")) as string[];
-  await server.ask(adminSecret, "POST", "/v1/users/a/end", { sessions: true });
+  await server.ask(adminSecret, "POST", "/v1/users/a:kill", { sessions: true });
   await server.ask(adminSecret, "DELETE", "/v1/users/a");
   const a = await clientAs(server, "a", { write: ["a:"] });
   expect(await a("Q.BATCH", session, "1", "1", "ADD", "a:n", "1")).toMatch(/^-SESSIONEXPIRED/);

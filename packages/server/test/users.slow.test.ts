@@ -324,10 +324,10 @@ test("changes reach open connections, and a MULTI that was begun before", async 
   expect(await queued("EXEC")).toMatch(/^-EXECABORT/);
   expect(await idle("INCR", "cart:a")).toBe(1);
 
-  const [, renewed] = await server.ask(adminSecret, "POST", "/v1/users/shop/renew", {});
+  const [, renewed] = await server.ask(adminSecret, "POST", "/v1/users/shop:rotate", {});
   const other = await server.client((renewed as { readonly token: string }).token, "shop");
   expect(await idle("INCR", "cart:a"), "the old token is still valid").toBe(2);
-  await server.ask(adminSecret, "POST", "/v1/users/shop/renew", {});
+  await server.ask(adminSecret, "POST", "/v1/users/shop:rotate", {});
   await expect.poll(() => idle("INCR", "cart:b"), { interval: 20 }).toMatch(/^-NOAUTH/);
   expect(await other("INCR", "cart:a")).toBe(3);
   expect(await server.ask(adminSecret, "DELETE", "/v1/users/shop")).toEqual([204, ""]);
@@ -365,7 +365,7 @@ test("users survive a restart, and their tokens are stored nowhere", async () =>
     const refused = await first.ask(adminSecret, "PUT", `/v1/users/${name}`, {});
     expect(refused, name).toMatchObject([400, { code: "INVALID_ARGUMENT" }]);
   }
-  expect(await first.ask(adminSecret, "POST", "/v1/users/nobody/renew", {})).toMatchObject([404, {}]);
+  expect(await first.ask(adminSecret, "POST", "/v1/users/nobody:rotate", {})).toMatchObject([404, {}]);
   const stored = JSON.stringify(await first.ask(adminSecret, "GET", "/v1/users"));
   expect(stored).toContain("shop");
   expect(stored).not.toContain(token);

@@ -125,7 +125,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
     ["stock:2", 1n],
   ]);
   await until(async () => (await metric('quipu_webhook_attempts_total{result="failed"}')) > 1);
-  expect(await metric("quipu_webhook_waiting_warnings")).toBeGreaterThanOrEqual(3);
+  expect(await metric("quipu_webhook_pending_warnings")).toBeGreaterThanOrEqual(3);
   await node.close();
   node = await openNodeIn(directory, { webhook: webhook.url, webhookSecrets: webhook.secrets });
   await run([["stock:1", 2n]]);
@@ -139,7 +139,7 @@ test("every warning arrives, though the receiver is away, refuses one, and the s
     "stock:1 2 counter.below",
   ]);
   expect(textsOf(receiver, "stock:b")).toEqual(["stock:bad 5 counter.below"]);
-  await until(async () => (await metric("quipu_webhook_waiting_warnings")) === 0);
+  await until(async () => (await metric("quipu_webhook_pending_warnings")) === 0);
 
   // Nothing comes again after a further restart.
   const { requests } = receiver;

@@ -89,7 +89,7 @@ describe("steps follow the work", () => {
     { type: "scan", database: 0, cursor: 0, count: 10, pattern },
     { type: "scanFields", ...on("k"), cursor: 0, count: 10, pattern, withValues: true },
     { type: "locksList", database: 0, pattern, owner: null, count: 10 },
-    { type: "holdsList", database: 0, counter: null, owner: null, olderMs: 0, count: 10 },
+    { type: "holdsList", database: 0, counter: null, owner: null, olderThanMs: 0, count: 10 },
     { type: "fields", ...on("k"), what: "all" },
     { type: "addDecimal", ...on("d"), increment: bytesOf("1e4000") },
     { type: "append", ...on("long"), value: bytesOf("") },
@@ -194,7 +194,7 @@ describe("steps follow the work", () => {
       1,
     );
     feed.apply([hold("young", ["wanted"])], 2);
-    const list = { type: "holdsList", database: 0, owner: null, olderMs: 0, count: 1 } as const;
+    const list = { type: "holdsList", database: 0, owner: null, olderThanMs: 0, count: 1 } as const;
     const [found] = itemsOf(feed.machine.read({ ...list, counter: bytesOf("wanted") }));
     expect(itemsOf(found)[0]).toEqual({ type: "bytes", value: bytesOf("young") });
   });

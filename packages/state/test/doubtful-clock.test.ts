@@ -142,8 +142,8 @@ describe("a hold of the last piece for a second", () => {
 
   test("lasts as long as it is extended", () => {
     pass(400);
-    const endsAtMs = bench.clockMs + 5_000;
-    expect(bench.run({ type: "extend", database: 0, key: bytes("cart"), lifetimeMs: 5_000 })).toBe(`${endsAtMs}`);
+    const expiresAtMs = bench.clockMs + 5_000;
+    expect(bench.run({ type: "extend", database: 0, key: bytes("cart"), lifetimeMs: 5_000 })).toBe(`${expiresAtMs}`);
     isBackAfter(5_000);
   });
 

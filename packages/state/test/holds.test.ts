@@ -34,11 +34,11 @@ describe("a part", () => {
       { name: { database: 0, key: bytes("\0{1}cart") }, primary: { database: 0, key: bytes("cart") } },
     ]);
     const follow = { type: "followPrimary", database: 0, key: bytes("\0{1}cart") } as const;
-    expect(bench.run({ ...follow, isOpen: true, endsAtMs: bench.timeMs + 50 })).toBe("OK");
+    expect(bench.run({ ...follow, isOpen: true, expiresAtMs: bench.timeMs + 50 })).toBe("OK");
     expect([...bench.machine.overdueHoldParts]).toEqual([]);
     bench.tick(60);
     expect([...bench.machine.overdueHoldParts]).toHaveLength(1);
-    expect(bench.run({ ...follow, isOpen: false, endsAtMs: bench.timeMs })).toBe("OK");
+    expect(bench.run({ ...follow, isOpen: false, expiresAtMs: bench.timeMs })).toBe("OK");
     expect(available(bench, "stock")).toBe("5");
     // The customer pays late, and the primary has said so.
     expect(bench.run(settle("\0{1}cart"))).toEqual(["LATE", "3"]);

@@ -421,7 +421,7 @@ test.each(["x", "cart"])(
         type: "followPrimary",
         ...name,
         isOpen: false,
-        endsAtMs: 1_510,
+        expiresAtMs: 1_510,
       }));
       expect(ends).toHaveLength(1);
       feed.apply(isFollowed ? ends : [], 1_510);

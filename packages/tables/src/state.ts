@@ -173,11 +173,11 @@ export class State implements EndContext, Meta {
   }
 
   /** Replaces the receipt of a grant that leaves the list of its counter. */
-  #fileGrant(counter: number, { id, user, endsAtMs, amount, expired, revoked, revocation }: Grant): void {
+  #fileGrant(counter: number, { id, user, expiresAtMs, amount, expired, revoked, revocation }: Grant): void {
     const { counters } = this;
     const name = { database: counters.database(counter), key: receiptName("grant", counters.key(counter), id) };
     const receipt = { amount, expired, revoked, revocation, mark: counters.heldMark(counter) };
-    this.holds.putReceipt(name, receipt, user, receiptEndMs(this.logTimeMs, endsAtMs));
+    this.holds.putReceipt(name, receipt, user, receiptEndMs(this.logTimeMs, expiresAtMs));
   }
 
   /** The time that scripts see, and with which new expiries are compared. */

@@ -115,9 +115,9 @@ class Quipu:
     def __exit__(self, *_: object) -> None:
         self.close()
 
-    def held_as(self, id: str) -> Hold:
+    def hold_by_id(self, id: str) -> Hold:
         """Returns a hold that another call or process has opened. It does not know its `amounts`."""
-        return Hold(self._inner.held_as(id))
+        return Hold(self._inner.hold_by_id(id))
 
     close = blocking(AsyncQuipu.close)
     run = blocking(AsyncQuipu.run)

@@ -193,7 +193,7 @@ class AsyncQuipu:
         held = await self._cluster.send(["Q.HOLD", id, math.ceil(seconds * 1000), *options, *additions(amounts)])
         return AsyncHold(self, id, dict(zip(amounts, held)))
 
-    def held_as(self, id: str) -> "AsyncHold":
+    def hold_by_id(self, id: str) -> "AsyncHold":
         """Returns a hold that another call or process has opened. It does not know its `amounts`."""
         return AsyncHold(self, id, {})
 

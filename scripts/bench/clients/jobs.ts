@@ -53,11 +53,11 @@ export async function openQuipuJobs(ports: readonly number[], customers: Custome
   const from = new Date().toISOString().slice(0, 16);
   for (const rule of ["credit: MIN 0", `use: MAX ${plenty} EVERY day FROM ${from}`])
     await fill(port, 1, () => `Q.RULE SET ${rule}\r\n`);
-  const endsAtMs = Date.now() + 86_400_000;
+  const expiresAtMs = Date.now() + 86_400_000;
   await fill(
     port,
     customers.count,
-    (at) => `Q.GRANT ${keysOf(customers, at)[0]} pay-${at} ${plenty} EXPIRES ${endsAtMs}\r\n`,
+    (at) => `Q.GRANT ${keysOf(customers, at)[0]} pay-${at} ${plenty} EXPIRES ${expiresAtMs}\r\n`,
     3,
   );
   await fill(port, customers.count, (at) => `Q.BOUND ${keysOf(customers, at)[1]} MAX ${plenty - at}\r\n`, 5);

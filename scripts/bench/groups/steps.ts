@@ -213,7 +213,7 @@ function timeCommands(times: Times, scale: number): void {
     const amounts = [{ key: bytesOf(`stock:${index % 1_000}`), delta: -1 }];
     return { type: "hold", ...on(`${index}`), lifetimeMs: 1e9, owner: null, upTo: false, amounts, spread: null };
   });
-  const list = { type: "holdsList", database: 0, counter: null, owner: null, olderMs: 0, count: 100 } as const;
+  const list = { type: "holdsList", database: 0, counter: null, owner: null, olderThanMs: 0, count: 100 } as const;
   measure("Q.HOLDS, many holds", holds, list);
   measure("Q.HOLDS COUNT 10000", holds, { ...list, count: 10_000 });
   measure("Q.HOLDS of a counter", holds, { ...list, counter: bytesOf("stock:1") });

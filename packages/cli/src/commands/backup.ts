@@ -1,5 +1,6 @@
 /** `quipu backup …`: flags and help. */
-import { Command, InvalidArgumentError, Option } from "commander";
+import { Command, Option } from "commander";
+import { durationOption } from "./durations.ts";
 import { endpointOption, outputOption } from "./output.ts";
 
 export function backupCommand(): Command {
@@ -50,33 +51,18 @@ function createCommand(): Command {
     });
 }
 
+const minuteMs = 60_000;
+
 function scheduleCommand(): Command {
   return makingOptions(new Command("schedule").description("make a backup from time to time, and remove old ones"))
-    .option(
-      "--every <TIME>",
-      "pause between the beginnings of two backups: 30m, 6h, 1d",
-      parseDuration,
-      parseDuration("1d"),
+    .addOption(
+      durationOption("--every <DURATION>", "time between the starts of two backups: 30m, 6h, 1d", "1d", minuteMs),
     )
-    .option(
-      "--keep <TIME>",
-      "remove backups and archived changes of this cluster that no moment within this time needs",
-      parseDuration,
-      parseDuration("14d"),
-    )
+    .addOption(durationOption("--keep <DURATION>", "how long backups and archived changes are kept", "14d", minuteMs))
     .action(async (options) => {
       const { runSchedule } = await import("./run-schedule.ts");
       await runSchedule(options);
     });
-}
-
-const unitsMs: Readonly<Record<string, number>> = { m: 60_000, h: 3_600_000, d: 86_400_000 };
-
-function parseDuration(text: string): number {
-  const [, count = "", unit = ""] = /^([1-9]\d{0,4})([mhd])$/.exec(text) ?? [];
-  const ms = Number(count) * (unitsMs[unit] ?? 0);
-  if (ms > 0) return ms;
-  throw new InvalidArgumentError("expected minutes, hours or days: 30m, 6h, 1d");
 }
 
 function makingOptions(command: Command): Command {

@@ -63,12 +63,12 @@ function nodeCommands(): readonly Command[] {
     ),
     withRequest(
       named(
-        "move",
+        "set-address",
         "change the address of a node; it keeps its data and its vote",
         "<NAME=HOST:PORT>",
         "name and new peer address of the node",
       ),
-      ([word]) => ({ type: "move", ...peerOf(word, "move") }),
+      ([word]) => ({ type: "move", ...peerOf(word, "set-address") }),
     ),
     withRequest(named("remove", "remove a node permanently"), ([word]) => ({
       type: "remove",

@@ -1,6 +1,6 @@
 /** `quipu gateway`: flags and help. */
 import { logLevels } from "@quipu/platform/process/log";
-import { policyNames } from "@quipu/routing";
+import { balancerNames } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { endpointOption, wholeNumber } from "./output.ts";
 import type { GatewayFlags } from "./run-gateway.ts";
@@ -10,8 +10,8 @@ export function gatewayCommand(): Command {
     .description("give clients one address for a whole cluster")
     .addOption(endpointOption("HTTP address of one or more nodes, separated by commas; the gateway finds the others"))
     .addOption(
-      new Option("--policy <POLICY>", "how the gateway chooses a node")
-        .choices(policyNames)
+      new Option("--balancer <NAME>", "how the gateway chooses a node")
+        .choices(balancerNames)
         .default("power-of-two-choices"),
     )
     .option(
@@ -42,7 +42,7 @@ Examples:
   quipu dev --nodes 3                      # in another terminal
   quipu gateway
   redis-cli -p 7377 INCR visits
-  quipu gateway --endpoint http://10.0.0.1:7380,http://10.0.0.2:7380 --bind 0.0.0.0 --policy latency-aware`,
+  quipu gateway --endpoint http://10.0.0.1:7380,http://10.0.0.2:7380 --bind 0.0.0.0 --balancer latency-aware`,
     )
     .action(async (flags: GatewayFlags) => {
       const { runGateway } = await import("./run-gateway.ts");

@@ -24,7 +24,6 @@ export function importCommand(): Command {
     .option("--state <DIR>", "of Redis: directory that remembers what was copied", "quipu-import")
     .option("--overwrite", "replace other values that Quipu has, instead of leaving them alone")
     .option("--verify", "change nothing: compare the source with Quipu, and name the differences")
-    .option("--dry-run", "the same as --verify")
     .addOption(new Option("--format <FORMAT>", "of a file, if its name does not say it").choices(fileFormats))
     .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
     .addOption(outputOption())
@@ -47,7 +46,7 @@ Examples:
   quipu import redis://127.0.0.1:6379 --verify
   quipu import redis://127.0.0.1:6379 --counters 'hits:*' --counters 'user:* logins'
   quipu import redis://:secret@10.0.0.5:6379/2 --match 'stock:*' --state stock-import
-  quipu import counters.csv --dry-run`,
+  quipu import counters.csv --verify`,
     )
     .action(async (source: string, options: ImportCommandOptions) => {
       const { runImport } = await import("./run-import.ts");

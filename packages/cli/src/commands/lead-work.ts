@@ -101,7 +101,7 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
           if (leadership.signal.aborted)
             log.warn({}, "this process has lost its lock, and waits until it gets it again");
         },
-        { forMs: leaseMs, delayMs, signal, onTrouble: ({ message }) => onTrouble(message) },
+        { forMs: leaseMs, delayMs, signal, onError: ({ message }) => onTrouble(message) },
       );
     } catch (error) {
       if (signal.aborted) return;

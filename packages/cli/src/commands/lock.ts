@@ -1,8 +1,9 @@
 /** `quipu lock` runs a command while it holds a lock. `quipu locks` lists the holders and waiters of locks. */
 import { formatTable } from "@quipu/platform/terminal/table";
-import { Command, InvalidArgumentError, Option } from "commander";
+import { Command, Option } from "commander";
 import type { ListedLock } from "quipudb/http/locks";
-import { formatDuration, parseDuration } from "quipudb/rules/durations";
+import { formatDuration } from "quipudb/rules/durations";
+import { durationOption } from "./durations.ts";
 import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
 
 export function lockCommand(): Command {
@@ -11,9 +12,9 @@ export function lockCommand(): Command {
     .description("run a command while this process has a lock")
     .argument("<NAME>", "name of the lock")
     .argument("<COMMAND...>", "the command and its arguments, behind --")
-    .addOption(durationOption("--wait <TIME>", "how long to wait for the lock: 0s, 30s, 10m", "1d"))
+    .addOption(durationOption("--wait <DURATION>", "how long to wait for the lock: 0s, 30s, 10m", "1d"))
     .addOption(
-      durationOption("--for <TIME>", "how long others wait if this process dies; it is renewed meanwhile", "30s"),
+      durationOption("--for <DURATION>", "how long others wait if this process dies; it is renewed meanwhile", "30s"),
     )
     .addOption(new Option("--permits <N>", "how many may have the lock at once").argParser(wholeNumber(1, 10_000)))
     .addOption(
@@ -46,16 +47,6 @@ Examples:
     });
 }
 
-function durationOption(flags: string, description: string, value: string): Option {
-  return new Option(flags, description).argParser(parseTime).default(parseTime(value), value);
-}
-
-function parseTime(text: string): number {
-  const ms = parseDuration(text);
-  if (ms === undefined) throw new InvalidArgumentError("expected a time with its unit: 250ms, 30s, 10m");
-  return ms;
-}
-
 interface ListOptions extends NodeOptions {
   readonly limit: string;
 }
@@ -80,16 +71,16 @@ export function locksCommand(): Command {
 
 export function describeLocks(locks: readonly ListedLock[], nowMs: number): string {
   if (locks.length === 0) return "there are no locks";
-  const left = (endsAtMs: string): string => {
-    const seconds = Math.max(0, Math.round((Number(endsAtMs) - nowMs) / 1000));
+  const left = (expiresAtMs: string): string => {
+    const seconds = Math.max(0, Math.round((Number(expiresAtMs) - nowMs) / 1000));
     return formatDuration(seconds * 1000);
   };
   const states = { held: "has it", lost: "has lost it", waiting: "waits" } as const;
   return formatTable(
     [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "" }, { title: "still for" }],
-    locks.map(({ name, token, owner, state, endsAtMs }) => [
+    locks.map(({ name, token, owner, state, expiresAtMs }) => [
       ...[name, token, owner ?? "-"],
-      ...[states[state], left(endsAtMs)],
+      ...[states[state], left(expiresAtMs)],
     ]),
   );
 }

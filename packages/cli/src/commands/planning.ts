@@ -12,7 +12,7 @@ import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber
 interface AutoscaleOptions {
   readonly min?: number;
   readonly max?: number;
-  readonly calmSeconds: number;
+  readonly scaleDownSeconds: number;
   readonly off: boolean;
   readonly provider?: string;
   readonly endpoint: string;
@@ -20,7 +20,7 @@ interface AutoscaleOptions {
 }
 
 /**
- * The default of `--calm-seconds`. It is long, because copying shards costs more than keeping an idle node for a while.
+ * The default of `--scale-down-seconds`. It is long, because copying shards costs more than keeping an idle node for a while.
  */
 const calmSecondsDefault = 1_200;
 
@@ -44,7 +44,7 @@ export function autoscaleCommand(): Command {
     .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", wholeNumber(1, clusterNodesMax))
     .option("--max <N>", "most nodes", wholeNumber(1, clusterNodesMax))
     .option(
-      "--calm-seconds <N>",
+      "--scale-down-seconds <N>",
       "with --min and --max: how long fewer nodes must be enough before one is given back",
       wholeNumber(1, 86_400),
       calmSecondsDefault,
@@ -71,11 +71,11 @@ Examples:
 }
 
 async function autoscale(options: AutoscaleOptions): Promise<void> {
-  const { min, max, calmSeconds, off, provider, endpoint, output } = options;
+  const { min, max, scaleDownSeconds, off, provider, endpoint, output } = options;
   if ((min === undefined) !== (max === undefined)) throw refuse("--min and --max go together");
   if (off && (min !== undefined || provider !== undefined)) throw refuse("--off goes with no other option");
   const link = new ClusterLink(endpoint, process.env);
-  const limits = min === undefined || max === undefined ? null : { min, max, calmSeconds };
+  const limits = min === undefined || max === undefined ? null : { min, max, scaleDownSeconds };
   if (off || limits !== null) {
     const answer = await link.ask({ type: "autoscale", limits });
     printResult(output, answer, () => answer.text);

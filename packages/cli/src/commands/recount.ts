@@ -5,10 +5,10 @@ import { endpointOption, outputOption } from "./output.ts";
 import type { RecountCommandOptions } from "./run-recount.ts";
 
 /**
- * The default of `--settle`. It is longer than a request in flight takes, even if it is retried after a lost
+ * The default of `--recheck-seconds`. It is longer than a request in flight takes, even if it is retried after a lost
  * connection.
  */
-const settleSecondsDefault = 5;
+const recheckSecondsDefault = 5;
 
 export function recountCommand(): Command {
   return new Command("recount")
@@ -21,10 +21,10 @@ export function recountCommand(): Command {
     )
     .option("--repair", "correct the counters that are wrong")
     .option(
-      "--settle <SECONDS>",
+      "--recheck-seconds <SECONDS>",
       "compare again after this time, and ignore what changed",
       parseSeconds,
-      settleSecondsDefault,
+      recheckSecondsDefault,
     )
     .addOption(new Option("--format <FORMAT>", "of a file, if its name does not say it").choices(fileFormats))
     .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
@@ -33,7 +33,7 @@ export function recountCommand(): Command {
       "after",
       `
 Clients can count meanwhile. A counter is wrong only if neither the counter nor the source has changed between two comparisons. It is
-repaired by adding the difference, and only if it still has the compared value, so that no count is lost. --settle must be longer than your
+repaired by adding the difference, and only if it still has the compared value, so that no count is lost. --recheck-seconds must be longer than your
 application takes from its change in the database to that in Quipu.
 
 --repair needs the original tables on the primary. It leaves counters alone while their commands wait in quipu_outbox, or while a transaction

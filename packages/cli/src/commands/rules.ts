@@ -94,7 +94,7 @@ function listCommand(): Command {
 const pathOf = (key: string, database: number): string =>
   `/v1/key-rules/${encodeURIComponent(key)}?database=${database}`;
 
-type Bounds = Readonly<Record<"min" | "max" | "value" | "windowEndsAtMs", string | null>>;
+type Bounds = Readonly<Record<"min" | "max" | "value" | "windowEndMs", string | null>>;
 
 function setCommand(): Command {
   return common("set", "change the rule of one key; what is used stays")
@@ -112,7 +112,7 @@ function setCommand(): Command {
         warnBelow,
         warnAbove,
       });
-      const end = now.windowEndsAtMs === null ? "" : ` until ${new Date(Number(now.windowEndsAtMs)).toISOString()}`;
+      const end = now.windowEndMs === null ? "" : ` until ${new Date(Number(now.windowEndMs)).toISOString()}`;
       printResult(output, now, () => `min: ${now.min ?? "none"}, max: ${now.max ?? "none"}, value: ${now.value}${end}`);
     });
 }

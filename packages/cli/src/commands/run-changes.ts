@@ -43,7 +43,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
     const onWatchTrouble = changesOf((why) => log.warn({ why }, "Quipu sends no changes, so the table falls behind"));
     const source = {
       watch: (watched: WatchOptions) =>
-        client.watch({ ...watched, onTrouble: (error) => onWatchTrouble(error?.message) }),
+        client.watch({ ...watched, onStatus: (error) => onWatchTrouble(error?.message) }),
       position: () => positionOf(quipu, prefix),
       pages: () => pagesOf(quipu, prefix),
     };

@@ -221,7 +221,7 @@ class DevCluster {
  * Autoscaling limits that react fast enough to watch. A real cluster keeps a node for longer, because copying its
  * shards costs more.
  */
-const limits = { min: 3, max: 7, calmSeconds: 20 };
+const limits = { min: 3, max: 7, scaleDownSeconds: 20 };
 const timeoutMs = 60_000;
 
 /** Calls `onStarted` when a new node is running. The receiver must restart the node if it exits. */

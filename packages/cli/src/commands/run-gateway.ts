@@ -10,18 +10,20 @@ import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 
 export interface GatewayFlags extends Pick<
   GatewayOptions,
-  "policy" | "bind" | "respPort" | "httpPort" | "weights" | "zones" | "zone"
+  "bind" | "respPort" | "httpPort" | "weights" | "zones" | "zone"
 > {
+  readonly balancer: GatewayOptions["policy"];
   readonly endpoint: string;
   readonly tls?: string;
   readonly logLevel: LogLevel;
 }
 
-export async function runGateway({ endpoint, logLevel, tls, ...flags }: GatewayFlags): Promise<void> {
+export async function runGateway({ endpoint, logLevel, tls, balancer, ...flags }: GatewayFlags): Promise<void> {
   const log = createLog(logLevel);
   handleSignals({ end: () => Promise.resolve(), log });
   const gateway = await startGateway({
     ...flags,
+    policy: balancer,
     endpoints: endpoint.split(",").map((each) => each.trim()),
     tls:
       tls === undefined
@@ -46,6 +48,6 @@ export async function runGateway({ endpoint, logLevel, tls, ...flags }: GatewayF
   const nodes = readyNodes.length === 0 ? "no node is ready yet" : `nodes ${readyNodes.join(", ")}`;
   standardLines(1).write(
     `quipu gateway ${version} is ready: RESP ${flags.bind}:${respPort}, HTTP ${flags.bind}:${httpPort}, ` +
-      `${nodes}, policy ${flags.policy}\n`,
+      `${nodes}, balancer ${balancer}\n`,
   );
 }

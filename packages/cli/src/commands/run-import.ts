@@ -30,12 +30,11 @@ export interface ImportCommandOptions {
   readonly database?: number;
   readonly overwrite?: boolean;
   readonly verify?: boolean;
-  readonly dryRun?: boolean;
   readonly format?: FileFormat;
 }
 
 export async function runImport(source: string, options: ImportCommandOptions): Promise<void> {
-  const isComparing = options.verify === true || options.dryRun === true;
+  const isComparing = options.verify === true;
   if (/^quipus?:/.test(source)) {
     const text = "quipu import reads from Redis and from files; for another Quipu, use quipu export first";
     throw new QuipuError("INVALID_CONFIGURATION", text);
@@ -201,7 +200,7 @@ const requestTimeoutMs = 60_000;
  * The time after which an unanswered change is also sent to another node. It is long, because the second copy of a script
  * would take the work of the first for a change by an application.
  */
-const hedgeMinMs = 30_000;
+const minHedgeDelayMs = 30_000;
 
 /** Connects to the target database, and calls `use`. */
 async function withTarget<Result>(
@@ -209,7 +208,7 @@ async function withTarget<Result>(
   use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
   const address = await respAddressOf(endpoint, process.env);
-  const options = { requestTimeoutMs, hedgeMinMs };
+  const options = { requestTimeoutMs, minHedgeDelayMs };
   const client = await connect(withDatabase(address, database ?? databaseIn(address) ?? 0), options);
   try {
     return await use(client);

@@ -19,7 +19,7 @@ export interface RecountCommandOptions {
   readonly sql?: string;
   readonly prefix?: string;
   readonly repair?: boolean;
-  readonly settle: number;
+  readonly recheckSeconds: number;
   readonly format?: FileFormat;
 }
 
@@ -36,8 +36,8 @@ export async function runRecount(source: string, options: RecountCommandOptions)
       prefix: options.prefix,
       target: client,
       settle: async () => {
-        bar.note(`some counters differ; comparing them again in ${options.settle} s`);
-        await pause(options.settle * 1000);
+        bar.note(`some counters differ; comparing them again in ${options.recheckSeconds} s`);
+        await pause(options.recheckSeconds * 1000);
       },
       id: `recount ${new Date().toISOString()}`,
       onProgress: (compared) => bar.update(compared),

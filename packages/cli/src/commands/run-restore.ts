@@ -239,7 +239,7 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
     [
       since((user, last) => last !== undefined && user.tokenHashes.some((hash) => !last.tokenHashes.includes(hash))),
       "have tokens again that were revoked after this moment",
-      "quipu user renew NAME, twice",
+      "quipu user rotate NAME, twice",
     ],
     [
       since((user, last) => last !== undefined && rightsOf(user) !== rightsOf(last)),
@@ -254,7 +254,7 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
     [
       since((user, last) => last !== undefined && last.sessionsEndedAtMs > user.sessionsEndedAtMs),
       "have sessions again that were ended after this moment",
-      "quipu user end NAME --sessions",
+      "quipu user kill NAME --sessions",
     ],
   ] as const;
   const warnings = changes

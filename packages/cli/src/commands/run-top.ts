@@ -300,7 +300,7 @@ function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Blo
   const text = (count: number): string => {
     const rows = holds
       .slice(0, count)
-      .map(({ id, owner, amounts, omitted, openedAtMs, endsAtMs }) => [
+      .map(({ id, owner, amounts, omitted, openedAtMs, expiresAtMs }) => [
         id,
         owner ?? "",
         [
@@ -308,7 +308,7 @@ function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Blo
           ...(omitted === undefined ? [] : [`${omitted} not shown`]),
         ].join(", "),
         seconds(nowMs - openedAtMs),
-        seconds(endsAtMs - nowMs),
+        seconds(expiresAtMs - nowMs),
       ]);
     const more = open - rows.length;
     return `${formatTable(columns, rows)}${more > 0 ? `\nand ${formatCount(more)} more` : ""}`;

@@ -68,20 +68,20 @@ function voidCommand(): Command {
     .description("let a shard go on without a command that has stopped all its replicas")
     .argument("<SHARD>", "number of the shard", parseShard)
     .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
-    .option("--accept-loss", "void it, although a replica may have acknowledged it before a crash")
+    .option("--accept-data-loss", "void it, although a replica may have acknowledged it before a crash")
     .addHelpText(
       "after",
       `
-Every node has to answer. Without --accept-loss, this only shows the command and checks that it can be voided.
+Every node has to answer. Without --accept-data-loss, this only shows the command and checks that it can be voided.
 Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
     );
-  return withRequest<[number, string], { acceptLoss?: true }>(
+  return withRequest<[number, string], { acceptDataLoss?: true }>(
     command,
-    ([shard, commandId], { acceptLoss = false }) => ({
+    ([shard, commandId], { acceptDataLoss = false }) => ({
       type: "voidCommand",
       shard,
       command: commandId,
-      acceptLoss,
+      acceptDataLoss,
     }),
   );
 }
@@ -90,21 +90,21 @@ function recoverCommand(): Command {
   const command = new Command("recover")
     .description("let a shard go on from its best remaining copy, after most of its replicas are lost for good")
     .argument("<SHARD>", "number of the shard; not 0", parseShard)
-    .option("--accept-loss", "recover it, although changes that only the lost nodes had are lost")
+    .option("--accept-data-loss", "recover it, although changes that only the lost nodes had are lost")
     .addOption(skipOption())
     .addHelpText(
       "after",
       `
-Without --accept-loss, this only says what may be lost or half applied. If the lost nodes can be started with their data, do that instead.
+Without --accept-data-loss, this only says what may be lost or half applied. If the lost nodes can be started with their data, do that instead.
 The other shards serve meanwhile. If the cluster itself has no majority, use quipu cluster recover.
 
 Examples:
   quipu shards recover 3
-  quipu shards recover 3 --accept-loss`,
+  quipu shards recover 3 --accept-data-loss`,
     );
-  return withRequest<[number], { acceptLoss?: true; skip: number }>(
+  return withRequest<[number], { acceptDataLoss?: true; skip: number }>(
     command,
-    ([shard], { acceptLoss = false, skip }) => ({ type: "recoverShard", shard, skip, acceptLoss }),
+    ([shard], { acceptDataLoss = false, skip }) => ({ type: "recoverShard", shard, skip, acceptDataLoss }),
   );
 }
 

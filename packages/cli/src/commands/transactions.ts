@@ -34,7 +34,7 @@ Examples:
       .argument("<ID>", "id of the transaction, as quipu transactions shows it")
       .action(async (id: string, _: unknown, self: Command) => {
         const { endpoint, output } = self.optsWithGlobals<NodeOptions>();
-        const path = `/v1/transactions/${encodeURIComponent(id)}/resolve`;
+        const path = `/v1/transactions/${encodeURIComponent(id)}:resolve`;
         const answer = await askNode<ClusterAnswer>(endpoint, "POST", path, {});
         printResult(output, answer, () => answer.text);
       }),

@@ -77,10 +77,10 @@ function addCommand(): Command {
 }
 
 function renewCommand(): Command {
-  return common("renew", "create another token for a user; the one before stays valid until the next time")
+  return common("rotate", "create another token for a user; the one before stays valid until the next time")
     .argument("<NAME>", "name of the user")
     .action(async (name: string, { endpoint, output }: NodeOptions) => {
-      const answer = await askNode<UserToken>(endpoint, "POST", `${pathOf(name)}/renew`, {});
+      const answer = await askNode<UserToken>(endpoint, "POST", `${pathOf(name)}:rotate`, {});
       printToken(output, answer, "");
     });
 }
@@ -150,7 +150,7 @@ interface EndOptions extends NodeOptions {
 }
 
 function endCommand(): Command {
-  return common("end", "end the sessions, connections or holds of a user; it can make new ones")
+  return common("kill", "end the sessions, connections or holds of a user; it can make new ones")
     .argument("<NAME>", "name of the user")
     .option("--sessions", "end its SDK sessions; calls whose reply was lost end with an unknown outcome")
     .option("--connections", "close its connections on all nodes, with their readers of events and waits for locks")
@@ -164,7 +164,7 @@ function endCommand(): Command {
         throw new QuipuError("INVALID_ARGUMENT", "say what to end: --sessions, --connections or --holds");
       }
       const body = { sessions, connections, holds };
-      const answer = await askNode<UserEnded>(endpoint, "POST", `${pathOf(name)}/end`, body, searchMs);
+      const answer = await askNode<UserEnded>(endpoint, "POST", `${pathOf(name)}:kill`, body, searchMs);
       const done = [
         sessions && "its sessions are ended",
         connections && "its connections are closed within a second",

@@ -56,7 +56,7 @@ export interface WantedLimits {
   readonly min: number;
   readonly max: number;
   /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
-  readonly calmSeconds: number;
+  readonly scaleDownSeconds: number;
 }
 
 /** Makes the autoscaler recommend a number of nodes within these limits. Null turns it off. */
@@ -67,7 +67,7 @@ export interface AutoscaleRequest {
 
 export const autoscale: AdminOperation<AutoscaleRequest> = {
   type: "autoscale",
-  fields: { limits: z.object({ min: nodeCount, max: nodeCount, calmSeconds: seconds }).nullable() },
+  fields: { limits: z.object({ min: nodeCount, max: nodeCount, scaleDownSeconds: seconds }).nullable() },
   runsOn: ["cluster", "datastore"],
   async run({ limits }, admin) {
     admin.requireInCharge();
@@ -75,11 +75,13 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
       await admin.topology.changePlanning((present) => ({ ...present, autoscale: null }));
       return { text: "the autoscaler is off" };
     }
-    const { min, max, calmSeconds } = limits;
+    const { min, max, scaleDownSeconds } = limits;
     if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
     const { replicas } = admin.topology;
     if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
-    await admin.topology.changePlanning((present) => withLimits(present, { min, max, calmMs: calmSeconds * 1_000 }));
+    await admin.topology.changePlanning((present) =>
+      withLimits(present, { min, max, calmMs: scaleDownSeconds * 1_000 }),
+    );
     return {
       text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
     };

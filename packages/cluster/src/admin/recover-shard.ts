@@ -13,22 +13,22 @@ import { busy, refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
-/** Lets a shard without a majority go on from its best copy. Without `acceptLoss`, it only says what that would cost. */
+/** Lets a shard without a majority go on from its best copy. Without `acceptDataLoss`, it only says what that would cost. */
 export interface RecoverShardRequest {
   readonly type: "recoverShard";
   readonly shard: number;
   /** The amount by which ONLYUP counters jump ahead. */
   readonly skip: number;
-  readonly acceptLoss: boolean;
+  readonly acceptDataLoss: boolean;
 }
 
 export const recoverShard: AdminOperation<RecoverShardRequest> = {
   type: "recoverShard",
-  fields: { shard: shardField, skip: z.number().int().min(0), acceptLoss: z.boolean() },
+  fields: { shard: shardField, skip: z.number().int().min(0), acceptDataLoss: z.boolean() },
   runsOn: ["cluster", "datastore", "single"],
   isResumable: true,
   async run(request, admin) {
-    const [{ shard, skip, acceptLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
+    const [{ shard, skip, acceptDataLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
     if (admin.kind === "datastore") throw refuse(inDatastore);
     await topology.sync();
     const { map } = topology;
@@ -39,7 +39,7 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
     if (survivor === undefined || !reachableMembers(admin).includes(survivor)) {
       const best = await chooseCopy(admin, map, shard);
       const shards = await withChildren(admin, map, shard, best.member);
-      if (!acceptLoss) throw refuse(lossText(admin, request, shards, best));
+      if (!acceptDataLoss) throw refuse(lossText(admin, request, shards, best));
       survivor = best.member;
       await topology.change({ type: "recoverShards", shards, revision, survivor, position: best.position, skip });
     }
@@ -203,7 +203,7 @@ function lossText(
     ...(merge?.phase === "certain" ? [`- It completes ${ofMerge}. The latest changes of both may be lost.`] : []),
     `- The other copies are deleted, also those of nodes that return.`,
     `Nothing was changed. If you can start ${absent} with their data, do that instead: nothing is lost then.`,
-    `Otherwise make sure that they are off, because what they still acknowledge is lost too, and repeat with --accept-loss`,
+    `Otherwise make sure that they are off, because what they still acknowledge is lost too, and repeat with --accept-data-loss`,
   ];
   return lines.join("\n");
 }

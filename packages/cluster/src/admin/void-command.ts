@@ -13,14 +13,14 @@ import type { ClusterAnswer, ReplicaProgress } from "./answer.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
 
 /**
- * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptLoss`, the request is only
+ * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptDataLoss`, the request is only
  * checked.
  */
 export interface VoidRequest {
   readonly type: "voidCommand";
   readonly shard: number;
   readonly command: string;
-  readonly acceptLoss: boolean;
+  readonly acceptDataLoss: boolean;
 }
 
 export const voidCommand: AdminOperation<VoidRequest> = {
@@ -28,7 +28,7 @@ export const voidCommand: AdminOperation<VoidRequest> = {
   fields: {
     shard: shardField,
     command: z.string().regex(/^\d{1,16}\/\d{1,10}$/, "a command is named as quipu status does it, such as 1204/3"),
-    acceptLoss: z.boolean(),
+    acceptDataLoss: z.boolean(),
   },
   runsOn: ["cluster", "datastore", "single"],
   run: (request, admin) => admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers)),
@@ -112,15 +112,17 @@ export async function voidCommandInCluster(
 /** Stores the decision to void the command, if the operator has accepted the risk. */
 async function decide(
   metadata: MetadataStore,
-  { shard, command, acceptLoss }: VoidRequest,
+  { shard, command, acceptDataLoss }: VoidRequest,
   { position, stopped, key }: ReplicaProgress & { readonly stopped: StoppedReplica },
 ): Promise<ClusterAnswer> {
   const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
-  if (!acceptLoss) {
+  if (!acceptDataLoss) {
     const risk = stopped.what.includes("of a transaction")
       ? "This shard gives up that transaction, so it may take effect on some shards only, and a retry may repeat it"
       : "A replica may have acknowledged it before a crash, and then its change is lost";
-    throw refuse(`no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-loss`);
+    throw refuse(
+      `no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-data-loss`,
+    );
   }
   const [record = 0, index = 0] = command.split("/").map(Number);
   await storeVoided(metadata, { shard, position, commandId: { lsn: lsn(record), command: index } });

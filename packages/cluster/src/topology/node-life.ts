@@ -229,7 +229,7 @@ function enter(registry: NodeRegistry, { type, name, address }: Extract<NodeChan
   if (type === "moveNode" && known === undefined) throw refuse(unknownNodeText(name));
   if (type === "addNode" && known !== undefined && !isSameAddress(known.address, address)) {
     const where = formatAddress(known.address);
-    throw refuse(`${name} is in the cluster already, at ${where}; to move it: quipu cluster move`);
+    throw refuse(`${name} is in the cluster already, at ${where}; to move it: quipu cluster set-address`);
   }
   requireFree(registry, name, address);
   if (known !== undefined) return withNode(registry, { ...known, address });

@@ -112,7 +112,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
         break;
       }
       if (event.type !== "change") continue;
-      unwritten.set(event.key, event.holds === "integer" ? event.value : null);
+      unwritten.set(event.key, event.valueType === "integer" ? event.value : null);
       // The position is null if more changes of the same moment follow. After a crash, those already written arrive
       // again.
       last = event.position ?? last;

@@ -7,7 +7,7 @@ import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type R
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
-import { Balancer, type PolicyName } from "@quipu/routing";
+import { Balancer, type BalancerName } from "@quipu/routing";
 import { Controller } from "@quipu/shard";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { type NodeAddresses, nodesIn, requireCluster, urlOf, withoutParameters } from "./discovery.ts";
@@ -16,7 +16,7 @@ import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
 export interface GatewayNodesOptions {
   /** HTTP addresses of some nodes; the gateway finds the others. */
   readonly endpoints: readonly string[];
-  readonly policy: PolicyName;
+  readonly policy: BalancerName;
   /** The weights for `weighted` and the zones for `locality`, by node name. */
   readonly weights?: ReadonlyMap<string, number>;
   readonly zones?: ReadonlyMap<string, string>;

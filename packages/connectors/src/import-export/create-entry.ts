@@ -2,7 +2,8 @@
 import { randomUUID } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
-import type { Bulk, Client, CommandWords } from "quipudb-client";
+import type { Client, CommandWords } from "quipudb-client";
+import type { Bulk } from "quipudb-client/internal";
 import { type Entry, integerOf, isEqual, noValue, scoreValue } from "./entry.ts";
 import type { BoundedEntry, GrantRecord } from "./quipu-reader.ts";
 import { different, isWrongType, problem, type Problem, refused, type Result } from "./report.ts";
@@ -109,11 +110,18 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
 type Words = readonly (string | Uint8Array)[];
 
 const hasStarted = ({ startsAtMs }: GrantRecord): boolean => startsAtMs === undefined;
-const endOf = ({ endsAtMs = Number.MAX_SAFE_INTEGER }: GrantRecord): number => endsAtMs;
+const endOf = ({ expiresAtMs = Number.MAX_SAFE_INTEGER }: GrantRecord): number => expiresAtMs;
 
-function grantWords(key: Uint8Array, { id, amount, startsAtMs, endsAtMs }: GrantRecord): Words {
+function grantWords(key: Uint8Array, { id, amount, startsAtMs, expiresAtMs }: GrantRecord): Words {
   const starts = startsAtMs === undefined ? [] : ["STARTS", `${startsAtMs}`];
-  return ["Q.GRANT", key, id, `${amount}`, ...starts, ...(endsAtMs === undefined ? [] : ["EXPIRES", `${endsAtMs}`])];
+  return [
+    "Q.GRANT",
+    key,
+    id,
+    `${amount}`,
+    ...starts,
+    ...(expiresAtMs === undefined ? [] : ["EXPIRES", `${expiresAtMs}`]),
+  ];
 }
 
 /** Creates an entry together with the bounds of its key's own rule. */

@@ -217,7 +217,7 @@ export const csvHeader: string = `${fieldNames.join(",")}\n`;
  */
 export function writeCsvRow(entry: BoundedEntry): string | undefined {
   if (!isUtf8(entry.key) || !isUtf8(entry.value)) return undefined;
-  if (entry.grants?.some(({ startsAtMs, endsAtMs }) => (startsAtMs ?? endsAtMs) !== undefined)) return undefined;
+  if (entry.grants?.some(({ startsAtMs, expiresAtMs }) => (startsAtMs ?? expiresAtMs) !== undefined)) return undefined;
   const { field, memberOf, expiresAtMs, min, max } = entry;
   if (field !== undefined && (field.length === 0 || !isUtf8(field))) return undefined;
   const fields: Fields = {
@@ -257,7 +257,7 @@ const grantFields = {
   amount: positive,
   left: positive,
   startsAtMs: positive.optional(),
-  endsAtMs: positive.optional(),
+  expiresAtMs: positive.optional(),
 };
 const entrySchema = z.object({
   key: z.string().optional(),
@@ -310,13 +310,13 @@ export function readJsonLine(line: string): FileRecord {
     min: min ?? undefined,
     max: max ?? undefined,
   });
-  const granted = grants.map(({ amount, left, startsAtMs, endsAtMs, ...name }) => {
+  const granted = grants.map(({ amount, left, startsAtMs, expiresAtMs, ...name }) => {
     if (left > amount || entry.field !== undefined || int64Parse(entry.value) === undefined)
       throw new LineProblem("a grant belongs to a counter, and has no more left than its amount");
     if (startsAtMs !== undefined && left < amount)
       throw new LineProblem("a grant that has not started has its whole amount left");
     const id = "id" in name ? encodeUtf8(name.id) : Buffer.from(name.idBase64, "base64");
-    return { id, amount, left, startsAtMs, endsAtMs };
+    return { id, amount, left, startsAtMs, expiresAtMs };
   });
   return {
     ...entry,

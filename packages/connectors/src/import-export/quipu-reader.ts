@@ -37,7 +37,7 @@ export interface GrantRecord {
   /** Undefined once it has started. Until then, `left` is no part of the counter's value. */
   readonly startsAtMs?: number | undefined;
   /** Undefined if it never ends. */
-  readonly endsAtMs?: number | undefined;
+  readonly expiresAtMs?: number | undefined;
 }
 
 /** The period of a customer. `properties` are words of `Q.PERIOD customer`. */
@@ -264,11 +264,11 @@ export class QuipuReader {
       if (listed.length === 0) return entry;
       let value = BigInt(info.value as number | bigint);
       const grants: GrantRecord[] = [];
-      for (const { id, state = null, amount, left, held, startsAtMs, endsAtMs } of listed) {
+      for (const { id, state = null, amount, left, held, startsAtMs, expiresAtMs } of listed) {
         // Such a grant is in the value only for its holds, and goes with them.
         if (replyText(state) === "expired" || replyText(state) === "revoked") value -= BigInt(held as number);
         else {
-          const times = { startsAtMs: timeOf(startsAtMs), endsAtMs: timeOf(endsAtMs) };
+          const times = { startsAtMs: timeOf(startsAtMs), expiresAtMs: timeOf(expiresAtMs) };
           grants.push({ id: id as Uint8Array, amount: Number(amount), left: Number(left) + Number(held), ...times });
         }
       }

@@ -11,7 +11,7 @@ const alwaysRefused: Readonly<Record<string, string>> = {
   "script|kill": "scripts end by themselves",
   "object|idletime": "Quipu does not store when a key was read",
   "object|freq": "Quipu does not count the reads of a key",
-  "q.why": "the nodes of this test have no archive",
+  "q.history": "the nodes of this test have no archive",
 };
 
 /** `outer > inner`: the inner one has succeeded directly inside the outer one. */

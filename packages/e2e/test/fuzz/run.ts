@@ -194,12 +194,12 @@ class CheckedNode {
   }
 
   #note(client: string, { request, reply, around }: Answered): void {
-    // Q.WHY has no archive here. A batch that differs from an earlier one is a known difference.
+    // Q.HISTORY has no archive here. A batch that differs from an earlier one is a known difference.
     if (
       isError(reply) &&
       /^(INDOUBT|SERVERERROR|OVERLOADED)/.test(reply.text) &&
       !((client === "full-shop" || this.#hasLittleRoom) && reply.text.startsWith("OVERLOADED")) &&
-      !["q.why", "q.batch"].includes(headOf(request))
+      !["q.history", "q.batch"].includes(headOf(request))
     ) {
       throw new Failure("answered", `${this.#name}: ${shown(reply)}`);
     }

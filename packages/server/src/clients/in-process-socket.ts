@@ -1,6 +1,6 @@
 /** Connects the SDK with a node in the same process. Bytes pass directly between them, without a TCP port. */
 import { Duplex } from "node:stream";
-import type { ClientSocket, SocketEvents } from "quipudb-client";
+import type { ClientSocket, SocketEvents } from "quipudb-client/internal";
 
 /** The node's side. It offers the functions of a TCP socket that a RESP connection needs. */
 export class InProcessSocket extends Duplex {

@@ -7,7 +7,7 @@ import { fieldsOf, itemsOf, numberOf, textOf } from "./outcome-values.ts";
 /** A hold. Once it is settled or released, only its state and its end are known. Times are Unix time in ms. */
 export interface HoldStatus {
   readonly state: "open" | "expired" | "settled" | "released";
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   readonly openedAtMs: number | null;
   readonly owner: Uint8Array | null;
   /** In the order of their keys: what is still held, and what parts have booked. */
@@ -32,7 +32,7 @@ export async function findHold(
   const parts = await Promise.all(names.flatMap((name) => (name.type === "bytes" ? [read(name.value)] : [])));
   // The reads are not of one moment: the hold may have grown between them, or ended.
   if (parts.some((part) => part?.parts === undefined)) head = await read(id);
-  if (head?.endsAtMs === undefined) return null;
+  if (head?.expiresAtMs === undefined) return null;
   const amounts = (head.parts === undefined ? [] : [head, ...parts])
     .flatMap((entry) => entry?.rest.map(itemsOf) ?? [])
     .flatMap(([key, delta, booked]) =>
@@ -46,7 +46,7 @@ export async function findHold(
   }
   return {
     state: textOf(head.state) as HoldStatus["state"],
-    endsAtMs: numberOf(head.endsAtMs),
+    expiresAtMs: numberOf(head.expiresAtMs),
     openedAtMs: head.openedAtMs === undefined ? null : numberOf(head.openedAtMs),
     owner: head.owner?.type === "bytes" ? head.owner.value : null,
     amounts,

@@ -57,13 +57,13 @@ export interface ListedHold {
   readonly id: string;
   readonly owner: string | null;
   readonly openedAtMs: string;
-  readonly endsAtMs: string;
+  readonly expiresAtMs: string;
   readonly amounts: readonly { readonly key: string; readonly delta: string }[];
 }
 
 /** Converts an open hold to the form in which the HTTP interface and the web page list it. */
 export function listedHold(hold: OutcomeValue): ListedHold {
-  const { id, owner, openedAtMs, endsAtMs, rest } = fieldsOf("listedHold", hold);
+  const { id, owner, openedAtMs, expiresAtMs, rest } = fieldsOf("listedHold", hold);
   const amounts: ListedHold["amounts"][number][] = [];
   for (let at = 0; at + 1 < rest.length; at += 2) {
     amounts.push({ key: textOf(rest[at]) ?? "", delta: integerText(rest[at + 1]) ?? "0" });
@@ -72,7 +72,7 @@ export function listedHold(hold: OutcomeValue): ListedHold {
     id: textOf(id) ?? "",
     owner: textOf(owner),
     openedAtMs: integerText(openedAtMs) ?? "0",
-    endsAtMs: integerText(endsAtMs) ?? "0",
+    expiresAtMs: integerText(expiresAtMs) ?? "0",
     amounts,
   };
 }

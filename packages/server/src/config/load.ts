@@ -261,9 +261,6 @@ interface ConfigurationSources {
 /** The source of each setting that was given: `--resp-port`, `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. */
 type Given = ReadonlyMap<SettingName, string>;
 
-/** Names that later releases will use. They are refused with a clear message instead of "unknown setting". */
-export const reservedNames: readonly string[] = ["workers"];
-
 /** Variables that Quipu uses, but that are not settings of the server. */
 export const otherVariables: ReadonlySet<string> = new Set([
   "QUIPU_CONFIG",
@@ -319,7 +316,6 @@ function readValues({ flags, environment, file }: ConfigurationSources): {
 }
 
 function unknownName(word: string, where: string, spell: (name: string) => string): Error {
-  if (reservedNames.map(spell).includes(word)) return invalidConfiguration(`${where} is reserved for a later release`);
   const kind = spell === variableOf ? "variable" : "setting";
   return invalidConfiguration(`unknown ${kind} ${where}${suggestion(word, settingNames.map(spell))}`);
 }

@@ -1,6 +1,6 @@
 /** The socket between an embedded node and its client. */
 import { Duplex } from "node:stream";
-import type { ClientSocket, SocketEvents } from "quipudb-client";
+import type { ClientSocket, SocketEvents } from "quipudb-client/internal";
 
 /**
  * The node's side. It bypasses the buffers of a stream, because they wait for `process.nextTick`, which fake timers may

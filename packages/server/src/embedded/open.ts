@@ -9,7 +9,8 @@ import { type Log, silentLog } from "@quipu/platform/process/log";
 import { ShardMap } from "@quipu/routing";
 import { KeyEvents, WriteGate } from "@quipu/shard";
 import { requestStepsRange } from "@quipu/state";
-import { type Client, type ClientOptions, connect, type ConnectSocket, QuipuError } from "quipudb-client";
+import { type Client, type ClientOptions, connect, QuipuError } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { loadConfiguration } from "../config/load.ts";
@@ -22,7 +23,7 @@ import { DirectSocket } from "./direct-socket.ts";
 import { memoryReplica } from "./memory-replica.ts";
 import { checkedTimeMs, TestTime } from "./test-time.ts";
 
-export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "operationsOpenMax" | "sessions"> {
+export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "maxPendingOperations" | "sessions"> {
   /** The data directory; created if needed. Only one process can use it at a time. */
   readonly data: string;
   /**
@@ -63,7 +64,7 @@ const openOptions: OptionNames<OpenOptions & MemoryOptions> = {
   memory: true,
   now: true,
   requestTimeoutMs: true,
-  operationsOpenMax: true,
+  maxPendingOperations: true,
   sessions: true,
 };
 

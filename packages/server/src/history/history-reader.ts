@@ -176,7 +176,7 @@ export function wrongName({ key, field }: AskedName): QuipuError {
   const shown = Buffer.from(key).toString();
   const text =
     field === undefined
-      ? `${shown} is a hash, set or sorted set. Sets have no history, but each field of a hash has: name one (quipu history --field NAME, Q.WHY key FIELD name, ?field=name)`
+      ? `${shown} is a hash, set or sorted set. Sets have no history, but each field of a hash has: name one (quipu history --field NAME, Q.HISTORY key FIELD name, ?field=name)`
       : `${shown} is no hash, so it has no fields: for a counter or a string, ask for the history of the key alone`;
   return new QuipuError("WRONG_TYPE", text);
 }

@@ -57,7 +57,7 @@ export const openTransactionRoutes: readonly Route[] = [
   }),
   route({
     method: "POST",
-    url: "/v1/transactions/:id/resolve",
+    url: "/v1/transactions/:id(.+)::resolve",
     operationId: "resolveTransaction",
     summary: "End a transaction now: complete it if it is committed, otherwise abort it",
     params: z.object({ id: z.string().regex(/^\d+-\d+-\d+-\d+$/, "as quipu transactions shows it") }),

@@ -46,7 +46,7 @@ export const grantSchema = z
     id: z.string(),
     state: z.enum(["pending", "active", "expired", "revoked"]).describe("The last two are listed only while held"),
     startsAtMs: timeText.nullable().describe("null: it has started"),
-    endsAtMs: timeText.nullable().describe("null: it never expires"),
+    expiresAtMs: timeText.nullable().describe("null: it never expires"),
     amount: int64Text.describe("The sum of left, held, spent, expired and revoked"),
     left: int64Text,
     held: int64Text,
@@ -71,7 +71,7 @@ export function listedGrant(item: OutcomeValue): Grant {
     id: textOf(grant.id) ?? "",
     state: textOf(grant.state) as Grant["state"],
     startsAtMs: integerText(grant.startsAtMs),
-    endsAtMs: integerText(grant.endsAtMs),
+    expiresAtMs: integerText(grant.expiresAtMs),
     ...amountsOf(grant, ["amount", "left", "held", "spent", "expired", "revoked"]),
   };
 }

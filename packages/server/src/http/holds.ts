@@ -75,7 +75,7 @@ const releasedReply = z
   .object({ id: z.string(), counters: z.number().int().describe("How many counters got something back") })
   .meta({ id: "ReleasedHold" });
 
-const extendedReply = z.object({ id: z.string(), endsAtMs: timeText }).meta({ id: "ExtendedHold" });
+const extendedReply = z.object({ id: z.string(), expiresAtMs: timeText }).meta({ id: "ExtendedHold" });
 
 const listedMax = 10_000;
 
@@ -83,7 +83,7 @@ const holdsQuery = z.strictObject({
   database,
   counter: z.string().min(1).optional().describe("Only holds on this counter, with only their amount of it"),
   owner: z.string().min(1).optional().describe("Only holds of this owner"),
-  olderMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
+  olderThanMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
 });
 
@@ -94,7 +94,7 @@ const holdsReply = z
         id: z.string(),
         owner: z.string().nullable(),
         openedAtMs: timeText,
-        endsAtMs: timeText,
+        expiresAtMs: timeText,
         amounts: heldAmounts,
       }),
     ),
@@ -107,7 +107,7 @@ const statusReply = z
     state: z.enum(["open", "expired", "settled", "released"]),
     owner: z.string().nullable(),
     openedAtMs: timeText.nullable(),
-    endsAtMs: timeText.describe("When it ends, or has ended"),
+    expiresAtMs: timeText.describe("When it ends, or has ended"),
     amounts: heldAmounts.describe("What it still holds. Empty once it is settled or released"),
     booked: heldAmounts.describe("The totals that its parts have booked so far"),
   })
@@ -180,7 +180,7 @@ export const holdRoutes: readonly Route[] = [
     body: extendBody,
     reply: extendedReply,
     words: ({ params, body }) => ["Q.EXTEND", params.id, body.forMs],
-    answer: ({ outcome }, { params: { id } }) => ({ id, endsAtMs: String(numberOf(outcome)) }),
+    answer: ({ outcome }, { params: { id } }) => ({ id, expiresAtMs: String(numberOf(outcome)) }),
   }),
   route({
     method: "GET",
@@ -189,13 +189,13 @@ export const holdRoutes: readonly Route[] = [
     summary: "List open holds, the oldest first. Looks at every hold",
     querystring: holdsQuery,
     reply: holdsReply,
-    async handle({ query: { database, counter, owner, olderMs, limit }, handler }) {
+    async handle({ query: { database, counter, owner, olderThanMs, limit }, handler }) {
       const { outcome } = await readNow(handler, {
         type: "holdsList",
         database,
         counter: counter === undefined ? null : counterName(database, counter).key,
         owner: owner === undefined ? null : new TextEncoder().encode(owner),
-        olderMs,
+        olderThanMs,
         count: limit,
       });
       return { holds: itemsOf(outcome).map(listedHold) };
@@ -218,7 +218,7 @@ export const holdRoutes: readonly Route[] = [
         state: hold.state,
         owner: hold.owner === null ? null : decoder.decode(hold.owner),
         openedAtMs: hold.openedAtMs?.toString() ?? null,
-        endsAtMs: String(hold.endsAtMs),
+        expiresAtMs: String(hold.expiresAtMs),
         amounts: hold.amounts.map(({ key, delta }) => ({ key: decoder.decode(key), delta: String(delta) })),
         booked: hold.amounts
           .filter(({ booked }) => booked !== 0)

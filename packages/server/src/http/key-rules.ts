@@ -40,7 +40,7 @@ const boundsReply = z
     min: int64Text.nullable().describe("Lower bound"),
     max: int64Text.nullable().describe("Upper bound"),
     value: int64Text.describe("It may be outside the bounds, and can then only change towards them"),
-    windowEndsAtMs: int64Text.nullable().describe("The end of the present window"),
+    windowEndMs: int64Text.nullable().describe("The end of the present window"),
     shard,
     position: positionText,
   })
@@ -98,9 +98,9 @@ export const keyRuleRoutes: readonly Route[] = [
         ),
       ]),
     answer({ subject, outcome }) {
-      const { min, max, value, windowEndsAtMs } = fieldsOf("keyRule", outcome);
+      const { min, max, value, windowEndMs } = fieldsOf("keyRule", outcome);
       const bounds = { min: integerText(min), max: integerText(max) };
-      return { ...subject, ...bounds, value: integerText(value) ?? "", windowEndsAtMs: integerText(windowEndsAtMs) };
+      return { ...subject, ...bounds, value: integerText(value) ?? "", windowEndMs: integerText(windowEndMs) };
     },
   }),
   route({

@@ -55,7 +55,7 @@ const renewBody = z.strictObject({
   forMs,
 });
 
-const renewedReply = z.object({ name: z.string(), endsAtMs: timeText }).meta({ id: "RenewedLock" });
+const renewedReply = z.object({ name: z.string(), expiresAtMs: timeText }).meta({ id: "RenewedLock" });
 
 const unlockBody = z.strictObject({ token: tokenText });
 
@@ -84,7 +84,7 @@ const locksReply = z
         permits: z.number().int().describe("0: it is shared"),
         owner: z.string().nullable(),
         sinceMs: timeText.nullable().describe("null: it waits"),
-        endsAtMs: timeText,
+        expiresAtMs: timeText,
       }),
     ),
   })
@@ -125,7 +125,7 @@ export const lockRoutes: readonly Route[] = [
     body: renewBody,
     reply: renewedReply,
     words: ({ params, body }) => ["Q.RENEW", params.name, body.token, body.forMs],
-    answer: ({ outcome }, { params: { name } }) => ({ name, endsAtMs: String(numberOf(outcome)) }),
+    answer: ({ outcome }, { params: { name } }) => ({ name, expiresAtMs: String(numberOf(outcome)) }),
   }),
   commandRoute({
     url: "/v1/locks/:name(.+)::unlock",
@@ -170,7 +170,7 @@ function lockWords(body: z.infer<typeof lockBody>): readonly string[] {
 }
 
 function listed(contender: OutcomeValue): ListedLock {
-  const { name, token, state, permits, owner, sinceMs, endsAtMs } = fieldsOf("listedLock", contender);
+  const { name, token, state, permits, owner, sinceMs, expiresAtMs } = fieldsOf("listedLock", contender);
   return {
     name: textOf(name) ?? "",
     token: integerText(token) ?? "",
@@ -178,6 +178,6 @@ function listed(contender: OutcomeValue): ListedLock {
     permits: Number(integerText(permits)),
     owner: textOf(owner),
     sinceMs: integerText(sinceMs),
-    endsAtMs: integerText(endsAtMs) ?? "",
+    expiresAtMs: integerText(expiresAtMs) ?? "",
   };
 }

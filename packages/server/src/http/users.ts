@@ -132,7 +132,7 @@ export const userRoutes: readonly Route[] = [
   }),
   route({
     method: "POST",
-    url: "/v1/users/:name/renew",
+    url: "/v1/users/:name(.+)::rotate",
     operationId: "renewUser",
     summary: "Create another token; the one before stays valid until the next call",
     params,
@@ -180,7 +180,7 @@ export const userRoutes: readonly Route[] = [
   }),
   route({
     method: "POST",
-    url: "/v1/users/:name/end",
+    url: "/v1/users/:name(.+)::kill",
     operationId: "endUserWork",
     summary: "End the sessions, connections or holds of a user",
     params,

@@ -82,7 +82,7 @@ const node: Families = [
       "1 while the node's disk hangs, or its disk, process or network is far slower than those of the other nodes.",
       (s) => s.cluster?.nodes.some(({ name, sickness }) => name === s.cluster?.name && sickness !== undefined),
     ],
-    quipu_node_dropped_out: [
+    quipu_node_evacuated: [
       "1 while the node has left its shards to the others, because its disk or its memory is full.",
       (s) =>
         s.cluster?.nodes.some(({ name, shortage }) => name === s.cluster?.name && shortage?.effect === "droppedOut"),
@@ -102,7 +102,7 @@ const node: Families = [
     ],
   }),
   ...of((f) => f.clients, {
-    quipu_log_lines_lost_total: [
+    quipu_logger_dropped_lines_total: [
       "Lines of the server's own log that were lost, because their reader was too slow or the disk was full.",
       (c) => c.linesLost,
     ],
@@ -197,7 +197,7 @@ const cluster: Families = [
       (c) => c.planning.autoscale?.wanted,
     ],
     quipu_planner_paused: ["1 after quipu cluster planner off: no shard moves by itself.", (c) => c.planning.isPaused],
-    quipu_planner_remarks: [
+    quipu_planner_warnings: [
       "Things that the planner cannot do, or not as well as asked for. quipu shards shows them.",
       (c) => c.planning.remarks.length,
     ],
@@ -237,14 +237,14 @@ const cluster: Families = [
 ];
 
 const counters: Families = ofShards({
-  quipu_keys: [
+  quipu_entries: [
     "Stored entries: keys and, unlike in DBSIZE, the fields, members and index pages of hashes and sets.",
     (s) => s.keys,
   ],
   quipu_keys_with_expiry: ["Live counters that expire.", (s) => s.keysWithExpiry],
   quipu_keys_expired_total: ["Counters removed by expiry.", (s) => s.expiredKeys],
   quipu_sessions: ["Live sessions of SDK clients.", (s) => s.sessions],
-  quipu_idempotency_entries: ["Open idempotency keys: replies that are kept for retries.", (s) => s.idempotencyEntries],
+  quipu_idempotency_keys: ["Open idempotency keys: replies that are kept for retries.", (s) => s.idempotencyEntries],
   quipu_open_holds: ["Open holds.", (s) => s.openHolds],
   quipu_locks: ["Locks that clients hold or wait for.", (s) => s.locks],
 });
@@ -342,11 +342,11 @@ const archive: Families = of((f) => f.archive, {
 
 const webhook: Families = [
   ...of((f) => f.webhook, {
-    quipu_webhook_waiting_warnings: [
+    quipu_webhook_pending_warnings: [
       "Warnings of rules that are not delivered yet, on shards that this node leads. Normally 0.",
       (w) => w.waiting,
     ],
-    quipu_webhook_given_up_total: ["Warnings that the receiver did not take in three days.", (w) => w.givenUp],
+    quipu_webhook_dropped_warnings_total: ["Warnings that the receiver did not take in three days.", (w) => w.givenUp],
   }),
   ...each(
     (f) => (["delivered", "failed"] as const).map((result) => ({ result, count: f.webhook?.[result] })),
@@ -379,11 +379,11 @@ const clients: Families = [
     ],
     quipu_http_connections: ["Open connections of HTTP clients.", (c) => c.slots.http],
     quipu_resp_connections_received_total: ["Connections accepted.", total("connectionsReceived")],
-    quipu_resp_connections_refused_total: ["Connections refused at the limit.", total("connectionsRefused")],
+    quipu_resp_connections_rejected_total: ["Connections refused at the limit.", total("connectionsRefused")],
     quipu_resp_commands_total: ["Commands read.", total("commands")],
     quipu_resp_input_bytes_total: ["Bytes read.", total("inputBytes")],
     quipu_resp_output_bytes_total: ["Bytes written.", total("outputBytes")],
-    quipu_logins_refused_total: [
+    quipu_login_failures_total: [
       "Logins with an unknown user or a wrong token, over all protocols.",
       (c) => c.users.loginsRefused,
     ],
@@ -398,10 +398,10 @@ const clients: Families = [
   }),
   ...each(
     errorsOf,
-    { protocol: (e) => e.protocol, reason: (e) => e.reason },
+    { protocol: (e) => e.protocol, code: (e) => e.reason },
     {
       quipu_errors_total: [
-        "Errors that clients got, by reason: the error code, or the first word of a reply that has none.",
+        "Errors that clients got, by code: the error code, or the first word of a reply that has none.",
         (e) => e.count,
       ],
     },

@@ -490,18 +490,18 @@ function wholeHolds(found: readonly OldHold[]): readonly OpenHold[] {
     const hold = openHold(part.database, part.description);
     const name = `${hold.database}:${hold.id}`;
     const known = holds.get(name);
-    const endsAtMs = Math.max(hold.endsAtMs, known?.endsAtMs ?? 0);
+    const expiresAtMs = Math.max(hold.expiresAtMs, known?.expiresAtMs ?? 0);
     const all = [...(known?.amounts ?? []), ...hold.amounts];
     const amounts = all.slice(0, amountsMax);
     const omitted = part.omitted + (known?.omitted ?? 0) + all.length - amounts.length;
-    holds.set(name, { ...(known ?? hold), endsAtMs, amounts, ...(omitted > 0 ? { omitted } : {}) });
+    holds.set(name, { ...(known ?? hold), expiresAtMs, amounts, ...(omitted > 0 ? { omitted } : {}) });
   }
   return [...holds.values()];
 }
 
 function openHold(database: number, item: OldHold["description"]): OpenHold {
-  const { id, owner, openedAtMs, endsAtMs, amounts } = listedHold(item);
-  return { database, id, owner, openedAtMs: Number(openedAtMs), endsAtMs: Number(endsAtMs), amounts };
+  const { id, owner, openedAtMs, expiresAtMs, amounts } = listedHold(item);
+  return { database, id, owner, openedAtMs: Number(openedAtMs), expiresAtMs: Number(expiresAtMs), amounts };
 }
 
 function scarceCounter({ database, key, value, left }: LeftOfCounter): readonly ScarceCounter[] {

@@ -39,7 +39,7 @@ export interface RespServerOptions {
   readonly clients?: Partial<SharedClients>;
   /** Makes this the server for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
   readonly cluster?: () => RedisClusterView;
-  /** Answers `Q.WHY`. Undefined if the node has no archive. */
+  /** Answers `Q.HISTORY`. Undefined if the node has no archive. */
   readonly history?: Pick<HistoryReader, "read"> | undefined;
   /** Undefined only in tests that need no events. */
   readonly events?: KeyEvents | undefined;

@@ -209,14 +209,14 @@ function compareFirst([left]: readonly OutcomeValue[], [right]: readonly Outcome
 }
 
 function together(left: readonly OutcomeValue[], right: readonly OutcomeValue[]): readonly OutcomeValue[] {
-  const [id, owner, openedAtMs, endsAtMs, ...amounts] = left as [
+  const [id, owner, openedAtMs, expiresAtMs, ...amounts] = left as [
     OutcomeValue,
     OutcomeValue,
     OutcomeValue,
     OutcomeValue,
   ];
   const opened = Math.min(numberOf(openedAtMs), numberOf(right[2]));
-  const ends = Math.max(numberOf(endsAtMs), numberOf(right[3]));
+  const ends = Math.max(numberOf(expiresAtMs), numberOf(right[3]));
   const times = [opened, ends].map((value) => ({ type: "integer", value }) as const);
   return [id, owner, ...times, ...amounts, ...right.slice(4)];
 }

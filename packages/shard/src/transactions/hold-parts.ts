@@ -88,7 +88,7 @@ export class HoldParts {
       const head = heads[at];
       if (head === undefined || head.type === "error") return [];
       const hold = knownHoldOf(head);
-      return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, endsAtMs: hold?.endsAtMs ?? 0 }];
+      return [{ type: "followPrimary", ...name, isOpen: hold?.isOpen ?? false, expiresAtMs: hold?.expiresAtMs ?? 0 }];
     });
     return (await steps.askEach(answers)).filter((outcome) => outcome?.type === "ok").length;
   }

@@ -30,7 +30,7 @@ export type HoldCommand = Variant<"settle" | "release" | "extend">;
 /** A hold, as its primary shard reports it. */
 export interface KnownHold {
   readonly isOpen: boolean;
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   readonly counters: readonly Uint8Array[];
   readonly indexes: readonly number[];
   readonly parts: readonly {
@@ -165,10 +165,10 @@ function nameOf(key: Uint8Array): string {
 /** Decodes the outcome of `holdHead`. Returns null if the hold is forgotten, or never existed. */
 export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null {
   if (outcome?.type !== "array") return null;
-  const [isOpen, endsAtMs, counters, indexes, parts] = outcome.items;
+  const [isOpen, expiresAtMs, counters, indexes, parts] = outcome.items;
   return {
     isOpen: numberOf(isOpen) === 1,
-    endsAtMs: numberOf(endsAtMs),
+    expiresAtMs: numberOf(expiresAtMs),
     counters: itemsOf(counters).map(bytesOf),
     indexes: itemsOf(indexes).map(numberOf),
     parts: itemsOf(parts).map((part) => {
@@ -185,7 +185,7 @@ export function knownHoldOf(outcome: OutcomeValue | undefined): KnownHold | null
  */
 export function lastingHold(head: OutcomeValue | undefined, nowMs: number): KnownHold | undefined {
   const hold = knownHoldOf(head);
-  return hold !== null && nowMs < hold.endsAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
+  return hold !== null && nowMs < hold.expiresAtMs + defaultLimits.holdRetentionMs / 2 ? hold : undefined;
 }
 
 /** Returns the operation that reads the head of a hold. */

@@ -4,7 +4,7 @@
  */
 import { silentLog } from "@quipu/platform/process/log";
 import { slotCount, type SlotRange } from "@quipu/routing";
-import type { ClientSocket, ConnectSocket, SocketEvents } from "quipudb-client";
+import type { ClientSocket, ConnectSocket, SocketEvents } from "quipudb-client/internal";
 import { InProcessSocket } from "quipudb/clients/in-process-socket";
 import { embeddedRespServer, type RespServer } from "quipudb/resp/resp-server";
 import { Users } from "quipudb/users/users";

@@ -54,14 +54,14 @@ export class BookCommands {
     const id = bytesOf(`p${this.#grants + 1 - random.below(4)}`);
     if (kind < 3) {
       const startsAtMs = random.chance(1, 3) ? nowMs + random.below(200) : undefined;
-      const endsAtMs = random.chance(1, 2) ? nowMs + random.below(600) : null;
+      const expiresAtMs = random.chance(1, 2) ? nowMs + random.below(600) : null;
       return {
         type: "grant",
         ...this.#on(["g{a}"]),
         id: bytesOf(`p${++this.#grants}`),
         amount: 9,
         startsAtMs,
-        endsAtMs,
+        expiresAtMs,
       };
     }
     if (kind < 5) return { type: "revoke", ...this.#on(["g{a}"]), id, isChargeback: random.chance(1, 3) };

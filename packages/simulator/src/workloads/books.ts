@@ -139,14 +139,20 @@ export class BookWorkload implements MixedWorkload {
   async #pay(customer: Customer): Promise<void> {
     const { asker, random, effects } = this.#options;
     const payment = (id: string, amount: number): Operation => {
-      return { type: "grant", ...grantOf(customer, id), amount, endsAtMs: null };
+      return { type: "grant", ...grantOf(customer, id), amount, expiresAtMs: null };
     };
     await asker.insist(payment("paid", paid));
     const startsAtMs = this.#nowMs + (random.chance(1, 2) ? 300 : 3_000);
     const [revoked] = await Promise.all([
       asker.insist({ type: "revoke", ...grantOf(customer, "mistake"), isChargeback: false }),
       asker.insist(payment("mistake", 1_000)),
-      asker.insist({ type: "grant", ...grantOf(customer, "promised"), amount: promised, endsAtMs: null, startsAtMs }),
+      asker.insist({
+        type: "grant",
+        ...grantOf(customer, "promised"),
+        amount: promised,
+        expiresAtMs: null,
+        startsAtMs,
+      }),
     ]);
     if (revokedOf(revoked).amount === 0) effects.count("grant revoked before it came");
     customer.left = paid + promised;
@@ -292,7 +298,7 @@ export class BookWorkload implements MixedWorkload {
     );
     if (credits > 0) customer.left = 0;
     // The id has outlived the customer, or the credit would be wrong at the end.
-    await asker.insist({ type: "grant", ...grantOf(customer, "paid"), amount: paid, endsAtMs: null });
+    await asker.insist({ type: "grant", ...grantOf(customer, "paid"), amount: paid, expiresAtMs: null });
     this.#erased.push(...erased);
     effects.count("customer erased");
   }

@@ -71,10 +71,10 @@ export class BudgetWorkload implements MixedWorkload {
     const customer = { credit: `credit ${name}`, least: lasting, most: lasting };
     this.#customers.push(customer);
     const grant = { type: "grant", ...named(customer.credit) } as const;
-    const payment = { ...grant, id: bytesOf("paid"), amount: lasting, endsAtMs: null };
+    const payment = { ...grant, id: bytesOf("paid"), amount: lasting, expiresAtMs: null };
     await asker.insist(payment);
     const lifetimeMs = random.chance(1, 2) ? 200 : 800;
-    const gift = { ...grant, id: bytesOf("gift"), amount: ending, endsAtMs: this.#logTimeMs() + lifetimeMs };
+    const gift = { ...grant, id: bytesOf("gift"), amount: ending, expiresAtMs: this.#logTimeMs() + lifetimeMs };
     // A slow request may come after the end.
     await asker.insist(gift, "INVALID_ARGUMENT");
     const first = await this.#admit(`job ${name}a`, customer);
@@ -178,6 +178,6 @@ function amountsOf(job: string, { credit }: Customer, amount: number): { key: Ui
 function creditOf(info: OutcomeValue): { readonly value: number; readonly granted: number } {
   const { value, grants } = namedResult("info", itemsOf(info));
   const listed = (grants === undefined ? [] : itemsOf(grants)).map((each) => namedResult("listedGrant", itemsOf(each)));
-  const gift = listed.find(({ endsAtMs }) => endsAtMs?.type === "integer");
+  const gift = listed.find(({ expiresAtMs }) => expiresAtMs?.type === "integer");
   return { value: numberOf(value), granted: numberOf(gift?.left) + numberOf(gift?.held) };
 }

@@ -4,7 +4,8 @@
  * definite error, and at most once if its outcome is unknown. It also shows in which order they were applied.
  */
 import { type Outcome, QuipuError } from "@quipu/core";
-import { type Client, type ClientOptions, connect, type ConnectSocket, isFailureOf } from "quipudb-client";
+import { type Client, type ClientOptions, connect, isFailureOf } from "quipudb-client";
+import type { ConnectSocket } from "quipudb-client/internal";
 import { SimulatedClock, WallClock } from "../clock.ts";
 import type { LoadOptions } from "../cluster/load.ts";
 import { RespNetwork } from "../cluster/resp-network.ts";
@@ -29,7 +30,7 @@ const patient: ClientOptions = {
   requestTimeoutMs: 10_000,
   silenceTimeoutMs: 3_000,
   sessionTtlMs: 4_000,
-  hedgeMinMs: 20,
+  minHedgeDelayMs: 20,
 };
 /** A client whose calls often time out. */
 const impatient: ClientOptions = { requestTimeoutMs: 120, silenceTimeoutMs: 1_000, sessionTtlMs: 2_000, sessions: 2 };
@@ -142,7 +143,7 @@ export class SdkWorkload implements MixedWorkload {
         const options = {
           ...settings,
           connectTimeoutMs: 2_000,
-          backoffMaxMs: 300,
+          maxBackoffMs: 300,
           ports: { connectSocket: this.#connectSocket, clock, random, uniqueId: () => `id ${++this.#ids}` },
         };
         this.#clients.set(settings, await connect(address, options));
@@ -318,7 +319,7 @@ export class SdkWorkload implements MixedWorkload {
   async #callAcrossLanes(): Promise<void> {
     this.#network.inventsLeaders = true;
     // A new client asks for the leaders at once.
-    const settings = { ...patient, hedgeMinMs: 2_000 };
+    const settings = { ...patient, minHedgeDelayMs: 2_000 };
     await this.#connect(settings, () => false);
     const client = this.#clients.get(settings) as Client;
     for (let index = 0; index < countersInUse; index++) {

@@ -47,7 +47,7 @@ export function describeGrants(state: State, id: number): readonly OutcomeValue[
   let rest = -Number(state.counters.held.sum(id, minimumEnd));
   const listed = grantsForRead(state, id).filter(({ left }) => left > 0);
   return listed.map((grant) => {
-    const { amount, left, startsAtMs, endsAtMs, expired, revoked, revocation } = grant;
+    const { amount, left, startsAtMs, expiresAtMs, expired, revoked, revocation } = grant;
     const held = isWaiting(grant) ? 0 : Math.max(0, Math.min(left, rest));
     rest -= held;
     const closed = revocation === "none" ? "expired" : "revoked";
@@ -55,7 +55,7 @@ export function describeGrants(state: State, id: number): readonly OutcomeValue[
       id: bytes(grant.id.slice()),
       state: textOutcome(isClosed(grant) ? closed : isWaiting(grant) ? "pending" : "active"),
       startsAtMs: startsAtMs === 0 ? nil : integer(startsAtMs),
-      endsAtMs: endsAtMs === Infinity ? nil : integer(endsAtMs),
+      expiresAtMs: expiresAtMs === Infinity ? nil : integer(expiresAtMs),
       amount: integer(amount),
       left: integer(left - held),
       held: integer(held),

@@ -39,7 +39,7 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
     if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;
     // The time at which a counter is due may belong to a spent grant, and may differ between replicas.
     const grants = counters.grants.isDue(id, doubtedMs) ? listGrants(counters.grants.get(id)) : [];
-    if (grants.some((each) => each.left > 0 && !isClosed(each) && (each.startsAtMs || each.endsAtMs) <= doubtedMs))
+    if (grants.some((each) => each.left > 0 && !isClosed(each) && (each.startsAtMs || each.expiresAtMs) <= doubtedMs))
       return true;
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
@@ -50,7 +50,7 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
 /** True if the open hold with this id has ended by the clock. */
 export function isHoldInDoubt({ holds, context }: State, { database, key }: KeyName): boolean {
   const id = holds.find(database, key);
-  return id >= 0 && holds.isOpen(id) && holds.endsAtMs(id) <= context.doubtedMs;
+  return id >= 0 && holds.isOpen(id) && holds.expiresAtMs(id) <= context.doubtedMs;
 }
 
 /** True if the change counts from the current time, or sets a time that has come by the clock only. */

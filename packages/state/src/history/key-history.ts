@@ -448,7 +448,14 @@ export class KeyHistory {
     database: number,
     counter: Uint8Array | null,
   ): readonly (HoldName & { readonly counters: readonly Uint8Array[] })[] | undefined {
-    const query = { type: "holdsList", database, counter, owner: null, olderMs: 0, count: holdsCheckedMax } as const;
+    const query = {
+      type: "holdsList",
+      database,
+      counter,
+      owner: null,
+      olderThanMs: 0,
+      count: holdsCheckedMax,
+    } as const;
     const list = this.#machine.read(query);
     if (list.type !== "array") return undefined;
     return list.items.map((item) => {

@@ -159,7 +159,7 @@ export function endedWindowMs(state: State, { database, key }: KeyName, portion:
 
 /** Returns HOLD_ENDED, with how and when the hold has ended. */
 export function endedHold(name: Uint8Array, hold: FoundHold): OutcomeValue {
-  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(name), how: howEnded(hold), atMs: hold.endsAtMs });
+  return failure("HOLD_ENDED", { type: "endedHold", id: idOf(name), how: howEnded(hold), atMs: hold.expiresAtMs });
 }
 
 export function howEnded({ state }: FoundHold): "settled" | "released" | "expired" {

@@ -43,7 +43,7 @@ export interface AddGrant extends GrantName {
   readonly type: "grant";
   readonly amount: number;
   /** Unix time in ms, or null for credit that never ends. */
-  readonly endsAtMs: number | null;
+  readonly expiresAtMs: number | null;
   /** Unix time in ms. Without it, or if it has passed, the grant starts at once. */
   readonly startsAtMs?: number | undefined;
 }
@@ -57,8 +57,8 @@ export const grant: WriteKind<AddGrant> = {
   level: 1,
   mode: "write",
   stepsMax: listStepsMax,
-  dependsOnTime: (state, { startsAtMs = 0, endsAtMs }) =>
-    isEndInDoubt(state, endsAtMs ?? 0) || isEndInDoubt(state, startsAtMs),
+  dependsOnTime: (state, { startsAtMs = 0, expiresAtMs }) =>
+    isEndInDoubt(state, expiresAtMs ?? 0) || isEndInDoubt(state, startsAtMs),
   keys: oneKey,
   growsOnly: () => true,
   encoding: {
@@ -66,7 +66,7 @@ export const grant: WriteKind<AddGrant> = {
     id: codec.bytes,
     amount: codec.varint,
     user: userBeforeFlag,
-    endsAtMs: codec.nullable(codec.varint),
+    expiresAtMs: codec.nullable(codec.varint),
     startsAtMs: codec.optional(codec.varint),
   },
   apply(state, operation) {
@@ -123,9 +123,9 @@ function addGrant(state: State, operation: AddGrant, found: FoundGrant): Outcome
   const entry = counters.lookup(database, key, 0, key.length);
   const refusal = addition.delta === 0 && counter >= 0 ? null : refusalOfAdd(state, entry, addition);
   if (refusal !== null) return refusalOfAmount(state, entry, addition, refusal);
-  const [user, endsAtMs] = [ownerPrefix(operation.user), operation.endsAtMs ?? Infinity];
+  const [user, expiresAtMs] = [ownerPrefix(operation.user), operation.expiresAtMs ?? Infinity];
   const left = startsAtMs === 0 ? afterDebt(amount, credit.grants, Number(credit.value)) : amount;
-  const added = { ...emptyReceipt, amount, id, user, left, startsAtMs, endsAtMs, closedAt: 0, ahead: 0 };
+  const added = { ...emptyReceipt, amount, id, user, left, startsAtMs, expiresAtMs, closedAt: 0, ahead: 0 };
   const grants = storeGrants(inOrder([...credit.grants, added]));
   const newBytes = (grants?.list.length ?? 0) + (counter < 0 ? key.length : -counters.grants.bytesOf(counter));
   if (state.context.isExhausted("idempotencyKeys") || !state.hasRoomFor(newBytes)) return failure("OVERLOADED");
@@ -133,18 +133,18 @@ function addGrant(state: State, operation: AddGrant, found: FoundGrant): Outcome
   counters.write(own, next, state.lsn, state.index);
   counters.setGrants(own, grants);
   const receipt = { ...emptyReceipt, amount, mark: markOf(state, own) };
-  holds.putReceipt(found.receiptName, receipt, user, receiptEndMs(logTimeMs, endsAtMs));
+  holds.putReceipt(found.receiptName, receipt, user, receiptEndMs(logTimeMs, expiresAtMs));
   return outcomeOf(one, next);
 }
 
 function problemOf(
   { counters, logTimeMs, clockMs }: State,
-  { database, key, amount, startsAtMs = 0, endsAtMs }: AddGrant,
+  { database, key, amount, startsAtMs = 0, expiresAtMs }: AddGrant,
   { counter, credit: { grants } }: FoundGrant,
 ): GrantProblem | undefined {
-  if (endsAtMs !== null && endsAtMs <= logTimeMs) return "ended";
-  if (endsAtMs !== null && endsAtMs <= startsAtMs) return "startsLate";
-  if ((endsAtMs ?? startsAtMs) > clockMs + grantLimits.lifetimeMaxMs) return "tooLong";
+  if (expiresAtMs !== null && expiresAtMs <= logTimeMs) return "ended";
+  if (expiresAtMs !== null && expiresAtMs <= startsAtMs) return "startsLate";
+  if ((expiresAtMs ?? startsAtMs) > clockMs + grantLimits.lifetimeMaxMs) return "tooLong";
   const rule = counters.rules.find(database, key);
   const minimum = counter < 0 ? rule.minimum : counters.bound(counter, minimumEnd);
   if (rule.times !== null || rule.onlyUp || (minimum ?? 0) > 0) return "rule";
@@ -190,7 +190,7 @@ export const revoke: WriteKind<Revoke> = {
       id: operation.id,
       left: 0,
       startsAtMs: 0,
-      endsAtMs: receipt?.untilMs ?? 0,
+      expiresAtMs: receipt?.untilMs ?? 0,
       closedAt: 0,
       ahead: 0,
     };

@@ -254,7 +254,7 @@ export const extend: WriteKind<Extend> = {
     if (!mayChangeAll(found, operation)) return forbiddenHold(key);
     if (isTooWideForBatch(found.content(), operation)) return failure("CROSS_SLOT");
     holds.extend(found.id, wanted);
-    return integer(holds.endsAtMs(found.id));
+    return integer(holds.expiresAtMs(found.id));
   },
 };
 
@@ -266,7 +266,7 @@ export interface FollowPrimary extends KeyName {
    * If the hold is open, the time to ask again. Otherwise the time at which it ended, so that the part is forgotten
    * together with its primary; 0 if the primary is forgotten already.
    */
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
 }
 
 /**
@@ -280,14 +280,14 @@ export const followPrimary: WriteKind<FollowPrimary> = {
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...keyFields, isOpen: codec.flag, endsAtMs: codec.varint },
-  apply(state, { database, key, isOpen, endsAtMs }) {
+  encoding: { ...keyFields, isOpen: codec.flag, expiresAtMs: codec.varint },
+  apply(state, { database, key, isOpen, expiresAtMs }) {
     const { holds } = state;
     const id = holds.find(database, key);
     if (id < 0 || holds.state(id) !== holdOpen) return ok;
     if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
-    if (isOpen) holds.extend(id, endAt(endsAtMs));
-    else expirePart(state, id, Math.min(endsAtMs, state.clockMs));
+    if (isOpen) holds.extend(id, endAt(expiresAtMs));
+    else expirePart(state, id, Math.min(expiresAtMs, state.clockMs));
     return ok;
   },
 };
@@ -326,7 +326,7 @@ export const holdHead: ReadKind<HoldHead> = {
       state.budget.spend(2 * amounts.length + parts.reduce((sum, part) => sum + 20 + 2 * part.counters.length, 0));
     return array([
       found.state === holdOpen ? one : zero,
-      integer(found.state === holdOpen ? holds.dueAtMs(found.id) : found.endsAtMs),
+      integer(found.state === holdOpen ? holds.dueAtMs(found.id) : found.expiresAtMs),
       keysOutcome(amounts.map((amount) => amount.key)),
       array(indexes.map(integer)),
       array(
@@ -356,9 +356,9 @@ export const holdInfo: ReadKind<HoldInfo> = {
   evaluate(state, { database, key }) {
     const found = state.holds.lookUp(database, key);
     if (found === undefined || found.state === grantReceipt) return nil;
-    const isOpen = found.state === holdOpen && found.endsAtMs > state.logTimeMs;
-    const head = { state: textOutcome(isOpen ? "open" : howEnded(found)), endsAtMs: integer(found.endsAtMs) };
-    if (found.contentBytes === 0) return array([head.state, head.endsAtMs]);
+    const isOpen = found.state === holdOpen && found.expiresAtMs > state.logTimeMs;
+    const head = { state: textOutcome(isOpen ? "open" : howEnded(found)), expiresAtMs: integer(found.expiresAtMs) };
+    if (found.contentBytes === 0) return array([head.state, head.expiresAtMs]);
     spendOnHold(state, found);
     const { owner, amounts, spread } = found.content();
     const items = resultItems("holdInfo", {
@@ -384,7 +384,7 @@ export interface HoldsList {
   readonly counter: Uint8Array | null;
   readonly owner: Uint8Array | null;
   /** Lists only holds that have been open for at least this many ms. */
-  readonly olderMs: number;
+  readonly olderThanMs: number;
   /** The most holds in the reply. */
   readonly count: number;
 }
@@ -405,7 +405,7 @@ export const holdsList: ReadKind<HoldsList> = {
     database: databaseCodec,
     counter: bytesOrNull,
     owner: bytesOrNull,
-    olderMs: codec.varint,
+    olderThanMs: codec.varint,
     count: codec.varint,
   },
   evaluate(state, operation, bytesMax, nowMs) {
@@ -455,7 +455,7 @@ function oldest(state: State, operation: HoldsList, nowMs: number): readonly num
 
 function oldestCandidates(state: State, operation: HoldsList, nowMs: number, most: number): readonly number[] {
   const { holds } = state;
-  const { database, olderMs } = operation;
+  const { database, olderThanMs } = operation;
   const mayBeWanted = holds.summaries.filter(operation.counter, operation.owner);
   const first = new FirstOf<number>(
     most,
@@ -465,10 +465,10 @@ function oldestCandidates(state: State, operation: HoldsList, nowMs: number, mos
       compareBytes(holds.name(left), holds.name(right)),
   );
   // Most holds are younger than all candidates, and cost only this comparison.
-  let latestMs = olderMs === 0 ? Infinity : nowMs - olderMs;
+  let latestMs = olderThanMs === 0 ? Infinity : nowMs - olderThanMs;
   for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
     if (holds.openedAtMs(id) > latestMs || !holds.isOpen(id) || !mayBeWanted(id)) continue;
-    if (holds.database(id) !== database || holds.endsAtMs(id) <= state.logTimeMs || holds.isImported(id)) continue;
+    if (holds.database(id) !== database || holds.expiresAtMs(id) <= state.logTimeMs || holds.isImported(id)) continue;
     first.add(id);
     if (first.last !== undefined) latestMs = holds.openedAtMs(first.last);
   }
@@ -495,7 +495,7 @@ export function describeHold({ holds }: State, id: number, isShown: (key: Uint8A
     id: bytes(spread?.type === "part" ? spread.primary.slice() : holds.name(id)),
     owner: owner === null ? nil : bytes(owner.slice()),
     openedAtMs: integer(holds.openedAtMs(id)),
-    endsAtMs: integer(holds.endsAtMs(id)),
+    expiresAtMs: integer(holds.expiresAtMs(id)),
   });
   for (const amount of amounts) items.push(bytes(amount.key.slice()), integer(stillHeld(amount)));
   return array(items);

@@ -250,7 +250,12 @@ function* contendersOf(
   owner: Uint8Array | null,
 ): Generator<OutcomeValue, void> {
   const isWanted = (contender: Holder | Waiter): boolean => isOf(contender, owner);
-  const shown = (contender: Holder | Waiter, word: string, sinceMs: OutcomeValue, endsAtMs: number): OutcomeValue => {
+  const shown = (
+    contender: Holder | Waiter,
+    word: string,
+    sinceMs: OutcomeValue,
+    expiresAtMs: number,
+  ): OutcomeValue => {
     const items = resultItems("listedLock", {
       name: bytes(name.key),
       token: integer(contender.token),
@@ -258,7 +263,7 @@ function* contendersOf(
       permits: integer(contender.permits === state.limits.lockHoldersMax ? 0 : contender.permits),
       owner: contender.owner === null ? nil : bytes(contender.owner),
       sinceMs,
-      endsAtMs: integer(endsAtMs),
+      expiresAtMs: integer(expiresAtMs),
     });
     return array(items);
   };

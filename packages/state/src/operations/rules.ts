@@ -141,8 +141,8 @@ export const setKeyRule: WriteKind<SetKeyRule> = {
       if (!putKeyRule(state, operation, own)) return failure("OVERLOADED");
     }
     const times = counters.periods.timesFor(database, key);
-    const windowEndsAtMs = times && (id < 0 ? times.at(state.logTimeMs).endMs : counters.expiresAt(id));
-    const items = resultItems("keyRule", { min: minimum, max: maximum, value, windowEndsAtMs });
+    const windowEndMs = times && (id < 0 ? times.at(state.logTimeMs).endMs : counters.expiresAt(id));
+    const items = resultItems("keyRule", { min: minimum, max: maximum, value, windowEndMs });
     return array(items.map((item) => (item === null ? nil : integer(item))));
   },
 };

@@ -21,8 +21,8 @@ function planGrant(args: CommandArguments, { database }: PlanContext): Plan {
   if (typeof amount !== "number" || amount <= 0) {
     throw new Refusal(`ERR the amount of a grant is between 1 and ${Number.MAX_SAFE_INTEGER}`);
   }
-  const { STARTS: startsAtMs, EXPIRES: endsAtMs = null } = timesFrom(args, 4, ["STARTS", "EXPIRES"]);
-  return { operation: { type: "grant", database, ...name, amount, endsAtMs, startsAtMs }, format: formatInteger };
+  const { STARTS: startsAtMs, EXPIRES: expiresAtMs = null } = timesFrom(args, 4, ["STARTS", "EXPIRES"]);
+  return { operation: { type: "grant", database, ...name, amount, expiresAtMs, startsAtMs }, format: formatInteger };
 }
 
 function planRevoke(args: CommandArguments, { database }: PlanContext): Plan {
@@ -36,7 +36,7 @@ export const grantCommands: readonly OperationCommand[] = operationRows("quipu",
     name: "q.grant",
     syntax: "key id amount [STARTS time] [EXPIRES time]",
     flags: ["write", "denyoom"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Add credit to a counter, once for each id; what is left of it goes at its end",
     complexity: "O(N) where N is the number of grants of the counter",
     plan: planGrant,
@@ -45,7 +45,7 @@ export const grantCommands: readonly OperationCommand[] = operationRows("quipu",
     name: "q.revoke",
     syntax: "key id [CHARGEBACK]",
     flags: ["write"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Take back what is left of a grant, once; with CHARGEBACK also what was spent",
     complexity: "O(N) where N is the number of grants of the counter",
     plan: planRevoke,

@@ -138,19 +138,19 @@ function keysOf(args: CommandArguments): readonly number[] {
 function planList(args: CommandArguments, { database }: PlanContext): Plan {
   let counter: Uint8Array | null = null;
   let owner: Uint8Array | null = null;
-  let olderMs: number | undefined;
+  let olderThanMs: number | undefined;
   let count: number | undefined;
   for (let at = 1; at < args.length; at += 2) {
     const option = keywordAt(args, at);
     if (at + 1 >= args.length) throw syntaxError();
     if (option === "KEY" && counter === null) counter = keyAt(args, at + 1);
     else if (option === "OWNER" && owner === null) owner = nameAt(args, at + 1, "owner");
-    else if (option === "OLDER" && olderMs === undefined) olderMs = integerAt(args, at + 1);
+    else if (option === "OLDER" && olderThanMs === undefined) olderThanMs = integerAt(args, at + 1);
     else if (option === "COUNT" && count === undefined) count = integerAt(args, at + 1);
     else throw syntaxError();
   }
-  if ((olderMs ?? 0) < 0 || (count ?? 1) < 1) throw syntaxError();
-  const wanted = { counter, owner, olderMs: olderMs ?? 0, count: Math.min(count ?? listedUsually, listedMax) };
+  if ((olderThanMs ?? 0) < 0 || (count ?? 1) < 1) throw syntaxError();
+  const wanted = { counter, owner, olderThanMs: olderThanMs ?? 0, count: Math.min(count ?? listedUsually, listedMax) };
   return { operation: { type: "holdsList", database, ...wanted }, format: formatInteger };
 }
 
@@ -201,7 +201,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     syntax: "key milliseconds [OWNER owner] [UPTO] ADD key increment [ADD key increment ...]",
     flags: ["write", "denyoom", "movablekeys"],
     movableKeys: keysOf,
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Take amounts of counters until they are settled or released, or the time is over",
     complexity: "O(N) where N is the number of counters",
     plan: planHold,
@@ -211,7 +211,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     syntax: "key [PART] [ADD key increment [ADD key increment ...]]",
     flags: ["write", "denyoom", "movablekeys"],
     movableKeys: keysOf,
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Book what is held, or other totals instead; with PART, the hold stays open",
     complexity: "O(N) where N is the number of counters",
     plan: planSettle,
@@ -221,7 +221,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     syntax: "key ADD key increment [ADD key increment ...]",
     flags: ["write", "denyoom", "movablekeys"],
     movableKeys: keysOf,
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Raise the totals of an open hold",
     complexity: "O(N) where N is the number of counters",
     plan: planGrow,
@@ -230,7 +230,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     name: "q.release",
     syntax: "key",
     flags: ["write", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Give back what is held",
     plan: (args, { database }) => ({
       operation: { type: "release", database, key: idAt(args, 1), parts: 0 },
@@ -241,7 +241,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     name: "q.extend",
     syntax: "key milliseconds",
     flags: ["write", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Let a hold last longer, counted from now",
     plan: (args, { database }) => ({
       operation: { type: "extend", database, key: idAt(args, 1), lifetimeMs: lifetimeAt(args, 2) },
@@ -252,7 +252,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     name: "q.holds",
     syntax: "[KEY counter] [OWNER owner] [OLDER milliseconds] [COUNT count]",
     flags: ["readonly"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "List open holds, the oldest first",
     complexity: "O(N) where N is the number of holds",
     plan: planList,
@@ -261,7 +261,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     name: "q.info",
     syntax: "key",
     flags: ["readonly", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Show value, held and available amount, bounds, grants and number of open holds of a counter",
     plan: (args, { database }) => ({
       operation: { type: "info", database, key: keyAt(args, 1) },
@@ -273,7 +273,7 @@ export const holdCommands: readonly OperationCommand[] = operationRows("quipu", 
     name: "q.available",
     syntax: "key [key ...]",
     flags: ["readonly", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Show what is left of stocks and quotas, without what is held",
     complexity: "O(N) where N is the number of keys",
     plan: (args, { database }) => ({

@@ -68,7 +68,7 @@ export const windowCommands: readonly OperationCommand[] = operationRows("quipu"
     name: "q.windows",
     syntax: `key ${rangeSyntax}`,
     flags: ["readonly"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "List what a counter has used in each window that KEEP has kept, and which of them are final",
     complexity: "O(N) where N is the number of its windows",
     plan: (args, { database }) => ({
@@ -80,7 +80,7 @@ export const windowCommands: readonly OperationCommand[] = operationRows("quipu"
     name: "q.windowscan",
     syntax: `cursor [MATCH pattern] [COUNT count] ${rangeSyntax}`,
     flags: ["readonly"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "List the windows of many counters, page by page",
     complexity: "O(N) for a complete iteration, where N is the number of keys",
     plan: planScan,

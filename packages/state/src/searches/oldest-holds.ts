@@ -54,7 +54,7 @@ export class OldestHoldsSearch {
   }
 
   #isCandidate({ holds, logTimeMs }: State, id: number): boolean {
-    if (!holds.isOpen(id) || holds.endsAtMs(id) <= logTimeMs || holds.isImported(id)) return false;
+    if (!holds.isOpen(id) || holds.expiresAtMs(id) <= logTimeMs || holds.isImported(id)) return false;
     return holds.openedAtMs(id) < (this.found[this.#countMax - 1]?.openedAtMs ?? Infinity);
   }
 

@@ -16,9 +16,9 @@ export function isKeyInDoubt(state: ModelState, database: number, key: string): 
   const ends = [
     counter?.expiresAtMs ?? state.windowEndMs(database, key) ?? Infinity,
     ...(counter?.grants ?? []).flatMap((each) =>
-      each.pending > 0n ? each.startsAtMs : each.left > 0n && each.endedAt === undefined ? each.endsAtMs : [],
+      each.pending > 0n ? each.startsAtMs : each.left > 0n && each.endedAt === undefined ? each.expiresAtMs : [],
     ),
-    ...openHoldsOn(state, counter ?? { database, key }).map(({ endsAtMs }) => endsAtMs),
+    ...openHoldsOn(state, counter ?? { database, key }).map(({ expiresAtMs }) => expiresAtMs),
   ];
   return ends.some((endMs) => endMs <= state.clockMs);
 }
@@ -52,14 +52,14 @@ function dependsOnTime(state: ModelState, operation: Operation): boolean {
     const { expiry } = operation;
     return expiry.type === "in" ? expiry.ms > 0 : expiry.type === "at" && isBetween(expiry.ms);
   }
-  if (type === "grant") return isBetween(operation.endsAtMs) || isBetween(operation.startsAtMs ?? 0);
+  if (type === "grant") return isBetween(operation.expiresAtMs) || isBetween(operation.startsAtMs ?? 0);
   if (["customer", "setPeriod", "newPeriod", "erase"].includes(type)) return true;
   if (type === "timeToLive")
     return !operation.absolute && state.get(operation.database, textOf(operation.key))?.expiresAtMs !== undefined;
   if (type === "keys" || type === "scan" || type === "randomKey") return true;
   if (type === "hold" || type === "settle" || type === "release" || type === "extend" || type === "holdInfo")
     return open.some(
-      ([name, { endsAtMs }]) => endsAtMs <= clockMs && name === `${operation.database}/${textOf(operation.key)}`,
+      ([name, { expiresAtMs }]) => expiresAtMs <= clockMs && name === `${operation.database}/${textOf(operation.key)}`,
     );
   return type === "holdsList" ? open.length > 0 : type === "throttle";
 }

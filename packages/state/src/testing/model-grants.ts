@@ -17,7 +17,7 @@ const clamp = (amount: bigint, most: bigint): bigint => (amount < 0n ? 0n : amou
 
 /** Puts grants in the order in which they are spent. */
 function inOrder(grants: readonly ModelGrant[]): readonly ModelGrant[] {
-  const rank = ({ endedAt, endsAtMs }: ModelGrant): number => endedAt ?? 2 ** 40 + Math.min(endsAtMs, 2 ** 52);
+  const rank = ({ endedAt, expiresAtMs }: ModelGrant): number => endedAt ?? 2 ** 40 + Math.min(expiresAtMs, 2 ** 52);
   return grants.toSorted((left, right) => rank(left) - rank(right));
 }
 
@@ -40,38 +40,45 @@ export function receiptOf(
 }
 
 export function grant(state: ModelState, operation: Variant<"grant">): Expected {
-  const { database, startsAtMs = 0, endsAtMs } = operation;
+  const { database, startsAtMs = 0, expiresAtMs } = operation;
   const [key, id, amount] = [textOf(operation.key), textOf(operation.id), BigInt(operation.amount)];
   if (database >= 16 || amount === 0n || id.length === 0 || id.length > 128) return error("INVALID_ARGUMENT");
   const counter = state.get(database, key);
-  const { value = 0n, grants = [], expiresAtMs } = counter ?? {};
+  const { value = 0n, grants = [], expiresAtMs: keyExpiresAtMs } = counter ?? {};
   if (typeof value === "string") return error("NOT_AN_INTEGER");
   const receipt = receiptOf(state, operation);
   if (receipt.amount !== undefined)
     return [amount, 0n].includes(receipt.amount) ? array(integer(0), integer(value)) : error("IDEMPOTENCY_MISMATCH");
   const isForbidden =
-    expiresAtMs !== undefined ||
+    keyExpiresAtMs !== undefined ||
     state.windowEndMs(database, key) !== undefined ||
     ruled(state.rules, database, key, "onlyUp") === true ||
     (state.boundsOf(database, key).minimum ?? 0n) > 0n;
   const isInTime =
-    (endsAtMs ?? Infinity) > Math.max(state.logTimeMs, startsAtMs) &&
-    (endsAtMs ?? startsAtMs) <= state.clockMs + 3_660 * dayMs;
+    (expiresAtMs ?? Infinity) > Math.max(state.logTimeMs, startsAtMs) &&
+    (expiresAtMs ?? startsAtMs) <= state.clockMs + 3_660 * dayMs;
   const live = grants.map(({ left, pending }) => left + pending).filter((each) => each > 0n);
   const hasRoom = live.length < 200 && live.reduce((sum, each) => sum + each, amount) < 2n ** 53n;
   if (isForbidden || !isInTime || !hasRoom) return error("INVALID_ARGUMENT");
   const now = startsAtMs > state.logTimeMs ? 0n : amount;
   const refused = now === 0n && counter !== undefined ? undefined : state.refusalOfAdd(database, key, value + now);
   if (refused !== undefined) return refusedValue(state, refused, database, key, value + now);
-  state.put(database, key, value + now, expiresAtMs);
+  state.put(database, key, value + now, keyExpiresAtMs);
   const sums = { amount, pending: amount, left: 0n, spent: 0n, expired: 0n, revoked: 0n, ahead: 0n };
-  const added = { id, ...sums, startsAtMs, endsAtMs: endsAtMs ?? Infinity, endedAt: undefined, revocation: 0 } as const;
+  const added = {
+    id,
+    ...sums,
+    startsAtMs,
+    expiresAtMs: expiresAtMs ?? Infinity,
+    endedAt: undefined,
+    revocation: 0,
+  } as const;
   state.setGrants(
     database,
     key,
     inOrder([...grants, now === 0n ? added : started(added, amount, sumOf(grants) - value)]),
   );
-  receipt.put(amount, 0, endsAtMs);
+  receipt.put(amount, 0, expiresAtMs);
   return array(integer(1), integer(value + now));
 }
 
@@ -124,7 +131,7 @@ interface Credit {
 function closedUntil(state: ModelState, counter: Counter, { value, grants: before }: Credit, untilMs: number): Credit {
   const { database, key } = counter;
   const grants: ModelGrant[] = [];
-  const ends = (each: ModelGrant): boolean => each.endedAt === undefined && each.endsAtMs <= untilMs;
+  const ends = (each: ModelGrant): boolean => each.endedAt === undefined && each.expiresAtMs <= untilMs;
   for (const each of inOrder(before.map((one) => (ends(one) ? { ...one, endedAt: state.nextSerial() } : one)))) {
     const { endedAt = 0 } = each;
     const earlier = amountsHeldOf(state, counter).filter(({ delta, serial }) => delta < 0n && serial < endedAt);
@@ -163,13 +170,13 @@ function isDue(counter: Counter | undefined): counter is Counter {
 export function listedGrants(grants: readonly ModelGrant[], heldInAll: bigint): readonly Expected[] {
   const listed = grants.filter(({ left, pending }) => left + pending > 0n);
   return listed.map((each, at) => {
-    const { pending, endsAtMs } = each;
+    const { pending, expiresAtMs } = each;
     const held = clamp(heldInAll - sumOf(listed.slice(0, at)), each.left);
     const closed = each.revocation === 0 ? "expired" : "revoked";
     return array(
       text(each.id),
       ...[each.amount, pending + each.left - held].map(integer),
-      endsAtMs === Infinity ? nil : integer(endsAtMs),
+      expiresAtMs === Infinity ? nil : integer(expiresAtMs),
       text(each.endedAt !== undefined ? closed : pending > 0n ? "pending" : "active"),
       pending > 0n ? integer(each.startsAtMs) : nil,
       ...[held, each.spent, each.expired, each.revoked].map(integer),

@@ -32,7 +32,7 @@ export interface ModelHold {
   readonly owner: string | undefined;
   readonly openedAtMs: number;
   /** The end of the hold, by the clock. */
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   /**
    * Set only while log time is behind the clock. The hold is checked again at `fromMs` in log time, and was given at
    * most `lifetimeMs`.

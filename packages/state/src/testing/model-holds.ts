@@ -32,9 +32,9 @@ export function endHolds(state: ModelState): void {
   const { logTimeMs, clockMs } = state;
   for (const [name, before] of state.holds) {
     let hold = lookedAt(before, state);
-    if (hold.state === "open" && hold.spread?.type !== "part" && hold.endsAtMs <= logTimeMs)
-      hold = { ...hold, state: "expired", endsAtMs: hold.endsAtMs + clockMs - logTimeMs };
-    if (hold.state !== "open" && hold.endsAtMs + hourMs <= logTimeMs) state.holds.delete(name);
+    if (hold.state === "open" && hold.spread?.type !== "part" && hold.expiresAtMs <= logTimeMs)
+      hold = { ...hold, state: "expired", expiresAtMs: hold.expiresAtMs + clockMs - logTimeMs };
+    if (hold.state !== "open" && hold.expiresAtMs + hourMs <= logTimeMs) state.holds.delete(name);
     else state.holds.set(name, hold);
   }
 }
@@ -43,29 +43,29 @@ export function endHolds(state: ModelState): void {
 function lookedAt(hold: ModelHold, { logTimeMs, clockMs }: ModelState): ModelHold {
   if (hold.early === undefined || hold.early.fromMs > logTimeMs) return hold;
   const { lifetimeMs } = hold.early;
-  const leftMs = Math.min(hold.endsAtMs - clockMs, lifetimeMs);
-  if (leftMs <= 0) return { ...hold, endsAtMs: Math.min(hold.endsAtMs, logTimeMs), early: undefined };
+  const leftMs = Math.min(hold.expiresAtMs - clockMs, lifetimeMs);
+  if (leftMs <= 0) return { ...hold, expiresAtMs: Math.min(hold.expiresAtMs, logTimeMs), early: undefined };
   return { ...hold, ...endOf(clockMs + leftMs, logTimeMs + leftMs, lifetimeMs) };
 }
 
-function endOf(endsAtMs: number, fromMs: number, lifetimeMs: number): Pick<ModelHold, "endsAtMs" | "early"> {
-  return { endsAtMs, early: fromMs < endsAtMs ? { fromMs, lifetimeMs } : undefined };
+function endOf(expiresAtMs: number, fromMs: number, lifetimeMs: number): Pick<ModelHold, "expiresAtMs" | "early"> {
+  return { expiresAtMs, early: fromMs < expiresAtMs ? { fromMs, lifetimeMs } : undefined };
 }
 
-const dueAtMs = ({ early, endsAtMs }: ModelHold): number => early?.fromMs ?? endsAtMs;
+const dueAtMs = ({ early, expiresAtMs }: ModelHold): number => early?.fromMs ?? expiresAtMs;
 
-function extended(hold: ModelHold, endsAtMs: number, fromMs: number, lifetimeMs: number): ModelHold {
+function extended(hold: ModelHold, expiresAtMs: number, fromMs: number, lifetimeMs: number): ModelHold {
   const givenMs = Math.max(hold.early?.lifetimeMs ?? 0, lifetimeMs);
-  return { ...hold, ...endOf(Math.max(hold.endsAtMs, endsAtMs), Math.max(dueAtMs(hold), fromMs), givenMs) };
+  return { ...hold, ...endOf(Math.max(hold.expiresAtMs, expiresAtMs), Math.max(dueAtMs(hold), fromMs), givenMs) };
 }
 
 function closed(hold: ModelHold, how: ModelHold["state"], { clockMs }: ModelState): ModelHold {
   // A clock that has gone back does not shorten the hour of an expired hold.
-  const endsAtMs = hold.state === "open" ? clockMs : Math.max(clockMs, hold.endsAtMs);
-  return { ...hold, state: how, endsAtMs, early: undefined };
+  const expiresAtMs = hold.state === "open" ? clockMs : Math.max(clockMs, hold.expiresAtMs);
+  return { ...hold, state: how, expiresAtMs, early: undefined };
 }
 
-function ended({ id, state, endsAtMs: atMs }: ModelHold): Expected {
+function ended({ id, state, expiresAtMs: atMs }: ModelHold): Expected {
   const given = bytesOf(id.startsWith("\0") ? id.slice(id.indexOf("}") + 1) : id);
   return error("HOLD_ENDED", { type: "endedHold", id: given, how: state === "open" ? "expired" : state, atMs });
 }
@@ -403,7 +403,7 @@ function holdToEnd(
 ): ModelHold | undefined {
   const known = state.holds.get(name);
   if (hasExpired && known?.state === "open" && known.spread?.type === "part")
-    state.holds.set(name, { ...closed(known, "expired", state), endsAtMs: state.clockMs });
+    state.holds.set(name, { ...closed(known, "expired", state), expiresAtMs: state.clockMs });
   return state.holds.get(name);
 }
 
@@ -445,19 +445,19 @@ export function extend(state: ModelState, operation: Variant<"extend">): Expecte
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
   const longer = extended(known, state.clockMs + lifetimeMs, state.logTimeMs + lifetimeMs, lifetimeMs);
   state.holds.set(name, longer);
-  return integer(longer.endsAtMs);
+  return integer(longer.expiresAtMs);
 }
 
 export function followPrimary(
   state: ModelState,
-  { database, key, isOpen, endsAtMs }: Variant<"followPrimary">,
+  { database, key, isOpen, expiresAtMs }: Variant<"followPrimary">,
 ): Expected {
   const name = `${database}/${textOf(key)}`;
   const known = openHold(state, name);
   if ("type" in known) return ok;
   if (known.spread?.type !== "part") return error("INVALID_ARGUMENT");
-  if (isOpen) state.holds.set(name, extended(known, endsAtMs, endsAtMs, 0));
-  else state.holds.set(name, { ...closed(known, "expired", state), endsAtMs: Math.min(endsAtMs, state.clockMs) });
+  if (isOpen) state.holds.set(name, extended(known, expiresAtMs, expiresAtMs, 0));
+  else state.holds.set(name, { ...closed(known, "expired", state), expiresAtMs: Math.min(expiresAtMs, state.clockMs) });
   return ok;
 }
 
@@ -486,14 +486,14 @@ export function headOf(state: ModelState, { database, key }: Variant<"holdHead">
 }
 
 export function listHolds(state: ModelState, operation: Variant<"holdsList">): Expected {
-  const { database, counter, owner, olderMs, count } = operation;
+  const { database, counter, owner, olderThanMs, count } = operation;
   const wanted = [...state.holds.values()].filter(
     (each) =>
       each.database === database &&
       each.state === "open" &&
       // A part may still wait for its primary.
-      each.endsAtMs > state.logTimeMs &&
-      (olderMs === 0 || state.logTimeMs - each.openedAtMs >= olderMs) &&
+      each.expiresAtMs > state.logTimeMs &&
+      (olderThanMs === 0 || state.logTimeMs - each.openedAtMs >= olderThanMs) &&
       (owner === null || each.owner === textOf(owner)) &&
       (counter === null || each.amounts.some((amount) => amount.key === textOf(counter))),
   );
@@ -512,7 +512,7 @@ export function listHolds(state: ModelState, operation: Variant<"holdsList">): E
           text(each.spread?.type === "part" ? textOf(each.spread.primary) : each.id),
           each.owner === undefined ? nil : text(each.owner),
           integer(each.openedAtMs),
-          integer(each.endsAtMs),
+          integer(each.expiresAtMs),
           ...each.amounts
             .filter(({ key }) => counter === null || key === textOf(counter))
             .sort((left, right) => byText(left.key, right.key))
@@ -554,10 +554,11 @@ function isQuota(state: ModelState, { database, key }: CounterName): boolean {
 export function holdInfo(state: ModelState, { database, key }: Variant<"holdInfo">): Expected {
   const known = state.holds.get(`${database}/${textOf(key)}`);
   if (known === undefined) return nil;
-  if (known.state === "settled" || known.state === "released") return array(text(known.state), integer(known.endsAtMs));
+  if (known.state === "settled" || known.state === "released")
+    return array(text(known.state), integer(known.expiresAtMs));
   return array(
-    text(known.endsAtMs <= state.logTimeMs ? "expired" : known.state),
-    integer(known.endsAtMs),
+    text(known.expiresAtMs <= state.logTimeMs ? "expired" : known.state),
+    integer(known.expiresAtMs),
     integer(known.openedAtMs),
     known.owner === undefined ? nil : text(known.owner),
     array(...(known.spread?.type === "primary" ? known.spread.parts : []).map((part) => text(textOf(part.key)))),

@@ -17,20 +17,20 @@ type Times = Pick<ModelState, "logTimeMs" | "clockMs">;
 
 /** Rechecks a seat whose log time has come. The clock says how much time is left, and may have gone backwards. */
 function lookedAt(seat: Seat, { logTimeMs, clockMs }: Times): Seat {
-  const leftMs = seat.endsAtMs - clockMs;
+  const leftMs = seat.expiresAtMs - clockMs;
   if (seat.fromMs > logTimeMs || leftMs <= 0) return seat;
   const givenMs = { held: seat.leaseMs, lost: seat.delayMs, waiting: absenceMs }[seat.state];
   const backMs = Math.max(0, leftMs - givenMs);
-  const endsAtMs = seat.endsAtMs - backMs;
-  return { ...seat, endsAtMs, fromMs: logTimeMs + leftMs - backMs, untilMs: seat.untilMs - backMs };
+  const expiresAtMs = seat.expiresAtMs - backMs;
+  return { ...seat, expiresAtMs, fromMs: logTimeMs + leftMs - backMs, untilMs: seat.untilMs - backMs };
 }
 
 const isOver = (seat: Seat, { logTimeMs, clockMs }: Times): boolean =>
-  seat.fromMs <= logTimeMs && seat.endsAtMs <= clockMs;
+  seat.fromMs <= logTimeMs && seat.expiresAtMs <= clockMs;
 
 function lost(seat: Seat): Seat {
-  const { endsAtMs, fromMs, delayMs } = seat;
-  return { ...seat, state: "lost", endsAtMs: endsAtMs + delayMs, fromMs: fromMs + delayMs };
+  const { expiresAtMs, fromMs, delayMs } = seat;
+  return { ...seat, state: "lost", expiresAtMs: expiresAtMs + delayMs, fromMs: fromMs + delayMs };
 }
 
 /** Returns the row after due leases and waits have ended, and waiters have moved up. */
@@ -49,8 +49,8 @@ function present(seats: readonly Seat[], times: Times): readonly Seat[] {
   );
 }
 
-function within(ms: number, { logTimeMs, clockMs }: Times): Pick<Seat, "endsAtMs" | "fromMs"> {
-  return { endsAtMs: clockMs + ms, fromMs: logTimeMs + ms };
+function within(ms: number, { logTimeMs, clockMs }: Times): Pick<Seat, "expiresAtMs" | "fromMs"> {
+  return { expiresAtMs: clockMs + ms, fromMs: logTimeMs + ms };
 }
 
 function put(state: ModelState, name: string, seats: readonly Seat[]): readonly Seat[] {
@@ -122,7 +122,7 @@ export function renewLock(state: ModelState, { database, key, token, leaseMs }: 
   const wanted = within(leaseMs, state);
   const renewed = {
     ...held,
-    endsAtMs: Math.max(held.endsAtMs, wanted.endsAtMs),
+    expiresAtMs: Math.max(held.expiresAtMs, wanted.expiresAtMs),
     fromMs: Math.max(held.fromMs, wanted.fromMs),
     leaseMs: Math.max(held.leaseMs, leaseMs),
   };
@@ -131,7 +131,7 @@ export function renewLock(state: ModelState, { database, key, token, leaseMs }: 
     name,
     seats.map((seat) => (seat === held ? renewed : seat)),
   );
-  return integer(renewed.endsAtMs);
+  return integer(renewed.expiresAtMs);
 }
 
 /** Models `awaitLock` inside another command, where it does not wait. */
@@ -158,7 +158,7 @@ export function listLocks(state: ModelState, { database, pattern, owner, count }
           integer(seat.permits === holdersMax ? 0 : seat.permits),
           seat.owner === null ? nil : text(seat.owner),
           seat.state === "waiting" ? nil : integer(seat.sinceMs),
-          integer(seat.state === "waiting" ? seat.untilMs : seat.endsAtMs),
+          integer(seat.state === "waiting" ? seat.untilMs : seat.expiresAtMs),
         ),
       ),
   );

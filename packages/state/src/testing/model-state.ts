@@ -41,7 +41,7 @@ export interface ModelGrant {
   readonly expired: bigint;
   readonly revoked: bigint;
   readonly startsAtMs: number;
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   /** The serial number of its end or its revocation, once that has come. */
   readonly endedAt: number | undefined;
   /** If it was revoked: what was left of the grants that would have been spent before it. */
@@ -101,7 +101,7 @@ export interface Seat {
   readonly delayMs: number;
   readonly sinceMs: number;
   /** The end of the seat's state by the clock, and (`fromMs`) the log time before which it does not end. */
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   readonly fromMs: number;
   readonly untilMs: number;
 }

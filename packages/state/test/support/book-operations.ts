@@ -71,7 +71,7 @@ const onKeys = fc.oneof<fc.WeightedArbitrary<Operation>[]>(
       key: keyOf(credit),
       id: grantId,
       amount: fc.constantFrom(4, 4, 4, 9),
-      endsAtMs: fc.option(timeMs),
+      expiresAtMs: fc.option(timeMs),
       startsAtMs: fc.option(timeMs, { nil: undefined, freq: 2 }),
     }),
   },

@@ -229,7 +229,7 @@ export const everyRead: readonly ReadOperation[] = [
   ...readsOfKeys,
   ...databases.flatMap((database): ReadOperation[] => [
     { type: "databaseSize", database },
-    { type: "holdsList", database, counter: null, owner: null, olderMs: 0, count: 20 },
+    { type: "holdsList", database, counter: null, owner: null, olderThanMs: 0, count: 20 },
     { type: "locksList", database, pattern: null, owner: null, count: 20 },
     { type: "available", database, keys: keyNames.map(bytesOf) },
     { type: "randomKey", database, choice: 3_000_000_019 },

@@ -56,10 +56,10 @@ export function grant(
   key: string,
   id: string,
   amount: number,
-  endsAtMs: number | null,
+  expiresAtMs: number | null,
   startsAtMs?: number,
 ): Operation {
-  return { type: "grant", database: 0, key: bytes(key), id: bytes(id), amount, endsAtMs, startsAtMs };
+  return { type: "grant", database: 0, key: bytes(key), id: bytes(id), amount, expiresAtMs, startsAtMs };
 }
 
 export function revoke(key: string, id: string, isChargeback: boolean = false): Operation {

@@ -80,7 +80,7 @@ const grant: fc.Arbitrary<Operation> = fc.record({
   ...on,
   id: fc.nat(9).map((number) => bytesOf(`g${number}`)),
   amount: fc.constantFrom(2, 2, 5),
-  endsAtMs: fc.constantFrom(null, ...[1, 5, 20, 50, 200, 1_000, 2_500].map((ms) => epochMs + ms)),
+  expiresAtMs: fc.constantFrom(null, ...[1, 5, 20, 50, 200, 1_000, 2_500].map((ms) => epochMs + ms)),
 });
 
 const ofJob = { database, key: fc.nat(4).map((number) => bytesOf(`h${number}`)) };

@@ -25,7 +25,7 @@ export interface Grant extends GrantTotals {
   /** 0 once it has started. Until then, `left` is no part of the counter's value. */
   readonly startsAtMs: number;
   /** Infinity if it has no end. */
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   /**
    * 0 until it has ended or was revoked. Then about the time of that, and higher than for all earlier grants that still
    * matter to a hold. A transaction with an intent on the counter delays an end.
@@ -51,7 +51,7 @@ const listCodec: Codec<readonly Grant[]> = listOf(
     user: codec.bytes,
     left: varint,
     startsAtMs: varint,
-    endsAtMs: codec.mapped(
+    expiresAtMs: codec.mapped(
       varint,
       (ms: number) => (ms === Infinity ? 0 : ms),
       (ms) => ms || Infinity,
@@ -87,7 +87,7 @@ export const sumStarted = (grants: readonly Grant[]): number => sumLeft(grants, 
 /** Returns the grants in the order in which they are spent: the closed ones, then by their ends, then the oldest first. */
 export function inOrder(grants: readonly Grant[]): readonly Grant[] {
   const byEnd = (left: Grant, right: Grant): number =>
-    left.endsAtMs === right.endsAtMs ? 0 : left.endsAtMs - right.endsAtMs;
+    left.expiresAtMs === right.expiresAtMs ? 0 : left.expiresAtMs - right.expiresAtMs;
   return grants.toSorted((left, right) =>
     isClosed(left) && isClosed(right)
       ? left.closedAt - right.closedAt

@@ -182,7 +182,7 @@ export class CounterGrants {
 
   #schedule(id: number, grants: readonly Grant[]): void {
     const hasTooMuch = this.lastClosed(id) > 0 && sumLeft(this.#trimmed(id, grants)) < sumLeft(grants);
-    const nextMs = (grant: Grant): number => (isClosed(grant) ? Infinity : grant.startsAtMs || grant.endsAtMs);
+    const nextMs = (grant: Grant): number => (isClosed(grant) ? Infinity : grant.startsAtMs || grant.expiresAtMs);
     const dueMs = hasTooMuch || grants.some(isUnfiled) ? 0 : Math.min(...grants.map(nextMs));
     if (dueMs === Infinity) return this.expiry.remove(id);
     this.expiry.set(id, dueMs);
@@ -222,11 +222,11 @@ export class CounterGrants {
   /** Closes the grants that end up to `untilMs`, and takes from the value what no hold needs of the closed ones. */
   closeUntil(id: number, { value: present, grants: before }: Credit, untilMs: number): Credit {
     const counters = this.#counters;
-    const ends = (grant: Grant): boolean => isSpendable(grant) && grant.endsAtMs <= untilMs;
+    const ends = (grant: Grant): boolean => isSpendable(grant) && grant.expiresAtMs <= untilMs;
     let next = before.some(ends) ? this.nextClosedAt(id, before, 0) : 0;
     const closed = before.map((grant) => {
       if (!ends(grant)) return grant;
-      next = Math.max(next, grant.endsAtMs) + 1;
+      next = Math.max(next, grant.expiresAtMs) + 1;
       return { ...grant, closedAt: next - 1 };
     });
     const grants = this.#trimmed(id, next === 0 ? before : inOrder(closed));

@@ -48,18 +48,18 @@ export class HeldCounters {
   }
 
   /** Adds (`sign` 1) or removes (-1) a hold of `delta`, both times with the same end. */
-  change(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
+  change(id: number, delta: Int64, sign: 1 | -1, expiresAtMs: number): void {
     this.#fields.ensure(id);
     this.#sums.change(id, delta, sign);
     const before = this.holds(id);
     const commonMs = this.#fields.get(id, fieldCommonEndMs);
     this.#fields.set(id, before + sign, fieldHolds);
-    if (before === 0) return this.#fields.set(id, endsAtMs, fieldCommonEndMs);
-    if (commonMs === endsAtMs) return;
+    if (before === 0) return this.#fields.set(id, expiresAtMs, fieldCommonEndMs);
+    if (commonMs === expiresAtMs) return;
     if (before + sign === 0) return void this.#ends.delete(id);
     if (commonMs !== differentEnds) this.#ends.set(id, new EndTimes(commonMs, before));
     this.#fields.set(id, differentEnds, fieldCommonEndMs);
-    this.#ends.get(id)?.change(endsAtMs, sign);
+    this.#ends.get(id)?.change(expiresAtMs, sign);
   }
 
   /** Open holds on the counter. */
@@ -279,14 +279,14 @@ export class HeldNames {
   }
 
   /** Adds (`sign` 1) or removes (-1) a hold of `delta`. */
-  change({ database, key }: KeyName, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
+  change({ database, key }: KeyName, delta: Int64, sign: 1 | -1, expiresAtMs: number): void {
     const share = this.#shareOf(database);
     share.keys += sign;
     share.bytes += sign * key.length;
     // The reservation keeps an entry in the table for a key that does not exist.
     if (sign === 1) this.#counters.reserve(database, key, delta, 1);
     const id = this.#counters.lookup(database, key, 0, key.length);
-    this.amounts.change(id, delta, sign, endsAtMs);
+    this.amounts.change(id, delta, sign, expiresAtMs);
     if (this.amounts.holds(id) === (sign === 1 ? 1 : 0)) this.#link(database, id, sign);
     this.#flushes.ensure(id);
     this.#flushes.set(id, share.flushes);

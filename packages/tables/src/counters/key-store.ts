@@ -562,8 +562,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /** Adds (`sign` 1) or removes (-1) a hold of `delta` on a live counter that has a mark. */
-  changeHeld(id: number, delta: Int64, sign: 1 | -1, endsAtMs: number): void {
-    this.#held.change(id, delta, sign, endsAtMs);
+  changeHeld(id: number, delta: Int64, sign: 1 | -1, expiresAtMs: number): void {
+    this.#held.change(id, delta, sign, expiresAtMs);
     this.#changeReserved(id, delta, sign);
   }
 

@@ -60,11 +60,11 @@ export class ClosedHolds {
     if (found === undefined) return undefined;
     const { payload, endMs } = found;
     const user = readOwnerPrefix(payload);
-    const [state, endsAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
+    const [state, expiresAtMs] = [payload.u8() as HoldState, endMs - this.#retentionMs];
     if (state === grantReceipt && payload.varint() !== this.#shard.flushes[database]) return undefined;
     const receipt = state === grantReceipt ? payload.source.slice(payload.position, payload.end) : undefined;
     if (state !== holdExpired)
-      return { id: -1, state, user, openedAtMs: 0, receipt, endsAtMs, contentBytes: 0, content: noContent };
+      return { id: -1, state, user, openedAtMs: 0, receipt, expiresAtMs, contentBytes: 0, content: noContent };
     const [flushes, openedAtMs, contentBytes] = [payload.varint(), payload.varint(), payload.varint()];
     const inline = payload.source.subarray(payload.position, payload.end);
     const content = (): HoldContent => {
@@ -75,7 +75,7 @@ export class ClosedHolds {
       const own = this.#afterSplits(id, holdContentCodec.read(reader), openedAtMs);
       return flushes === this.#shard.flushes[database] ? own : withoutNames(own);
     };
-    return { id: -1, state, user, openedAtMs, receipt, endsAtMs, contentBytes, content };
+    return { id: -1, state, user, openedAtMs, receipt, expiresAtMs, contentBytes, content };
   }
 
   /** Starts the lookups on disk that {@link ClosedHolds.find} and the content of its result may need. */
@@ -160,8 +160,8 @@ export class ClosedHolds {
     return this.#shard.retained.find(closedHoldPrefix, keySlot(id), buffer, 0, length);
   }
 
-  #add(space: number, id: Uint8Array, { endsAtMs }: FoundHold, replyBytes: number): void {
-    const endMs = endsAtMs + this.#retentionMs;
+  #add(space: number, id: Uint8Array, { expiresAtMs }: FoundHold, replyBytes: number): void {
+    const endMs = expiresAtMs + this.#retentionMs;
     const { buffer, length } = this.#nameOf(space, id);
     this.#shard.retained.add(closedHoldPrefix, keySlot(id), buffer, 0, length, endMs, replyBytes, this.#payload);
   }

@@ -194,7 +194,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       user,
       openedAtMs: this.openedAtMs(id),
       receipt,
-      endsAtMs: this.endsAtMs(id),
+      expiresAtMs: this.expiresAtMs(id),
       contentBytes,
       content,
     };
@@ -261,7 +261,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   /** Returns the time at which the hold ends, or has ended. */
-  endsAtMs(id: number): number {
+  expiresAtMs(id: number): number {
     return this.#ends.clockMs(id) - (this.isOpen(id) ? 0 : this.#retentionMs);
   }
 
@@ -374,7 +374,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   }
 
   #change(id: number, amounts: readonly HeldAmount[], sign: 1 | -1, found?: FoundCounters, tellsGrants = true): number {
-    const change = { database: this.database(id), endsAtMs: this.endsAtMs(id), sign, tellsGrants };
+    const change = { database: this.database(id), expiresAtMs: this.expiresAtMs(id), sign, tellsGrants };
     let count = 0;
     for (let at = 0; at < amounts.length; at++) {
       const amount = amounts[at] as HeldAmount;
@@ -393,15 +393,15 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** `sum` is what the hold has of the portion's counter, or 0 if another portion stands for that. Returns 0 if it is gone. */
   #changePortion(change: Change, key: Uint8Array, portion: Portion, sum: Int64, found?: number): 0 | 1 {
-    const [counters, { database, endsAtMs, sign }, { delta, mark }] = [this.#counters, change, portion];
+    const [counters, { database, expiresAtMs, sign }, { delta, mark }] = [this.#counters, change, portion];
     const counter = mark === null ? counters.find(database, key) : (found ?? this.counterOf(database, key, portion));
     if (mark !== null && counter < 0) {
       // A name that a flush has lost has no real mark.
       if (sum !== 0 && mark.lsn > 0) counters.outliving.change({ database, key }, mark, sign);
       return 0;
     }
-    if (sum !== 0 && mark === null) counters.heldNames.change({ database, key }, sum, sign, endsAtMs);
-    else if (sum !== 0) counters.changeHeld(counter, sum, sign, endsAtMs);
+    if (sum !== 0 && mark === null) counters.heldNames.change({ database, key }, sum, sign, expiresAtMs);
+    else if (sum !== 0) counters.changeHeld(counter, sum, sign, expiresAtMs);
     if (change.tellsGrants && counter >= 0 && delta < 0)
       counters.grants.changeHeld(counter, delta, sign, portion.afterGrant);
     return 1;
@@ -455,7 +455,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   ): void {
     const request = { openedAtMs: 0, fingerprint: { low: 0, high: 0 }, user: hold.user };
     const id = hold.id < 0 ? this.#insert(database, key, state, request) : hold.id;
-    this.close(id, state, hold.state === holdOpen ? atMs : Math.max(atMs, hold.endsAtMs));
+    this.close(id, state, hold.state === holdOpen ? atMs : Math.max(atMs, hold.expiresAtMs));
   }
 
   /** Ends an open or expired hold, whose amounts were given back. Its retention counts from the clock time `atMs`. */
@@ -467,7 +467,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.tracker.beforeChange(id);
     if (state !== holdExpired && this.hasContent(id)) this.#dropContent(id);
     this.#words.setWord(id, fieldState, state);
-    this.#setEnd(id, endAt(Math.max(atMs, hidden?.endsAtMs ?? atMs) + this.#retentionMs));
+    this.#setEnd(id, endAt(Math.max(atMs, hidden?.expiresAtMs ?? atMs) + this.#retentionMs));
     this.#justClosed.push(id);
   }
 
@@ -476,7 +476,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     const found = this.lookUp(database, key);
     if (found?.receipt === undefined) return undefined;
     this.#reader.reset(found.receipt);
-    return { ...receiptCodec.read(this.#reader), user: found.user, untilMs: found.endsAtMs + this.#retentionMs };
+    return { ...receiptCodec.read(this.#reader), user: found.user, untilMs: found.expiresAtMs + this.#retentionMs };
   }
 
   /** Stores a receipt until `untilMs`, which must not be before the end of one that it replaces. Reads no file. */
@@ -521,7 +521,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
       context.stayed++;
       return this.expiry.setAside(id);
     }
-    const endedAtMs = this.endsAtMs(id) + (context.clockMs - context.logTimeMs);
+    const endedAtMs = this.expiresAtMs(id) + (context.clockMs - context.logTimeMs);
     this.giveBack(id, this.content(id).amounts);
     this.close(id, holdExpired, endedAtMs);
   }
@@ -703,7 +703,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
 interface Change {
   readonly database: number;
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   readonly sign: 1 | -1;
   readonly tellsGrants: boolean;
 }

@@ -223,7 +223,7 @@ export interface FoundHold {
   /** The encoded receipt, if it is one. */
   readonly receipt: Uint8Array | undefined;
   /** The time at which it ends, or has ended. */
-  readonly endsAtMs: number;
+  readonly expiresAtMs: number;
   /** The size of the encoded content; 0 if it was settled or released, and so has none. */
   readonly contentBytes: number;
   /** Decodes the content, which takes long for a large hold. */

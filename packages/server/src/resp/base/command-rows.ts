@@ -4,7 +4,7 @@ import { arityOf, type CommandDescription } from "@quipu/state/redis";
 import type { CommandAction, CommandEntry } from "./connection-interface.ts";
 
 /** The fields that Quipu's own commands have in common. */
-export const ownCommand = { group: "quipu", since: "0.1.0" } as const;
+export const ownCommand = { group: "quipu", since: "1.0.0" } as const;
 
 /** A row that may leave out the fields `Shared`. `run` is short for an action of the type "local". */
 type ShortRow<Shared extends keyof CommandDescription> = Omit<CommandDescription, Shared | "arity" | "complexity"> &
@@ -42,7 +42,7 @@ export function container(
     flags: ["loading", "stale"],
     group: head.group,
     ...(head.categories === undefined || run === undefined ? {} : { categories: head.categories }),
-    since: "5.0.0",
+    since: head.group === "quipu" ? head.since : "5.0.0",
     summary: "Print this help",
     complexity: "O(1)",
     action: {

@@ -29,7 +29,7 @@ import { strictTransactionCommands } from "./strict-transaction.ts";
 import { subscribeCommands } from "./subscribe.ts";
 import { transactionCommands } from "./transactions.ts";
 import { holdInfoCommands } from "./hold-info.ts";
-import { historyCommands } from "./why.ts";
+import { historyCommands } from "./history.ts";
 
 export const commandTable: CommandTable = {
   entries: () => byName.values(),

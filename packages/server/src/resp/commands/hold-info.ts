@@ -18,8 +18,8 @@ function holdInfo(connection: RespConnection, args: CommandArguments): void {
   );
 }
 
-function replyOf({ state, owner, openedAtMs, endsAtMs, amounts }: HoldStatus): ReplyTree {
-  const times = { "opened-at-ms": openedAtMs, "ends-at-ms": endsAtMs };
+function replyOf({ state, owner, openedAtMs, expiresAtMs, amounts }: HoldStatus): ReplyTree {
+  const times = { "opened-at-ms": openedAtMs, "expires-at-ms": expiresAtMs };
   const held = amounts.flatMap(({ key, delta }) => [key, delta]);
   const booked = amounts.flatMap(({ key, booked: total }) => (total === 0 ? [] : [key, total]));
   return { state, owner, ...times, amounts: held, booked };

@@ -21,7 +21,7 @@ export const keyRuleCommands: readonly OperationCommand[] = operationRows("quipu
     name: "q.bound",
     syntax: `key ${keyRuleSyntax}`,
     flags: ["write", "denyoom", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Short for Q.RULE SET key EXACT; replies with minimum, maximum, value and the end of the window",
     plan: (args, { database }) => planSet(args, database, 1, 2),
   },
@@ -33,7 +33,7 @@ const exactForms = operationRows("quipu", [
     name: "q.rule|set",
     syntax: `key EXACT ${keyRuleSyntax}`,
     flags: ["write", "denyoom", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Change the rule of one key",
     plan(args, { database }) {
       if (args.length === 4)
@@ -45,7 +45,7 @@ const exactForms = operationRows("quipu", [
     name: "q.rule|del",
     syntax: "key EXACT",
     flags: ["write", "fast"],
-    since: "0.1.0",
+    since: "1.0.0",
     summary: "Delete the rule of one key",
     plan: (args, { database }) => ({
       operation: { type: "deleteKeyRule", database, key: keyAt(args, 2) },

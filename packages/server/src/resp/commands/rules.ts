@@ -155,11 +155,11 @@ const changing = (run: (connection: RespConnection, args: CommandArguments) => v
   run,
 });
 
-const admin = { flags: ["admin", "write", "denyoom", "no_multi"], group: "quipu", since: "0.1.0" } as const;
+const admin = { flags: ["admin", "write", "denyoom", "no_multi"], group: "quipu", since: "1.0.0" } as const;
 
 export const ruleCommands: readonly CommandEntry[] = [
   container(
-    { name: "q.rule", group: "quipu", since: "0.1.0", summary: "Rules for all keys with a prefix, or for one key" },
+    { name: "q.rule", group: "quipu", since: "1.0.0", summary: "Rules for all keys with a prefix, or for one key" },
     [
       {
         name: "q.rule|set",
@@ -185,7 +185,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           name: "q.rule|list",
           syntax: "[prefix]",
           flags: ["readonly"],
-          since: "0.1.0",
+          since: "1.0.0",
           summary: "List the rules whose prefix begins with the given one",
           complexity: "O(N) where N is the number of rules",
           plan: (args, { database }) => ({
@@ -198,7 +198,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           name: "q.rule|get",
           syntax: "key",
           flags: ["readonly", "fast"],
-          since: "0.1.0",
+          since: "1.0.0",
           summary: "Get the rule of one key as the words of Q.RULE SET key EXACT, or null",
           plan: (args, { database }) => ({
             operation: { type: "ruleOf", database, key: keyAt(args, 2) },
@@ -210,7 +210,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           name: "q.rule|scan",
           syntax: "cursor [MATCH pattern] [COUNT count] [PERIODS]",
           flags: ["readonly"],
-          since: "0.1.0",
+          since: "1.0.0",
           summary:
             "Iterate, as SCAN does, over the keys that have rules of their own, or the customers that have periods",
           complexity: "O(1) for every call, O(N) for a complete iteration",
@@ -226,7 +226,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           name: "q.rule|show",
           syntax: "key",
           flags: ["readonly", "fast"],
-          since: "0.1.0",
+          since: "1.0.0",
           summary: "Show what holds for a key: property, value, and the rule's prefix (null: the key's own rule)",
           plan: (args, { database }) => ({
             operation: { type: "ruleOf", database, key: keyAt(args, 2) },

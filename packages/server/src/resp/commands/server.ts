@@ -275,7 +275,7 @@ function stats({ statistics, replica, subscribers, memory: { evictions } }: Serv
     total_error_replies: statistics.errorReplies,
     quipu_overload_waits: statistics.overloadWaits,
     quipu_sessions: sumOf(states, ({ sessions }) => sessions),
-    quipu_idempotency_entries: sumOf(states, ({ idempotencyEntries }) => idempotencyEntries),
+    quipu_idempotency_keys: sumOf(states, ({ idempotencyEntries }) => idempotencyEntries),
   };
 }
 

@@ -1,5 +1,5 @@
 /**
- * `Q.WHY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has
+ * `Q.HISTORY` and the SDK's `history()`: what clients get, in which order, and who has to wait. `history.deep.test.ts` has
  * the real archive.
  */
 import { QuipuError } from "@quipu/core";
@@ -59,7 +59,7 @@ test("the reply is a map, in RESP2 a flat array; what a change does not have is 
   const server = await openArchived();
   const client = await server.client();
   const ask = async (): Promise<string> => {
-    client.lines("Q.WHY stock:7");
+    client.lines("Q.HISTORY stock:7");
     await server.asked();
     server.answer(stock);
     const reply = await client.takeThrough("position\r\n:8\r\n");
@@ -78,7 +78,7 @@ test("the reply is a map, in RESP2 a flat array; what a change does not have is 
 test("later commands of the connection wait for it, and other clients do not", async () => {
   const server = await openArchived();
   const [client, other] = [await server.client(), await server.client()];
-  client.lines("INCR a", "Q.WHY stock:7", "INCR a", "GET a");
+  client.lines("INCR a", "Q.HISTORY stock:7", "INCR a", "GET a");
   await server.asked();
   expect(await client.take(":1\r\n")).toBe(":1\r\n");
   expect(await other.ask("INCR a")).toBe(":2\r\n");
@@ -92,7 +92,7 @@ test("later commands of the connection wait for it, and other clients do not", a
 test("times are written as how long ago, or in Unix time", async () => {
   const server = await openArchived();
   const client = await server.client();
-  client.lines("SELECT 3", "Q.WHY stock:7 since 1000 LIMIT 7 UNTIL 2000", "Q.WHY k SINCE 12h", "Q.WHY k");
+  client.lines("SELECT 3", "Q.HISTORY stock:7 since 1000 COUNT 7 UNTIL 2000", "Q.HISTORY k SINCE 12h", "Q.HISTORY k");
   const questions: HistoryQuestion[] = [];
   for (let at = 0; at < 3; at++) {
     await server.asked();
@@ -105,17 +105,19 @@ test("times are written as how long ago, or in Unix time", async () => {
   expect(hours).toEqual([12, 7 * 24]);
 
   const another = await server.client();
-  expect(await another.ask("Q.WHY")).toMatch(/^-ERR wrong number of arguments/);
+  expect(await another.ask("Q.HISTORY")).toMatch(/^-ERR wrong number of arguments/);
   for (const words of ["SINCE", "SINCE 1 SINCE 2", "BEFORE 1"]) {
-    expect(await another.ask(`Q.WHY k ${words}`), words).toBe("-ERR syntax error\r\n");
+    expect(await another.ask(`Q.HISTORY k ${words}`), words).toBe("-ERR syntax error\r\n");
   }
-  for (const words of ["SINCE 7", "LIMIT 1"]) expect(await another.ask(`Q.WHY k ${words} x`)).toMatch(/^-ERR syntax/);
+  for (const words of ["SINCE 7", "COUNT 1"])
+    expect(await another.ask(`Q.HISTORY k ${words} x`)).toMatch(/^-ERR syntax/);
   for (const time of ["yesterday", "-1", "9000000000000000"]) {
-    expect(await another.ask(`Q.WHY k UNTIL ${time}`), time).toMatch(/^-ERR a time is written 7d, 12h or 30m/);
+    expect(await another.ask(`Q.HISTORY k UNTIL ${time}`), time).toMatch(/^-ERR a time is written 7d, 12h or 30m/);
   }
-  for (const limit of [0, 10_001]) expect(await another.ask(`Q.WHY k LIMIT ${limit}`)).toMatch(/^-ERR LIMIT is 1 to/);
+  for (const limit of [0, 10_001])
+    expect(await another.ask(`Q.HISTORY k COUNT ${limit}`)).toMatch(/^-ERR COUNT is 1 to/);
   const refused = "+OK\r\n-ERR Command not allowed inside a transaction\r\n";
-  another.lines("MULTI", "Q.WHY k");
+  another.lines("MULTI", "Q.HISTORY k");
   expect(await another.take(refused)).toBe(refused);
   expect(server.questions).toHaveLength(3);
 });
@@ -125,10 +127,10 @@ test("a hash has a history for each field, and the error says how to ask for it"
   const client = await server.client();
   await client.ask("HINCRBY cart:7 count 2");
   await client.ask("INCR a");
-  expect(await client.ask("Q.WHY cart:7")).toMatch(/^-WRONGTYPE cart:7 is a hash, .*Q.WHY key FIELD name/);
-  expect(await client.ask("Q.WHY a FIELD count")).toMatch(/^-WRONGTYPE a is no hash/);
+  expect(await client.ask("Q.HISTORY cart:7")).toMatch(/^-WRONGTYPE cart:7 is a hash, .*Q.HISTORY key FIELD name/);
+  expect(await client.ask("Q.HISTORY a FIELD count")).toMatch(/^-WRONGTYPE a is no hash/);
   expect(server.questions).toHaveLength(0);
-  client.lines("Q.WHY cart:7 LIMIT 3 FIELD count");
+  client.lines("Q.HISTORY cart:7 COUNT 3 FIELD count");
   await server.asked();
   server.answer(stock);
   await client.takeThrough("position\r\n:8\r\n");
@@ -138,7 +140,7 @@ test("a hash has a history for each field, and the error says how to ask for it"
 
 test("a node without an archive says so", async () => {
   const client = await (await openTestServer()).client();
-  expect(await client.ask("Q.WHY stock:7")).toBe(
+  expect(await client.ask("Q.HISTORY stock:7")).toBe(
     "-ERR this node has no archive, so it knows no histories: start it with --archive\r\n",
   );
 });
@@ -179,7 +181,7 @@ test.each(["is removed", "loses its prefix"])(
     const token = await users.put("shop", { read: ["stock:"], write: [], isAdmin: false });
     const client = await server.client();
     await client.ask(`AUTH ${token}`);
-    client.lines("Q.WHY stock:7");
+    client.lines("Q.HISTORY stock:7");
     await server.asked();
     const history = new HistoryReader(undefined);
     history.read = async () => {

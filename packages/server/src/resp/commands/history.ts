@@ -1,5 +1,5 @@
 /**
- * `Q.WHY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only
+ * `Q.HISTORY`: the last changes of a counter, from the archive. Another process reads them (history-reader.ts), and only
  * this connection waits.
  */
 import { dateMsMax, type ErrorCode, int64Parse, QuipuError } from "@quipu/core";
@@ -16,7 +16,7 @@ import type { CommandEntry, RespConnection } from "../base/connection-interface.
 import { replyAfter } from "../base/deferred-reply.ts";
 import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
 
-function why(connection: RespConnection, args: CommandArguments): void {
+function history(connection: RespConnection, args: CommandArguments): void {
   const { server, client } = connection;
   const question = questionOf(args, client.database, server.clock.wallMs());
   const mine = authorizingHandler(server.replica, client.user ?? everyone);
@@ -50,11 +50,11 @@ function questionOf(args: CommandArguments, database: number, nowMs: number): Hi
     if (option === "SINCE" && sinceMs === undefined) sinceMs = timeAt(args, at + 1, nowMs);
     else if (option === "UNTIL" && untilMs === undefined) untilMs = timeAt(args, at + 1, nowMs);
     else if (option === "FIELD" && field === undefined) field = (args[at + 1] as Uint8Array).slice();
-    else if (option === "LIMIT" && limit === undefined) limit = integerAt(args, at + 1);
+    else if (option === "COUNT" && limit === undefined) limit = integerAt(args, at + 1);
     else throw syntaxError();
   }
   limit ??= changesDefault;
-  if (limit < 1 || limit > changesMax) throw new Refusal(`ERR LIMIT is 1 to ${changesMax}`);
+  if (limit < 1 || limit > changesMax) throw new Refusal(`ERR COUNT is 1 to ${changesMax}`);
   const key = keyAt(args, 1).slice();
   const name = { database, key, ...(field === undefined ? {} : { field }) };
   return { ...name, sinceMs: sinceMs ?? Math.max(0, nowMs - lookBackMsDefault), untilMs, limit };
@@ -109,12 +109,12 @@ function valueOf(text: string | null): ReplyTree {
 
 export const historyCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
-    name: "q.why",
-    syntax: "key [FIELD field] [SINCE time] [UNTIL time] [LIMIT count]",
+    name: "q.history",
+    syntax: "key [FIELD field] [SINCE time] [UNTIL time] [COUNT count]",
     flags: ["readonly", "blocking", "no_multi"],
     keys: [1, 1, 1],
     summary: "Show why a counter has its value: its last changes, and who made them",
     complexity: "O(N) where N is the number of archived changes of all counters; done by another process",
-    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: why },
+    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: history },
   },
 ]);
