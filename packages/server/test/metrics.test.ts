@@ -104,7 +104,7 @@ function filesIn(location: string): readonly string[] {
 
 test("the alert on refusals names codes of the catalogue", () => {
   const rules = readFileSync(path.join(repository, "deploy/prometheus/quipu.rules.yaml"), "utf8");
-  const codes = /reason=~"([A-Z_|]+)"/.exec(rules)?.[1]?.split("|") ?? [];
+  const codes = /code=~"([A-Z_|]+)"/.exec(rules)?.[1]?.split("|") ?? [];
   expect(codes.length).toBeGreaterThan(3);
   for (const code of codes) expect(Object.keys(errorCatalogue)).toContain(code);
 });
