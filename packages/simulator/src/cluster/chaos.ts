@@ -55,6 +55,7 @@ const slowUsMax = 700_000;
 /** The expected duration of an engine switch: that of a few elections. */
 const switchUsMax = 1_000_000;
 const cancelUsMax = 400_000;
+const cancelAttempts = 3;
 /** The longest pause between two requests to replace a machine. They may overlap, as after a client's timeout. */
 const replaceUsMax = 1_500_000;
 /**
@@ -531,11 +532,19 @@ export class Chaos {
 
   /** Sometimes cancels the work that was just requested for a shard, before or after its point of no return. */
   #mayCancel(shard: number): void {
-    const { random, scheduler, isOn } = this.#options;
+    const { random, scheduler, isOn, effects } = this.#options;
     if (!random.chance(2, 5)) return;
-    scheduler.schedule(random.below(cancelUsMax), undefined, () => {
-      if (isOn()) this.#anyHost().operate("cancel", { type: "cancelShardWork", shard }, "work on a shard cancelled");
-    });
+    // The operator retries, because the node may be down, or the work may not have started yet.
+    let attemptsLeft = cancelAttempts;
+    const cancel = (): void => {
+      if (!isOn() || attemptsLeft-- <= 0) return;
+      this.#anyHost().operate("cancel", { type: "cancelShardWork", shard }, () => {
+        attemptsLeft = 0;
+        effects.count("work on a shard cancelled");
+      });
+      scheduler.schedule(random.below(cancelUsMax), undefined, cancel);
+    };
+    scheduler.schedule(random.below(cancelUsMax), undefined, cancel);
   }
 
   /** Asks the cluster to switch the engine of all its logs, or to change its leader. */

@@ -19,7 +19,9 @@ export function drawDatastore(random: Random, given: Partial<ClusterSwarm>): Par
 export function drawDatastoreSwarm(random: Random, drawn: ClusterSwarm): Partial<ClusterSwarm> {
   const pick = <T>(...values: readonly T[]): T => values[random.below(values.length)] as T;
   const { grows, losesBatches, badBlocks, switches } = drawn;
-  const nodes = grows ? 5 : drawn.placements > 0 ? pick(3, 4, 4) : pick(2, 3, 3);
+  const usualNodes = grows ? 5 : drawn.placements > 0 ? pick(3, 4, 4) : pick(2, 3, 3);
+  // A crowded node is full only while it has every shard. With more nodes than replicas, shards would move forever.
+  const nodes = drawn.isCrowded && !grows ? 2 : usualNodes;
   const swarm = {
     nodes,
     initialMembers: grows ? 2 : nodes,

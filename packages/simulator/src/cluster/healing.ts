@@ -41,6 +41,7 @@ export interface HealingOptions {
   readonly standing: Standing;
   readonly growth: Growth;
   readonly fullNode: FullNode;
+  readonly isUpgrading: () => boolean;
   readonly chains: ChainCheckers;
   readonly checkerOf: (group: number) => ConsensusChecker | undefined;
   readonly histories: readonly RecordHistory[];
@@ -147,7 +148,7 @@ export class Healing {
     const ends = histories.map(({ lastLsn }) => lastLsn).join();
     throw new SimulationFailure(
       "not-live",
-      `${msMax} ms without faults and not done (${this.#step}): ${load.waiting}; ` +
+      `${msMax} ms without faults and not done (${this.#options.isUpgrading() ? "upgrading" : this.#step}): ${load.waiting}; ` +
         `${nodes.join("; ")}; ${standing.text()}; ${chains.text}; placed ${chains.placements.text}; ${growth.text}; the logs end at ${ends}`,
     );
   }
@@ -205,6 +206,7 @@ export class Healing {
           if (swarm.isFollowed && swarm.minorityStaysFull) this.#mergeOnce();
           return;
         }
+        if (this.#options.isUpgrading()) return;
         if (!this.#evictOnce() || !this.#mergeOnce() || !load.isResolved || !this.#isConverged()) return;
         this.#damageOnce();
         load.finish?.();

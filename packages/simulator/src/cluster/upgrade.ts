@@ -1,7 +1,8 @@
 /**
  * Upgrades a cluster during the faults. It is created by a version with a lower feature level. In some runs, nodes then go
  * up and back, so an early write at the new level makes an old node fail. At last the operator
- * restarts the remaining old nodes, and asks to finish the upgrade even before that is done.
+ * restarts the remaining old nodes, and asks to finish the upgrade even before that is done. If the faults prevent that,
+ * it must succeed during the healing.
  */
 import type { Random } from "@quipu/core";
 import { featureLevelMax } from "@quipu/state";
@@ -15,7 +16,9 @@ export interface UpgradeOptions {
   readonly hosts: readonly ClusterHost[];
   readonly effects: Effects;
   readonly rollbacks: number;
-  readonly isOn: () => boolean;
+  /** False if the run may end with a node that is down, so that the upgrade cannot be finished. */
+  readonly mustFinish: boolean;
+  readonly hasFaults: () => boolean;
   /** The share of their requests that clients have made. */
   readonly progress: () => number;
 }
@@ -34,23 +37,28 @@ export class Upgrade {
     this.#rollbacksLeft = options.rollbacks;
   }
 
+  get isOver(): boolean {
+    const { mustFinish, hasFaults } = this.#options;
+    return this.#isFinished || (!mustFinish && !hasFaults());
+  }
+
   start(): void {
-    const { scheduler, random, isOn } = this.#options;
+    const { scheduler, random } = this.#options;
     scheduler.schedule(random.below(stepUsMax), undefined, () => {
-      if (!isOn() || this.#isFinished) return;
+      if (this.isOver) return;
       this.#step();
       this.start();
     });
   }
 
   #step(): void {
-    const { hosts, random, progress } = this.#options;
+    const { hosts, random, progress, hasFaults } = this.#options;
     const serving = hosts.filter(({ isReachable, isPaused }) => isReachable && !isPaused);
     // A restart takes much of a run, so a node of the new version goes back as soon as it serves.
     const newer = serving.find(({ runningLevel }) => runningLevel === featureLevelMax);
     const host = newer ?? serving[random.below(Math.max(1, serving.length))];
     if (host === undefined) return;
-    if (progress() > finishesAfter) this.#rollbacksLeft = 0;
+    if (progress() > finishesAfter || !hasFaults()) this.#rollbacksLeft = 0;
     if (this.#rollbacksLeft === 0) return this.#finish(host, serving);
     const isBack = host === newer;
     if (isBack) this.#rollbacksLeft -= 1;

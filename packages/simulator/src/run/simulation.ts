@@ -34,6 +34,7 @@ import { inflict } from "../cluster/sicknesses.ts";
 import { Standing } from "../cluster/standing.ts";
 import type { ClusterSwarm } from "../cluster/swarm.ts";
 import { TotalLoss } from "../cluster/total-loss.ts";
+import { isPossible } from "../cluster/features.ts";
 import { Upgrade } from "../cluster/upgrade.ts";
 import { Recoveries } from "../copies/recoveries.ts";
 import { Effects } from "../effects.ts";
@@ -116,6 +117,7 @@ export class ClusterSimulation {
   readonly #growth: Growth;
   readonly #fullNode: FullNode;
   readonly #healing: Healing;
+  #upgrade: Upgrade | undefined;
   /** True during the fault phase, false during healing. */
   #isFaulty = true;
   /** The time at which the faults began. Undefined while they wait for the bootstrap. */
@@ -236,19 +238,20 @@ export class ClusterSimulation {
     this.#maybeSicken();
     this.#fullNode.start();
     const operator = { scheduler: this.#scheduler, hosts: this.#hosts, effects: this.#effects };
-    const pace = { isOn: () => this.#hasFaults, progress: () => this.#load.progress };
-    const { upgrades, rollbacks } = this.#swarm;
-    if (upgrades)
-      new Upgrade({
+    const [hasFaults, progress] = [(): boolean => this.#hasFaults, (): number => this.#load.progress];
+    if (this.#swarm.upgrades) {
+      this.#upgrade = new Upgrade({
         random: new SeededRandom((this.#seed ^ upgradeSeed) >>> 0),
-        rollbacks,
-        ...operator,
-        ...pace,
-      }).start();
+        rollbacks: this.#swarm.rollbacks,
+        mustFinish: isPossible["upgrade finished"](this.#swarm),
+        ...{ ...operator, hasFaults, progress },
+      });
+      this.#upgrade.start();
+    }
     if (this.#datastore === undefined || !this.#swarm.losesAllNodes) return;
     new TotalLoss({
       random: new SeededRandom((this.#seed ^ lossSeed) >>> 0),
-      ...{ ...operator, ...pace, datastore: this.#datastore },
+      ...{ ...operator, isOn: hasFaults, progress, datastore: this.#datastore },
     }).start();
   }
 
@@ -557,6 +560,7 @@ export class ClusterSimulation {
       standing: this.#standing,
       growth: this.#growth,
       fullNode: this.#fullNode,
+      isUpgrading: () => this.#upgrade?.isOver === false,
       chains: this.#chains,
       checkerOf: (group) => this.#groupCheckers.get(group),
       histories: this.#histories,
