@@ -7,7 +7,6 @@ import {
   ClusterSimulation,
   type ClusterState,
   type ClusterSwarm,
-  type EffectSummary,
 } from "../src/mod.ts";
 
 export async function expectClusterToHold(
@@ -26,8 +25,6 @@ export interface Series {
   readonly name: string;
   readonly seeds: number;
   readonly swarm?: Partial<ClusterSwarm>;
-  /** Gets the effects of each run. */
-  readonly summary?: EffectSummary;
   /** The faults that the series must inject, each with the state in which it must hit a node. */
   readonly faults: readonly (readonly [fault: string, state: ClusterState])[];
 }
@@ -36,13 +33,12 @@ export interface Series {
  * Runs a series of seeds, all of which must pass. It continues until all its faults have hit, for at most ten
  * times as many seeds.
  */
-export async function expectSeedsToHold({ name, seeds, swarm, summary, faults }: Series): Promise<void> {
+export async function expectSeedsToHold({ name, seeds, swarm, faults }: Series): Promise<void> {
   const coverage = new ClusterCoverage();
   const missing = (): Series["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
   const first = testSeed(name);
   for (let run = 0; run < effort(seeds) || (missing().length > 0 && run < 10 * seeds); run++) {
-    const result = await expectClusterToHold(first + run, swarm, coverage);
-    summary?.add(result);
+    await expectClusterToHold(first + run, swarm, coverage);
   }
   expect(missing(), `faults that no seed from ${first} on has met`).toEqual([]);
 }

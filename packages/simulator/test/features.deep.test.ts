@@ -1,11 +1,11 @@
-/** Clusters on many seeds: no check fails, and every feature takes effect in the runs that draw it. */
+/** Every feature takes effect in the runs that draw it. This needs dozens of runs, so it is not part of CI. */
 import { testSeed } from "@quipu/processes/testing";
 import { expect, test } from "vitest";
 import { calm } from "../src/cluster/failpoint-swarms.ts";
 import { type EffectRow, isPossible } from "../src/cluster/features.ts";
 import { noFeatures } from "../src/cluster/swarm.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
-import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
+import { expectClusterToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
@@ -49,23 +49,6 @@ function seedFor(row: EffectRow): number {
   }
   return best.effects > 0 ? best.seed : seedFor(row);
 }
-
-test("no check fails, and faults meet nodes where they hurt", async () => {
-  await expectSeedsToHold({
-    name: "clusters",
-    seeds: 20,
-    summary,
-    faults: [
-      ["crash at a send", "leader"],
-      ["crash at an event", "between persist and send"],
-      ["crash at an event", "coordinating transactions"],
-      ["frame lost", "in a joint configuration"],
-      ["frame lost", "candidate"],
-      ["frame lost", "coordinating transactions"],
-      ["killed", "leader"],
-    ],
-  });
-});
 
 test.each(summary.rows)("$effect", async (row) => {
   while (!isEnough(row) && row.possibleRuns < runsMax) summary.add(await expectClusterToHold(seedFor(row)));
