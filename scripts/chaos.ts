@@ -1,6 +1,7 @@
 /**
  * `npm run chaos -- --minutes N` runs a cluster of real processes under load and faults. All counts must be exact and
- * the recorded histories linearizable. The seed chooses the faults, but timing also depends on the machine. Exit codes:
+ * the recorded histories linearizable. With `--endurance`, the load is a steady mix, shards split and merge, and resources
+ * must level off (docs/testing.md). The seed chooses the faults, but timing also depends on the machine. Exit codes:
  * 0 success; 1 a problem was found, data and histories are kept; 2 wrong arguments.
  */
 import path from "node:path";
@@ -12,12 +13,13 @@ import { formatTable } from "@quipu/platform/terminal/table";
 import { postgresMissing, startPostgres } from "@quipu/processes";
 import { checkHistory, drawTimeline, type HistoryOperation } from "@quipu/simulator";
 import { type ChaosResult, runChaos } from "@quipu/testkit/chaos/chaos";
+import { type EnduranceResult, runEndurance } from "@quipu/testkit/chaos/endurance";
 
 /** Limit of placements for the search, over all keys. A correct history takes seconds. */
 const stepsMax = 20_000_000;
 
 function usage(problem: string): never {
-  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--datastore]`);
+  console.error(`${problem}\nnpm run chaos -- [--minutes N] [--seed S] [--nodes 3] [--datastore] [--endurance]`);
   process.exit(2);
 }
 
@@ -26,6 +28,7 @@ interface Arguments {
   readonly seed: number;
   readonly nodes: number;
   readonly isInDatastore: boolean;
+  readonly isEndurance: boolean;
 }
 
 function readArguments(): Arguments {
@@ -36,6 +39,7 @@ function readArguments(): Arguments {
         seed: { type: "string" },
         nodes: { type: "string" },
         datastore: { type: "boolean" },
+        endurance: { type: "boolean" },
       },
     });
     const minutes = Number(values.minutes ?? 10);
@@ -44,11 +48,11 @@ function readArguments(): Arguments {
     if (!(minutes > 0)) usage("--minutes: a number above 0");
     if (!Number.isSafeInteger(seed) || seed < 0) usage("--seed: a whole number, 0 or more");
     const isInDatastore = values.datastore === true;
-    const sizes = isInDatastore ? [2, 3, 4, 5, 6, 7] : [3, 5, 7];
+    const sizes = isInDatastore ? [2, 3, 4, 5, 6, 7] : [1, 3, 5, 7];
     if (!sizes.includes(nodes)) usage(`--nodes: one of ${sizes.join(", ")}`);
     const missing = isInDatastore ? postgresMissing() : undefined;
     if (missing !== undefined) usage(`--datastore: ${missing}`);
-    return { minutes, seed, nodes, isInDatastore };
+    return { minutes, seed, nodes, isInDatastore, isEndurance: values.endurance === true };
   } catch (error) {
     return usage((error as Error).message);
   }
@@ -74,6 +78,17 @@ function report(result: ChaosResult): void {
   console.log(`${result.acknowledged} changes acknowledged, ${result.history.length} operations recorded`);
 }
 
+/** Sums up an endurance run in one line, which the soak keeps in its record. */
+function figuresOf({ requestsPerSecond, events, trends }: EnduranceResult): string {
+  const count = (name: string): number => events.filter(({ what }) => what === name).length;
+  const [splits, merges] = [count("split a shard"), count("merge two shards")];
+  const faults = events.length - splits - merges - count("no fault");
+  const resources = trends.map(({ resource, medians }) => `${resource} ${medians.join(", ")}`);
+  return [`${requestsPerSecond} requests/s`, `${faults} faults, ${splits} splits, ${merges} merges`, ...resources].join(
+    "; ",
+  );
+}
+
 /** Checks the history that clients saw. Returns the problem, or undefined if there is none. */
 function judge(history: readonly HistoryOperation[], directory: string): string | undefined {
   const startMs = performance.now();
@@ -86,7 +101,7 @@ function judge(history: readonly HistoryOperation[], directory: string): string 
   return `histories: ${verdict.type}: ${verdict.why}`;
 }
 
-const { minutes, seed, nodes, isInDatastore } = readArguments();
+const { minutes, seed, nodes, isInDatastore, isEndurance } = readArguments();
 const directory = mkdtempSync(path.join(tmpdir(), "quipu-chaos-"));
 console.log(`chaos for ${minutes} minutes, seed ${seed}, ${nodes} nodes, data in ${directory}`);
 const lines: string[] = [];
@@ -95,21 +110,30 @@ const print = (line: string): void => {
   console.log(line);
 };
 const datastore = isInDatastore ? await startPostgres() : undefined;
-const result = await runChaos({ directory, seed, seconds: minutes * 60, nodes, datastore, print });
+const result = await (isEndurance ? runEndurance : runChaos)({
+  directory,
+  seed,
+  seconds: minutes * 60,
+  nodes,
+  datastore,
+  print,
+});
 await datastore?.stop();
 report(result);
-const verdict = judge(result.history, directory);
+if ("trends" in result) console.log(`FIGURES ${figuresOf(result as EnduranceResult)}`);
+const verdict = isEndurance ? undefined : judge(result.history, directory);
 const problems = [...result.problems, ...(verdict === undefined ? [] : [verdict])];
 if (problems.length === 0) {
   rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
-  console.log("all nodes have the same state, all counts are exact, all histories are linearizable");
+  console.log(
+    `all nodes have the same state, all counts are exact, ${isEndurance ? "resources level off" : "all histories are linearizable"}`,
+  );
 } else {
   writeFileSync(path.join(directory, "history.json"), JSON.stringify(result.history));
   writeFileSync(path.join(directory, "events.txt"), `${lines.join("\n")}\n`);
   for (const problem of problems) console.error(`PROBLEM: ${problem}`);
   console.error(`seed ${seed} FAILED; data, history.json and events.txt are in ${directory}`);
-  console.error(
-    `again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}${isInDatastore ? " --datastore" : ""}`,
-  );
+  const flags = `${isInDatastore ? " --datastore" : ""}${isEndurance ? " --endurance" : ""}`;
+  console.error(`again: npm run chaos -- --minutes ${minutes} --seed ${seed} --nodes ${nodes}${flags}`);
 }
 process.exit(problems.length === 0 ? 0 : 1);

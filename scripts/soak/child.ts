@@ -2,14 +2,17 @@
 import { type ChildProcess, spawn } from "node:child_process";
 import { tmpdir } from "node:os";
 
-/** Far longer than the slowest run takes on a busy machine. */
-const runMinutesMax = 30;
+/** Longer than the slowest run takes on a busy machine. */
+const runMinutesMax = 90;
 /** The time in which an interrupted child may stop its servers. */
 const graceMs = 5_000;
 const outputLengthMax = 4_000;
 
-/** A worker's answer to a request. */
+/** The result of a run. */
 export interface Verdict {
+  /** What the run has measured. */
+  readonly figures?: string | undefined;
+  /** A description of the failure. Undefined if the run passed. */
   readonly failure?: string | undefined;
 }
 
@@ -59,6 +62,12 @@ export class Child {
   finish(signal: AbortSignal): Promise<string | undefined> {
     this.#process.send("end", () => undefined);
     return this.#watch(this.#ended, signal);
+  }
+
+  /** Lets the process run to its end. Its figures are a line `FIGURES …`, or the totals of its tests. */
+  async run(signal: AbortSignal): Promise<Verdict> {
+    const failure = await this.finish(signal);
+    return { failure, figures: this.#output.match(/(?<=^FIGURES ).*|^\d+ passed, .*/gm)?.at(-1) };
   }
 
   async #watch(result: Promise<string | undefined>, signal: AbortSignal): Promise<string | undefined> {

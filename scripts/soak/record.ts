@@ -15,6 +15,8 @@ export interface Series {
   runs: number;
   seconds: number;
   failures: number;
+  /** What the last run has measured, if the suite measures anything. */
+  figures?: string;
   /** The first failures. */
   readonly examples: { readonly message: string; readonly replay: string }[];
 }
@@ -34,13 +36,16 @@ export function storeSeries(file: string, series: Series): void {
   renameSync(temporary, file);
 }
 
+/** The product, its dependencies, and the code that generates and checks runs. */
+const testedPaths = [":(glob)packages/*/src/**", "packages/e2e/test/fuzz", "package-lock.json", ":!*.md"];
+
 /**
- * Names the code under test: the last commit that changed more than the record, with "-dirty" if there are uncommitted
- * changes. So committing the record does not start a new series.
+ * Names the code under test: the last commit that changed it, with "-dirty" if it has uncommitted changes. So a series
+ * continues after a commit of the record, the documents or a directed test.
  */
 export function testedCommit(root: string): string {
   const git = (...args: string[]): string =>
-    execFileSync("git", [...args, "--", ".", `:!${recordPath}*`], {
+    execFileSync("git", [...args, "--", ...testedPaths], {
       cwd: root,
       encoding: "utf8",
       stdio: "pipe",

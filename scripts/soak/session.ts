@@ -1,5 +1,6 @@
 /** Runs suites on fresh seeds in turn, and records each run as soon as it has ended. */
 import { randomInt } from "node:crypto";
+import type { Verdict } from "./child.ts";
 import { readRecord, type Series, storeSeries } from "./record.ts";
 
 /** A kind of randomized test. */
@@ -7,8 +8,8 @@ export interface Suite {
   readonly name: string;
   /** Its share of the time, relative to the other suites. */
   readonly weight: number;
-  /** Runs one seed. Resolves to a description of the failure, or to undefined if the run passed. */
-  run(seed: number): Promise<string | undefined>;
+  /** Runs one seed. Each of the jobs that run side by side has its own number. */
+  run(seed: number, job: number): Promise<Verdict>;
   /** Returns the command that repeats a run. */
   replay(seed: number): string;
 }
@@ -19,9 +20,11 @@ export interface SoakOptions {
   readonly suites: readonly Suite[];
   /** The number of runs that each suite should have at this commit, including those of earlier sessions. */
   readonly runsMax: number;
+  /** The number of runs at a time. */
+  readonly jobs: number;
   /** No run begins after this time. */
   readonly secondsMax: number;
-  /** Stops the soak. The run that it interrupts does not count, and is the first of the next session. */
+  /** Stops the soak. The runs that it interrupts do not count, and are the first of the next session. */
   readonly signal: AbortSignal;
   readonly print: (text: string) => void;
 }
@@ -30,43 +33,59 @@ export interface SoakOptions {
 const examplesMax = 10;
 const messageLengthMax = 200;
 
+/** A suite's series, and its runs that are not in the record yet. */
+interface Progress {
+  readonly suite: Suite;
+  readonly series: Series;
+  nextSeed: number;
+  /** Runs that have ended before one with a lower seed. The record has no gaps, so they wait for it. */
+  readonly ended: Map<number, Verdict & { readonly seconds: number }>;
+}
+
 /** Returns the series of the suites, including the runs of earlier sessions. */
-export async function soak({
-  file,
-  commit,
-  suites,
-  runsMax,
-  secondsMax,
-  signal,
-  print,
-}: SoakOptions): Promise<readonly Series[]> {
+export async function soak(options: SoakOptions): Promise<readonly Series[]> {
+  const { file, commit, suites, runsMax, jobs, secondsMax, signal, print } = options;
   const record = readRecord(file);
-  const all = suites.map((suite) => ({
-    suite,
-    series: record.find((each) => each.commit === commit && each.suite === suite.name) ?? newSeries(commit, suite.name),
-  }));
-  for (const endMs = performance.now() + secondsMax * 1000; performance.now() < endMs;) {
-    const [next] = all
-      .filter(({ series }) => series.runs < runsMax)
-      .sort((left, right) => left.series.seconds / left.suite.weight - right.series.seconds / right.suite.weight);
-    if (next === undefined) break;
-    const { suite, series } = next;
-    const seed = series.firstSeed + series.runs;
-    const startMs = performance.now();
-    const failure = await suite.run(seed);
-    if (signal.aborted) break;
+  const all = suites.map((suite): Progress => {
+    const stored = record.find((each) => each.commit === commit && each.suite === suite.name);
+    const series = stored ?? newSeries(commit, suite.name);
+    return { suite, series, nextSeed: series.firstSeed + series.runs, ended: new Map() };
+  });
+  const endMs = performance.now() + secondsMax * 1000;
+  const work = async (job: number): Promise<void> => {
+    while (performance.now() < endMs) {
+      const [next] = all
+        .filter(({ series, nextSeed }) => nextSeed < series.firstSeed + runsMax)
+        .sort((left, right) => left.series.seconds / left.suite.weight - right.series.seconds / right.suite.weight);
+      if (next === undefined) return;
+      const [seed, startMs] = [next.nextSeed++, performance.now()];
+      const verdict = await next.suite.run(seed, job);
+      if (signal.aborted) return;
+      if (verdict.failure !== undefined)
+        print(`FAILED ${next.suite.name}: ${verdict.failure}\n  replay: ${next.suite.replay(seed)}`);
+      next.ended.set(seed, { ...verdict, seconds: (performance.now() - startMs) / 1000 });
+      recordEnded(next, options);
+    }
+  };
+  await Promise.all(Array.from({ length: jobs }, (_, job) => work(job)));
+  return all.map(({ series }) => series);
+}
+
+function recordEnded({ suite, series, ended }: Progress, { file, print }: SoakOptions): void {
+  for (let seed = series.firstSeed + series.runs; ; seed++) {
+    const run = ended.get(seed);
+    if (run === undefined) return;
+    ended.delete(seed);
     series.runs += 1;
-    series.seconds = Math.round(series.seconds * 100 + (performance.now() - startMs) / 10) / 100;
-    if (failure !== undefined) {
-      const replay = suite.replay(seed);
-      const message = failure.replaceAll(/\s+/g, " ").slice(0, messageLengthMax);
-      if (series.failures++ < examplesMax) series.examples.push({ message, replay });
-      print(`FAILED ${suite.name}: ${failure}\n  replay: ${replay}`);
+    series.seconds = Math.round((series.seconds + run.seconds) * 100) / 100;
+    if (run.figures !== undefined) series.figures = run.figures;
+    if (run.failure !== undefined && series.failures++ < examplesMax) {
+      const message = run.failure.replaceAll(/\s+/g, " ").slice(0, messageLengthMax);
+      series.examples.push({ message, replay: suite.replay(seed) });
     }
     storeSeries(file, series);
     if (Number.isInteger(Math.log2(series.runs)) || series.runs % 100 === 0) print(summaryOf(series));
   }
-  return all.map(({ series }) => series);
 }
 
 export function summaryOf({ commit, suite, runs, failures, seconds }: Series): string {

@@ -113,6 +113,13 @@ export class ChaosCluster {
     return this.#cluster.status([node]);
   }
 
+  /** Returns the numbers of all shards, in ascending order. */
+  async shards(): Promise<readonly number[]> {
+    const statuses = await Promise.all(this.nodes.map((node) => this.status(node)));
+    const numbers = statuses.flatMap((status) => status?.shards ?? []).map(({ shard }) => shard);
+    return [...new Set(numbers)].toSorted((left, right) => left - right);
+  }
+
   /** Sends a request to the cluster, through any node that accepts it. Repeats it while the cluster has no leader. */
   async ask(request: object): Promise<string> {
     return this.until(JSON.stringify(request), async () => {

@@ -2,12 +2,13 @@
  * The chaos test: a cluster of real processes runs under load with a seeded series of faults. Then all faults end, and
  * all data must be exact. `npm run chaos` runs it for a long time, a test for a short time.
  */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import type { Postgres } from "@quipu/processes";
 import { delay } from "../delay.ts";
 import { WriteGaps } from "../write-gaps.ts";
 import { ChaosCluster } from "./chaos-cluster.ts";
-import { drawFault, type Fault } from "./faults.ts";
+import { drawFault, type Fault, faultsOf } from "./faults.ts";
 import { type RecordedOperation, Workload } from "./workload.ts";
 
 export interface ChaosOptions {
@@ -22,7 +23,24 @@ export interface ChaosOptions {
   readonly commandOf?: (node: string) => string;
   readonly print: (line: string) => void;
   /** The series of faults, instead of a random one. */
-  readonly series?: readonly Fault[];
+  readonly series?: readonly Fault[] | ((cluster: ChaosCluster) => Iterable<Fault>);
+  /** Creates the load. The default is a {@link Workload}. */
+  readonly loadOf?: (nodes: readonly LocalNode[], gaps: WriteGaps) => Load;
+}
+
+/** The clients of a run. */
+export interface Load {
+  /** The number of changes that have succeeded so far. */
+  readonly acknowledged: number;
+  readonly history: readonly RecordedOperation[];
+  /** Results that no client may see. */
+  readonly problems: readonly string[];
+  start(): Promise<void>;
+  /** Stops the load and waits for all replies, so all faults must be over. */
+  stop(): Promise<void>;
+  /** Compares the stored values with the expected ones. Returns the differences. */
+  compare(): Promise<readonly string[]>;
+  close(): Promise<void>;
 }
 
 export interface ChaosEvent {
@@ -67,7 +85,7 @@ class ChaosRun {
   readonly #options: ChaosOptions;
   readonly #random: SeededRandom;
   readonly #gaps = new WriteGaps(() => performance.now());
-  readonly #workload: Workload;
+  readonly #workload: Load;
   readonly #events: ChaosEvent[] = [];
   readonly #startMs = performance.now();
   #stateHash: string | undefined;
@@ -76,21 +94,24 @@ class ChaosRun {
     this.#cluster = cluster;
     this.#options = options;
     this.#random = new SeededRandom(options.seed);
-    this.#workload = new Workload(cluster.nodes, options.seed + 1, this.#gaps);
+    this.#workload =
+      options.loadOf?.(cluster.nodes, this.#gaps) ?? new Workload(cluster.nodes, options.seed + 1, this.#gaps);
   }
 
   async run(): Promise<void> {
     await this.#workload.start();
-    const endMs = performance.now() + this.#options.seconds * 1000;
-    for (let index = 0; ; index++) {
-      const fault =
-        this.#options.series === undefined ? drawFault(this.#random, this.#cluster) : this.#options.series[index];
-      if (fault === undefined || (this.#options.series === undefined && performance.now() > endMs)) break;
+    const { series = this.#randomSeries() } = this.#options;
+    for (const fault of typeof series === "function" ? series(this.#cluster) : series) {
       await this.#happen(fault);
       if (this.#cluster.surprises.length > 0) break;
       await delay(this.#random.below(restMsMax));
     }
     await this.#judge();
+  }
+
+  *#randomSeries(): Generator<Fault> {
+    const endMs = performance.now() + this.#options.seconds * 1000;
+    while (performance.now() <= endMs) yield drawFault(this.#random, faultsOf(this.#cluster));
   }
 
   async #happen(fault: Fault): Promise<void> {

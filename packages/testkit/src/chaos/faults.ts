@@ -20,18 +20,33 @@ export interface Fault {
   readonly weight: number;
   /** The only kind of cluster that can have this fault. */
   readonly only?: "own log" | "datastore";
+  /** True if a single server can have this fault too. */
+  readonly isForOneNode?: true;
+  /** True if the process of any node may end. */
+  readonly endsProcesses?: true;
   run(context: FaultContext): Promise<void>;
 }
 
 const hourMs = 3_600_000;
 
 export const faults: readonly Fault[] = [
-  { name: "kill the leader", weight: 3, run: async (context) => kill(context, await context.cluster.leader()) },
-  { name: "kill a node", weight: 2, run: (context) => kill(context, anyNode(context)) },
-  { name: "kill all nodes", weight: 1, run: killAll },
+  {
+    name: "kill the leader",
+    weight: 3,
+    endsProcesses: true,
+    run: async (context) => kill(context, await context.cluster.leader()),
+  },
+  {
+    name: "kill a node",
+    weight: 2,
+    isForOneNode: true,
+    endsProcesses: true,
+    run: (context) => kill(context, anyNode(context)),
+  },
+  { name: "kill all nodes", weight: 1, endsProcesses: true, run: killAll },
   { name: "pause the leader", weight: 3, run: async (context) => pause(context, await context.cluster.leader()) },
-  { name: "pause a node", weight: 2, run: (context) => pause(context, anyNode(context)) },
-  { name: "block an event loop", weight: 2, run: block },
+  { name: "pause a node", weight: 2, isForOneNode: true, run: (context) => pause(context, anyNode(context)) },
+  { name: "block an event loop", weight: 2, isForOneNode: true, run: block },
   { name: "cut a node off", weight: 2, run: (context) => isolate(context, "cut", "cut") },
   { name: "black hole around a node", weight: 2, run: (context) => isolate(context, "hole", "hole") },
   { name: "a node is not heard", weight: 2, run: (context) => isolate(context, "hole", "open") },
@@ -40,34 +55,45 @@ export const faults: readonly Fault[] = [
   { name: "flapping links", weight: 1, run: flap },
   { name: "damaged links", weight: 2, run: damageLinks },
   { name: "two nodes do not hear each other", weight: 2, run: part },
-  { name: "rolling restart", weight: 1, run: rollingRestart },
+  { name: "rolling restart", weight: 1, isForOneNode: true, endsProcesses: true, run: rollingRestart },
   { name: "planned transfer", weight: 2, only: "own log", run: transfer },
-  { name: "wipe a node", weight: 2, only: "own log", run: wipe },
+  { name: "wipe a node", weight: 2, endsProcesses: true, only: "own log", run: wipe },
   { name: "add and remove a node", weight: 1, only: "own log", run: addAndRemove },
-  { name: "full disk", weight: 2, only: "own log", run: fullDisk },
-  { name: "failing disk", weight: 2, only: "own log", run: failingDisk },
-  { name: "shifted clock", weight: 2, run: shiftClock },
+  { name: "full disk", weight: 2, isForOneNode: true, only: "own log", run: fullDisk },
+  { name: "failing disk", weight: 2, isForOneNode: true, endsProcesses: true, only: "own log", run: failingDisk },
+  { name: "shifted clock", weight: 2, isForOneNode: true, run: shiftClock },
   { name: "switch engine", weight: 3, only: "own log", run: switchEngine },
-  { name: "kill amid a switch", weight: 2, only: "own log", run: killAmidSwitch },
-  { name: "replace a node", weight: 3, only: "datastore", run: (context) => replace(context, [anyNode(context)]) },
+  { name: "kill amid a switch", weight: 2, endsProcesses: true, only: "own log", run: killAmidSwitch },
+  {
+    name: "replace a node",
+    weight: 3,
+    endsProcesses: true,
+    only: "datastore",
+    run: (context) => replace(context, [anyNode(context)]),
+  },
   {
     name: "replace all nodes",
     weight: 3,
+    endsProcesses: true,
     only: "datastore",
     run: (context) => replace(context, context.cluster.nodes),
   },
   { name: "kill the database", weight: 2, only: "datastore", run: killDatabase },
 ];
 
-export function drawFault(random: SeededRandom, { datastore }: ChaosCluster): Fault {
+/** Returns the faults that this kind of cluster can have. */
+export function faultsOf({ datastore, nodes }: ChaosCluster): readonly Fault[] {
   const kind = datastore === undefined ? "own log" : "datastore";
-  const possible = faults.filter(({ only = kind }) => only === kind);
+  return faults.filter(({ only = kind, isForOneNode }) => only === kind && (nodes.length > 1 || isForOneNode));
+}
+
+export function drawFault(random: SeededRandom, possible: readonly Fault[]): Fault {
   let left = random.below(possible.reduce((sum, { weight }) => sum + weight, 0));
   for (const fault of possible) {
     left -= fault.weight;
     if (left < 0) return fault;
   }
-  return faults[0] as Fault;
+  return possible[0] as Fault;
 }
 
 function between(random: SeededRandom, min: number, max: number): number {
@@ -82,7 +108,7 @@ function others(cluster: ChaosCluster, node: LocalNode): readonly LocalNode[] {
   return cluster.nodes.filter((each) => each !== node);
 }
 
-async function kill({ cluster, random, note }: FaultContext, node: LocalNode): Promise<void> {
+export async function kill({ cluster, random, note }: FaultContext, node: LocalNode): Promise<void> {
   note(`kill -9 ${node.name}`);
   await cluster.kill(node);
   await delay(between(random, 0, 4_000));

@@ -45,7 +45,6 @@ const sessionTtlMs = 24 * 3_600_000;
 
 export class Workload {
   readonly history: RecordedOperation[] = [];
-  /** Results that no client may see. */
   readonly problems: string[] = [];
   readonly #nodes: readonly LocalNode[];
   readonly #random: SeededRandom;
@@ -80,7 +79,6 @@ export class Workload {
     }
   }
 
-  /** Stops the load and waits for all replies, so all faults must be over. */
   async stop(): Promise<void> {
     this.#isStopping = true;
     await Promise.all(this.#running);

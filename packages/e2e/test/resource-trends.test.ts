@@ -1,0 +1,16 @@
+/** The verdict of an endurance run on a resource. */
+import { trendsOf } from "@quipu/testkit/chaos/resources";
+import { expect, test } from "vitest";
+
+const verdictOn = (amountAt: (at: number) => number): boolean | undefined =>
+  trendsOf(Array.from({ length: 90 }, (_, at) => ({ memory: amountAt(at) })))[0]?.isLevel;
+
+test("steady growth is a leak, but a warm-up and short peaks are not", () => {
+  expect(verdictOn((at) => 200 + at)).toBe(false);
+  expect(verdictOn((at) => 100 + 5 * Math.min(at, 25))).toBe(true);
+  expect(verdictOn((at) => (at > 80 ? 900 : 200))).toBe(true);
+});
+
+test("a resource without samples in the last third does not pass", () => {
+  expect(trendsOf([{ disk: 1 }, { disk: 1 }, {}])).toMatchObject([{ resource: "disk", isLevel: false }]);
+});

@@ -1,0 +1,209 @@
+/**
+ * The load of an endurance run: a mix of SDK calls at a fixed rate, and a ledger of what they have changed. The clients
+ * retry without a timeout, so every call has a known outcome and the ledger must match exactly.
+ */
+import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
+import { SeededRandom } from "@quipu/core";
+import { type Client, connect, QuipuError } from "quipudb-client";
+import { delay } from "../delay.ts";
+import type { WriteGaps } from "../write-gaps.ts";
+import type { Load } from "./chaos.ts";
+
+/** Calls that an outage has held back are made up for afterward, at most this many at a time. */
+const callsInFlightMax = 256;
+const paceMs = 5;
+const keyCounts = { hits: 10_000, stock: 100, account: 1_000, order: 1_000, credit: 1_000, script: 100 } as const;
+const addScript = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
+/** Longer than any outage, so no hold expires and no idempotency key is forgotten while its call is in progress. */
+const patienceMs = 10 * 60_000;
+/** Failures that change nothing, and that contention or a fault explains. */
+const passingCodes: readonly string[] = ["CONFLICT", "OVERLOADED", "NOQUORUM"];
+
+type Call = (client: Client) => Promise<unknown>;
+
+export class Ledger implements Load {
+  readonly history = [];
+  readonly problems: string[] = [];
+  /** The requests that got a reply, including rejections by a bound. */
+  requests = 0;
+  acknowledged = 0;
+  readonly #nodes: readonly LocalNode[];
+  readonly #random: SeededRandom;
+  readonly #gaps: WriteGaps;
+  readonly #callsPerSecond: number;
+  readonly #clients: Client[] = [];
+  readonly #values = new Map<string, bigint>();
+  readonly #inFlight = new Set<Promise<void>>();
+  #pacing: Promise<void> | undefined;
+  #isStopping = false;
+  #ids = 0;
+
+  /** Each call, as often as its share in twentieths. */
+  readonly #mix: readonly Call[] = (
+    [
+      [6, (client) => this.#add(client)],
+      [4, (client) => this.#read(client)],
+      [2, (client) => this.#sell(client)],
+      [2, (client) => this.#transfer(client)],
+      [2, (client) => this.#addTwice(client)],
+      [1, (client) => this.#hold(client)],
+      [1, (client) => this.#runScript(client)],
+      [1, (client) => this.#lock(client)],
+      [1, (client) => this.#reply(client.counter(`visit:${this.#ids++}`).set(1, { expiresInMs: 30_000 }))],
+    ] satisfies readonly [number, Call][]
+  ).flatMap(([share, call]) => Array.from({ length: share }, () => call));
+
+  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, callsPerSecond: number) {
+    this.#nodes = nodes;
+    this.#random = new SeededRandom(seed);
+    this.#gaps = gaps;
+    this.#callsPerSecond = callsPerSecond;
+  }
+
+  async start(): Promise<void> {
+    const urls = this.#nodes.map(({ server }) => server.url);
+    for (let count = 0; count < 2; count++) this.#clients.push(await connect(urls, { requestTimeoutMs: 0 }));
+    await this.#anyClient().setRule("stock:", { min: 0 });
+    for (const prefix of ["order:", "script:"])
+      await this.#anyClient().setRule(prefix, { retention: `${patienceMs}ms` });
+    this.#pacing = this.#pace();
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    await this.#pacing;
+    await Promise.all(this.#inFlight);
+  }
+
+  async close(): Promise<void> {
+    this.#isStopping = true;
+    await Promise.all(this.#clients.map((client) => client.close()));
+  }
+
+  /** Compares every counter, read through every node, with the ledger. Returns the first differences. */
+  async compare(): Promise<readonly string[]> {
+    const wrong: string[] = [];
+    for (const { name, server } of this.#nodes) {
+      const client = await connect(server.url, { discover: false, followLeaders: false });
+      const check = async ([key, expected]: readonly [string, bigint]): Promise<void> => {
+        const found = await client.counter(key).get();
+        if (found !== expected) wrong.push(`${name}: ${key} is ${found}, but the ledger has ${expected}`);
+      };
+      await Promise.all([...this.#values].map(check));
+      for (const { id } of await client.holds()) wrong.push(`${name}: hold ${id} is still open`);
+      await client.close();
+    }
+    return wrong.slice(0, 20);
+  }
+
+  async #pace(): Promise<void> {
+    const startMs = performance.now();
+    for (let calls = 0; !this.#isStopping; await delay(paceMs)) {
+      const due = ((performance.now() - startMs) * this.#callsPerSecond) / 1000;
+      for (; calls < due && this.#inFlight.size < callsInFlightMax; calls++) {
+        const call = this.#mix[this.#random.below(this.#mix.length)] as Call;
+        const running: Promise<void> = call(this.#anyClient())
+          .catch((error: unknown) => this.#failed(error))
+          .then(() => void this.#inFlight.delete(running));
+        this.#inFlight.add(running);
+      }
+    }
+  }
+
+  #failed(error: unknown): void {
+    if (!isPassing(error) && !this.#isStopping) this.problems.push(`a call failed: ${String(error)}`);
+  }
+
+  async #add(client: Client): Promise<void> {
+    const key = this.#anyKey("hits");
+    await this.#reply(client.counter(key).add(1));
+    this.#book(key, 1n);
+  }
+
+  async #read(client: Client): Promise<void> {
+    const key = this.#anyKey("hits");
+    const acknowledged = this.#values.get(key) ?? 0n;
+    const value = await this.#reply(client.counter(key).get());
+    if (value < acknowledged) this.problems.push(`${key} is ${value} after ${acknowledged} acknowledged additions`);
+  }
+
+  /** Sells more than it restocks, so the bound is often reached. */
+  async #sell(client: Client): Promise<void> {
+    const [key, amount] = [this.#anyKey("stock"), this.#random.chance(1, 5) ? 3n : -1n];
+    try {
+      const value = await this.#reply(client.counter(key).add(amount));
+      this.#book(key, amount);
+      if (value < 0n) this.problems.push(`${key} is ${value}, below its bound`);
+    } catch (error) {
+      if (!(error instanceof QuipuError && error.code === "OUT_OF_BOUNDS")) throw error;
+      this.requests++;
+    }
+  }
+
+  async #transfer(client: Client): Promise<void> {
+    const [from, to, amount] = [this.#anyKey("account"), this.#anyKey("account"), BigInt(this.#random.below(100))];
+    await this.#reply(client.transaction((each) => [each.add(from, -amount), each.add(to, amount)]));
+    this.#book(from, -amount);
+    this.#book(to, amount);
+  }
+
+  async #addTwice(client: Client): Promise<void> {
+    const [key, options] = [this.#anyKey("order"), { idempotencyKey: `order-${this.#ids++}` }];
+    const first = await this.#reply(client.counter(key).add(1, options));
+    this.#book(key, 1n);
+    const second = await this.#reply(this.#anyClient().counter(key).add(1, options));
+    if (second !== first) this.problems.push(`${options.idempotencyKey} returned ${first}, and then ${second}`);
+  }
+
+  async #hold(client: Client): Promise<void> {
+    const [key, used] = [this.#anyKey("credit"), BigInt(-this.#random.below(10))];
+    const hold = await this.#reply(client.hold({ [key]: -10 }, { forMs: patienceMs }));
+    await this.#insist(() => (used === 0n ? hold.release() : hold.settle({ [key]: used })));
+    this.#book(key, used);
+  }
+
+  async #runScript(client: Client): Promise<void> {
+    const key = this.#anyKey("script");
+    await this.#reply(client.run(["EVAL", addScript, 1, key, 2], { idempotencyKey: `script-${this.#ids++}` }));
+    this.#book(key, 2n);
+  }
+
+  async #lock(client: Client): Promise<void> {
+    const lock = await this.#reply(client.lock(`job:${this.#random.below(1_000)}`, { waitMs: patienceMs }));
+    if (lock !== null) await this.#reply(lock.release());
+  }
+
+  async #insist(call: () => Promise<unknown>): Promise<void> {
+    for (; ; await delay(100)) {
+      try {
+        return void (await this.#reply(call()));
+      } catch (error) {
+        if (!isPassing(error)) throw error;
+      }
+    }
+  }
+
+  async #reply<Reply>(request: Promise<Reply>): Promise<Reply> {
+    const reply = await request;
+    this.requests++;
+    return reply;
+  }
+
+  #book(key: string, amount: bigint): void {
+    this.#values.set(key, (this.#values.get(key) ?? 0n) + amount);
+    this.acknowledged++;
+    this.#gaps.succeeded();
+  }
+
+  #anyKey(kind: keyof typeof keyCounts): string {
+    return `${kind}:${this.#random.below(keyCounts[kind])}`;
+  }
+
+  #anyClient(): Client {
+    return this.#clients[this.#random.below(this.#clients.length)] as Client;
+  }
+}
+
+function isPassing(error: unknown): boolean {
+  return error instanceof QuipuError && error.outcome === "definite" && passingCodes.includes(error.code);
+}

@@ -1,0 +1,52 @@
+/** Measures what a process uses over a long run, and judges whether that levels off. Needs Linux. */
+import { readdirSync, readFileSync, statSync } from "node:fs";
+import path from "node:path";
+
+/** Amounts by the name of the resource, which includes the unit. */
+export type Sample = Readonly<Record<string, number>>;
+
+/** The medians of a resource in each third of the samples. */
+export interface Trend {
+  readonly resource: string;
+  readonly medians: readonly [first: number, second: number, third: number];
+  readonly isLevel: boolean;
+}
+
+const mebibyte = 2 ** 20;
+/** The last third may exceed the second by this share, or by this amount if that is more. The first is the warm-up. */
+const tolerance = { share: 0.1, amount: 8 };
+
+export function sampleProcess(pid: number, dataDirectory: string): Sample {
+  const [, residentKibibytes] = /^VmRSS:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
+  return {
+    "memory (MiB)": (Number(residentKibibytes) * 1024) / mebibyte,
+    "disk (MiB)": bytesIn(dataDirectory) / mebibyte,
+    "file descriptors": readdirSync(`/proc/${pid}/fd`).length,
+  };
+}
+
+/** Files and directories may be deleted during the walk. */
+function bytesIn(location: string): number {
+  try {
+    const stats = statSync(location);
+    if (!stats.isDirectory()) return stats.size;
+    return readdirSync(location).reduce((sum, name) => sum + bytesIn(path.join(location, name)), 0);
+  } catch (error) {
+    if ((error as NodeJS.ErrnoException).code === "ENOENT") return 0;
+    throw error;
+  }
+}
+
+/** Medians ignore the peaks of a compaction, a split or a garbage collection. */
+export function trendsOf(samples: readonly Sample[]): readonly Trend[] {
+  return [...new Set(samples.flatMap((sample) => Object.keys(sample)))].map((resource) => {
+    const medianOf = (third: number): number => {
+      const part = samples.slice((third * samples.length) / 3, ((third + 1) * samples.length) / 3);
+      const amounts = part.flatMap((sample) => sample[resource] ?? []).toSorted((left, right) => left - right);
+      return Math.round(amounts[amounts.length >> 1] ?? Number.NaN);
+    };
+    const medians = [medianOf(0), medianOf(1), medianOf(2)] as const;
+    const isLevel = medians[2] - medians[1] <= Math.max(tolerance.amount, tolerance.share * medians[1]);
+    return { resource, medians, isLevel };
+  });
+}
