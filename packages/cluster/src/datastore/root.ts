@@ -56,8 +56,6 @@ export interface RootOptions {
   readonly newCluster: number;
   /** True if the operator has given the nodes a secret. None is stored then, because it would be in every dump. */
   readonly hasSecret: boolean;
-  /** The secrets that the operator has given this node. If the stored one is among them, it is deleted. */
-  readonly secrets?: readonly string[] | undefined;
   /** The cluster of which this node's data directory is a cache, if any. */
   readonly cachedCluster?: number | undefined;
 }
@@ -111,12 +109,20 @@ export async function openRoot(options: RootOptions): Promise<Root> {
   }
   if (root.secret === undefined && !hasSecret)
     throw refuse(`the nodes of the cluster in ${description} have their own secret: set --cluster-secret-file`);
-  const ready = root.phase === "ready" ? root : await completeRoot(service, root);
-  const { secret } = ready;
-  if (secret === undefined || options.secrets?.includes(secret) !== true) return ready;
-  // The operator has saved the secret, and may replace it now. A node without the file must not go on using this one.
+  return root.phase === "ready" ? root : await completeRoot(service, root);
+}
+
+/**
+ * Deletes the stored secret if it is among the `secrets` of this node. The operator has then saved it, and may replace it,
+ * so a node without the file must not continue to use it.
+ */
+export async function forgetSavedSecret(
+  service: ExternalService,
+  { secret }: Root,
+  secrets: readonly string[],
+): Promise<void> {
+  if (secret === undefined || !secrets.includes(secret)) return;
   await rootRegister(service).change((now) => (now?.secret === secret ? { ...now, secret: undefined } : now));
-  return { ...ready, secret: undefined };
 }
 
 export function requireFormat({ description }: ExternalService, root: Root): void {

@@ -15,7 +15,7 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { isMetadataLog, openRoot } from "../datastore/root.ts";
+import { forgetSavedSecret, isMetadataLog, openRoot } from "../datastore/root.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
@@ -87,6 +87,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
     const self = await enterCluster(datastore, request, { clock, settings });
+    // Only now is it certain that this version may change anything.
+    await datastore.untilAnswered(() => forgetSavedSecret(entry.service, datastore.root, entry.secrets ?? []));
     // A node that has lost the datastore is as good as dead, whatever its links.
     const reachable = (): readonly string[] =>
       peers?.peers.flatMap(({ name: peer, reachable: isLinked }) =>
@@ -155,8 +157,13 @@ async function open(
   const { service, random, onFatal } = options;
   const cache = await openCacheDirectory(disk, store, onFatal);
   try {
-    const own = { hasSecret: secrets !== undefined, secrets };
-    const wanted = { service, random, ...own, newCluster: drawCluster(random), cachedCluster: cache.cluster };
+    const wanted = {
+      service,
+      random,
+      hasSecret: secrets !== undefined,
+      newCluster: drawCluster(random),
+      cachedCluster: cache.cluster,
+    };
     const root = await untilAnswered(options, () => openRoot(wanted));
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);

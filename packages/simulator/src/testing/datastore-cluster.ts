@@ -28,6 +28,8 @@ export class DatastoreCluster extends OperatedCluster {
   readonly memoryBytesByHost: Map<number, number> = new Map();
   /** The values of `--name`, by host. */
   readonly names: Map<number, string> = new Map();
+  /** The lines of `--cluster-secret-file` for the nodes that start from now on. */
+  secrets: readonly string[] | undefined;
   /** Wraps the connections of the nodes that start from now on, for example to hold their requests. */
   wrap: (service: ExternalService, host: number) => ExternalService = (service) => service;
   readonly #services = new Map<number, ExternalService>();
@@ -73,7 +75,7 @@ export class DatastoreCluster extends OperatedCluster {
     this.#services.set(number, service);
     const atStartBytes = this.memoryBytes;
     const memoryBytes = (): number => this.memoryBytesByHost.get(number) ?? atStartBytes;
-    const own = { disk, store, memoryBytes, settings: { checkpointRecords: 8 } };
+    const own = { disk, store, memoryBytes, secrets: this.secrets, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
     return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage } });
