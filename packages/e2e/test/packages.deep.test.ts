@@ -83,8 +83,7 @@ test("the first example in README.md gives the replies that it shows", async () 
   expect(steps).toHaveLength(6);
   for (const [, command = "", reply = ""] of steps) {
     const shown = (await run("redis-cli", ["-p", String(server.respPort), ...command.split(" ")])).trim();
-    // The comments of the first two say what they are for.
-    expect(`${command}: ${shown}`).toMatch(shown === "OK" ? /^Q\.RULE|^SET/ : `: ${reply}`);
+    expect(`${command}: ${shown}`).toContain(`${command}: ${reply}`);
   }
 });
 
@@ -104,9 +103,12 @@ test("the Redis sessions in docs/reference/resp.md give the replies that they sh
   }
 });
 
-test("the README's TypeScript and curl examples run", async () => {
+test("the TypeScript and curl examples of the README and the tutorial run", async () => {
   for (const [index, source] of examples("README.md", "ts").entries()) await runTypeScript(`readme-${index}`, source);
-  const commands = examples("README.md", "sh").filter((block) => block.startsWith("curl "));
+  const [sell = ""] = examples("docs/tutorial.md", "js");
+  await redisCli(0, "MSET stock:shirt 6 stock:cap 1");
+  expect(await runTypeScript("sell", sell)).toBe("shirt: 5 left\ncap: 0 left\n");
+  const commands = examples("docs/tutorial.md", "sh").filter((block) => block.startsWith("curl "));
   expect(commands.length).toBeGreaterThan(0);
   for (const block of commands) expect(await run("sh", ["-ec", atServer(block)])).toMatch(/"value":"\d+"/);
 });
