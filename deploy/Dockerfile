@@ -1,4 +1,4 @@
-# An image of Quipu, from this repository:
+# Builds a Quipu image from a clone of the repository:
 #   docker build -f deploy/Dockerfile -t quipu .
 #   docker run -p 7379:7379 -p 7380:7380 -v quipu:/data -e QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)" quipu
 ARG NODE_IMAGE=docker.io/library/node:24-bookworm-slim
@@ -12,13 +12,13 @@ RUN npm ci --ignore-scripts && npm run packages \
 
 FROM ${NODE_IMAGE}
 COPY --from=build /install/node_modules /opt/quipu/node_modules
-# The Helm chart has the same user ID.
+# The Helm chart uses the same user ID.
 RUN ln -s /opt/quipu/node_modules/.bin/quipu /usr/local/bin/quipu \
   && mkdir /data && chown 10001:10001 /data
 USER 10001:10001
 VOLUME /data
 EXPOSE 7379 7380 7381 7382
-# Inside a container, 127.0.0.1 cannot be reached from outside. So clients have to log in, or the server does not start.
+# A container's 127.0.0.1 is unreachable from outside. Binding to all addresses requires an admin secret.
 ENV QUIPU_DATA=/data QUIPU_BIND=0.0.0.0
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["node", "/opt/quipu/node_modules/quipudb/bundle/healthcheck.js"]
 # The script replaces itself with Node.js, so signals reach the server.

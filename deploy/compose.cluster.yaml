@@ -1,4 +1,4 @@
-# A cluster of three nodes on one machine, to try it. For machines of their own see docs/operate/operations.md.
+# A three-node cluster on one machine, for evaluation. For production, see docs/operate/cluster.md.
 #   export QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)" QUIPU_CLUSTER_SECRET="$(openssl rand -hex 32)"
 #   docker compose -f deploy/compose.cluster.yaml up
 #   redis-cli -a "$QUIPU_ADMIN_SECRET" -p 7379 INCR visits

@@ -1,5 +1,5 @@
-# One server:
-#   export QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)"     # the token of the user admin
+# A single server:
+#   export QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)"     # the admin token
 #   docker compose -f deploy/compose.yaml up
 #   redis-cli -a "$QUIPU_ADMIN_SECRET" -p 7379 INCR visits
 services:
@@ -19,7 +19,7 @@ services:
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     restart: unless-stopped
-    # Time to save everything after SIGTERM.
+    # Time to write a checkpoint after SIGTERM.
     stop_grace_period: 60s
 volumes:
   data:

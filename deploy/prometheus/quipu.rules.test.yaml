@@ -11,7 +11,7 @@ tests:
       - { series: 'quipu_voters_reachable{instance="n1"}', values: "2x30" }
       - { series: 'quipu_shard_has_leader{instance="n1", shard="0"}', values: "1x30" }
       - { series: 'quipu_log_engine_info{instance="n1", shard="0", engine="raft"}', values: "1x30" }
-      # etcd has a leader of its own, which nodes do not know.
+      # etcd has its own leader, which the nodes don't see.
       - { series: 'quipu_shard_has_leader{instance="n1", shard="1"}', values: "0x30" }
       - { series: 'quipu_log_engine_info{instance="n1", shard="1", engine="etcd"}', values: "1x30" }
       - { series: 'quipu_node_accepts_changes{instance="n1"}', values: "1x30" }
@@ -29,7 +29,7 @@ tests:
           series: 'quipu_write_stage_duration_seconds_bucket{instance="n1", stage="commit", le="+Inf"}',
           values: "0+100x30",
         }
-      # "Sold out" is not a fault of the server.
+      # "Sold out" is not a server error.
       - { series: 'quipu_errors_total{instance="n1", protocol="resp", code="OUT_OF_BOUNDS"}', values: "0+6000x30" }
       - { series: 'quipu_login_failures_total{instance="n1"}', values: "0+1x30" }
       - { series: 'quipu_resp_connections{instance="n1"}', values: "60x30" }
@@ -114,7 +114,7 @@ tests:
           - { labels: '{alertname="QuipuShardStopped"}', value: 1 }
           - { labels: '{alertname="QuipuClockWrong"}', value: 1 }
 
-  - name: what would be missing on a bad day raises its alert
+  - name: a stale archive, an old backup and differing settings raise their alerts
     interval: 1m
     input_series:
       - { series: 'quipu_archive_lag_seconds{instance="n1"}', values: "0+60x60" }
@@ -135,5 +135,4 @@ tests:
           - exp_labels: { instance: n1, severity: warning }
             exp_annotations:
               summary: "n1: the archive is 40m 0s behind, and a restore would end at 1970-01-01 00:00:30 +0000 UTC"
-              meaning: If all disks were lost now, so would be the changes since then.
-              action: quipu status says what is missing, or why the location cannot be reached. Ask each node, because each archives the shards that it leads.
+              runbook_url: docs/operate/runbooks.md#quipuarchivebehind

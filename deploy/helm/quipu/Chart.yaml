@@ -1,6 +1,6 @@
 apiVersion: v2
 name: quipu
-description: A Quipu cluster, with its own log or in your PostgreSQL, etcd or ZooKeeper.
+description: A Quipu cluster, with built-in replication or on your PostgreSQL, etcd or ZooKeeper.
 type: application
 version: 1.0.0
 appVersion: 1.0.0

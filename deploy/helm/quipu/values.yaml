@@ -1,26 +1,26 @@
-# The values of the chart. docs/operate/deploy.md shows how to install it.
+# To install the chart, see docs/operate/deploy.md.
 
 image:
   # Required. Build the image from deploy/Dockerfile, push it, and name it here.
   repository: ""
-  # Defaults to the version of the chart.
+  # Defaults to the chart's version.
   tag: ""
   pullPolicy: IfNotPresent
   # Names of Secrets.
   pullSecrets: []
 
 # Required. An existing Secret, which the pods mount at /etc/quipu/secrets. Its keys:
-#   admin-secret         the token of the user admin
-#   cluster-secret       with an own log: the secret that the nodes share
+#   admin-secret         the admin token
+#   cluster-secret       with built-in replication: the secret that the nodes share
 #   datastore-password   in a datastore: the password of the user in the URL
 secretName: ""
 
 # The number of pods. With autoscaling, the cluster starts with this many, and cpu and keda never go below it.
-# An own log needs at least 3.
+# Built-in replication needs at least 3.
 replicas: 3
 
 datastore:
-  # Without a URL, the cluster has its own log, and runs as a StatefulSet with a volume for each pod.
+  # Without a URL, the cluster uses built-in replication, and runs as a StatefulSet with a volume for each pod.
   # With one, it runs as a Deployment without volumes. Leave the password out:
   #   postgres://quipu@db.example.com/shop?sslmode=verify-full
   url: ""
@@ -29,28 +29,28 @@ datastore:
   # An existing Secret with the datastore's ca.crt, and with tls.crt and tls.key if it asks for a client certificate.
   tlsSecretName: ""
 
-# The volume of each pod with an own log. Kubernetes does not let you change these values later.
+# Each pod's volume, with built-in replication. Kubernetes does not let you change these values later.
 storage:
   size: 10Gi
   # Defaults to the default StorageClass.
   className: ""
 
 tls:
-  # An existing Secret with tls.crt, tls.key and ca.crt, as cert-manager writes it. Turns on TLS for clients and between nodes.
+  # An existing Secret with tls.crt, tls.key and ca.crt, as created by cert-manager. Turns on TLS for clients and between nodes.
   secretName: ""
 
 autoscaling:
   # What sets the number of pods (docs/operate/autoscaling.md):
   #   none       the value `replicas`
   #   cpu        a HorizontalPodAutoscaler, by CPU usage; only in a datastore
-  #   keda       KEDA, by the metric quipu_nodes_wanted; with an own log, it only adds pods
+  #   keda       KEDA, by the metric quipu_nodes_wanted; with built-in replication, it only adds pods
   #   external   something else, such as deploy/helm/provider.sh
   mode: none
   # For cpu and keda. In PostgreSQL, each pod opens up to four connections.
   maxReplicas: 9
   # For cpu: the target, in percent of resources.requests.cpu.
   cpuPercent: 70
-  # For keda, and required there. For example: http://prometheus.monitoring:9090
+  # Required for keda. For example: http://prometheus.monitoring:9090
   prometheusUrl: ""
   query: max(quipu_nodes_wanted{job="quipu"})
 
@@ -65,7 +65,7 @@ resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }
 
-# These go into the pods unchanged. Use extraEnv for the credentials of a bucket, for example.
+# These are passed to the pods unchanged. Use extraEnv for S3 credentials, for example.
 extraEnv: []
 podAnnotations: {}
 nodeSelector: {}

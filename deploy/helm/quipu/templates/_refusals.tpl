@@ -1,4 +1,4 @@
-{{/* Refuses values with which the cluster could not work. values.schema.json checks their names and types. */}}
+{{/* Rejects values that cannot work. values.schema.json checks their names and types. */}}
 {{- define "quipu.refusals" -}}
 {{- $url := .Values.datastore.url }}
 {{- $scaling := .Values.autoscaling }}
@@ -29,7 +29,7 @@
 {{- end }}
 {{- else }}
 {{- if lt $replicas 3 }}
-{{- fail (printf "replicas is %d, but a cluster with its own log needs at least 3: raise it, or set datastore.url" $replicas) }}
+{{- fail (printf "replicas is %d, but built-in replication needs at least 3: raise it, or set datastore.url" $replicas) }}
 {{- end }}
 {{- if eq $scaling.mode "cpu" }}
 {{- fail "autoscaling.mode cpu needs datastore.url, because it stops pods without draining them: use keda or external" }}
@@ -41,14 +41,14 @@
 
 {{- /* Helm would delete the running nodes, and start an empty cluster under the same name. */}}
 {{- if lookup "apps/v1" (ternary "Deployment" "StatefulSet" (empty $url)) .Release.Namespace .Release.Name }}
-{{- fail "this release cannot switch between its own log and a datastore: restore datastore.url, or install a second release and move the data there with a backup" }}
+{{- fail "this release cannot switch between built-in replication and a datastore: restore datastore.url, or install a second release and move the data there with a backup" }}
 {{- end }}
 
 {{- if and (has $scaling.mode (list "cpu" "keda")) (lt (int $scaling.maxReplicas) $replicas) }}
 {{- fail (printf "autoscaling.maxReplicas is %d, which is less than replicas (%d): raise it" (int $scaling.maxReplicas) $replicas) }}
 {{- end }}
 {{- if and (eq $scaling.mode "cpu") (not (dig "requests" "cpu" "" .Values.resources)) }}
-{{- fail "autoscaling.mode cpu needs resources.requests.cpu, against which Kubernetes measures the usage" }}
+{{- fail "autoscaling.mode cpu needs resources.requests.cpu, which Kubernetes uses to measure usage" }}
 {{- end }}
 {{- if and (eq $scaling.mode "keda") (not $scaling.prometheusUrl) }}
 {{- fail "autoscaling.mode keda needs autoscaling.prometheusUrl: the address of the Prometheus that scrapes the pods" }}

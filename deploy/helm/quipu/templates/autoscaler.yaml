@@ -32,7 +32,7 @@ spec:
   advanced:
     horizontalPodAutoscalerConfig:
       behavior:
-        # One node at a time, because each has to copy its shards.
+        # One node at a time, because each must copy its shards.
         scaleUp:
           policies: [{ type: Pods, value: 1, periodSeconds: 120 }]
         {{- if .Values.datastore.url }}
@@ -43,7 +43,7 @@ spec:
         scaleDown: { selectPolicy: Disabled }
         {{- end }}
   triggers:
-    # The number of pods equals the value of the metric. If Prometheus does not answer, it stays as it is.
+    # The number of pods equals the value of the metric. It doesn't change while Prometheus is unreachable.
     - type: prometheus
       metricType: AverageValue
       metadata:

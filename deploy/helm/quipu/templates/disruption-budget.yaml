@@ -1,4 +1,4 @@
-# One pod at a time: an own log keeps its majority, and a datastore keeps a loaded copy of each shard.
+# One pod at a time: built-in replication keeps its majority, and a datastore keeps a loaded copy of each shard.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:

@@ -104,7 +104,7 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: QUIPU_ADVERTISE
               value: $(QUIPU_NAME).{{ $name }}-nodes:7381
-            # The first three pods create the cluster, and the others join it. So scaling restarts no pod.
+            # The first three pods create the cluster and the others join it, so scaling doesn't restart any pod.
             - name: QUIPU_CLUSTER_PEERS
               value: {{ range until 3 }}{{ if . }},{{ end }}{{ $name }}-{{ . }}={{ $name }}-{{ . }}.{{ $name }}-nodes:7381{{ end }}
             - name: QUIPU_JOIN
@@ -125,7 +125,7 @@ spec:
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
-          # /healthz also answers while a node loads its shards or waits for its datastore.
+          # /healthz succeeds even while a node loads its shards or waits for its datastore.
           livenessProbe:
             httpGet: { path: /healthz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 10
@@ -156,7 +156,7 @@ spec:
         {{- end }}
         {{- range $volume, $secret := $mounted }}
         {{- if $secret }}
-        # 288 is mode 0440. Quipu refuses a secret that every user can read.
+        # 288 is mode 0440. Quipu rejects world-readable secrets.
         - name: {{ $volume }}
           secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
         {{- end }}

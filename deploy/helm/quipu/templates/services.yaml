@@ -19,7 +19,7 @@ metadata:
   labels: {{- include "quipu.labels" . | nindent 4 }}
 spec:
   clusterIP: None
-  # The nodes have to find each other before they are ready.
+  # The nodes must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {{- include "quipu.selector" . | nindent 4 }}
   ports:
