@@ -34,15 +34,15 @@ function sections(from: KnownDifference["from"]): readonly string[] {
 
 export function differencesPage(): string {
   const paragraphs = [
-    "<!-- Made from packages/e2e/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
+    "<!-- Generated from packages/e2e/test/fuzz/known-differences.ts by `npm run fuzz -- --write-page`. Do not edit. -->",
     "# Known differences",
-    "Quipu gives the replies of Redis 7.0.15, and a cluster gives the same replies with any number of shards. This page lists\n" +
-      "the exceptions. A [test](../testing.md#generated-commands) sends random commands and fails at any other difference. It also\n" +
-      "runs each example, on an empty database.",
-    "## Several shards instead of one",
-    ...sections("shards"),
+    "Quipu replies like Redis 7.0.15, with any number of shards. This page lists the exceptions. A\n" +
+      "[test](../testing.md#generated-commands) runs each example on an empty database, then sends random commands and fails on\n" +
+      "any other difference.",
     "## Quipu instead of Redis",
     ...sections("redis"),
+    "## Several shards instead of one",
+    ...sections("shards"),
   ];
   return `${paragraphs.join("\n\n")}\n`;
 }

@@ -124,48 +124,48 @@ function differInRandomFields(difference: Difference): boolean {
 const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
-    subject: "Refused",
-    text: "A standby cluster refuses `EVAL_RO` and linearizable reads with keys on several shards, because it cannot show one moment of them.",
+    subject: "Rejected requests",
+    text: "A standby cluster rejects cross-shard `EVAL_RO` and cross-shard linearizable reads.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "Each shard checks the [limits in bytes](resp.md#limits) for its own part of a transaction, with some bytes more for each command. So one that is too large for one shard may succeed on several, and one that barely fits may fail. If its reply has more than 16 MiB, it may be refused as a whole, where one shard refuses only the commands whose replies do not fit.",
+    subject: "Different results",
+    text: "Each shard applies the [size limits](resp.md#limits) to its own part of a transaction, so a request near a limit can succeed or fail differently.",
     changesState: true,
     matches: ({ reply }, { isLarge }) => isLarge && fails(reply, /is longer than the limit|bytes in the log/),
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "If the reply to a transaction over several shards has more than 3 MiB (1 MiB for a script), it is not stored. A repetition with its idempotency key changes nothing, and gets `INDOUBT`. A `Q.BATCH` whose replies from all shards have more than 64 MiB is executed, and gets `INDOUBT`.",
+    subject: "Different results",
+    text: "A cross-shard reply over 3 MiB (1 MiB for a script) isn't stored, so an idempotent retry changes nothing and gets `INDOUBT`. A `Q.BATCH` with over 64 MiB of replies runs, but gets `INDOUBT`.",
     matches: ({ reply, expected }) => isTooLongToRepeat(reply, expected),
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "A node without a replica of a shard fetches about 24 MiB of replies from it at once. If pipelines ask for more, further replies of more than 256 bytes become `OVERLOADED` or `INDOUBT`. It refuses a read whose keys have more than 8 MiB.",
+    subject: "Different results",
+    text: "A node without a local replica fetches about 24 MiB of replies at a time. Beyond that, replies over 256 bytes become `OVERLOADED` or `INDOUBT`. It rejects reads with over 8 MiB of keys.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.WINDOWSCAN`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` ask each shard separately, also in a `MULTI`. So the reply is not one moment of the whole cluster.",
+    subject: "Different results",
+    text: "`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`, `Q.WINDOWSCAN`, `Q.HOLDS`, `Q.LOCKS`, `Q.RULE LIST`, `FLUSHDB` and `FLUSHALL` aren't atomic across shards, even in `MULTI`.",
   },
   {
     from: "shards",
     matches: (difference) =>
       (!is(difference, "hscan sscan") && differInChoiceOfKeys(difference)) || differInRandomFields(difference),
-    subject: "Other replies",
-    text: "`KEYS`, `SCAN` and `Q.WINDOWSCAN` return the keys in another order, the last two with other cursors, and `RANDOMKEY` and `HRANDFIELD` make other choices.",
+    subject: "Different results",
+    text: "Key order, scan cursors and random choices differ.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "A script or `RENAME` over shards keeps its keys to itself for four log writes, so one connection gets about a hundred a second on the same key. Scripts of different connections share these writes, unless they are in a `MULTI` or under `Q.ONCE`. If one of them has to wait for a key, the others wait too. It gets `TRYAGAIN` if it has waited for 10 seconds, and so may a `MULTI` in which hundreds of them alternate with other changes of their keys. Nothing is changed then. Give the keys the same hash tag.",
+    subject: "Different results",
+    text: "A cross-shard script or `RENAME` reserves its keys for four log writes, which limits a connection to about 100 per second on one key. After waiting 10 seconds, it fails with `TRYAGAIN`. Use a hash tag to avoid this.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "Each shard counts the [steps](resp.md#steps) of its own part of a request. So a `MULTI` or `KEYS` that has too few steps on one shard may succeed on several. Commands on large holds take somewhat more steps there. Each script over shards copies its hashes, so those of one `MULTI` may have about 20,000 fields together. If the steps or the size of the reply run out in the middle of a command whose keys are on several shards, the whole `MULTI` is refused.",
+    subject: "Different results",
+    text: "Each shard has its own [step budget](resp.md#steps). If a cross-shard command runs out of steps or reply space, its whole `MULTI` is rejected. Cross-shard scripts in one `MULTI` can use about 20,000 hash fields.",
     changesState: true,
     matches: ({ request, reply, expected, around }, { isLarge }) =>
       isLarge
@@ -175,8 +175,8 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "Each shard has its own log. So the version in `Q.INFO` and `Q.CUSTOMER` is another one, and so are the positions in the replies of `Q.BATCH` and `Q.EVENTS`.",
+    subject: "Different results",
+    text: "Each shard has its own log, so versions and positions differ.",
     example: commands("INCR a", "INCR b", "Q.INFO b"),
     matches: (difference) => {
       const { reply, expected } = difference;
@@ -189,36 +189,36 @@ const fromShards: readonly KnownDifference[] = [
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "For the [limits of a user](../operate/configuration.md#limits-of-users), each part of a hold over several shards counts as a hold, and a session is new to each shard that it has not used yet.",
+    subject: "Different results",
+    text: "A cross-shard hold counts once per part toward [user limits](../operate/configuration.md#limits-of-users), and a session counts as new on each shard.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "[Messages](resp.md#publish-and-subscribe) on different channels may overtake each other. Those of a script keep their order only with messages from the slot of its first key.",
+    subject: "Different results",
+    text: "[Messages](resp.md#publish-and-subscribe) on different channels can be reordered. A script's messages are ordered only within the slot of its first key.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "When a hold expires, counters in other slots than its id get their amounts back up to a second later.",
+    subject: "Different results",
+    text: "When a hold expires, counters outside its ID's slot are freed up to a second later.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "An addition that does not fit waits for the open transactions that add to its counter. If their node has died and this takes more than 5 seconds, you get `CONFLICT` and nothing is changed.",
+    subject: "Different results",
+    text: "An increment that doesn't fit waits for open transactions on its counter, and fails with `CONFLICT` after 5 seconds.",
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "Each shard remembers only its own part of a `Q.BATCH`. If you use the number of a batch again for other operations, only shards that had a part of the first one refuse it. Others apply their part; if both happens, you get `INDOUBT`. The SDK never does this.",
+    subject: "Different results",
+    text: "If you reuse a `Q.BATCH` number, shards that didn't see the first batch apply their part. The SDK never does this.",
     example: commands(`Q.BATCH ${session} 1 1 INCR a`, `Q.BATCH ${session} 1 1 INCR b`),
     changesState: true,
     matches: (difference) => is(difference, "q.batch") && fails(difference.expected, /^IDEMPOTENCYMISMATCH/),
   },
   {
     from: "shards",
-    subject: "Other replies",
-    text: "`INFO` describes the shards, and `CLIENT LIST` and `CLIENT INFO` show other sizes of buffers.",
+    subject: "Different results",
+    text: "`INFO` describes the shards, and `CLIENT` reports different buffer sizes.",
     matches: (difference) => is(difference, "info client|list client|info") && bothSucceed(difference),
   },
 ];
@@ -230,19 +230,19 @@ const about = (subject: string, rows: readonly Row[]): readonly KnownDifference[
 
 const errors = about("Errors", [
   {
-    text: "New conditions have a new first word: `OUTOFBOUNDS`, `OVERLOADED` (certainly not executed), `INDOUBT` (perhaps executed), `SERVERERROR` (certainly not executed; an operator has to repair something) and [others](errors.md).",
+    text: "Quipu adds [error codes](errors.md) such as `OUTOFBOUNDS`, `OVERLOADED` (not executed) and `INDOUBT` (possibly executed).",
   },
   {
-    text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` of anyone but the admin, get their reply only then. A node of a cluster may have to wait for other nodes.",
+    text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` for anyone but the admin, wait until then.",
   },
   {
-    text: "A connection has 10 seconds [to log in](../operate/configuration.md#before-the-login). `NOPERM` names the user and the key.",
+    text: "Clients must [log in](../operate/configuration.md#before-the-login) within 10 seconds. `NOPERM` names the user and key.",
   },
   {
-    text: "`FLUSHALL` and `FLUSHDB` reply `NOPERM` unless you start the server with `--allow-flush`. They also delete counters under `ONLYUP`, whose numbers then start again. Rules stay.",
+    text: "`FLUSHALL` and `FLUSHDB` require `--allow-flush`. They keep prefix rules but delete `ONLYUP` counters, so those numbers restart.",
   },
   {
-    text: "A key has at most 65,535 bytes, the key of a hash and a field together 65,529, and a value 1 MiB. There are [more limits](resp.md#limits).",
+    text: "Keys are [limited](resp.md#limits) to 65,535 bytes (65,529 including a hash field), and values to 1 MiB.",
     changesState: true,
     matches: (difference) => {
       const { request, reply, expected } = difference;
@@ -258,14 +258,14 @@ const errors = about("Errors", [
   },
 ]);
 
-const missing = about("Missing", [
-  { text: "Quipu has no lists and streams.", example: commands("LPUSH l a") },
+const missing = about("Missing features", [
+  { text: "There are no lists or streams.", example: commands("LPUSH l a") },
   {
-    text: "Quipu has only [these commands](commands.md): no `SETRANGE`, `COPY`, `MOVE`, `DUMP`, `SORT` or `FUNCTION`, and none for bits, HyperLogLog or geodata.",
+    text: "Only [these commands](commands.md) exist. That excludes `SETRANGE`, `COPY`, `MOVE`, `DUMP`, `SORT`, `FUNCTION`, bitmaps, HyperLogLog and geospatial commands.",
     example: commands("SETRANGE a 0 1"),
   },
   {
-    text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` are errors.",
+    text: "`OBJECT IDLETIME` and `CLIENT TRACKING ON` fail.",
     example: commands("SET a 1", "OBJECT IDLETIME a"),
     matches: (difference) => has(difference, "object|idletime") && fails(difference.reply, /^ERR idle times/),
   },
@@ -273,13 +273,13 @@ const missing = about("Missing", [
 
 const objects = about("Objects", [
   {
-    text: "`OBJECT REFCOUNT` is always 1: Quipu shares no small integers.",
+    text: "`OBJECT REFCOUNT` is always 1.",
     example: commands("SET a 1", "OBJECT REFCOUNT a"),
     matches: (difference) =>
       is(difference, "object|refcount") && difference.reply.text === "1" && difference.expected.type === ":",
   },
   {
-    text: "`OBJECT ENCODING` tells how Redis would store a new key with this value, not how the value came about. A set or sorted set is a `listpack` while Quipu stores it as one value.",
+    text: "`OBJECT ENCODING` reports how Redis would store the value in a new key. Small sets are always `listpack`.",
     example: commands("SET a 1", "APPEND a 1", "OBJECT ENCODING a"),
     matches: (difference) => {
       const encodings = [difference.reply.text, difference.expected.text];
@@ -295,7 +295,7 @@ const objects = about("Objects", [
 
 const numbers = about("Numbers", [
   {
-    text: "`INCRBYFLOAT` and `HINCRBYFLOAT` add decimal numbers exactly, where Redis rounds to about 19 digits.",
+    text: "`INCRBYFLOAT` and `HINCRBYFLOAT` are exact, while Redis rounds to about 19 digits.",
     example: commands("SET a -9223372036854775808", "INCRBYFLOAT a 1.25"),
     changesState: true,
     matches: (difference) => {
@@ -315,7 +315,7 @@ const numbers = about("Numbers", [
     },
   },
   {
-    text: "Their numbers must be decimal. For hexadecimal or infinite numbers you get an error, or another one than in Redis.",
+    text: "They reject hexadecimal and infinite numbers.",
     example: commands("INCRBYFLOAT a 0x10"),
     changesState: true,
     matches: (difference) => {
@@ -329,7 +329,7 @@ const numbers = about("Numbers", [
     },
   },
   {
-    text: "If `HINCRBYFLOAT` gets a key of another type and an invalid increment of more than 64 bytes, the error is about the key.",
+    text: "Given both a wrong key type and an invalid increment over 64 bytes, `HINCRBYFLOAT` reports the type.",
     example: commands("SET a 1", `HINCRBYFLOAT a f ${"x".repeat(65)}`),
     matches: (difference) =>
       fails(difference.reply, /^WRONGTYPE/) &&
@@ -340,16 +340,16 @@ const numbers = about("Numbers", [
 
 const hashes = about("Hashes", [
   {
-    text: "`RENAME` copies a hash, set or sorted set, so it refuses one of more than 1 MiB: about 10,000 short fields or members.",
+    text: "`RENAME` rejects hashes, sets and sorted sets over 1 MiB, or about 10,000 short entries.",
     changesState: true,
     matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME moves/),
   },
   {
-    text: "`HRANDFIELD` makes other random choices. In a hash of more than 1,024 fields, those of one reply are not independent. A negative count costs [steps](resp.md#steps).",
+    text: "`HRANDFIELD` picks different fields, and its picks aren't independent above 1,024 fields. A negative count costs [steps](resp.md#steps).",
     matches: differInRandomFields,
   },
   {
-    text: "`HSCAN` and `SSCAN` refuse invalid options even if the key is missing or has another type.",
+    text: "`HSCAN` and `SSCAN` validate their options before checking the key.",
     example: commands("HSCAN absent 0 COUNT 0"),
     matches: (difference) =>
       has(difference, "hscan sscan") &&
@@ -360,14 +360,14 @@ const hashes = about("Hashes", [
         (difference.request.type === "script" && !named(difference, "hscan sscan").every(hasValidScanOptions))),
   },
   {
-    text: "`HSCAN` has the option `NOVALUES` of Redis 7.4.",
+    text: "`HSCAN` supports `NOVALUES` from Redis 7.4.",
     example: commands("HSET h f 1", "HSCAN h 0 NOVALUES"),
     matches: (difference) =>
       fails(difference.expected, /^ERR syntax/) &&
       named(difference, "hscan").some((words) => words.includes("NOVALUES")),
   },
   {
-    text: "`HGETALL`, `HKEYS` and `HVALS` return up to 512 fields in the order of insertion, and more in alphabetical order. Redis has no order for those, nor if a field or value has more than 64 bytes.",
+    text: "`HGETALL`, `HKEYS` and `HVALS` use insertion order up to 512 fields, and alphabetical order beyond that.",
     matches: (difference, { hasLongFields }) =>
       hasLongFields &&
       is(difference, "hgetall hkeys hvals") &&
@@ -384,44 +384,44 @@ const withPlainScores = ({ type, text, items }: Reply): Reply => ({
 
 const sets = about("Sets and sorted sets", [
   {
-    text: "Quipu has only [the commands](commands.md#sorted-set) that limiters, locks and leaderboards use: none that pop, block, move or combine, and no `ZSCAN`, `ZMSCORE`, `ZRANDMEMBER`, `ZRANGEBYLEX`, `ZLEXCOUNT`, `ZREMRANGEBYLEX`, `SMISMEMBER` or `SRANDMEMBER`.",
+    text: "No [commands](commands.md#sorted-set) pop, block, move or combine. `ZSCAN`, `ZMSCORE`, `ZRANDMEMBER`, `ZRANGEBYLEX`, `ZLEXCOUNT`, `ZREMRANGEBYLEX`, `SMISMEMBER` and `SRANDMEMBER` are also missing.",
     example: commands("ZPOPMIN z"),
   },
   {
-    text: "A member has at most 16 KiB, and a set 10,000,000 members. Commands on many members cost [steps](resp.md#sets-and-sorted-sets).",
+    text: "Sets are limited to 10,000,000 members of 16 KiB, and large operations cost [steps](resp.md#sets-and-sorted-sets).",
     changesState: true,
     matches: ({ reply }) => fails(reply, /^ERR a member has at most/),
   },
   {
-    text: "`SMEMBERS` and `SSCAN` have another order, unless all members are integers below 2^52.",
+    text: "`SMEMBERS` and `SSCAN` use a different order, unless all members are integers below 2^52.",
     matches: (difference) => is(difference, "smembers") && differOnlyInOrder(difference),
   },
   {
-    text: "In RESP3, a score has the fewest digits that give the same number. The score `-0` is stored as 0 also in a large sorted set.",
+    text: "RESP3 scores use the shortest exact form, and `-0` is always stored as 0.",
     matches: ({ request, reply, expected }) =>
       headOf(request).startsWith("z") && areEqual(withPlainScores(reply), withPlainScores(expected)),
   },
   {
-    text: "`BYLEX` returns other members if the scores are not all the same. Redis does not define that case.",
+    text: "`BYLEX` results differ when scores aren't all equal, which Redis leaves undefined.",
     matches: (difference) =>
       bothSucceed(difference) && is(difference, "zrange") && named(difference, "zrange").flat().includes("BYLEX"),
   },
 ]);
 
-const expiry = about("Keys and expiry", [
+const expiry = about("Keys and expiration", [
   {
-    text: "`SCAN` returns up to 512 keys more than `COUNT`, and fewer if keys are long or `COUNT` is above 10,000. It returns each key that exists the whole time exactly once. You can continue with a cursor on another node or after a restart. `KEYS`, `SCAN` and `HSCAN` have another order, and other cursors.",
+    text: "`SCAN` can exceed `COUNT` by 512 keys, and returns each key that exists throughout exactly once. Cursors work on any node and survive restarts. `KEYS`, `SCAN` and `HSCAN` use a different order.",
     matches: differInChoiceOfKeys,
   },
   {
-    text: "Negative cursors are errors.",
+    text: "Negative cursors are rejected.",
     example: commands("SCAN -1"),
     matches: (difference) =>
       fails(difference.reply, /^ERR invalid cursor/) &&
       named(difference, "scan hscan sscan").some((words) => words.slice(1, 3).some((word) => /^[-+ \0]|^$/.test(word))),
   },
   {
-    text: "Invalid expiry times are errors even if the key does not exist. So are times of about ±2^63 ms. A time above 2^52 ms, which is 142,000 years, is shortened to that.",
+    text: "Invalid expiration times, and those near ±2^63 ms, are rejected even for missing keys. Others are capped at 2^52 ms.",
     example: commands("GETEX absent EXAT -1"),
     changesState: true,
     matches: (difference) => {
@@ -437,7 +437,7 @@ const expiry = about("Keys and expiry", [
     },
   },
   {
-    text: "Lifetimes count from the time of the record in the log, not from the moment at which the command runs.",
+    text: "TTLs count from the log record's timestamp, not from when the command runs.",
     matches: (difference) => {
       const { reply, expected } = difference;
       const tolerance = is(difference, "pttl pexpiretime") ? redisToleranceMs : redisToleranceMs / 1_000;
@@ -454,23 +454,23 @@ const expiry = about("Keys and expiry", [
 
 const transactions = about("Transactions", [
   {
-    text: "Inside `MULTI` you cannot use `HELLO`, `AUTH`, `CLIENT REPLY`, `SUBSCRIBE` and `Q.BATCH`, and `Q.ONCE` only with `EXEC`.",
+    text: "`MULTI` doesn't allow `HELLO`, `AUTH`, `CLIENT REPLY`, `SUBSCRIBE` or `Q.BATCH`, and allows `Q.ONCE` only with `EXEC`.",
     example: [multi(command("HELLO"))],
   },
   {
-    text: "After `WATCH` of a key that does not exist, `EXEC` can return nil although the key did not change: with a chance of 1 in 16,384 for each other key that is deleted in between. Retry, as after any nil.",
+    text: "After `WATCH` on a missing key, each deletion of another key has a 1 in 16,384 chance of making `EXEC` return nil. Retry as usual.",
   },
   {
-    text: "In a `MULTI`, up to 16 commands on whole databases (`DBSIZE`, `KEYS`, `SCAN`, `RANDOMKEY`) can stand before and after the commands on keys and the scripts, but not between them. `FLUSHDB`, `FLUSHALL` and `SCRIPT FLUSH` cannot be together with those, or with `WATCH`. Otherwise `EXEC` replies `EXECABORT`, because several shards could not do it.",
+    text: "`MULTI` allows 16 whole-database reads, before or after the commands on keys but not between them. Flushes can't be combined with commands on keys, scripts or `WATCH`. Violations return `EXECABORT`.",
     example: [multi(...commands("INCR a", "DBSIZE", "INCR a"))],
     changesState: true,
     matches: (difference) =>
       fails(difference.reply, /^EXECABORT .* whole databases/) &&
       has(difference, "dbsize keys scan randomkey flushdb flushall script|flush"),
   },
-  { text: "In a `MULTI`, `EXEC` checks the rights on keys, not each command." },
+  { text: "Key permissions are checked at `EXEC`, not when commands are queued." },
   {
-    text: "If a `MULTI` calls an unknown script, `EXEC` replies `NOSCRIPT` and does none of its commands.",
+    text: "An unknown script fails the whole `MULTI` with `NOSCRIPT`.",
     example: [multi(command("INCR a"), command(`EVALSHA ${"0".repeat(40)} 0`))],
     changesState: true,
     matches: ({ reply, expected }) =>
@@ -480,10 +480,10 @@ const transactions = about("Transactions", [
 
 const channels = about("Channels", [
   {
-    text: "`PUBLISH` is a write: it needs a majority, and does not work while the node is loading. In a script it returns 0. See [channels](resp.md#publish-and-subscribe).",
+    text: "[`PUBLISH`](resp.md#publish-and-subscribe) is a write, so it needs a majority and fails while the node is loading. In a script, it returns 0.",
   },
   {
-    text: "A message has at most 64 KiB, and its channel 4 KiB. Clients cannot publish keyspace notifications.",
+    text: "Messages are limited to 64 KiB, and channel names to 4 KiB. Clients can't publish keyspace notifications.",
     example: commands("PUBLISH __keyspace@0__:a del"),
     changesState: true,
     matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server publishes/),
@@ -492,17 +492,17 @@ const channels = about("Channels", [
 
 const notifications = about("Keyspace notifications", [
   {
-    text: "`CONFIG SET notify-keyspace-events` is accepted, and changes nothing: you get what you subscribe to, also with `PSUBSCRIBE *`.",
+    text: "Notifications are always on, so `notify-keyspace-events` has no effect.",
   },
   {
-    text: "A `MULTI` or a script sends one message for each key, that of its last write, even if only an earlier one had an effect. If that is `EXPIRE`, the write before it sends one too, unless it is a `SET` with a condition. A key that it creates and deletes sends none. `HDEL` of the last field sends only `del`.",
+    text: "A `MULTI` or script sends one notification per key, for its last write. A final `EXPIRE` usually adds a second. A key that's created and then deleted sends none, and `HDEL` of the last field sends only `del`.",
   },
 ]);
 
 const scripts = about("Scripts", [
   // The comparison with Redis stops at a script that has failed, and copies the keys to Redis (run.ts).
   {
-    text: "A script that fails changes nothing, and its steps are limited: see [Scripts](resp.md#scripts), with further details of Lua.",
+    text: "A failed script is rolled back, and scripts have a step budget. See [Scripts](resp.md#scripts).",
     changesState: true,
     matches: ({ request, around, reply }) =>
       fails(reply, /takes too many steps/) &&
@@ -518,7 +518,7 @@ const scripts = about("Scripts", [
       named(difference, "script|load").some((words) => words.includes("\0")),
   },
   {
-    text: "A connection knows a script from when it has sent the `EVAL`, even if that is refused or its `MULTI` is not executed. Others may know it then too. After another connection's `SCRIPT FLUSH`, it may still know the script.",
+    text: "A connection remembers a script it has sent, even if the `EVAL` never ran or another connection flushed scripts.",
     example: [
       command("WATCH a"),
       command("INCR a"),
@@ -532,18 +532,18 @@ const scripts = about("Scripts", [
         bothSucceed(difference) &&
         difference.expected.items.every(({ text }, at) => text <= (difference.reply.items[at]?.text ?? ""))),
   },
-  { text: "A script can use only the keys that it names in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
+  { text: "Scripts can use only the keys in `KEYS`.", example: lua("return redis.call('GET', 'a')") },
   {
-    text: "Scripts cannot call commands on whole databases, such as `KEYS` and `SCAN`.",
+    text: "Scripts can't call whole-database commands.",
     example: lua("return redis.call('KEYS', '*')"),
   },
   {
-    text: "The error for an unknown command in a script names the command.",
+    text: "The error for an unknown command names it.",
     example: lua("return redis.call('NONE')"),
     matches: ({ reply, expected }) => [reply, expected].every((each) => fails(each, /^ERR Unknown Redis command/)),
   },
   {
-    text: "If a read-only script calls a command that writes, with invalid arguments, the error is about the arguments. It may call `GETEX` without options.",
+    text: "Read-only scripts report invalid arguments before forbidden writes, and can call plain `GETEX`.",
     example: [{ ...script("return r", "INCRBY a x"), name: "EVAL_RO" }],
     matches: (difference) =>
       fails(difference.expected, /^ERR Write commands are not allowed/) &&
@@ -551,33 +551,33 @@ const scripts = about("Scripts", [
   },
   { text: "There is no `cmsgpack`.", example: lua("return cmsgpack.pack(1)") },
   {
-    text: "`cjson` has `encode`, `decode` and `null`, but no settings.",
+    text: "`cjson` has only `encode`, `decode` and `null`.",
     example: lua("return cjson.encode_max_depth()"),
   },
   {
-    text: "`pairs` and `cjson.encode` take the keys of a table in the order in which they were added.",
+    text: "`pairs` and `cjson.encode` use insertion order.",
     example: lua("return cjson.encode({c = 1, b = 2, a = 3})"),
   },
   {
-    text: "There are no `redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn`.",
+    text: "`redis.acl_check_cmd`, `redis.breakpoint`, `gcinfo` and `table.setn` are missing.",
     example: lua("return type(gcinfo)"),
   },
   {
-    text: "About 200 calls can run inside each other. Tail calls do not count.",
+    text: "Call depth is limited to about 200, excluding tail calls.",
     example: lua("local function f(n) if n == 0 then return 0 end return 1 + f(n - 1) end return f(5000)"),
   },
   {
-    text: "The clock of `TIME` has milliseconds. The microseconds count the calls within one: for each port of a node, and [in scripts](resp.md#scripts) for each key. So two nodes can give clients the same time.",
+    text: "`TIME` has millisecond resolution, and its microseconds are a sequence number. Two nodes can return the same time.",
   },
   { text: "NaN is always written `-nan`.", example: lua("return tostring(tonumber('nan'))") },
-  { text: "`0` and `-0` in one script stay different constants.", example: lua("local a = 0 return tostring(-0)") },
-  { text: "`tonumber` does not stop at a zero byte.", example: lua("return tonumber('a\\0b', 16)") },
+  { text: "`0` and `-0` stay distinct constants.", example: lua("local a = 0 return tostring(-0)") },
+  { text: "`tonumber` doesn't stop at a zero byte.", example: lua("return tonumber('a\\0b', 16)") },
   { text: "`string.format` ignores `#` in `%g`.", example: lua("return string.format('%#.0g', 2)") },
-  { text: "`next` returns nil for a key that the table does not have.", example: lua("return next({}, 1)") },
-  { text: "An error that is a function has another text.", example: lua("error(type)") },
-  { text: "An error that is only a line break becomes a space.", example: lua("return {err = '\\n'}") },
+  { text: "`next` returns nil for an unknown key.", example: lua("return next({}, 1)") },
+  { text: "Raising a function as an error gives a different message.", example: lua("error(type)") },
+  { text: "An error consisting of a newline becomes a space.", example: lua("return {err = '\\n'}") },
   {
-    text: "If the keys of a script are in several slots, they may have [512 KiB together](resp.md#scripts). Otherwise it gets `CROSSSLOT`, and changes nothing.",
+    text: "Keys in different slots are limited to [512 KiB in total](resp.md#scripts). Beyond that, the script fails with `CROSSSLOT`.",
     example: [
       plain("EVAL", "redis.call('SET', KEYS[1], string.rep('x', 600000))", "1", "a"),
       plain("EVAL", "return 1", "2", "a", "b"),
@@ -589,18 +589,18 @@ const scripts = about("Scripts", [
 
 const server = about("Server", [
   {
-    text: "`AUTH token` finds the user by the token. `ACL` has `WHOAMI` and `LIST`; `quipu user` changes [users](../operate/configuration.md#users).",
+    text: "`AUTH token` identifies the user by token. `ACL` supports only `WHOAMI` and `LIST`, so manage [users](../operate/configuration.md#users) with `quipu user`.",
   },
-  { text: "`WAIT` returns 0. You do not need it: every acknowledged change is durable." },
+  { text: "`WAIT` returns 0. You don't need it, because every acknowledged write is durable." },
   {
-    text: "`CONFIG SET` changes `slowlog-log-slower-than`, `slowlog-max-len`, `latency-monitor-threshold` and `notify-keyspace-events`, until the server stops and only for the port on which you send it. For other settings it accepts only the current value.",
+    text: "`CONFIG SET` can change only `slowlog-log-slower-than`, `slowlog-max-len`, `latency-monitor-threshold` and `notify-keyspace-events`, for one port and until restart.",
   },
   { text: "`COMMAND INFO` has no tips." },
   {
-    text: "`INFO errorstats` counts the errors of scripts as `ERR`, whatever their first word.",
+    text: "`INFO errorstats` counts all script errors as `ERR`.",
   },
   {
-    text: "Commands about the server, such as `INFO` and `CLIENT LIST`, cover one node and one port. Each port counts the ids of its connections.",
+    text: "`INFO`, `CLIENT LIST` and similar commands cover one port of one node, and client IDs are per port.",
     matches: (difference) =>
       is(difference, "hello") && areEqual(without(difference.reply, 7), without(difference.expected, 7)),
   },
