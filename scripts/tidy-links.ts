@@ -21,13 +21,15 @@ export function checkLinks(root: string, files: readonly string[]): readonly str
   });
 }
 
-/** Returns the anchors of a page's headings, as GitHub makes them. */
 function anchorsOf(page: string): readonly string[] {
   const headings = [...readFileSync(page, "utf8").matchAll(/^#+ (.*)$/gm)];
-  return headings.map(([, heading = ""]) =>
-    heading
-      .toLowerCase()
-      .replaceAll(/[^\w -]/g, "")
-      .replaceAll(" ", "-"),
-  );
+  return headings.map(([, heading = ""]) => anchorOf(heading));
+}
+
+/** Returns the anchor that GitHub gives a heading. */
+export function anchorOf(heading: string): string {
+  return heading
+    .toLowerCase()
+    .replaceAll(/[^\w -]/g, "")
+    .replaceAll(" ", "-");
 }

@@ -70,7 +70,7 @@ function checkDependencyReasons(): readonly string[] {
   ];
 }
 
-const isManifest = (name: string): boolean => name === "package.json" || /^packages\/[^/]+\/package\.json$/.test(name);
+const isManifest = (name: string): boolean => /^(?:packages\/[^/]+\/|site\/)?package\.json$/.test(name);
 
 function foreignDependencies(manifestFile: string): readonly string[] {
   const manifest = JSON.parse(readFileSync(path.join(root, manifestFile), "utf8")) as Readonly<

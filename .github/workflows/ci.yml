@@ -21,3 +21,18 @@ jobs:
       - uses: actions/checkout@v5
       - uses: ./.github/actions/setup
       - run: .ci/run
+
+  site:
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - run: npm run site
+      - uses: actions/upload-artifact@v4
+        with:
+          name: site
+          path: site/dist/
+          if-no-files-found: error
