@@ -276,8 +276,9 @@ export async function readConfigurationFile(file: string): Promise<Configuration
   let document: unknown;
   try {
     // Most servers have no file, and start faster without the parser.
-    const { parse } = await import("yaml");
-    document = parse(await readFile(file, "utf8"));
+    // In the bundle, a CommonJS package that is imported like this has only a default export.
+    const { default: yaml } = await import("yaml");
+    document = yaml.parse(await readFile(file, "utf8"));
   } catch (error) {
     throw invalidConfiguration(`cannot read the configuration file ${file}: ${fileProblem(error)}`, error);
   }
