@@ -4,6 +4,7 @@
  * majority.
  */
 import { benchmarkBudgetsMemory } from "./bench/groups/budgets-memory.ts";
+import path from "node:path";
 import { parseArgs } from "node:util";
 import { benchmarkClusterCpu } from "./bench/groups/cluster-cpu.ts";
 import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
@@ -47,10 +48,11 @@ import { benchmarkBudgetEnds, benchmarkBudgets } from "./bench/groups/budgets.ts
 import { benchmarkOtherTransfers, benchmarkPayments, benchmarkTransfers } from "./bench/groups/transfers.ts";
 import { startCluster } from "./bench/peers/quipu-cluster.ts";
 import { type Peer, startRedisWithReplicas } from "./bench/peers/services.ts";
-import { hasSection, refusalOfPage, untilQuiet, writePage, writeSection } from "./bench/page.ts";
-import { type BenchOptions, print } from "./bench/report.ts";
+import { hasSection, refusalOfPage, untilQuiet, writeSection } from "./bench/page.ts";
+import type { BenchOptions } from "./bench/report.ts";
 import { faults } from "./bench/sick/faults.ts";
 import { systems as sickSystems } from "./bench/sick/systems.ts";
+import { testedCommit } from "./soak/record.ts";
 
 type Benchmark = (options: BenchOptions) => Promise<void> | void;
 
@@ -140,24 +142,14 @@ const groups = {
 
 type GroupName = keyof typeof groups;
 
-/** The sections of docs/benchmarks.md. The other groups together take hours. */
-const sections: Readonly<Record<string, readonly GroupName[]>> = {
-  "Single server": ["incr", "get", "bounded", "once", "scripts", "sorted-sets"],
-  Cluster: ["cluster", "cluster-sdk"],
-  PostgreSQL: ["cluster-postgres", "datastore"],
-  Failover: ["cluster-failover"],
-  Engines: ["engine-paxos"],
-  Transactions: ["transfers", "transfers-others"],
-};
-
 const described = Object.entries(groups).map(([name, [, what]]) => [name, what] as const);
 
 const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--write] [OPTIONS]
 
   --only   which groups (default: all)
 ${described.map(([name, what]) => `             ${name.padEnd(18)} ${what}`).join("\n")}
-  --write  runs the groups of docs/benchmarks.md, and writes that page; needs an idle machine.
-           With --only, it writes the tables of those groups in docs/benchmarks-health.md
+  --write  writes the tables into docs/benchmarks.md; needs an idle machine.
+           Without --only, it runs all groups of that page, which takes hours
   --pairs  interleaved pairs per figure (default 7)
   --scale  multiplies requests, seconds and repetitions (default 1)
   --nodes  of our cluster: 3, 5, or 1 for a single process in its place (default 3)
@@ -226,7 +218,7 @@ function readArguments(): BenchOptions & { readonly only: readonly GroupName[] |
   }
   const only = chosen("group", values.only, Object.keys(groups)) as readonly GroupName[] | undefined;
   if (values.write && only?.every(hasSection) === false)
-    usage("--write runs all groups of docs/benchmarks.md: leave out --only");
+    usage(`--write: docs/benchmarks.md has no place for ${only.filter((name) => !hasSection(name)).join(", ")}`);
   const rows = chosen("row", values.rows, sickRows);
   const systems = chosen(
     "system",
@@ -251,25 +243,9 @@ process.setMaxListeners(0);
 
 const refusal = writes ? refusalOfPage(options) : undefined;
 if (refusal !== undefined) usage(refusal);
-if (writes && only !== undefined) {
-  for (const name of only) {
-    await untilQuiet();
-    await groups[name][0](options);
-    writeSection(name);
-  }
-} else if (writes) {
-  for (const [title, names] of Object.entries(sections)) {
-    print(`\n## ${title}`);
-    for (const name of names) {
-      await untilQuiet();
-      await groups[name][0](options);
-    }
-  }
-  const measured = new Set<string>(Object.values(sections).flat());
-  writePage(
-    options,
-    described.filter(([name]) => !measured.has(name)),
-  );
-} else {
-  for (const name of only ?? (Object.keys(groups) as GroupName[])) await groups[name][0](options);
+const all = Object.keys(groups) as GroupName[];
+for (const name of only ?? (writes ? all.filter(hasSection) : all)) {
+  if (writes) await untilQuiet();
+  await groups[name][0](options);
+  if (writes) writeSection(name, testedCommit(path.resolve(import.meta.dirname, "..")));
 }

@@ -92,7 +92,7 @@ function draw(lines: readonly Line[]): void {
   writeFileSync(file, drawChart(nodes, { title: "additions per second", ticks: rates }, all));
 }
 
-/** Returns the column "beside three" of a group's table in docs/benchmarks-health.md. */
+/** Returns the column "beside three" of a group's table in docs/benchmarks.md. */
 function measuredBy(group: string): Line["points"] {
   const rows = readSection(group).matchAll(/^\| (\d+) \|[^|]+\| ([\d.]+) /gm);
   return [...rows].map(([, nodes, ratio]) => [Number(nodes), Number(ratio)]);
@@ -103,7 +103,7 @@ function drawMeasured(): void {
   const rates = counts.map((nodes) => run(nodes, shardsPerNode * nodes, true)?.perSecond ?? 0);
   const model = counts.map((nodes, at) => [nodes, (rates[at] ?? 0) / (rates[0] ?? 1)] as const);
   const lines: readonly Line[] = [
-    { name: "measured, own log", colour: "#27c", dashes: "none", points: measuredBy("throughput") },
+    { name: "measured, built-in replication", colour: "#27c", dashes: "none", points: measuredBy("throughput") },
     { name: "measured, on PostgreSQL", colour: "#2a6", dashes: "none", points: measuredBy("throughput-datastore") },
     { name: "the model, with whole cores", colour: "#000", dashes: "5 4", points: model },
     {

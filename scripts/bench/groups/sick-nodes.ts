@@ -1,6 +1,6 @@
 /**
  * Group `sick-nodes`: what each sickness of one node in three costs the clients, beside etcd under the same fault.
- * docs/benchmarks-health.md describes the method. The systems run side by side, so they meet the same noise, and a row
+ * docs/benchmarks.md describes the method. The systems run side by side, so they meet the same noise, and a row
  * takes no longer than one of them.
  */
 import { startPostgres } from "@quipu/processes";
