@@ -28,7 +28,7 @@ const moreShare = 0.1;
 const patienceMs = 180_000;
 
 export function benchmarkFullCluster(options: BenchOptions): Promise<void> {
-  return measure("an own log", options);
+  return measure("built-in replication", options);
 }
 
 export async function benchmarkFullDatastore(options: BenchOptions): Promise<void> {

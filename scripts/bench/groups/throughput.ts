@@ -42,7 +42,7 @@ interface Run {
 }
 
 export function benchmarkThroughput(options: BenchOptions): Promise<void> {
-  return compareSizes("an own log", () => undefined, 3, options);
+  return compareSizes("built-in replication", () => undefined, 3, options);
 }
 
 export async function benchmarkDatastoreThroughput(options: BenchOptions): Promise<void> {
