@@ -87,15 +87,15 @@ function readArguments(): Arguments {
     });
     const hits = Number(values.hits ?? defaultHits);
     const seed = Number(values.seed ?? defaultSeed);
-    if (!Number.isSafeInteger(hits) || hits < 100) usage("--hits: a whole number, 100 or more");
-    if (!Number.isSafeInteger(seed) || seed < 0) usage("--seed: a whole number, 0 or more");
-    if (values.input !== undefined && !statSync(values.input).isFile()) usage(`${values.input} is no file`);
+    if (!Number.isSafeInteger(hits) || hits < 100) usage("--hits must be an integer, 100 or more");
+    if (!Number.isSafeInteger(seed) || seed < 0) usage("--seed must be an integer, 0 or more");
+    if (values.input !== undefined && !statSync(values.input).isFile()) usage(`${values.input} is not a file`);
     const transfers = Number(values.transfers ?? defaultTransfers);
     const commitProtocol = values["commit-protocol"];
-    if (!Number.isSafeInteger(transfers) || transfers < 100) usage("--transfers: a whole number, 100 or more");
-    if (commitProtocol !== "2pc" && commitProtocol !== "3pc") usage("--commit-protocol: 2pc or 3pc");
+    if (!Number.isSafeInteger(transfers) || transfers < 100) usage("--transfers must be an integer, 100 or more");
+    if (commitProtocol !== "2pc" && commitProtocol !== "3pc") usage("--commit-protocol must be 2pc or 3pc");
     const buyers = Number(values.buyers ?? defaultBuyers);
-    if (!Number.isSafeInteger(buyers) || buyers < 1_000) usage("--buyers: a whole number, 1000 or more");
+    if (!Number.isSafeInteger(buyers) || buyers < 1_000) usage("--buyers must be an integer, 1000 or more");
     const isCounting = values.tour || values.input !== undefined;
     const isPausedOwner = values["paused-owner"];
     const kinds = [values.bank, values.sale, values.budgets, values.grow, values.disaster, isPausedOwner, isCounting];
@@ -125,8 +125,7 @@ function report(result: DemoResult): void {
   const adds = result.hits * 3;
   console.log(`\n${formatTable(columns, rows)}\n`);
   console.log(
-    `${formatCount(result.hits)} hits, ${formatCount(adds)} adds in ${result.seconds.toFixed(1)} s, ` +
-      `each durable before it was acknowledged, on ${result.nodes} nodes, through all of this:`,
+    `${formatCount(result.hits)} hits, ${formatCount(adds)} adds in ${result.seconds.toFixed(1)} s, each durable before it was acknowledged, on ${result.nodes} nodes, despite these events:`,
   );
   for (const { what, withoutWriteMs } of result.events) {
     console.log(`  ${what}: at most ${formatCount(withoutWriteMs)} ms without a successful write`);
@@ -136,8 +135,7 @@ function report(result: DemoResult): void {
     console.log(`${formatCount(result.linesRefused)} lines were skipped: they are not in an access log format`);
   if (isEqual(result)) {
     console.log(
-      `${formatCount(result.counters)} counters compared with an independent count: ` +
-        "all equal, nothing lost, nothing twice",
+      `${formatCount(result.counters)} counters compared with an independent count: all equal, nothing lost, nothing counted twice`,
     );
     return;
   }
@@ -145,24 +143,23 @@ function report(result: DemoResult): void {
   for (const { key, expected, found } of result.differences.slice(0, differencesShownMax)) {
     console.log(`  ${key}: expected ${expected}, found ${found ?? "nothing"}`);
   }
-  if (result.surplusKeys !== 0) console.log(`  the server holds ${result.surplusKeys} counters too many`);
+  if (result.surplusKeys !== 0) console.log(`  the server has ${result.surplusKeys} unexpected counters`);
 }
 
 function reportBank(result: BankResult): void {
   const { transfers, refused, conflicts, audits, accounts, total, seconds, events, differences } = result;
   console.log(
-    `\n${formatCount(transfers)} transfers in ${seconds.toFixed(1)} s between ${formatCount(accounts)} accounts on ` +
-      `${bankShards} shards and three nodes, through all of this:`,
+    `\n${formatCount(transfers)} transfers in ${seconds.toFixed(1)} s between ${formatCount(accounts)} accounts on ${bankShards} shards and three nodes, despite these events:`,
   );
   for (const { what, withoutWriteMs } of events) {
     console.log(`  ${what}: at most ${formatCount(withoutWriteMs)} ms without a successful write`);
   }
   console.log(
-    `${formatCount(refused)} were refused, because the account had not so much; ${formatCount(conflicts)} gave way to others`,
+    `${formatCount(refused)} were rejected for insufficient funds; ${formatCount(conflicts)} lost a conflict`,
   );
-  console.log(`${formatCount(audits)} audits read all accounts at one moment: ${total} in total, every time`);
+  console.log(`${formatCount(audits)} audits read all accounts atomically: the total was ${total} every time`);
   if (differences.length === 0) {
-    console.log("every account holds what an independent ledger says: nothing lost, nothing twice, nothing half done");
+    console.log("every account matches an independent ledger: nothing lost, duplicated or partly applied");
   }
   for (const { key, expected, found } of differences.slice(0, differencesShownMax)) {
     console.log(`DIFFERENT: ${key}: expected ${expected}, found ${found}`);
@@ -172,19 +169,17 @@ function reportBank(result: BankResult): void {
 function reportSale(result: SaleResult): void {
   const { buyers, counts, seats, sold, held, seconds, events, differences } = result;
   console.log(
-    `\n${formatCount(buyers)} buyers in ${seconds.toFixed(1)} s, on ${saleShards} shards and three nodes, through all of this:`,
+    `\n${formatCount(buyers)} buyers in ${seconds.toFixed(1)} s, on ${saleShards} shards and three nodes, despite these events:`,
   );
   for (const { what, withoutWriteMs } of events) {
     console.log(`  ${what}: at most ${formatCount(withoutWriteMs)} ms without a successful write`);
   }
   console.log(
-    `${counts.paid} paid, ${counts.paidLate} paid late and got their seats, ${counts.tooLate} came too late; ` +
-      `${formatCount(counts.gaveUp)} gave up, ${formatCount(counts.vanished)} were never heard of again, ` +
-      `${formatCount(counts.foundNothing)} found nothing`,
+    `${counts.paid} paid, ${counts.paidLate} paid late and got their seats, ${counts.tooLate} paid too late; ${formatCount(counts.gaveUp)} gave up, ${formatCount(counts.vanished)} disappeared, ` +
+      `${formatCount(counts.foundNothing)} found no seats`,
   );
   console.log(`${sold} of ${seats} seats are sold, ${held} are held`);
-  if (differences.length === 0)
-    console.log("every block has what an independent ledger says: no seat lost, none sold twice");
+  if (differences.length === 0) console.log("every block matches an independent ledger: no seat lost, none sold twice");
   for (const { key, expected, found } of differences) {
     console.log(`DIFFERENT: ${key}: ${found} seats are sold, the ledger says ${expected}`);
   }
@@ -192,23 +187,23 @@ function reportSale(result: SaleResult): void {
 
 function reportGrow(result: GrowResult): void {
   const { additions, seconds, events } = result;
-  console.log(`\n${formatCount(additions)} additions in ${seconds.toFixed(0)} s, through all of this:`);
+  console.log(`\n${formatCount(additions)} additions in ${seconds.toFixed(0)} s, despite these events:`);
   for (const event of events) console.log(`  ${event.what}: ${describeGrowEvent(event)}`);
   reportLedger(result);
 }
 
 function reportDatastore(result: DatastoreResult): void {
   const { additions, scriptCalls, seconds } = result;
-  const scripts = `${formatCount(scriptCalls)} calls of a script over two keys`;
+  const scripts = `${formatCount(scriptCalls)} calls of a two-key script`;
   console.log(`\n${formatCount(additions)} additions and ${scripts} in ${seconds.toFixed(0)} s`);
   reportLedger(result);
 }
 
 function reportLedger({ counters, failures, differences }: GrowResult | DatastoreResult): void {
-  console.log(failures.length === 0 ? "every request was answered" : `${failures.length} requests got an error:`);
+  console.log(failures.length === 0 ? "every request succeeded" : `${failures.length} requests failed:`);
   for (const failure of new Set(failures.slice(0, differencesShownMax))) console.log(`  ${failure}`);
   if (differences.length === 0) {
-    console.log(`${formatCount(counters)} counters have what an independent ledger says: nothing lost, nothing twice`);
+    console.log(`${formatCount(counters)} counters match an independent ledger: nothing lost, nothing counted twice`);
   }
   for (const { key, expected, found } of differences.slice(0, differencesShownMax)) {
     console.log(`DIFFERENT: ${key}: expected ${expected}, found ${found ?? "nothing"}`);
@@ -217,11 +212,11 @@ function reportLedger({ counters, failures, differences }: GrowResult | Datastor
 
 function reportDisaster(result: DisasterResult): void {
   const { sales, restored, endMs, momentMs, restoreSeconds, differences } = result;
-  console.log(`restored to ${new Date(momentMs).toISOString()}, and serving, after ${restoreSeconds.toFixed(1)} s`);
+  console.log(`restored to ${new Date(momentMs).toISOString()} and serving after ${restoreSeconds.toFixed(1)} s`);
   const lost = `the last ${((endMs - momentMs) / 1000).toFixed(1)} s are lost`;
-  console.log(`\n${formatCount(sales)} sales were acknowledged, ${formatCount(restored)} are back: ${lost}`);
+  console.log(`\n${formatCount(sales)} sales were acknowledged, ${formatCount(restored)} were restored: ${lost}`);
   if (differences.length === 0) {
-    console.log(`all ${disaster.articles} articles are as they were at that moment, and no sale is half there`);
+    console.log(`all ${disaster.articles} items match their state at that time, and no sale is partly applied`);
   }
   for (const difference of differences.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${difference}`);
 }
@@ -287,7 +282,7 @@ async function showSale(): Promise<boolean> {
 async function showBudgets(): Promise<boolean> {
   const customers = formatCount(budgets.customers);
   console.log(
-    `${customers} customers run jobs against their credit and the limits of key, team and organisation (seed ${seed})`,
+    `${customers} customers run jobs against their credit and their key, team and organization limits (seed ${seed})`,
   );
   const { counts, changes, invoices, tokens, counters, faults } = await runBudgets(
     { ...budgets, seed, output: process.stdout },
@@ -295,10 +290,10 @@ async function showBudgets(): Promise<boolean> {
   );
   const { settled, settledAfterEnd, failed, vanished, refused } = counts;
   console.log(
-    `\n${formatCount(settled + settledAfterEnd)} jobs used ${formatCount(tokens)} tokens; ${settledAfterEnd} ran over the end, and counted for the old period`,
+    `\n${formatCount(settled + settledAfterEnd)} jobs used ${formatCount(tokens)} tokens; ${settledAfterEnd} ran past the end of the period and were billed to it`,
   );
   console.log(
-    `${formatCount(refused)} were refused, ${formatCount(failed)} failed, ${formatCount(vanished)} were never heard of again`,
+    `${formatCount(refused)} were rejected, ${formatCount(failed)} failed, ${formatCount(vanished)} disappeared`,
   );
   const { growths, refunds, chargebacks, upgrades } = changes;
   console.log(
@@ -312,7 +307,7 @@ async function showBudgets(): Promise<boolean> {
   console.log(`${formatTable(columns, rows)}\n`);
   if (faults.length === 0)
     console.log(
-      `all ${formatCount(invoices.length)} invoices and ${formatCount(counters)} counters equal an independent ledger: nothing overspent, leaked or charged twice`,
+      `all ${formatCount(invoices.length)} invoices and ${formatCount(counters)} counters match an independent ledger: nothing overspent, leaked or charged twice`,
     );
   for (const fault of faults.slice(0, differencesShownMax)) console.log(`DIFFERENT: ${fault}`);
   return faults.length === 0;
@@ -322,10 +317,10 @@ async function showGrow(): Promise<boolean> {
   console.log(`a cluster grows from one process to five, and shrinks to three (seed ${seed})`);
   const result = await runGrow({ seed, output: process.stdout }, resources);
   reportGrow(result);
-  console.log(`a script over two keys was called ${formatCount(result.scriptCalls)} times meanwhile`);
+  console.log(`a two-key script ran ${formatCount(result.scriptCalls)} times along the way`);
   const { changes, faults } = result.watched;
   if (faults.length === 0)
-    console.log(`a watcher of the prefix got ${formatCount(changes)} changes: in order, up to each last value`);
+    console.log(`a prefix watcher received ${formatCount(changes)} changes, in order and ending with each final value`);
   for (const fault of faults.slice(0, differencesShownMax)) console.log(`WATCHER: ${fault}`);
   return faults.length === 0 && result.differences.length === 0 && result.failures.length === 0;
 }

@@ -14,13 +14,13 @@ import { errorAdvice } from "./reference/error-advice.ts";
 import { readGenerated, updateGenerated } from "./reference/generated-file.ts";
 
 const code = (text: string): string => `\`${text}\``;
-const section = (title: string, body: string): string =>
-  `## ${title.charAt(0).toUpperCase()}${title.slice(1)}\n\n${body}`;
+const capitalized = (text: string): string => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
+const section = (title: string, body: string): string => `## ${capitalized(title)}\n\n${body}`;
 
 function table(titles: readonly string[], rows: readonly (readonly string[])[]): string {
   const line = (cells: readonly string[]): string =>
     `| ${cells.map((cell) => cell.replaceAll("|", "\\|")).join(" | ")} |`;
-  return [titles, titles.map(() => "---"), ...rows].map(line).join("\n");
+  return [titles.map(capitalized), titles.map(() => "---"), ...rows].map(line).join("\n");
 }
 
 /** Converts a help text to Markdown: flags become code, and other characters lose their meaning. */
@@ -30,28 +30,42 @@ function markdownOf(help: string): string {
 
 function settingsList(): string {
   const rows = Object.entries(settings).map(([name, row]) => {
-    const notes = [
-      row.isShared && "Shared.",
-      row.isSecret && "No flag.",
-      row.isRepeatable && "The flag may be repeated.",
-    ];
-    const meaning = [`${markdownOf(row.help)}.`, row.details, ...notes].filter((text) => text !== undefined).join(" ");
+    const notes = [row.isShared && "Shared.", row.isSecret && "No flag.", row.isRepeatable && "Repeatable."];
+    const meaning = [
+      `${markdownOf(row.help.startsWith("etcd") ? row.help : capitalized(row.help))}.`,
+      row.details,
+      ...notes,
+    ]
+      .filter((text) => text !== undefined)
+      .join(" ");
     return [code(name), markdownOf(defaultTextOf(row) ?? (row.default === false ? "false" : "none")), meaning];
   });
   return table(["setting", "default", "meaning"], rows);
 }
 
+/** Matches one entry in the options of a help text, with its continuation lines. */
+const optionEntry = /^ {2}--.*\n(?: {4,}.*\n)*/gm;
+
+/** Matches the options that the head of cli.md describes. An `--endpoint` with another meaning stays in its list. */
+const commonOption = /^--(?:help |output |endpoint <URL> HTTP address of (?:any node|the server) \()/;
+
+/** Returns a command's help, without what the page says elsewhere: common options, subcommands and settings. */
 async function helpOf(words: readonly string[]): Promise<string> {
   let help = "";
   const write = (text: string): void => void (help += text);
   await runCommandLine([...words, "--help"], { stdout: write, stderr: write });
-  return `\`\`\`text\n${help.trimEnd()}\n\`\`\``;
+  const isStart = words[0] === "start";
+  const isOmitted = (entry: string): boolean => isStart || commonOption.test(entry.trim().replaceAll(/\s+/g, " "));
+  help = help.replaceAll(optionEntry, (entry) => (isOmitted(entry) ? "" : entry)).replace(/\nOptions:\n(?! )/, "");
+  if (words.length > 0) help = help.replace(/\nCommands:\n(?: .*\n)+/, "");
+  const block = `\`\`\`text\n${help.trimEnd()}\n\`\`\``;
+  return isStart ? `${block}\n\n[Settings](settings.md) lists all options.` : block;
 }
 
 async function cliList(): Promise<string> {
   // The help is wrapped to the width of a terminal, which must not change the page.
   process.stdout.isTTY = false;
-  const parts = [await helpOf([])];
+  const parts = ["## quipu", await helpOf([])];
   for (const [name, load] of commandLoaders) {
     parts.push(`## quipu ${name}`, await helpOf([name]));
     for (const inner of (await load()).commands) {
@@ -89,7 +103,9 @@ function commandsList(): string {
       .map(({ name, syntax = "", summary }) => {
         return [code(`${name.toUpperCase().replace("|", " ")} ${syntax}`.trimEnd()), markdownOf(summary)];
       });
-  return groups.map((group) => section(group, table(["command", "what it does"], rowsOf(group)))).join("\n\n");
+  return groups
+    .map((group) => section(group.replace("-", " "), table(["command", "description"], rowsOf(group))))
+    .join("\n\n");
 }
 
 const lists = {

@@ -124,7 +124,7 @@ const views = [
   ["page-credit", "counter/credit:{acme}", "History"],
   ["page-keys", "keys/", "Prefixes"],
   ["page-seats", "keys/seat:{hamlet}:", "Keys"],
-  ["page-rules", "rules/", "Rules for single keys"],
+  ["page-rules", "rules/", "Key rules"],
 ] as const;
 
 const desk = { width: 1366, height: 768 };

@@ -42,9 +42,9 @@ const examples = ["quipu start --data ./data", "quipu dev --nodes 3", "redis-cli
  * help and suggestions.
  */
 async function createProgram(terminal: Terminal, named: string | undefined): Promise<Command> {
-  const exitCodes = "Exit codes: 0 success, 1 failure, 2 wrong usage or configuration.";
+  const exitCodes = "Exit codes: 0 success, 1 failure, 2 invalid usage or configuration.";
   const program = new Command("quipu")
-    .description("A store for counters that must be right: durable, exactly once, within bounds.")
+    .description("A durable counter store with exactly-once updates and enforced bounds.")
     .version(version, "--version", "print the version")
     .helpOption("--help", "show this help")
     .addHelpText("after", `\n${exitCodes}\n\nExamples:\n  ${examples.join("\n  ")}`);
@@ -57,7 +57,7 @@ async function createProgram(terminal: Terminal, named: string | undefined): Pro
   for (const command of all.slice(1)) command.helpOption("--help", "show this help");
   for (const command of all) {
     command.configureOutput({ writeOut: terminal.stdout, writeErr: terminal.stderr });
-    command.exitOverride().showHelpAfterError(`(${commandLine(command)} --help shows all options)`);
+    command.exitOverride().showHelpAfterError(`(run ${commandLine(command)} --help for usage)`);
   }
   return program;
 }

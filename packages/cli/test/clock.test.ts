@@ -41,17 +41,17 @@ test("the status shows that the clock is not trusted yet; with --trust-clock it 
 test("`quipu status` explains the clock difference and what to do", () => {
   expect(clockText({ clockOffsetMs: 0, clockAheadMs: 0, clockBelievedInMs: null })).toBeUndefined();
   expect(clockText({ clockOffsetMs: nightMs, clockAheadMs: nightMs, clockBelievedInMs: 41_200 })).toBe(
-    "this machine's clock is 8 h 0 min ahead of the time by which keys expire; " +
-      "it is believed in 42 s if it runs evenly, or at once after a start with --trust-clock. Until then, commands whose result depends on it are refused",
+    "this machine's clock is 8 h 0 min ahead of log time, which governs expiry; " +
+      "it will be trusted in 42 s if it runs steadily, or immediately after a start with --trust-clock. Until then, commands that depend on it are rejected",
   );
   expect(clockText({ clockOffsetMs: 90_000, clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
-    "this machine's clock is 1 min 30 s ahead of the time by which keys expire: " +
-      "it was set while the server ran, and is followed slowly, in a cluster only if most clocks say the same",
+    "this machine's clock is 1 min 30 s ahead of log time, which governs expiry: " +
+      "it was changed while the server was running. Log time catches up slowly, and in a cluster only if most clocks agree",
   );
 });
 
 test("the status says if log time is ahead of the clock", () => {
   expect(clockText({ clockOffsetMs: -2 * 86_400_000, clockAheadMs: 0, clockBelievedInMs: null })).toMatch(
-    /^this machine's clock is 2 d 0 h behind the time by which keys expire: correct it/,
+    /^this machine's clock is 2 d 0 h behind log time, which governs expiry: correct the clock/,
   );
 });

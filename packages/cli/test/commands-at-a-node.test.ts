@@ -65,15 +65,15 @@ test("export --windows saves the windows of a key, a customer or a prefix, and n
   const stderr = vi.spyOn(process.stderr, "write").mockReturnValue(true);
   expect(await run("--windows", "--until", "2020-01-01")).toEqual([]);
   expect(await run("--windows", "--prefix", "use:")).toHaveLength(3);
-  expect(stderr.mock.calls).toEqual([[expect.stringMatching(/^No window .* KEEP/)]]);
+  expect(stderr.mock.calls).toEqual([[expect.stringMatching(/^No windows .* KEEP/)]]);
   stderr.mockRestore();
-  await expect(run("--customer", "{a}")).rejects.toThrow("--customer needs --windows");
+  await expect(run("--customer", "{a}")).rejects.toThrow("--customer requires --windows");
   await expect(run("--windows", "--customer", "")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(run("--windows", "--after", "soon")).rejects.toThrow("AFTER takes");
   // A proxy may end its reply in good order although the node has died.
   const whole = readFileSync(file, "utf8");
   vi.spyOn(globalThis, "fetch").mockResolvedValue(new Response(whole.replace(/.*\n$/, "")));
-  await expect(run("--windows")).rejects.toThrow("ended before its last row");
+  await expect(run("--windows")).rejects.toThrow("was cut off before its last row");
   expect(readFileSync(file, "utf8")).toBe(whole);
 });
 

@@ -488,10 +488,10 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
       archive: { lagMs: 61_000, restorableUntilMs: null, lastBackupMs: null, readAgoMs: null, problem: "no bucket" },
     },
     1,
-    /This node cannot read the archive: no bucket.*restorable +not known: no bucket/s,
+    /This node cannot read the archive: no bucket.*restorable +unknown: no bucket/s,
   ],
   ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node archives nothing/],
-  ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
+  ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*--archive is not set/s],
   [
     "another node with other settings",
     { cluster: clusterOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
@@ -544,7 +544,7 @@ test("quipu status and quipu shards name drained nodes, with a command that work
     for (const command of ["status", "shards"]) {
       written.mockClear();
       expect(await runCommandLine([command, "--endpoint", endpoint], terminal)).toBe(0);
-      const line = `n2 is drained; to undo it: quipu cluster drain n2 --cancel --endpoint ${endpoint}`;
+      const line = `n2 is drained; to undo: quipu cluster drain n2 --cancel --endpoint ${endpoint}`;
       expect(written.mock.calls.join("").split("\n")).toContain(line);
     }
   } finally {

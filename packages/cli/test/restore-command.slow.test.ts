@@ -35,7 +35,7 @@ function onlyUp(...prefixes: readonly string[]): readonly Command[] {
   ];
 }
 
-const ruleIsMissing: unknown = expect.stringContaining("The rule ONLYUP of 1 counter came after this moment");
+const ruleIsMissing: unknown = expect.stringContaining("The ONLYUP rule for 1 counter was set after this time");
 
 test("a counter jumps ahead if it and its rule ONLYUP are only in the archive after the moment", async () => {
   const from = path.join(root, "archived rule");
@@ -156,11 +156,11 @@ test("a restore names the users that it brings back, and warns of what was taken
   await cluster.archive(20, users(user("leaked", { tokenHashes: ["new"] }), user("same"), user("wide", restricted)));
   const notes = [
     expect.stringContaining("fired, leaked, same, wide."),
-    expect.stringContaining("are back: fired."),
-    expect.stringContaining("revoked after this moment: leaked."),
-    expect.stringContaining("earlier rights again: wide."),
+    expect.stringContaining("exist again: fired."),
+    expect.stringContaining("revoked later: leaked."),
+    expect.stringContaining("earlier permissions again: wide."),
     expect.stringContaining("earlier limits again: wide."),
-    expect.stringContaining("ended after this moment: wide."),
+    expect.stringContaining("killed later: wide."),
     expect.stringContaining("--bind 127.0.0.1"),
   ];
   expect(await restore(from, { at: secondMs(15) })).toMatchObject({ notes });

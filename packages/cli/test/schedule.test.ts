@@ -155,7 +155,7 @@ test("a store that lets nothing be removed gets its backups", async () => {
   world.refused.remove = new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials have no permission");
   await world.runHours(8);
   expect(await world.positions()).toHaveLength(8);
-  expect(world.warnings.at(-1)).toContain("old backups stay");
+  expect(world.warnings.at(-1)).toContain("old backups are kept");
 });
 
 test.each([

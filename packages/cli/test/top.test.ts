@@ -62,33 +62,33 @@ test("the first view has health, counters with the least left, holds and nodes",
   expect(press()).toBe(`n3 is away.
   Now: quipu start
 
-   counter  value  left  changes
--  -------  -----  ----  -------
->  shirt        2     0
-   mug          9     4   10.0 %
+   counter  value  available  changes
+-  -------  -----  ---------  -------
+>  shirt        2          0
+   mug          9          4    10.0%
 
-hold    owner  held     age  ends in
-------  -----  ------  ----  -------
-cart:1  anna   mug -5  61 s      9 s
+hold    owner  held     age  expires in
+------  -----  ------  ----  ----------
+cart:1  anna   mug -5  61 s         9 s
 and 2 more
 
-node  state   commands/s  behind
-----  ------  ----------  ------
-n1    leader       1,200       0
+node  state   commands/s  lag
+----  ------  ----------  ---
+n1    leader       1,200    0
 
-quipu top | q quit, up/down choose, Enter open, s sort | http://127.0.0.1:7380`);
+quipu top | q quit, up/down select, Enter open, s sort | http://127.0.0.1:7380`);
 });
 
 test("while the server is looking through its counters, it does not say that there are none", () => {
   const counters = { ...overview.counters, scarce: null, empty: [] };
   const transactions = [{ id: "1203-2-7-4711", state: "prepared", ageMs: 20_000, shards: [0, 1] }] as const;
   const text = topText({ ...overview, counters, transactions }, begin, screen);
-  expect(text).toContain("\n\nthe server is looking through its counters\n\n");
-  expect(text).toContain("\nTransaction 1203-2-7-4711 does not end: quipu transactions\n");
+  expect(text).toContain("\n\nscanning counters\n\n");
+  expect(text).toContain("\nTransaction 1203-2-7-4711 is stuck: quipu transactions\n");
 });
 
 test("keys sort, choose, open and close", () => {
-  expect(press("s")).toMatch(/> {2}visits +1,234,567 +90\.0 %/);
+  expect(press("s")).toMatch(/> {2}visits +1,234,567 +90\.0%/);
   expect(press("s", down, down, down)).toMatch(/> {2}mug/);
   expect(press(down, up, up)).toMatch(/> {2}shirt/);
   expect(press(down, enter)).toMatch(/counter +mug\nvalue +9\navailable +4\nheld +5\n[^]*cart:1[^]*and 2 more/);
@@ -123,7 +123,7 @@ n2, n3, or repair the network.
   );
   for (const part of ["> ", "cart:1", "n1"]) expect(lines.some((line) => line.startsWith(part))).toBe(true);
   expect(lines.find((line) => line.startsWith("> "))).toContain("stock:11");
-  expect(lines.at(-1)).toBe("quipu top | q quit, up/down choose, Enter open, s sort | http://10.0.0.5:7380");
+  expect(lines.at(-1)).toBe("quipu top | q quit, up/down select, Enter open, s sort | http://10.0.0.5:7380");
   for (let linesMax = 4; linesMax < 40; linesMax++) {
     expect(topText(full, begin, { ...small, linesMax }).split("\n").length).toBeLessThanOrEqual(linesMax);
   }

@@ -12,7 +12,7 @@ import { keyBytesMax, wordBytesMax } from "./options.ts";
  */
 export function checkKey(key: string): void {
   if (typeof key === "string" && isLonger(key, keyBytesMax)) {
-    throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes in UTF-8`);
+    throw new QuipuError("KEY_TOO_LARGE", `a key must be at most ${keyBytesMax} bytes in UTF-8`);
   }
   checkText(key, "a key");
 }
@@ -27,7 +27,7 @@ export function isLonger(word: string | Uint8Array, bytesMax: number): boolean {
  */
 export function checkSize(word: string | Uint8Array, what: string): void {
   if (isLonger(word, wordBytesMax))
-    throw new QuipuError("VALUE_TOO_LARGE", `${what} has at most ${wordBytesMax} bytes`);
+    throw new QuipuError("VALUE_TOO_LARGE", `${what} must be at most ${wordBytesMax} bytes`);
 }
 
 /** For a call that takes no options, although similar calls do. */
@@ -49,7 +49,7 @@ export function checkText(text: string, what: string): void {
   checkSize(text, what);
   // Node.js 20 has this method, which is faster than a regular expression. The types of ES2023 lack it.
   if (!(text as string & { isWellFormed(): boolean }).isWellFormed()) {
-    throw new QuipuError("INVALID_ARGUMENT", `${what} is Unicode text: no lone surrogates`);
+    throw new QuipuError("INVALID_ARGUMENT", `${what} must be valid Unicode, without lone surrogates`);
   }
 }
 
@@ -61,9 +61,9 @@ export function wordText(word: string | bigint | number): string {
   if (typeof word === "bigint") return word.toString();
   if (typeof word === "number") {
     if (Math.abs(word) <= Number.MAX_SAFE_INTEGER) return word.toString();
-    throw new QuipuError("INVALID_ARGUMENT", `the number ${word} is not exact: give a bigint or a string`);
+    throw new QuipuError("INVALID_ARGUMENT", `the number ${word} is not exact: pass a bigint or a string`);
   }
-  checkText(word, "a word of a command");
+  checkText(word, "a command argument");
   return word;
 }
 

@@ -64,7 +64,7 @@ export interface HoldListOptions {
   readonly owner?: string;
   /** Lists only holds that have been open for this many milliseconds. */
   readonly olderThanMs?: number;
-  /** The most holds to list: 100 by default, and at most 10,000. */
+  /** The maximum number of holds to list. Default 100, at most 10,000. */
   readonly limit?: number;
 }
 
@@ -72,7 +72,7 @@ export interface LockListOptions {
   /** The prefix of the names. Required if the user may not read all keys. */
   readonly prefix?: string;
   readonly owner?: string;
-  /** The most entries to list: 100 by default. */
+  /** The maximum number of entries to list. Default 100. */
   readonly limit?: number;
 }
 
@@ -84,13 +84,14 @@ const searchedKeysMin = 100;
 const searchedKeysMax = 10_000;
 
 /**
- * Connects to `quipu://[:token@]host:port[,host:port…][/database]`, or to several such addresses of one cluster; with
- * TLS if the address begins with `quipus://`. Resolves once a server has accepted the token and opened a session.
- * The client stays with the cluster that it meets first, or that the address names with `?cluster=ID`. It follows a
- * planned switchover, but a restore or a failover only with `?acceptDataLoss=true`.
- * Retries for `connectTimeoutMs`, or only for `refusedTimeoutMs` if no server listens at any of the addresses.
- * @throws QuipuError UNAUTHENTICATED or INVALID_CONFIGURATION (no Quipu server) at once, if every address at which a
- * server listens refuses this client; CONNECTION_LOST after the timeout
+ * Connects to `quipu://[:token@]host:port[,host:port…][/database]`, or to several such addresses of one cluster. Use
+ * `quipus://` for TLS. Resolves once a server has accepted the token and opened a session.
+ *
+ * The client stays with the first cluster it reaches, or the one given as `?cluster=ID`. It follows a planned
+ * switchover, but follows a restore or failover only with `?acceptDataLoss=true`. It retries for `connectTimeoutMs`, or
+ * for `refusedTimeoutMs` if no server is listening at any address.
+ * @throws QuipuError UNAUTHENTICATED or INVALID_CONFIGURATION (not a Quipu server) immediately, if every listening
+ * server rejects this client; CONNECTION_LOST after the timeout
  */
 export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
   const problem = nodeVersionProblem("the Quipu SDK", process.versions.node);
@@ -183,8 +184,8 @@ export class Client {
   }
 
   /**
-   * Does everything that `build` requests, or nothing; exactly once, like any call. The results are in the order of the
-   * steps that `build` returns, which is also the order of execution.
+   * Runs the steps that `build` returns atomically and exactly once. Steps run in order, and their results have the
+   * same order.
    * @throws QuipuError PRECONDITION_FAILED (a requirement is not met), OUT_OF_BOUNDS, OVERFLOW, NOT_AN_INTEGER,
    * CONFLICT (other transactions reserved the counters for too long): nothing changed
    */
@@ -225,7 +226,7 @@ export class Client {
       const fences = fence === undefined ? [] : ["IF", fence.name, "LOCKED", digitsOf(fence.token)];
       const before = [...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]), ...fences];
       const once = idempotencyKey === undefined ? [] : ["Q.ONCE", idempotencyKey, "Q.TRANSACTION"];
-      for (const word of [...once, ...before]) checkText(word, "an option of a transaction");
+      for (const word of [...once, ...before]) checkText(word, "a transaction option");
       const isAlone = once.length > 0;
       const count = words + before.length + (isAlone ? once.length : 1);
       const out = this.#lanes.begin(transaction, withFence(keys, fence), count, take, reject, body.length, isAlone);
@@ -261,9 +262,9 @@ export class Client {
   }
 
   /**
-   * Sets a counter that exists as long as this process: until you end it, an `await using` scope ends, or some seconds
-   * after the process has died. Resolves to null if another process owns the key. `client.list()` and `client.watch()`
-   * show which processes are present.
+   * Sets a counter that exists as long as this process does. It is removed when you release it, when an `await using`
+   * scope ends, or a few seconds after the process dies. Resolves to null if another process owns the key. Use
+   * `client.list()` and `client.watch()` to see which processes are present.
    * @throws QuipuError as {@link Counter.set}
    */
   async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
@@ -273,9 +274,9 @@ export class Client {
   }
 
   /**
-   * Runs `work` in one process at a time: waits until this process gets the lock `name`, and then calls it. If the lock
-   * is lost, its `signal` aborts, `work` must end soon, and the process becomes a candidate again. Resolves to the
-   * result of `work`, or to undefined if `options.signal` aborts first. A candidate outlasts any outage.
+   * Runs `work` in one process at a time: waits for the lock `name`, then calls `work`. If the lock is lost, its
+   * `signal` aborts, `work` must stop promptly, and the process becomes a candidate again. Resolves to the result of
+   * `work`, or to undefined if `options.signal` aborts first. A candidate keeps waiting through outages.
    */
   lead<Result>(
     name: string,
@@ -285,7 +286,7 @@ export class Client {
     return lead(this.#lockPorts, name, work, options);
   }
 
-  /** Lists open holds, the oldest first. The server looks at every hold; {@link Hold.info} finds one by its id. */
+  /** Lists open holds, oldest first. The server scans every hold, so use {@link Hold.info} to look one up by id. */
   async holds(options: HoldListOptions = {}): Promise<readonly HoldInfo[]> {
     checkOptions(options, { key: true, owner: true, olderThanMs: true, limit: true });
     const { key, owner, olderThanMs, limit } = options;
@@ -293,7 +294,7 @@ export class Client {
     return await sendAlone(this.#lanes, listHolds, key ?? [], ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)]);
   }
 
-  /** Lists who has locks, and who waits for them. */
+  /** Lists lock holders and waiters. */
   async locks(options: LockListOptions = {}): Promise<readonly ListedLock[]> {
     checkOptions(options, { prefix: true, owner: true, limit: true });
     const { prefix = "", owner, limit } = options;
@@ -302,10 +303,10 @@ export class Client {
     return await sendAlone(this.#lanes, listLocks, [], ["Q.LOCKS", ...filter]);
   }
 
-  /** Returns a handle for the hold with this id, which another call or process has made. Sends no request. */
+  /** Returns a handle for a hold created by another call or process. Sends no request. */
   holdById(id: string, options?: never): Hold {
     refuseOptions(options);
-    checkText(id, "the id of a hold");
+    checkText(id, "a hold id");
     return new Hold(id, new Map(), this.#lanes);
   }
 
@@ -330,26 +331,26 @@ export class Client {
     return await listRules(this.#lanes, prefix);
   }
 
-  /** Reads the values of up to 16,384 counters at one moment; 0n for those that do not exist. */
+  /** Reads up to 16,384 counters at one point in time. Missing counters are 0n. */
   getMany(keys: readonly string[]): Promise<readonly bigint[]> {
     return this.#readAll(readMany, keys);
   }
 
-  /** Reads what is left of several counters at one moment: see {@link Counter.available}. */
+  /** Reads the available amounts of several counters at one point in time. See {@link Counter.available}. */
   available(keys: readonly string[]): Promise<readonly (bigint | null)[]> {
     return this.#readAll(availableMany, keys);
   }
 
   async #readAll<Item>(read: Operation, keys: readonly string[]): Promise<readonly Item[]> {
-    if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "give the keys as an array");
+    if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "pass the keys as an array");
     if (keys.length === 0) return [];
     for (const key of keys) checkKey(key);
     return await sendAlone(this.#lanes, read, keys, [read.name, ...keys]);
   }
 
   /**
-   * Lists counters, in no particular order. A counter that exists during the whole iteration appears exactly once;
-   * others may be missing. A user without rights to all keys must give one of their own prefixes.
+   * Lists counters, in no particular order. A counter that exists throughout the iteration appears exactly once; others
+   * may be missing. Users who cannot read all keys must pass one of their own prefixes.
    */
   list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
     return this.#scan<CounterInfo>(["SCAN"], options, (key) =>
@@ -462,8 +463,8 @@ export class Client {
   #nobodyListens(): QuipuError {
     const isUnknown = this.#pool.links.every(({ lastLoss }) => isUnresolved(lastLoss));
     const text = isUnknown
-      ? `the host name in ${this.#names()} has no address: correct it, or try again when the name is in DNS`
-      : `no server listens at ${this.#names()}: start one (quipu start --data DIR), or correct the address`;
+      ? `the host name in ${this.#names()} does not resolve: correct it, or retry once it is in DNS`
+      : `no server is listening at ${this.#names()}: start one (quipu start --data DIR), or correct the address`;
     return new QuipuError("CONNECTION_LOST", text, { outcome: "definite", cause: this.#lastLoss });
   }
 

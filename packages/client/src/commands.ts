@@ -49,7 +49,7 @@ export function outerWords(options: ChangeOptions): readonly string[] {
   const once = ["Q.ONCE", idempotencyKey ?? crypto.randomUUID()];
   if (fence === undefined) return once;
   checkRecord(fence, "a fence");
-  checkText(fence.name, "the name of a lock");
+  checkText(fence.name, "a lock name");
   return [...once, "Q.FENCE", fence.name, digitsOf(fence.token)];
 }
 
@@ -70,7 +70,7 @@ export function digitsOf(value: bigint | number): string {
 /** Returns the expiry options of SET and INCREX. */
 export function expiryWords({ expiresInMs, expiresAtMs }: ExpiryOptions): readonly string[] {
   if (expiresInMs !== undefined && expiresAtMs !== undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", "give either expiresInMs or expiresAtMs, not both");
+    throw new QuipuError("INVALID_ARGUMENT", "pass either expiresInMs or expiresAtMs, not both");
   }
   if (expiresInMs !== undefined) return ["PX", digitsOf(expiresInMs)];
   return expiresAtMs === undefined ? [] : ["PXAT", digitsOf(expiresAtMs)];
@@ -87,7 +87,7 @@ export const grantOptions: OptionNames<GrantOptions> = { startsAtMs: true, expir
 
 /** Returns the words of Q.GRANT after the key. */
 export function grantWords(id: string, amount: bigint | number, options: GrantOptions): readonly string[] {
-  checkText(id, "the id of a grant");
+  checkText(id, "a grant id");
   const { startsAtMs, expiresAtMs } = options;
   const starts = timeWords("STARTS", "startsAtMs", startsAtMs);
   return [id, digitsOf(amount), ...starts, ...timeWords("EXPIRES", "expiresAtMs", expiresAtMs)];
@@ -97,7 +97,10 @@ export function grantWords(id: string, amount: bigint | number, options: GrantOp
 export function timeWords(keyword: string, option: string, ms: number | undefined): readonly string[] {
   if (ms === undefined) return [];
   if (toInt64(ms) !== undefined) return [keyword, ms.toString()];
-  throw new QuipuError("INVALID_ARGUMENT", `${option} must be whole milliseconds since 1970, as from date.getTime()`);
+  throw new QuipuError(
+    "INVALID_ARGUMENT",
+    `${option} must be an integer Unix time in milliseconds, as from date.getTime()`,
+  );
 }
 
 export interface RevokeOptions {
@@ -110,7 +113,7 @@ export interface RevokeOptions {
 
 /** Returns the words of Q.REVOKE after the key. */
 export function revokeWords(id: string, { chargeback }: RevokeOptions): readonly string[] {
-  checkText(id, "the id of a grant");
+  checkText(id, "a grant id");
   return chargeback === true ? [id, "CHARGEBACK"] : [id];
 }
 
@@ -174,9 +177,9 @@ export function countedWords(given: CommandWords): readonly (string | Uint8Array
   }
   const key = words[countedKeyAt];
   if (key === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", 'give an array with a command and its key, such as ["INCR", "visits"]');
+    throw new QuipuError("INVALID_ARGUMENT", 'pass an array with a command and its key, such as ["INCR", "visits"]');
   }
-  if (isLonger(key, keyBytesMax)) throw new QuipuError("KEY_TOO_LARGE", `a key has at most ${keyBytesMax} bytes`);
+  if (isLonger(key, keyBytesMax)) throw new QuipuError("KEY_TOO_LARGE", `a key must be at most ${keyBytesMax} bytes`);
   return words;
 }
 
@@ -204,7 +207,7 @@ export function refuseScript(name: string): void {
   if (!/^eval(?:sha)?(?:_ro)?$/i.test(name)) return;
   throw new QuipuError(
     "INVALID_ARGUMENT",
-    `a script needs a call of its own with an idempotency key: client.run(["${name}", …], { idempotencyKey: crypto.randomUUID() })`,
+    `a script needs its own call with an idempotency key: client.run(["${name}", …], { idempotencyKey: crypto.randomUUID() })`,
   );
 }
 

@@ -74,7 +74,7 @@ export function helloOf(
       if (replyErrorCode(reply) === "INDOUBT") return new QuipuError("CONNECTION_LOST", reply.text);
       return wrongPort(name, reply.text) ?? replyQuipuError(reply);
     },
-    silenceText: `${name} does not answer; if it is still loading, quipu status shows what it waits for`,
+    silenceText: `${name} is not responding; if it is still loading, quipu status shows what it is waiting for`,
   };
 }
 
@@ -201,7 +201,7 @@ export class Connection {
     this.#cancelTimer?.();
     const why = cause === undefined ? "" : `: ${cause.message}`;
     const hint = this.#isGreeted || cause !== undefined ? "" : " before it sent anything; does the port require TLS?";
-    const text = `the connection to ${this.#name} ended${why}${hint}`;
+    const text = `the connection to ${this.#name} closed${why}${hint}`;
     const loss = this.#cause ?? tlsProblem(this.#name, cause) ?? new QuipuError("CONNECTION_LOST", text, { cause });
     this.#cause = loss;
     for (const expectation of this.#expected.splice(0)) expectation.lost(loss);

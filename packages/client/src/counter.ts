@@ -59,8 +59,8 @@ export interface AddWithinOptions extends ChangeOptions, ExpiryOptions {
   readonly min?: bigint | number;
   readonly max?: bigint | number;
   /**
-   * Decides what happens if the result would be outside the limits: true adds as much as possible, false (the default)
-   * adds nothing.
+   * What to do if the result would be outside the limits: true adds as much as possible, and false (the default) adds
+   * nothing.
    */
   readonly saturate?: boolean;
   /** If true, an existing expiry is kept, so the first call of a period decides when the period ends. */
@@ -172,10 +172,11 @@ export class Counter {
   }
 
   /**
-   * Adds credit, once for each `id`, such as that of a payment. The grant that expires first is spent first, and
-   * those that never expire are spent last, the oldest first.
-   * @throws QuipuError IDEMPOTENCY_MISMATCH (the id was used for another amount), INVALID_ARGUMENT (the amount is not
-   * above 0, the end has passed or is not after the start, or the counter takes no grants), OUT_OF_BOUNDS: nothing changed
+   * Adds credit once per `id`, such as a payment id. Grants that expire soonest are spent first. Grants that never
+   * expire are spent last, oldest first.
+   * @throws QuipuError IDEMPOTENCY_MISMATCH (the id was used for a different amount), INVALID_ARGUMENT (the amount is
+   * not positive, the expiry has passed or is not after the start, or the counter does not accept grants),
+   * OUT_OF_BOUNDS: nothing changed
    */
   grant(id: string, amount: bigint | number, options: GrantOptions & ChangeOptions = {}): Promise<GrantResult> {
     return this.#change(grant, options, { ...changeOptions, ...grantOptions }, () => [
@@ -185,8 +186,8 @@ export class Counter {
   }
 
   /**
-   * Takes back what is left of the grant `id`, once, as for a refunded payment. Other grants are not touched, and open
-   * holds can still spend what they hold of it. If the grant has not arrived yet, it will add nothing when it does.
+   * Revokes the unused credit of the grant `id` once, for example after a refund. Other grants are unaffected, and open
+   * holds can still spend what they hold. If the grant has not arrived yet, it adds nothing when it does.
    * @throws QuipuError NOT_AN_INTEGER, OVERFLOW: nothing changed
    */
   revoke(id: string, options: RevokeOptions & ChangeOptions = {}): Promise<RevokeResult> {
@@ -196,15 +197,16 @@ export class Counter {
     ]);
   }
 
-  /** Reads what was used in each window that the rule has kept ({@link RuleProperties.keep}), and in the open one. */
+  /** Reads the usage of the open window and of each kept window ({@link RuleProperties.keep}). */
   async windows(range: WindowRange = {}): Promise<KeyWindows> {
     checkOptions(range, rangeOptions);
     return await sendAlone(this.#lanes, readWindows, this.key, ["Q.WINDOWS", this.key, ...rangeWords(range)]);
   }
 
   /**
-   * Reads what is left, without what is held: of a quota, the room below its maximum; of a stock, the amount above its
-   * minimum, or above 0. A quota is a counter with a maximum, and with either no minimum or windows.
+   * Reads the available amount, excluding held amounts. For a quota, that is the room below its maximum. For a stock,
+   * it is the amount above its minimum, or above 0. A quota is a counter that has a maximum, and either has windows or
+   * has no minimum.
    * @returns null if there is no limit: for a quota with `max: null`, or a counter with windows and no bounds
    */
   available(): Promise<bigint | null> {
@@ -229,7 +231,7 @@ export class Counter {
   }
 
   /**
-   * Sets the value. The bounds stay, and so does the expiry, unless the options have a new one.
+   * Sets the value. Keeps the bounds, and keeps the expiry unless the options set a new one.
    * @throws QuipuError OUT_OF_BOUNDS, KEPT (the rule has `keep`, so only additions are allowed): nothing changed
    */
   set(value: bigint | number, options: SetOptions = {}): Promise<void> {
@@ -257,7 +259,7 @@ export class Counter {
   }
 
   /**
-   * Removes the counter with its expiry; the rule of its key stays. Resolves to true if it existed.
+   * Deletes the counter and its expiry, but keeps its key rule. Resolves to true if it existed.
    * @throws QuipuError HELD, KEPT (the rule has `keep`: use {@link Customer.erase})
    */
   delete(options: ChangeOptions = {}): Promise<boolean> {
@@ -265,9 +267,9 @@ export class Counter {
   }
 
   /**
-   * Changes the rule for this one key: its bounds and its warnings, such as the limit of one customer's plan. The rule
-   * outlives windows, expiry and `delete`. The value stays, also outside the new bounds, and no counter is created.
-   * @throws QuipuError NOT_AN_INTEGER; NOT_PERMITTED without the right `--rules` for the key
+   * Changes this key's bounds and warnings, for example to apply one customer's plan. The rule outlives windows, expiry
+   * and `delete`. The value is kept even if it is outside the new bounds, and no counter is created.
+   * @throws QuipuError NOT_AN_INTEGER; NOT_PERMITTED without the `--rules` permission for the key
    */
   setRule(options: KeyRuleOptions): Promise<RuleResult> {
     return this.#change(setKeyRule, options, { ...changeOptions, ...keyRuleOptions }, () => [
@@ -276,7 +278,7 @@ export class Counter {
     ]);
   }
 
-  /** Reads the rule for this one key; null if only those of its prefixes apply. */
+  /** Reads this key's rule. Null if only prefix rules apply. */
   rule(): Promise<KeyRule | null> {
     return readKeyRule(this.#lanes, this.key);
   }
@@ -292,7 +294,7 @@ export class Counter {
     return this.#change(whether, options, { ...changeOptions, ...expiryOptions, onlyIf: true }, () => {
       const [unit, time] = expiryWords(options);
       if (unit === undefined || time === undefined) {
-        throw new QuipuError("INVALID_ARGUMENT", "give expiresInMs or expiresAtMs; persist() removes an expiry");
+        throw new QuipuError("INVALID_ARGUMENT", "pass expiresInMs or expiresAtMs; use persist() to remove an expiry");
       }
       const condition = options.onlyIf === undefined ? [] : [expireConditions[options.onlyIf]];
       return [unit === "PX" ? "PEXPIRE" : "PEXPIREAT", time, ...condition];
@@ -305,9 +307,9 @@ export class Counter {
   }
 
   /**
-   * Gives the counter another key, with its value and expiry, but not its rule. Resolves to false if there is a counter with the
-   * new key and the options have `onlyIfAbsent`.
-   * @throws QuipuError NOT_FOUND: there is no counter with this key
+   * Renames the counter, keeping its value and expiry but not its rule. Resolves to false if `onlyIfAbsent` is set and
+   * the new key exists.
+   * @throws QuipuError NOT_FOUND: the counter does not exist
    */
   async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
     checkOptions(options, { ...changeOptions, onlyIfAbsent: true });

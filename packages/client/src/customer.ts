@@ -28,7 +28,7 @@ export interface Period {
   readonly from?: string;
 }
 
-/** A lock cannot guard the changes of a customer. */
+/** Changes to a customer cannot be fenced by a lock. */
 export type CustomerChangeOptions = Pick<ChangeOptions, "idempotencyKey">;
 
 const periodCommand: Operation = operation("Q.PERIOD", (reply) => {
@@ -64,8 +64,8 @@ function customerKeyOf(reply: ReplyValue): CustomerKey {
 }
 
 /**
- * A handle for the keys of one customer. `{acme}` has every key with that hash tag, and `use:{acme}` those of them that
- * begin with `use:`. A customer need not be created. User rights must cover the whole prefix.
+ * A handle for one customer's keys. `{acme}` covers every key with that hash tag, and `use:{acme}` only those that
+ * begin with `use:`. You don't need to create a customer first. The user's permissions must cover the whole prefix.
  */
 export class Customer {
   readonly name: string;
@@ -79,10 +79,10 @@ export class Customer {
   }
 
   /**
-   * Gives one billing period to all keys of the customer whose rule has windows, including future keys. What is used
-   * stays, and only the end of the current window moves, so a change neither gives a limit twice nor skips a reset.
+   * Sets one billing period for all of the customer's windowed keys, including future ones. Current usage is kept and
+   * only the end of the current window moves, so a change never grants a limit twice or skips a reset.
    * @throws QuipuError INVALID_ARGUMENT (an unknown length or zone, or no rule gives these keys windows), NOT_PERMITTED
-   * without the right `--rules` for the prefix
+   * without the `--rules` permission for the prefix
    */
   async setPeriod(period: Period, options: CustomerChangeOptions = {}): Promise<PeriodResult> {
     checkOptions(period, { every: true, zone: true, from: true });
@@ -95,10 +95,10 @@ export class Customer {
 
   /**
    * Closes the customer's windows and starts a full period now, with all limits available again. Later periods count
-   * from this moment. It happens once for each `id`, such as that of the payment for the new period. Open holds stay
-   * open, and count for the closed windows. To change a limit within the period, use {@link Counter.setRule} instead.
-   * @throws QuipuError ONLY_UP (a key may only grow), INVALID_ARGUMENT (the period was set for a longer prefix), CONFLICT
-   * (a window has closed in this very millisecond: retry), and as {@link Customer.setPeriod}
+   * from this time. Runs once per `id`, such as the id of the payment for the new period. Open holds stay open and
+   * count toward the closed windows. To change a limit within the period, use {@link Counter.setRule} instead.
+   * @throws QuipuError ONLY_UP (a key can only increase), INVALID_ARGUMENT (the period was set for a longer prefix),
+   * CONFLICT (a window closed in the same millisecond: retry), and as {@link Customer.setPeriod}
    */
   async newPeriod(id: string, options: CustomerChangeOptions = {}): Promise<PeriodResult> {
     checkText(id, "the id of a new period");
@@ -116,12 +116,13 @@ export class Customer {
   }
 
   /**
-   * Deletes all keys of the customer with their grants, rules and closed windows, and its period. Resolves to the
-   * number of keys. Grant ids and idempotency keys stay used, so a repeated webhook does not grant again. Thousands of
-   * keys are not deleted at one moment, so stop admitting the customer's jobs first. Other calls of this client may
-   * wait until it is done, and the number may be too low if the call had to be retried.
-   * @throws QuipuError HELD (a hold is open), ONLY_UP (a key may only grow), NOT_PERMITTED without the right `--rules`
-   * for the prefix: nothing changed, unless its `outcome` is "unknown"
+   * Deletes the customer's keys, grants, rules, closed windows and period. Resolves to the number of keys. Grant ids
+   * and idempotency keys stay used, so a retried webhook does not grant again.
+   *
+   * Erasing thousands of keys is not atomic, so stop admitting the customer's jobs first. This client's other calls may
+   * wait until it finishes, and the count may be too low after a retry.
+   * @throws QuipuError HELD (a hold is open), ONLY_UP (a key can only increase), NOT_PERMITTED without the `--rules`
+   * permission for the prefix: nothing changed, unless its `outcome` is "unknown"
    */
   erase(options: CustomerChangeOptions = {}): Promise<number> {
     return this.#change(eraseCommand, "Q.ERASE", [], options);

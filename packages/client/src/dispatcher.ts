@@ -116,7 +116,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     }
     if (words > requestWordsMax) {
       reject(
-        new QuipuError("INVALID_ARGUMENT", `a call has at most ${requestWordsMax} words; send fewer keys at once`),
+        new QuipuError("INVALID_ARGUMENT", `a call can have at most ${requestWordsMax} words; send fewer keys at once`),
       );
       return undefined;
     }
@@ -221,7 +221,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     }
     if (batch.isShared && code !== "SESSION_EXPIRED") {
       // It cannot be divided, so nobody knows which of its transactions the refusal concerns.
-      const message = "the transaction was sent with others; that got no answer, and its repetition was refused";
+      const message = "the transaction was batched with others; the batch got no reply, and its retry was rejected";
       this.#fail(batch, "INDOUBT", message, batch.lastRefusal);
     } else {
       this.#forget(batch);
@@ -435,7 +435,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     const isDefinite = !batch.inDoubt && batch.pending === 0;
     const code = isDefinite && refusal !== undefined && isRefusal(refusal.code) ? refusal.code : "CONNECTION_LOST";
     const why = refusal === undefined ? "" : `: ${refusal.message}`;
-    this.#fail(batch, code, `no answer within ${this.#options.requestTimeoutMs} ms${why}`, refusal);
+    this.#fail(batch, code, `no reply within ${this.#options.requestTimeoutMs} ms${why}`, refusal);
   }
 
   #fail(batch: Batch, code: ErrorCode, message: string, cause?: QuipuError): void {
@@ -542,9 +542,9 @@ export class OpenOperations {
   /** Adds an operation of `bytes` and returns undefined, or returns why it is refused. */
   admit(bytes: number): string | undefined {
     if (this.#operations >= this.#operationsMax)
-      return `${this.#operations} operations are already waiting for an answer`;
+      return `${this.#operations} operations are already waiting for a reply`;
     if (this.#bytes + bytes > bytesOpenMax)
-      return `operations of ${this.#bytes} bytes are already waiting for an answer`;
+      return `operations totaling ${this.#bytes} bytes are already waiting for a reply`;
     this.#operations++;
     this.#bytes += bytes;
     return undefined;

@@ -47,14 +47,14 @@ export function parseAddress(address: string | readonly string[], defaultPort: n
     .flatMap(splitHosts)
     .map((url) => parseOne(url, defaultPort));
   const [first] = parts;
-  if (first === undefined) throw new QuipuError("INVALID_CONFIGURATION", "no address is given");
+  if (first === undefined) throw new QuipuError("INVALID_CONFIGURATION", "no address was provided");
   const endpoints = new Map<string, Endpoint>();
   for (const { endpoint, user, token, isTls, database } of parts) {
     if (user !== first.user || token !== first.token) {
       throw new QuipuError("INVALID_CONFIGURATION", "the addresses must have the same user and token");
     }
     if (isTls !== first.isTls) {
-      throw new QuipuError("INVALID_CONFIGURATION", "either all addresses use TLS, or none");
+      throw new QuipuError("INVALID_CONFIGURATION", "either all addresses must use TLS, or none");
     }
     if (database !== first.database) {
       throw new QuipuError("INVALID_CONFIGURATION", "the addresses must name the same database");
@@ -113,7 +113,7 @@ function parseOne(url: string, defaultPort: number): OneAddress {
   }
   // Only URLs put brackets around an IPv6 address.
   const host = parsed.hostname.replace(/^\[(.*)\]$/, "$1");
-  if (host === "") throw new QuipuError("INVALID_CONFIGURATION", "the address names no host");
+  if (host === "") throw new QuipuError("INVALID_CONFIGURATION", "the address has no host");
   const port = parsed.port === "" ? defaultPort : Number(parsed.port);
   const [, database] = /^\/?(\d{0,5})$/.exec(parsed.pathname) ?? [];
   if (database === undefined || parsed.hash !== "") {

@@ -90,7 +90,7 @@ export type FailureCode<Of extends Method> = (typeof failureCodes)[Of][number] |
 
 export type Failure<Of extends Method> = QuipuError & { readonly code: FailureCode<Of> };
 
-/** True if `error` is one with which `method` can fail. */
+/** True if `error` is one that `method` can fail with. */
 export function isFailureOf<Of extends Method>(method: Of, error: unknown): error is Failure<Of> {
   if (!(error instanceof QuipuError)) return false;
   const codes: readonly string[] = [...commonFailureCodes, ...failureCodes[method]];

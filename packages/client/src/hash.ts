@@ -66,7 +66,7 @@ export class Hash {
     return this.#send(getField, ["HGET", this.key, field]);
   }
 
-  /** Reads all fields with their values at one moment. */
+  /** Reads all fields and their values at one point in time. */
   getAll(): Promise<ReadonlyMap<string, bigint>> {
     // In a batch, this call would share the request's budget of steps with other calls, and could fail because of them.
     return sendAlone(this.#lanes, getAllFields, this.key, ["HGETALL", this.key]);

@@ -24,11 +24,11 @@ import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteg
 import { holdInfoOf } from "./reads.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
 
-/** The amount to add to each counter, by key; negative to take from it. */
+/** The amount to add to each counter, by key. Negative amounts subtract. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
 
 export interface HoldOptions extends ChangeOptions {
-  /** The time for which the amounts are held, in milliseconds. */
+  /** How long to hold the amounts, in milliseconds. */
   readonly forMs: number;
   /**
    * The name of the hold, by which other processes can settle it and this request can be retried. Default: the key of
@@ -94,18 +94,15 @@ const extendCommand: Operation = operation("Q.EXTEND", (reply) =>
 );
 
 /**
- * A reservation of amounts of counters. It is open until it is settled, is released or expires. Use it with `await
- * using` to release it at the end of the scope.
+ * A reservation on one or more counters. It stays open until you settle it, release it or it expires. Use `await using`
+ * to release it at the end of the scope.
  *
- * For a stream, let it {@link Hold.grow} and book it with {@link Hold.settlePart}. All amounts are totals since the hold
- * was opened, so a repeated or late call never books twice.
+ * For a stream, increase it with {@link Hold.grow} and settle usage with {@link Hold.settlePart}. All amounts are
+ * totals since the hold was opened, so a retried or late call never counts twice.
  */
 export class Hold implements AsyncDisposable {
   readonly id: string;
-  /**
-   * The total of each counter, by key, as opened or last grown. Empty if another call has made the hold
-   * ({@link Client.holdById}).
-   */
+  /** The total for each counter, by key, as opened or last grown. Empty for a handle from {@link Client.holdById}. */
   readonly amounts: ReadonlyMap<string, bigint>;
   readonly #amounts: Map<string, bigint>;
   readonly #lanes: Lanes;
@@ -122,12 +119,12 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Ends the hold and adds the held amounts, or `amounts` instead, to the counters. The rest is released. After
-   * {@link Hold.settlePart}, `amounts` are the totals, including the parts.
-   * @throws QuipuError OUT_OF_BOUNDS (more than was held, or the hold has expired, and the amount is no longer
-   * available), INVALID_ARGUMENT (the opposite sign, or less than a part has booked), GONE (a counter was flushed or has expired): the hold stays.
-   * HOLD_ENDED (already settled or released, and not under this `idempotencyKey`), NO_HOLD
-   * (it ended more than an hour ago)
+   * Closes the hold and adds the held amounts, or `amounts` if given, to the counters. The remainder is released. After
+   * {@link Hold.settlePart}, `amounts` are totals that include the earlier parts.
+   * @throws QuipuError OUT_OF_BOUNDS (the amount exceeds the hold or the hold has expired, and not enough is
+   * available), INVALID_ARGUMENT (the opposite sign, or less than is already settled), GONE (a counter was flushed or
+   * has expired): the hold remains. HOLD_ENDED (already settled or released, and not under this `idempotencyKey`),
+   * NO_HOLD (it ended more than an hour ago)
    */
   async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {
     const result = await this.#change<SettleResult>(settleCommand, amountWords(amounts ?? {}), options, amounts ?? {});
@@ -136,20 +133,20 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Books what has been used so far, and leaves the hold open. If the process dies, that much stays booked. Only the
-   * increase of `totals` is added, and a lower total changes nothing. What is held is always booked; if there is no room
-   * for an excess, the call still succeeds, and `unbooked` in the result names it.
-   * @throws QuipuError HOLD_ENDED (also if it has expired: {@link Hold.settle} can still book the totals), NO_HOLD, GONE,
-   * INVALID_ARGUMENT (the opposite sign, or a counter that the hold does not have)
+   * Settles the usage so far and keeps the hold open. If the process dies, that much stays settled. Only the increase
+   * in `totals` is added, and a lower total changes nothing. Held amounts are always settled. If an excess cannot be
+   * covered, the call still succeeds and reports it in `unbooked`.
+   * @throws QuipuError HOLD_ENDED (including after expiry, when {@link Hold.settle} can still settle the totals),
+   * NO_HOLD, GONE, INVALID_ARGUMENT (the opposite sign, or a counter that is not in the hold)
    */
   async settlePart(totals: Amounts, options: ChangeOptions = {}): Promise<PartResult> {
     return await this.#change(settleCommand, ["PART", ...amountWords(totals)], options, totals);
   }
 
   /**
-   * Raises the hold to `totals`, all or nothing. A lower total changes nothing, and the end of the hold stays: see
-   * {@link Hold.extend}. The growth counts for the current window. Resolves to the totals, in the order of the keys.
-   * @throws QuipuError OUT_OF_BOUNDS (not enough is available; the hold stays as it was), and as {@link Hold.settlePart}
+   * Increases the hold to `totals`, all or nothing. A lower total changes nothing, and the expiry is unchanged (see
+   * {@link Hold.extend}). The increase counts toward the current window. Resolves to the totals, in key order.
+   * @throws QuipuError OUT_OF_BOUNDS (not enough is available; the hold is unchanged), and as {@link Hold.settlePart}
    */
   async grow(totals: Amounts, options: ChangeOptions = {}): Promise<readonly bigint[]> {
     const grown = await this.#change<readonly bigint[]>(growCommand, amountWords(totals), options, totals);
@@ -159,7 +156,7 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Ends the hold, so that its amounts are available again. Parts that are settled stay booked.
+   * Closes the hold and makes its amounts available again. Partial settlements are kept.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
   async release(options: ChangeOptions = {}): Promise<void> {
@@ -242,13 +239,13 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
   const { forMs, id: given, owner, upTo = false } = terms;
   if (terms.idempotencyKey !== undefined && given === undefined) {
     const text =
-      "a hold with an idempotencyKey needs an id too: with a random one, a repetition would be another request";
+      "a hold with an idempotencyKey also needs an id: with a random id, a retry would be a different request";
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
   const keys = Object.keys(amounts);
   const id = given ?? newId(keys[0] ?? "", lanes.uniqueId());
-  checkText(id, "the id of a hold");
-  if (owner !== undefined) checkText(owner, "the owner of a hold");
+  checkText(id, "a hold id");
+  if (owner !== undefined) checkText(owner, "a hold owner");
   const options = [...(owner === undefined ? [] : ["OWNER", owner]), ...(upTo ? ["UPTO"] : [])];
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
   // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.

@@ -22,11 +22,11 @@ import { outagePauseMs, type SlowRequests } from "./slow-requests.ts";
 
 export interface LockOptions {
   /**
-   * The lease: the time for which the lock stays taken if this process dies, in milliseconds. Default: 30,000. While
-   * the process lives, the lock is renewed automatically.
+   * How long the lock stays held if this process dies, in milliseconds. Default: 30,000. While the process lives, the
+   * lease is renewed automatically.
    */
   readonly forMs?: number;
-  /** The time to wait for the lock in a queue with others, in milliseconds. Default: 0. At most a day. */
+  /** How long to queue for the lock, in milliseconds. Default: 0. At most a day. */
   readonly waitMs?: number;
   /** The number of holders allowed at once, as in a semaphore. Default: 1. */
   readonly permits?: number;
@@ -34,9 +34,7 @@ export interface LockOptions {
   readonly shared?: boolean;
   /** A name for the holder, which `Q.LOCKS` shows. */
   readonly owner?: string;
-  /**
-   * The time for which nobody else gets the lock after it was lost without a release, in milliseconds. Default: 1,000.
-   */
+  /** How long the lock stays unavailable if it expires without being released, in milliseconds. Default: 1,000. */
   readonly delayMs?: number;
   /** Aborts the wait for the lock. */
   readonly signal?: AbortSignal;
@@ -54,7 +52,7 @@ const renewalShare = 1 / 3;
 const retryShare = 1 / 20;
 /** The time after `waitMs` in which the answer of the server may still arrive. */
 const answerMs = 1_000;
-const waitIsOver = Symbol("the wait is over");
+const waitIsOver = Symbol("the wait timed out");
 
 /** A token that holds the lock or waits for it. Null if the request got neither the lock nor a place in the queue. */
 type Taken = { readonly token: bigint; readonly isHeld: boolean } | null;
@@ -146,7 +144,7 @@ export class Lock implements AsyncDisposable, Fence {
 
   /** @internal Marks the lock as lost. Called when the client is closed, because nothing renews the lock after that. */
   abandon(): void {
-    this.#lose(new QuipuError("CONNECTION_LOST", `the client was closed, so the lock ${this.name} ends soon`));
+    this.#lose(new QuipuError("CONNECTION_LOST", `the client was closed, so the lock ${this.name} will expire soon`));
   }
 
   #renewed(sentAtMs: number): void {
@@ -156,7 +154,10 @@ export class Lock implements AsyncDisposable, Fence {
     const leftMs = Math.max(0, this.#sureUntilMs - clock.monotonicMs());
     this.#cancelEnd = clock.setTimer(leftMs, () =>
       this.#lose(
-        new QuipuError("FENCED", `the lock ${this.name} could not be renewed in time; others may get it soon`),
+        new QuipuError(
+          "FENCED",
+          `the lock ${this.name} could not be renewed in time; another client may acquire it soon`,
+        ),
       ),
     );
     // A late reply must not leave the next renewal less time.
@@ -216,7 +217,7 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
     delayMs: true,
     signal: true,
   });
-  checkText(name, "the name of a lock");
+  checkText(name, "a lock name");
   const { signal } = options;
   signal?.throwIfAborted();
   const waitMs = Number(digitsOf(options.waitMs ?? 0));
@@ -224,7 +225,7 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
   const abort = (): void => ended.abort(signal?.reason);
   const progress = { isQueued: false };
   const timeOut = (): void => {
-    const text = `no server has answered the request for the lock ${name} within its waitMs of ${waitMs} ms`;
+    const text = `no server replied to the request for the lock ${name} within its waitMs of ${waitMs} ms`;
     ended.abort(progress.isQueued ? waitIsOver : new QuipuError("CONNECTION_LOST", text));
   };
   signal?.addEventListener("abort", abort, { once: true });
@@ -305,7 +306,7 @@ function leave(ports: LockPorts, fence: Fence): void {
 }
 
 function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: LockOptions): readonly string[] {
-  if (owner !== undefined) checkText(owner, "the owner of a lock");
+  if (owner !== undefined) checkText(owner, "a lock owner");
   return [
     ...(waitMs > 0 ? ["WAIT", digitsOf(waitMs)] : []),
     ...(permits === undefined ? [] : ["PERMITS", digitsOf(permits)]),
@@ -318,9 +319,9 @@ function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: Lo
 // Leader election: one process at a time does a job, and another one continues when it fails.
 
 export interface LeadOptions extends Pick<LockOptions, "forMs" | "owner" | "delayMs"> {
-  /** Ends the candidacy. It does not interrupt running work, so pass this signal to the work too. */
+  /** Stops waiting for the lock. It does not interrupt running work, so pass this signal to the work too. */
   readonly signal?: AbortSignal;
-  /** Called when an outage has made a request for the lock fail. The candidate then asks again. */
+  /** Called when a request for the lock fails during an outage. The candidate then retries. */
   readonly onError?: (error: QuipuError) => void;
 }
 

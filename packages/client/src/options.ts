@@ -61,11 +61,11 @@ export interface ClientOptions {
    * tag) keep their order. Default true. With false and one session, all calls keep their order.
    */
   readonly followLeaders?: boolean;
-  /** The policy for choosing an endpoint where no leader is followed. Default `power-of-two-choices`. */
+  /** How to choose an endpoint when not following leaders. Default `power-of-two-choices`. */
   readonly balancer?: BalancerName;
   /**
-   * Where no leaders are followed: the number of sessions over which the keys are spread, by hash slot. Each chooses its
-   * own endpoint, so with several a busy process uses several endpoints at a time. Default 1.
+   * When not following leaders, the number of sessions that keys are spread over, by hash slot. Each session chooses
+   * its own endpoint, so a busy process can use several endpoints at a time. Default 1.
    */
   readonly sessions?: number;
   /** Weights by `host:port`, integers > 0, for `weighted`. Default 1 each. */
@@ -84,28 +84,28 @@ export interface ClientOptions {
    */
   readonly discover?: boolean;
   /**
-   * An operation fails after this time, with outcome `unknown` if it may have been applied and `definite` otherwise.
-   * Until then it is repeated after every connection loss. 0: never. Default 30,000.
+   * How long an operation is retried before it fails, with outcome `unknown` if it may have been applied and `definite`
+   * otherwise. 0 retries forever. Default 30,000.
    */
   readonly requestTimeoutMs?: number;
-  /** The time for which connect() retries. Default 10,000. */
+  /** How long connect() retries. Default 10,000. */
   readonly connectTimeoutMs?: number;
   /**
-   * The time for which connect() retries if no server listens at any of the addresses. It gives a starting server time
-   * to open its port. Default 3,000.
+   * How long connect() retries if no server is listening at any address. This gives a starting server time to open its
+   * port. Default 3,000.
    */
   readonly refusedTimeoutMs?: number;
   /**
-   * A connection that has a reply due and is silent for this long is replaced. A server that is only slow sends
-   * heartbeats. Keep it at 40 % of your shortest lock's `forMs` or less. Default 4,000.
+   * A connection is replaced if it stays silent for this long while a reply is due. A server that is merely slow sends
+   * heartbeats. Keep it at or below 40% of your shortest lock's `forMs`. Default 4,000.
    */
   readonly silenceTimeoutMs?: number;
-  /** The time for which the server keeps a session, which it needs to detect retries. Default 600,000. */
+  /** How long the server keeps a session, which it needs to detect retries. Default 600,000. */
   readonly sessionTtlMs?: number;
-  /** First and longest pause before another attempt; it doubles in between, with jitter. Default 10 and 1,000. */
+  /** The initial and maximum retry delays. The delay doubles after each attempt, with jitter. Default 10 and 1,000. */
   readonly initialBackoffMs?: number;
   readonly maxBackoffMs?: number;
-  /** Maximum number of unanswered operations; further ones are refused with OVERLOADED. Default 65,536. */
+  /** The maximum number of operations awaiting a reply. Further ones fail with OVERLOADED. Default 65,536. */
   readonly maxPendingOperations?: number;
   readonly tls?: TlsSettings;
   /** @internal Sockets, clock and randomness, for tests and simulations. */
@@ -157,7 +157,7 @@ export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Add
   checkOptions(options, clientOptions, code);
   checkOptions(options.tls ?? {}, { ca: true, certificate: true, key: true, serverName: true }, code);
   if (options.tls !== undefined && !isTls) {
-    throw new QuipuError("INVALID_CONFIGURATION", "the option tls needs an address with quipus://");
+    throw new QuipuError("INVALID_CONFIGURATION", "the tls option requires a quipus:// address");
   }
   const resolved = {
     ...numberDefaults,

@@ -106,25 +106,25 @@ export class Pipeline {
 
 /** Describes the loss of a connection without the advice for users of the SDK, because the server may be Redis. */
 function reasonOf(loss: QuipuError): string {
-  if (isUnresolved(loss)) return "this host name has no address";
-  if (isNobodyThere(loss)) return "no server listens there; check the address";
+  if (isUnresolved(loss)) return "the host name does not resolve";
+  if (isNobodyThere(loss)) return "no server is listening there; check the address";
   if (loss.cause instanceof Error) return loss.cause.message;
   return loss.code === "INVALID_CONFIGURATION" ? "it does not speak the Redis protocol" : loss.message;
 }
 
 /** Converts a server's error reply to a QuipuError. */
 export function refusal(server: string, command: string, { text, code }: ReplyError): QuipuError {
-  const why = `${server} refused ${command}: ${text}`;
+  const why = `${server} rejected ${command}: ${text}`;
   if (code === "NOAUTH" || code === "WRONGPASS") {
     return new QuipuError(
       "UNAUTHENTICATED",
-      `${why}; give the password in the address: redis://user:password@host:port`,
+      `${why}; put the password in the address: redis://user:password@host:port`,
     );
   }
   // The server has just started, or its cluster has just been replaced. A new connection may succeed.
   if (code === "LOADING" || code === "READONLY") return new QuipuError("CONNECTION_LOST", why, { outcome: "definite" });
   return code === "NOPERM"
-    ? new QuipuError("NOT_PERMITTED", `${why}; if this user may only read some keys, name their prefix`)
+    ? new QuipuError("NOT_PERMITTED", `${why}; if this user can read only some keys, specify their prefix`)
     : new QuipuError("INVALID_ARGUMENT", why);
 }
 
@@ -176,7 +176,7 @@ export class FailoverPipeline {
   }
 
   async ask(count: number, write: (out: RespWriter) => void): Promise<Asked> {
-    if (this.#slow.size >= slowLinksMax) return { type: "unsent", why: "too many commands wait for an answer" };
+    if (this.#slow.size >= slowLinksMax) return { type: "unsent", why: "too many commands are waiting for a reply" };
     const link = await this.#connect();
     if ("why" in link) return link;
     const answer = answerOf(link, count, write);

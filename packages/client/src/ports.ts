@@ -21,10 +21,7 @@ export type ConnectSocket = (endpoint: Endpoint, events: SocketEvents) => Client
 
 /** TLS settings for addresses with `quipus://`. Certificates and keys are PEM texts. */
 export interface TlsSettings {
-  /**
-   * Certificates of the authorities to trust, one after the other, instead of those of Node.js (and
-   * `NODE_EXTRA_CA_CERTS`).
-   */
+  /** Concatenated CA certificates to trust, replacing Node.js's defaults and `NODE_EXTRA_CA_CERTS`. */
   readonly ca?: string;
   /** The client's own certificate and its key, if the server requires one. */
   readonly certificate?: string;

@@ -15,9 +15,9 @@ import type { Lock, LockOptions } from "./lock.ts";
 export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal"> {
   /** The value of the counter. Default: 1. */
   readonly value?: bigint | number;
-  /** The time for which the counter stays if this process dies, in milliseconds. Default: 30,000. */
+  /** How long the counter remains if this process dies, in milliseconds. Default: 30,000. */
   readonly forMs?: number;
-  /** The time to wait while another process owns the counter, in milliseconds. Default: 0. */
+  /** How long to wait while another process owns the counter, in milliseconds. Default: 0. */
   readonly waitMs?: number;
 }
 

@@ -92,7 +92,7 @@ export function isRefusal(code: ErrorCode | undefined): boolean {
 
 // Errors for which a retry is useless: the address belongs to another kind of server, or no server listens there.
 
-const defaultPortHint = "the SDK needs the port of the Redis protocol (default: 7379)";
+const defaultPortHint = "the SDK needs the Redis protocol port (default: 7379)";
 
 /** First characters of replies in RESP2 and RESP3. */
 const replyTypes: ReadonlySet<string> = new Set("+-:$*_#,(!=%~>|");
@@ -149,11 +149,11 @@ export function tlsProblem(name: string, cause: Error | undefined): QuipuError |
     code === "ERR_SSL_WRONG_VERSION_NUMBER" || code === "ERR_SSL_PACKET_LENGTH_TOO_LONG"
       ? "does not use TLS: use quipu:// in the address"
       : code === "ERR_SSL_TLSV13_ALERT_CERTIFICATE_REQUIRED"
-        ? "requires a certificate of the client: give the options tls.certificate and tls.key"
+        ? "requires a client certificate: set the options tls.certificate and tls.key"
         : code === "ERR_TLS_CERT_ALTNAME_INVALID"
           ? `has a certificate for another name: ${cause.message}`
           : certificateProblems.test(code)
-            ? `has a certificate that this client does not trust (${cause.message}): give its authority in the option tls.ca, or in NODE_EXTRA_CA_CERTS`
+            ? `has a certificate that this client does not trust (${cause.message}): pass its authority in tls.ca or NODE_EXTRA_CA_CERTS`
             : undefined;
   return what === undefined ? undefined : new QuipuError("INVALID_CONFIGURATION", `${name} ${what}`, { cause });
 }

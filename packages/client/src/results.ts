@@ -77,7 +77,7 @@ export class SettleResult extends Result<SettleResult> {
   declare readonly isLate: boolean;
   /** The new values, in the order of the amounts. */
   declare readonly values: readonly bigint[];
-  /** The amounts that count for the window that admitted the hold, if that has ended. They have changed no value. */
+  /** Amounts charged to the window that admitted the hold, if that window has closed. They change no current value. */
   declare readonly pastWindows: readonly PastWindow[];
 }
 
@@ -86,7 +86,7 @@ export class PartResult extends Result<PartResult> {
   /** See {@link SettleResult}. */
   declare readonly values: readonly bigint[];
   declare readonly pastWindows: readonly PastWindow[];
-  /** By key, the amounts beyond the hold for which there was no room. Empty if everything is booked. */
+  /** Usage beyond the hold that could not be covered, by key. Empty if everything was settled. */
   declare readonly unbooked: Readonly<Record<string, bigint>>;
 }
 
@@ -114,13 +114,13 @@ export class RevokeResult extends Result<RevokeResult> {
   declare readonly value: bigint;
   /** The amount of the grant: `revoked + held + spent + expired`. 0n if the grant has not arrived; it then never counts. */
   declare readonly amount: bigint;
-  /** The part that was unspent, and has been taken back. */
+  /** The unspent part that was revoked. */
   declare readonly revoked: bigint;
   /** The part that open holds can still spend. What they do not spend is revoked when they end. */
   declare readonly held: bigint;
   declare readonly spent: bigint;
   declare readonly expired: bigint;
-  /** What a chargeback has taken from the counter for `spent`. 0n without a chargeback. */
+  /** The amount that a chargeback reclaimed for `spent`. 0n without a chargeback. */
   declare readonly charged: bigint;
 }
 
@@ -143,7 +143,7 @@ export interface Grant {
   readonly expiresAtMs: number | null;
 }
 
-/** What a counter has used in one window. Times are in milliseconds since the Unix epoch. */
+/** A counter's usage in one window. Times are in milliseconds since the Unix epoch. */
 export interface UsageWindow {
   readonly startMs: number;
   /** The first moment after the window. */
@@ -169,7 +169,7 @@ export class KeyWindows<
    * have been dropped. Null if the rule of the key has no `keep`.
    */
   declare readonly sinceMs: number | null;
-  /** The oldest first. A window in which nothing was used or is held is left out. */
+  /** Oldest first. Windows with no usage or holds are omitted. */
   declare readonly windows: readonly UsageWindow[];
 }
 
@@ -183,7 +183,7 @@ export class CustomerKey extends KeyWindows<CustomerKey> {
 
 /** The billing period of a customer. */
 export interface CustomerPeriod {
-  /** The customer that it was set for: `use:{acme}`, even if you have asked about `{acme}`. */
+  /** The customer that the period was set for, such as `use:{acme}`, even if you asked about `{acme}`. */
   readonly of: string;
   /** See {@link Period}. */
   readonly every: string;
@@ -223,13 +223,13 @@ export class HoldInfo extends Result<HoldInfo> {
   declare readonly openedAtMs: number | null;
   /** The time at which it ends, or has ended. */
   declare readonly expiresAtMs: number;
-  /** The amount that it still holds of each counter, by key. */
+  /** The amount still held on each counter, by key. */
   declare readonly amounts: Readonly<Record<string, bigint>>;
-  /** What {@link Hold.settlePart} has booked, by key. Null in {@link Client.holds}, which does not read it. */
+  /** The totals settled by {@link Hold.settlePart}, by key. Null in {@link Client.holds}, which does not read them. */
   declare readonly booked: Readonly<Record<string, bigint>> | null;
 }
 
-/** A client that has a lock, has lost it, or waits for it. Times are in milliseconds since the Unix epoch. */
+/** A client that holds a lock, has lost it, or is waiting for it. Times are in milliseconds since the Unix epoch. */
 export interface ListedLock {
   readonly name: string;
   readonly token: bigint;
@@ -247,11 +247,11 @@ export class Bounds<Self = unknown> extends Result<Self> {
   declare readonly max: bigint | null;
 }
 
-/** What holds for a key after {@link Counter.setRule}. */
+/** A key's bounds and value after {@link Counter.setRule}. */
 export class RuleResult extends Bounds<RuleResult> {
   /** 0n if the counter does not exist. It may be outside the bounds, and can then only move towards them. */
   declare readonly value: bigint;
-  /** The end of the current window, in milliseconds since 1970. Null if the key has no windows. */
+  /** The end of the current window, in milliseconds since the Unix epoch. Null if the key has no windows. */
   declare readonly windowEndMs: number | null;
 }
 
@@ -268,7 +268,7 @@ export class CounterInfo extends Result<CounterInfo> {
   declare readonly version: string;
   /** See {@link Counter.available}. */
   declare readonly available: bigint | null;
-  /** The amount that open holds will take. `value` still has it. */
+  /** The amount that open holds will subtract. It is still included in `value`. */
   declare readonly held: bigint;
   /** The amount that open holds will add, as to a quota. */
   declare readonly adding: bigint;

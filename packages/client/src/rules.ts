@@ -49,12 +49,9 @@ export interface RuleProperties {
   readonly onlyUp?: boolean;
   /** If true, settling a hold may move the value beyond the bounds. */
   readonly overdraft?: boolean;
-  /** The time for which idempotency keys are remembered, such as `7d`; at least `10m`. */
+  /** How long idempotency keys are remembered, such as `7d`. At least `10m`. */
   readonly retention?: string | null;
-  /**
-   * The time for which a refused request with an idempotency key gets the same refusal again, such as `5m`; at least
-   * `1m`.
-   */
+  /** How long a rejected request with an idempotency key returns the same error, such as `5m`. At least `1m`. */
   readonly refusals?: string | null;
 }
 
@@ -70,8 +67,8 @@ export interface ListedRule {
 }
 
 /**
- * A change of the rule for one key. An omitted property stays as it is, `"rule"` leaves it to the rule of the prefix
- * again, and null means none, whatever the prefix says.
+ * A change to one key's rule. An omitted property is unchanged, `"rule"` inherits from the prefix rule again, and null
+ * means none, overriding the prefix rule.
  */
 export interface KeyRuleOptions extends ChangeOptions, Pick<RuleProperties, "warnBelow" | "warnAbove"> {
   readonly min?: bigint | number | "rule" | null;

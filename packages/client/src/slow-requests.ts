@@ -102,7 +102,7 @@ export class SlowRequests {
     for (const link of links) {
       if (this.isClosed) break;
       if (this.#open.size >= this.#openMax) {
-        throw new QuipuError("OVERLOADED", `${this.#openMax} such calls are open already`);
+        throw new QuipuError("OVERLOADED", `${this.#openMax} calls of this kind are already in progress`);
       }
       try {
         return await work(link);

@@ -226,10 +226,10 @@ export class TransactionBuilder {
     checkKey(key);
     this.#items += 1;
     if (this.#items > transactionOperationsMax) {
-      throw new QuipuError("INVALID_ARGUMENT", `a transaction has at most ${transactionOperationsMax} operations`);
+      throw new QuipuError("INVALID_ARGUMENT", `a transaction can have at most ${transactionOperationsMax} operations`);
     }
     if ((this.#requirements?.length ?? 0) + this.#operations.length > transactionBytesMax) {
-      throw new QuipuError("INVALID_ARGUMENT", `a transaction has at most ${transactionBytesMax} bytes`);
+      throw new QuipuError("INVALID_ARGUMENT", `a transaction can have at most ${transactionBytesMax} bytes`);
     }
     this.#keys.push(key);
   }
@@ -261,7 +261,7 @@ export function checkSteps(steps: unknown): void {
   if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.index === "number")) return;
   // An unhandled rejection of that promise would end the process.
   if (steps instanceof Promise) steps.catch(() => undefined);
-  const text = "the function of a transaction must return an array of its steps, and cannot be async; nothing was done";
+  const text = "the transaction callback must return an array of steps and cannot be async; nothing was done";
   throw new QuipuError("INVALID_ARGUMENT", text);
 }
 
@@ -276,7 +276,10 @@ function conditionsOf(requirement: Requirement): readonly (readonly string[])[] 
   checkRecord(requirement, "a requirement");
   const parts: readonly (readonly [string, unknown])[] = Object.entries(requirement);
   const wrong = (): never => {
-    throw new QuipuError("INVALID_ARGUMENT", "a requirement has exists (true or false), equals, atLeast or atMost");
+    throw new QuipuError(
+      "INVALID_ARGUMENT",
+      "a requirement must have exists (true or false), equals, atLeast or atMost",
+    );
   };
   if (parts.length === 0) wrong();
   return parts.map(([name, value]) => {

@@ -113,13 +113,13 @@ export async function* watch(
 ): AsyncGenerator<WatchEvent, void, undefined> {
   checkOptions(options, { key: true, prefix: true, only: true, after: true, signal: true, onStatus: true });
   if ((options.only ?? "warnings") !== "warnings")
-    throw new QuipuError("INVALID_ARGUMENT", 'the option only must be "warnings"');
+    throw new QuipuError("INVALID_ARGUMENT", 'the "only" option must be "warnings"');
   const { key, prefix } = options;
   if ((key === undefined) === (prefix === undefined))
-    throw new QuipuError("INVALID_ARGUMENT", "watch a key or a prefix");
+    throw new QuipuError("INVALID_ARGUMENT", "specify a key or a prefix to watch");
   if (key !== undefined) checkKey(key);
   else checkText(prefix ?? "", "a prefix");
-  if (options.after !== undefined) checkText(options.after, "the position after which to watch");
+  if (options.after !== undefined) checkText(options.after, "the position to resume after");
   const words = key === undefined ? ["Q.EVENTS", prefix ?? "", "PREFIX"] : ["Q.EVENTS", key];
   if (options.only !== undefined) words.push("WARNINGS");
   let position = options.after;

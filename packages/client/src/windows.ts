@@ -7,13 +7,13 @@ import { timeOf } from "./reads.ts";
 import { KeyWindows, type UsageWindow, withJson } from "./results.ts";
 
 /**
- * Selects windows by their end, so that ranges which touch share no window. Times are in milliseconds since the Unix
- * epoch. The calendar month of January ends on February 1: select it with January 1 and February 1.
+ * Selects windows by their end time, so adjacent ranges never share a window. Times are in milliseconds since the Unix
+ * epoch. January's window ends on February 1, so select it with January 1 and February 1.
  */
 export interface WindowRange {
   /** Only windows that end after this time. Default: all that are kept. */
   readonly afterMs?: number;
-  /** Only windows that end at this time or earlier. Default: also the open one. */
+  /** Only windows that end at or before this time. By default, the open window is included. */
   readonly untilMs?: number;
 }
 

@@ -35,7 +35,7 @@ test("no server listens: connect gives up long before connectTimeoutMs, and name
   await expect(connect(`quipu://${first},${second}`, options)).rejects.toMatchObject({
     code: "CONNECTION_LOST",
     outcome: "definite",
-    message: `no server listens at ${first}, ${second}: start one (quipu start --data DIR), or correct the address`,
+    message: `no server is listening at ${first}, ${second}: start one (quipu start --data DIR), or correct the address`,
   });
 });
 
@@ -47,7 +47,7 @@ test.each(["ENOTFOUND", "EAI_AGAIN"])("a host name without an address (%s) is na
   const options = { connectTimeoutMs: 1_000_000_000, refusedTimeoutMs: 30, ports: { connectSocket } };
   await expect(connect("quipu://db", options)).rejects.toMatchObject({
     code: "CONNECTION_LOST",
-    message: expect.stringMatching(/^the host name in db:7379 has no address/),
+    message: expect.stringMatching(/^the host name in db:7379 does not resolve/),
   });
 });
 

@@ -23,7 +23,7 @@ describe("COMMAND add", () => {
 
   test("that prints anything else is refused", async () => {
     await expect(provider("echo machine started").add()).rejects.toThrow(
-      /add printed "machine started": it may print the name of the new node, or nothing$/,
+      /add printed "machine started": it must print the new node's name, or nothing$/,
     );
   });
 
@@ -36,7 +36,7 @@ describe("COMMAND add", () => {
 
   test("that hangs is stopped, with everything that it has started", async () => {
     await expect(provider("sleep 600 & sleep 600", { msMax: 200 }).add()).rejects.toThrow(
-      /did not end within 0 s, and was stopped$/,
+      /did not finish within 0 s and was stopped$/,
     );
   });
 

@@ -236,7 +236,7 @@ describe("HTTP", () => {
     const response = await fetch(`http://127.0.0.1:${gateway.httpPort}/incr/visits`);
     expect(await response.json()).toMatchObject({
       outcome: "unknown",
-      error: expect.stringContaining("did not answer"),
+      error: expect.stringContaining("did not respond"),
     });
     expect(received).toBe(1);
   });

@@ -117,7 +117,7 @@ describe("the history of the source", () => {
       "a replica that was behind",
       { ...successor, formerEnd: 100 },
       true,
-      "b has taken over without the last writes of a",
+      "b took over without the last writes of a",
     ],
     ["a replica of a cache", { ...successor, canEvict: true }, true, "a may have evicted keys before b took over"],
     ["another process", { ...old, runId: "c" }, false, "a was restarted or replaced"],

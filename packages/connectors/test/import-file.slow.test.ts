@@ -236,12 +236,12 @@ test("bad JSON lines are named with their number, and the others imported", asyn
   expect(report).toMatchObject({ created: 2, badLineCount: 7 });
   expect(report.badLines.map(({ line, why }) => `${line}: ${why}`)).toEqual([
     expect.stringMatching(/^2: not JSON: /),
-    expect.stringMatching(/^4: value: .*exact only as strings/),
-    "5: there is no key",
+    expect.stringMatching(/^4: value: .*write larger integers as strings/),
+    "5: the key is missing",
     "6: min is neither a 64-bit integer nor NONE: x",
     "7: expiresAtMs is not a Unix time in milliseconds: tomorrow",
     expect.stringMatching(/^8: /),
-    "10: a field of a hash has no bounds of its own",
+    "10: a hash field cannot have its own bounds",
   ]);
 });
 

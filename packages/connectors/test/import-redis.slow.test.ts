@@ -332,7 +332,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await move.redis.run("RENAME", "other", "one");
     await move.redis.run("SADD", "one", "b");
     await move.redis.run("SET", "other", "x");
-    const named = { why: "the key has another type in Quipu; --overwrite replaces it" };
+    const named = { why: "the key has a different type in Quipu; use --overwrite to replace it" };
     expect(await move.run()).toMatchObject({ problems: [named, named, named] });
     expect(await move.run({ overwrites: true })).toMatchObject({ problems: [] });
     expect(await move.compare()).toMatchObject({ same: 3, differences: [] });
@@ -453,7 +453,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await quipu.counter("both").add(1);
     const report = await move.run({ counters: ["user:*", "user:* logins"] });
     expect(report.problems.map(({ key }) => key).toSorted()).toEqual(["both", "hits", "user:7 seen"]);
-    expect(report.conflicts?.first).toEqual([expect.stringContaining("both: both sides have changed it to 2")]);
+    expect(report.conflicts?.first).toEqual([expect.stringContaining("both: both sides changed it to 2")]);
     const fields = (await quipu.run(["HMGET", "user:7", "seen", "logins"])) as Uint8Array[];
     expect(fields.map((value) => Buffer.from(value).toString())).toEqual(["1798000060", "2"]);
     await move.run({ counters: ["hits"] });
@@ -663,7 +663,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     await until(async () => (await textOf(replica.link, "GET", "hits")) === "105");
     const source = await sourceAt(replica.port);
     await expect(move.run({ source })).rejects.toThrow(
-      `is a replica, whose values may be behind: name its primary, 127.0.0.1:${primary.port}`,
+      `is a replica and may be stale: use its primary, 127.0.0.1:${primary.port}`,
     );
     await replica.link.run("REPLICAOF", "NO", "ONE");
     await replica.link.run("INCR", "hits");
@@ -768,7 +768,7 @@ describe.skipIf(!hasRedis())("from a running Redis", () => {
     );
     const other = await connect(`quipu://127.0.0.1:${(await openTestServer()).port}`);
     afterTest(() => other.close());
-    await expect(move.run({ target: other })).rejects.toThrow(/none of the keys that earlier runs have copied/);
+    await expect(move.run({ target: other })).rejects.toThrow(/none of the keys that earlier runs copied/);
   });
 
   test("a comparison names what is missing or differs, also an expiry", async () => {

@@ -20,7 +20,7 @@ test("a command is a line as in redis-cli, or a JSON array", () => {
   expect(textsOf('SET name "Anna \\"A\\" \\xc3\\xa9"')).toEqual(["SET", "name", 'Anna "A" é']);
   expect(textsOf(' ["INCRBY", "a b; DEL c", -2]')).toEqual(["INCRBY", "a b; DEL c", "-2"]);
   expect(textsOf("  ")).toBe("ERR the command is empty");
-  expect(textsOf("[INCR]")).toContain("no JSON array");
+  expect(textsOf("[INCR]")).toContain("not a JSON array");
   expect(textsOf('["INCRBY","a",1.5]')).toContain("strings or integers");
   expect(textsOf('["INCRBY","a",9007199254740993]')).toContain("strings or integers");
   expect(textsOf(`SET a ${"x".repeat(1024 * 1024)}`)).toHaveLength(3);
@@ -275,7 +275,7 @@ describe("sending", () => {
     const { sender } = conversation([stored], [stored], [stored], [stored]);
     const sent = await sender.settle([row(1, "Q.TRANSACTION GET a GET b")], fence, signal);
     expect(sent).toMatchObject({ done: [], open: 0, needsNewToken: false });
-    expect(sent?.refused[0]?.error).toContain("was done, but its reply is too long");
+    expect(sent?.refused[0]?.error).toContain("was applied, but its reply is too long");
   });
 });
 

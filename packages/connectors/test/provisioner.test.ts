@@ -165,7 +165,7 @@ describe("a cluster", () => {
     cluster.wanted = 4;
     await cluster.run(20_000);
     expect(cluster.calls).toEqual(["drain n5", "drain n5", "remove n5", "./provider remove n5"]);
-    expect(cluster.told.at(-1)).toBe("n5 has left the cluster, and was given back");
+    expect(cluster.told.at(-1)).toBe("n5 has left the cluster and was deprovisioned");
     cluster.calls.length = 0;
     await cluster.run(60_000);
     expect(cluster.calls).toEqual([]);
@@ -274,8 +274,8 @@ describe("a provider that", () => {
     await cluster.run(100_000);
     expect(cluster.calls).toHaveLength(4);
     expect(cluster.nodes.size).toBe(3);
-    expect(cluster.told[1]).toBe("./provider add failed (exit code 1): no quota. Next try in 10 s");
-    expect(cluster.told.at(-1)).toMatch(/Next try in 80 s$/);
+    expect(cluster.told[1]).toBe("./provider add failed (exit code 1): no quota. Retrying in 10 s");
+    expect(cluster.told.at(-1)).toMatch(/Retrying in 80 s$/);
     cluster.fault = undefined;
     await cluster.run(100_000);
     expect(cluster.nodes.size).toBe(4);
@@ -287,7 +287,7 @@ describe("a provider that", () => {
     cluster.fault = "lies";
     await cluster.run(1_000_000);
     expect(cluster.told.at(-1)).toBe(
-      "./provider add succeeded, but a new node has not joined the cluster after 600 s. Next try in 600 s",
+      "./provider add succeeded, but a new node has not joined the cluster after 600 s. Retrying in 600 s",
     );
     expect(cluster.calls).toEqual(["add"]);
     cluster.fault = undefined;
@@ -300,7 +300,7 @@ describe("a provider that", () => {
     cluster.fault = "fails";
     await cluster.run(60_000);
     expect(cluster.calls.filter((call) => call === "./provider remove n4")).toHaveLength(3);
-    expect(cluster.told.at(-1)).toBe("./provider remove n4 failed. Next try in 40 s");
+    expect(cluster.told.at(-1)).toBe("./provider remove n4 failed. Retrying in 40 s");
     cluster.fault = undefined;
     cluster.wanted = 4;
     await cluster.run(10_000);
@@ -329,7 +329,7 @@ describe("a provider that", () => {
     await cluster.run(590_000);
     expect(cluster.calls).toEqual(["add"]);
     expect(cluster.told.at(-1)).toBe(
-      "./provider add printed n1, which was in the cluster before: it has to print the name of the new node, or nothing. Next try in 600 s",
+      "./provider add printed n1, which was already in the cluster: it must print the new node's name, or nothing. Retrying in 600 s",
     );
     cluster.fault = undefined;
     await cluster.run(30_000);

@@ -9,11 +9,11 @@ test("a server that cannot be used is named, with what to do", async () => {
   const port = await freePort();
   const open = (text: string): Promise<Pipeline> => Pipeline.open(parseRedisAddress(text));
   await expect(open(`redis://:secret@127.0.0.1:${port}`)).rejects.toThrow(
-    `redis://127.0.0.1:${port}: no server listens there; check the address`,
+    `redis://127.0.0.1:${port}: no server is listening there; check the address`,
   );
   const { port: secured } = await openTestServer({}, { adminSecret: "s".repeat(32) });
   await expect(open(`redis://127.0.0.1:${secured}`)).rejects.toThrow(
-    /refused PING: NOAUTH.*give the password in the address/,
+    /rejected PING: NOAUTH.*put the password in the address/,
   );
   await expect(open(`redis://:secret@127.0.0.1:${secured}`)).rejects.toThrow(/^(?!.*secret).*refused AUTH: WRONGPASS/);
 });

@@ -239,7 +239,7 @@ test("a gateway accepts TLS from clients and uses TLS towards nodes", async () =
 
 test.each([
   [{ tls: "/nowhere" }, /--tls: cannot read .*tls\.crt/],
-  [{ tls: undefined, "require-client-certificates": true }, /needs --tls/],
+  [{ tls: undefined, "require-client-certificates": true }, /requires --tls/],
 ])("settings that cannot work are refused: %o", (flags, message) => {
   const all = { data: "unused", ...flags };
   expect(() => loadConfiguration({ flags: all, environment: {} })).toThrow(message);

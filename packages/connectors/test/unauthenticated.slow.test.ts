@@ -183,7 +183,7 @@ describe("a gateway", () => {
       socket.on("data", (bytes: Buffer) => (replies += bytes.toString())).write(words);
       await until(() => accepted.test(replies) || socket.destroyed);
       if (accepted.test(replies)) return socket;
-      expect(replies).toContain("this token has as many connections to the gateway as it may have");
+      expect(replies).toContain("this token has reached its connection limit on the gateway");
       return undefined;
     };
     const own = (await Promise.all(Array.from({ length: clientsMax }, () => enter(text)))).filter(Boolean);

@@ -35,16 +35,12 @@ const unknown = (status: number, resp: string, summary: string): ErrorDescriptio
 });
 
 export const errorCatalogue = {
-  INVALID_ARGUMENT: definite(400, "ERR", "The request is malformed; the message says which part."),
+  INVALID_ARGUMENT: definite(400, "ERR", "The request is malformed; the message says where."),
   NOT_AN_INTEGER: definite(409, "ERR", "The stored value or the argument is not a signed 64-bit integer."),
-  WRONG_TYPE: definite(
-    409,
-    "WRONGTYPE",
-    "The command is not for the type of the key: string, hash, set or sorted set.",
-  ),
+  WRONG_TYPE: definite(409, "WRONGTYPE", "The command does not apply to the key's type."),
   NOT_A_FLOAT: definite(409, "ERR", "The stored value or the argument is not a decimal number."),
   NOT_FINITE: definite(409, "ERR", "The result would be infinite; nothing changed."),
-  OVERFLOW: definite(409, "ERR", "The result does not fit into a signed 64-bit integer; nothing changed."),
+  OVERFLOW: definite(409, "ERR", "The result does not fit in a signed 64-bit integer; nothing changed."),
   OUT_OF_BOUNDS: definite(
     409,
     "OUTOFBOUNDS",
@@ -53,46 +49,42 @@ export const errorCatalogue = {
   BOUND_EXCLUDES_VALUE: definite(
     409,
     "OUTOFBOUNDS",
-    "Counters break the rule for their prefix; repeat with FORCE to set it anyway.",
+    "Existing counters break the rule; retry with FORCE to set it anyway.",
   ),
   HELD: definite(409, "HELD", "The counter has open holds, so it cannot be deleted or renamed; nothing changed."),
   HOLD_ENDED: definite(
     409,
     "HOLDENDED",
-    "The hold was settled or released, or has expired, or a counter of it is gone; nothing changed.",
+    "The hold was settled or released, has expired, or lost one of its counters; nothing changed.",
   ),
   NO_HOLD: definite(404, "NOHOLD", "There is no hold with this id, or it ended more than an hour ago."),
   GONE: definite(
     409,
     "GONE",
-    "A counter of the hold was flushed or has expired; nothing was booked, and the hold stays.",
+    "One of the hold's counters was flushed or has expired; nothing was settled, and the hold remains.",
   ),
-  ONLY_UP: definite(409, "ONLYUP", "The rule of the counter lets it only grow; nothing changed."),
-  KEPT: definite(
-    409,
-    "KEPT",
-    "The rule of the counter keeps its usage, so only additions may change it; nothing changed.",
-  ),
-  FENCED: definite(409, "FENCED", "The fencing token does not hold the lock, or not any more; nothing changed."),
+  ONLY_UP: definite(409, "ONLYUP", "The counter's rule only allows increases; nothing changed."),
+  KEPT: definite(409, "KEPT", "The counter's rule keeps its usage, so only additions may change it; nothing changed."),
+  FENCED: definite(409, "FENCED", "The fencing token does not hold the lock; nothing changed."),
   PRECONDITION_FAILED: definite(412, "CONFLICT", "A condition on the value or version is not met; nothing changed."),
   CONFLICT: definite(
     409,
     "TRYAGAIN",
-    "Other transactions reserved the same counters for too long, or the state of the cluster does not allow it; nothing changed.",
+    "Other transactions reserved the same counters for too long, or the cluster's state prevents the request; nothing changed.",
   ),
   CROSS_SLOT: definite(
     400,
     "CROSSSLOT",
-    "The keys of a hold in a batch are in different slots, or those of a script are and have more than 512 KiB; give them the same hash tag.",
+    "A batched hold spans slots, or a script's keys span slots and exceed 512 KiB; use the same hash tag.",
   ),
   NO_SCRIPT: definite(400, "NOSCRIPT", "No matching script. Please use EVAL."),
   NOT_FOUND: definite(404, "ERR", "Nothing with this name exists."),
   KEY_TOO_LARGE: definite(400, "ERR", "The key is longer than the limit."),
-  VALUE_TOO_LARGE: definite(413, "ERR", "The value, or the reply, is longer than the limit."),
+  VALUE_TOO_LARGE: definite(413, "ERR", "The value or reply is longer than the limit."),
   TOO_MANY_STEPS: definite(
     422,
     "ERR",
-    "The request takes too many steps, so this command changed nothing; ask for less at once, or raise the setting request-steps.",
+    "The request takes too many steps, so this command changed nothing; split it, or raise request-steps.",
   ),
   IDEMPOTENCY_MISMATCH: definite(
     422,
@@ -102,96 +94,76 @@ export const errorCatalogue = {
   IDEMPOTENCY_EXPIRED: definite(
     409,
     "IDEMPOTENCYEXPIRED",
-    "The idempotency key contains a time older than the retention; the request was not applied.",
+    "The idempotency key's time is older than the retention period; the request was not applied.",
   ),
   SESSION_EXPIRED: definite(409, "SESSIONEXPIRED", "The session has expired; the server rejects all its requests."),
   SESSION_NUMBER_USED: definite(
     409,
     "SESSIONNUMBER",
-    "The session number is below the lowest open one; its reply was already acknowledged and deleted.",
+    "The session number was already acknowledged, and its reply was deleted.",
   ),
   OVERLOADED: definite(
     503,
     "OVERLOADED",
-    "A limit of the server or of the user is reached; the request was not executed. Retry later.",
+    "A server or user limit was reached; the request was not executed. Retry later.",
   ),
-  UNAUTHENTICATED: definite(401, "NOAUTH", "A token is required, or the token is wrong."),
-  NOT_PERMITTED: definite(403, "NOPERM", "The user may not do this; nothing was done."),
+  UNAUTHENTICATED: definite(401, "NOAUTH", "The token is missing or invalid."),
+  NOT_PERMITTED: definite(403, "NOPERM", "The user lacks permission; nothing was done."),
   ORIGIN_REFUSED: definite(
     403,
     "NOPERM",
-    "The request came from a web page of another origin, or names an unknown host; nothing was done.",
+    "The request came from another web origin or names an unknown host; nothing was done.",
   ),
-  READ_ONLY: definite(
-    409,
-    "READONLY",
-    "This cluster follows another one, or was replaced by one, so it accepts no changes.",
-  ),
-  INDOUBT: unknown(
-    504,
-    "INDOUBT",
-    "The server stopped waiting before it knew the outcome; the change may have been made.",
-  ),
-  CONNECTION_LOST: unknown(503, "INDOUBT", "The connection ended before the reply; the change may have been made."),
+  READ_ONLY: definite(409, "READONLY", "This cluster is a standby or was replaced, so it accepts no changes."),
+  INDOUBT: unknown(504, "INDOUBT", "The server stopped waiting for the outcome; the change may have been made."),
+  CONNECTION_LOST: unknown(503, "INDOUBT", "The connection closed before the reply; the change may have been made."),
   SHUTTING_DOWN: definite(503, "OVERLOADED", "The server is stopping and accepts no new requests."),
-  NOT_READY: definite(503, "OVERLOADED", "The server does not accept requests yet; the message says why."),
+  NOT_READY: definite(503, "OVERLOADED", "The server is not ready for requests yet; the message says why."),
   LOG_SEALED: definite(503, "OVERLOADED", "The log segment is closed; the record was not written to it."),
   LOG_APPEND_UNKNOWN: unknown(503, "INDOUBT", "The record may still appear in the log."),
-  LOG_CORRUPT: definite(
-    500,
-    "SERVERERROR",
-    "The log is damaged or incomplete; the message names file and offset, or datastore and key.",
-  ),
+  LOG_CORRUPT: definite(500, "SERVERERROR", "The log is damaged or incomplete; the message says where."),
   LOG_FULL: definite(507, "OVERLOADED", "The datastore has reached its own limit; nothing was written."),
   NOQUORUM: definite(
     503,
     "NOQUORUM",
-    "The log has no leader, or no majority of the nodes or servers that store it can be reached; nothing was done.",
+    "The log has no leader, or most of its replicas are unreachable; nothing was done.",
   ),
   STORE_CORRUPT: definite(500, "SERVERERROR", "The state store is damaged."),
   BACKUP_CORRUPT: definite(
     500,
     "SERVERERROR",
-    "A backup is damaged or incomplete, or the key does not fit; the message names the file.",
+    "A backup is damaged or incomplete, or the key is wrong; the message names the file.",
   ),
-  BACKUP_LOCATION_UNUSABLE: definite(
-    500,
-    "SERVERERROR",
-    "The directory or bucket for backups and archives cannot be read or written.",
-  ),
+  BACKUP_LOCATION_UNUSABLE: definite(500, "SERVERERROR", "The backup location cannot be read or written."),
   STATE_DIVERGED: definite(
     503,
     "OVERLOADED",
-    "The state of this node differs from that of a majority, and the node copies theirs before it serves requests again; or a replay has computed another state than its log names.",
+    "This node's state differs from the majority's and is being replaced, or replaying the log gave different results.",
   ),
   REPLICA_STOPPED: definite(
     503,
     "OVERLOADED",
-    "A bug or a damaged file has stopped the replica of the shard on this node; nothing was done. Other shards still work.",
+    "A bug or damaged file stopped this node's replica of the shard; nothing was done. Other shards still work.",
   ),
-  INTERNAL: definite(500, "SERVERERROR", "A bug in the server ended the request; nothing changed."),
-  VERSION_TOO_OLD: definite(500, "SERVERERROR", "The data needs a newer version of Quipu than this one."),
+  INTERNAL: definite(500, "SERVERERROR", "A server bug aborted the request; nothing changed."),
+  VERSION_TOO_OLD: definite(500, "SERVERERROR", "The data requires a newer version of Quipu."),
   VERSION_TOO_NEW: definite(500, "SERVERERROR", "The data is older than this version of Quipu supports."),
-  DATA_DIRECTORY_IN_USE: definite(500, "SERVERERROR", "Another process uses the data directory."),
+  DATA_DIRECTORY_IN_USE: definite(500, "SERVERERROR", "Another process is using the data directory."),
   DATA_DIRECTORY_UNUSABLE: definite(500, "SERVERERROR", "The data directory cannot be created, read or written."),
   DATA_DIRECTORY_LOST: definite(
     507,
     "OVERLOADED",
-    "The data directory was removed, moved or replaced while the server ran; nothing was written, reads still work.",
+    "The data directory was removed, moved or replaced while in use; nothing was written. Reads still work.",
   ),
-  DISK_FULL: definite(507, "OVERLOADED", "The disk is full; nothing was written, reads still work."),
-  DISK_FAILED: unknown(500, "INDOUBT", "A write or fsync failed; the process exits, because written data may be lost."),
-  PORT_IN_USE: definite(500, "SERVERERROR", "Another process uses the port."),
+  DISK_FULL: definite(507, "OVERLOADED", "The disk is full; nothing was written. Reads still work."),
+  DISK_FAILED: unknown(500, "INDOUBT", "A write or fsync failed; the process exits because written data may be lost."),
+  PORT_IN_USE: definite(500, "SERVERERROR", "Another process is using the port."),
   PUBLIC_BIND_REFUSED: definite(
     500,
     "SERVERERROR",
-    "The server only accepts connections from other machines if authentication is set up.",
+    "Accepting connections from other machines requires authentication.",
   ),
-  INVALID_CONFIGURATION: definite(
-    500,
-    "SERVERERROR",
-    "A flag, variable or setting is unknown, or its value is invalid.",
-  ),
+  INVALID_CONFIGURATION: definite(500, "SERVERERROR", "A flag, variable or setting is unknown or invalid."),
 } as const satisfies Record<string, ErrorDescription>;
 
 /** All error codes. */
@@ -223,7 +195,7 @@ export class QuipuError extends Error {
 export class InternalError extends QuipuError {
   constructor(cause: unknown, outcome: Outcome) {
     const what = outcome === "definite" ? "nothing was changed" : "the change may have been made";
-    const message = `an internal error ended the request; ${what}. The server's log has the details`;
+    const message = `the request failed with an internal error; ${what}. See the server log for details`;
     super(outcome === "definite" ? "INTERNAL" : "INDOUBT", message, { cause });
   }
 }

@@ -156,7 +156,7 @@ describe.skipIf(postgresMissing() !== undefined)("counters in a table of Postgre
     await client.counter("stock:c").add(1n);
     await untilEqual({ "stock:c": "55" });
     await server.stop("SIGKILL");
-    await vi.waitFor(() => expect(follower?.stderr).toContain("Quipu sends no changes"), waitMsMax);
+    await vi.waitFor(() => expect(follower?.stderr).toContain("Quipu is not sending changes"), waitMsMax);
     await server.restart();
     await follower?.stop("SIGKILL");
     await pool.query(`CREATE ROLE blind LOGIN; GRANT ALL ON quipu_changes, quipu_changes_position TO blind;

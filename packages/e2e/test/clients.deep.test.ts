@@ -91,7 +91,7 @@ test("quipu user add creates a user without rights, for monitoring, but takes no
   const add = (name: string) =>
     runCli(["user", "add", name, "--endpoint", server.httpUrl.replace("http:", "https:")], admin);
   expect(await add("prometheus")).toMatchObject({ code: 0 });
-  expect((await add("shop")).stderr).toContain("would have no rights");
+  expect((await add("shop")).stderr).toContain("would lose all permissions");
 });
 
 describe.sequential("each example sells one shirt, and only once", () => {

@@ -132,7 +132,7 @@ test.each([1, 4])(
 test("a directory without a cluster is refused with a reason, and no directory is created", async () => {
   const missing = path.join(root, "missing");
   const result = await runCli(["cluster", "recover", "--from", missing, "--data", `${missing}.new`]);
-  expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("is no data directory") as unknown });
+  expect(result).toMatchObject({ code: 2, stderr: expect.stringContaining("is not a data directory") as unknown });
   expect([missing, `${missing}.new`].filter(existsSync)).toEqual([]);
 });
 
@@ -161,7 +161,7 @@ test.each([
   renameSync(n3.dataDirectory, old);
   const more = damaged < 3 ? [] : [...cluster.nodes.slice(0, 2).map((node) => node.dataDirectory), "--accept-log-loss"];
   const command = ["cluster", "recover", "--from", old, ...more, "--skip", "50"];
-  expect((await runCli(command)).stdout).toContain("and so do ONLYUP counters, by 50");
+  expect((await runCli(command)).stdout).toContain("and ONLYUP counters jump by 50");
   expect((await runCli([...command, "--data", n3.dataDirectory])).code).toBe(0);
   await n3.server.restart();
   await answers(n3, "INCR orders", ":21\r\n");

@@ -53,9 +53,9 @@ test("a second command waits for the first, or does not run; signals reach the c
   const script = `trap 'exit 9' TERM; echo ready > ${file}; while :; do sleep 0.05; done`;
   const child = await started(file, "busy", "--owner", "first", "--", "sh", "-c", script);
   const refused = await lock("busy", "--wait", "0s", "--", "true");
-  expect(refused).toMatchObject({ code: 1, stderr: "quipu: others have the lock busy [CONFLICT]\n" });
+  expect(refused).toMatchObject({ code: 1, stderr: "quipu: the lock busy is held by another client [CONFLICT]\n" });
   const listed = await runCli(["locks", "--endpoint", endpoint, "bus*"]);
-  expect(listed.stdout).toMatch(/busy +\d+ +first +has it/);
+  expect(listed.stdout).toMatch(/busy +\d+ +first +held/);
   const next = lock("busy", "--", "echo", "my turn");
   child.kill("SIGTERM");
   expect(await once(child, "exit")).toEqual([9, null]);
@@ -97,7 +97,7 @@ test.each(["setsid", "env -i"])("a process that the command leaves behind keeps 
   const told = Promise.race([once(child.stderr, "data"), exited]);
   const left = Number(String(await once(child.stdout, "data")));
   try {
-    expect(String(await told)).toContain(`keeping the lock left until its processes have too: ${left}`);
+    expect(String(await told)).toContain(`holding the lock left until its child processes exit: ${left}`);
     expect(await lock("left", "--wait", "0s", "--", "true")).toMatchObject({ code: 1 });
   } finally {
     process.kill(left, "SIGKILL");

@@ -515,7 +515,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     };
     const [waiting, hopeless] = [runner("late"), runner("missing")];
     const waitsFor = (text: RegExp): Promise<void> => until(() => text.test(waiting.stderr), takeOverMsMax);
-    await waitsFor(/waiting until .*no server listens|no server listens.*waiting until/);
+    await waitsFor(/waiting for Quipu .*no server is listening|no server is listening.*waiting for Quipu/);
     await late.restart();
     expect((await hopeless.exited).code).not.toBe(0);
     await waitsFor(/not currently accepting connections/);

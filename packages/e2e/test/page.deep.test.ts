@@ -87,7 +87,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
 
   await page.getByRole("heading", { name: "stock:shirt" }).waitFor();
   const figures = page.locator(".figures");
-  expect(await figures.innerText()).toMatch(/Value\s+5\s+Held\s+5\s+Left\s+0/);
+  expect(await figures.innerText()).toMatch(/Value\s+5\s+Held\s+5\s+Available\s+0/);
   await row(page, "Bounds and rules", "Minimum").getByText("rule for stock:").waitFor();
   await page.getByRole("button", { name: "Release cart:1" }).click();
   const dialog = page.getByRole("dialog");
@@ -99,16 +99,16 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   expect(await ask("Q.AVAILABLE", "stock:shirt")).toBe(4);
   // The row goes, and its button with it; what came of it stays until the reader closes it, and the keyboard goes on
   // near there.
-  await until(async () => /Left\s+4\b/.test(await figures.innerText()), timeoutMs);
+  await until(async () => /Available\s+4\b/.test(await figures.innerText()), timeoutMs);
   await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
-  expect(await dialog.getByRole("status").innerText()).toBe("One counter has its amount back.");
+  expect(await dialog.getByRole("status").innerText()).toBe("Released the amount held on one counter.");
   await dialog.getByRole("button", { name: "Close" }).click();
   expect(await page.evaluate(focused)).toBe("Holds");
 
   await page.getByRole("button", { name: "Change bounds of stock:shirt" }).click();
   const [maximum, submit] = [dialog.getByRole("textbox", { name: "Maximum" }), "Change bounds"];
   await maximum.fill("1.5");
-  await dialog.getByRole("alert").getByText("no whole number").waitFor();
+  await dialog.getByRole("alert").getByText("is not an integer").waitFor();
   await maximum.fill("-4");
   expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MAX -4");
   await dialog.getByRole("button", { name: submit, exact: true }).click();
@@ -116,14 +116,14 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await dialog.getByRole("alert").waitFor();
   await maximum.fill("10");
   await dialog.getByRole("button", { name: submit, exact: true }).click();
-  await dialog.getByRole("status").getByText("The bounds are changed.").waitFor();
-  await row(page, "Bounds and rules", "Maximum").getByText("of this counter").waitFor();
+  await dialog.getByRole("status").getByText("Bounds updated.").waitFor();
+  await row(page, "Bounds and rules", "Maximum").getByText("key rule").waitFor();
   await dialog.getByRole("button", { name: "Close" }).click();
   expect(await page.evaluate(focused)).toBe("Change bounds of stock:shirt");
   expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
   // An own minimum, and back to that of the rule.
   await ask("Q.BOUND", "stock:shirt", "MIN", "2");
-  await row(page, "Bounds and rules", "Minimum").getByText("of this counter").waitFor();
+  await row(page, "Bounds and rules", "Minimum").getByText("key rule").waitFor();
   await page.getByRole("button", { name: "Change bounds of stock:shirt" }).click();
   await dialog.getByRole("textbox", { name: "Minimum" }).fill("");
   expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MIN RULE");
@@ -152,7 +152,7 @@ test("search finds any counter by its name, also with the keyboard alone", async
   await page.getByRole("searchbox").fill("absent");
   await page.keyboard.press("Enter");
   await page.getByRole("alert").getByText("there is no counter absent").waitFor();
-  await page.getByText("No counter has this in its name.").waitFor();
+  await page.getByText("No counter name contains this text.").waitFor();
   await page.getByRole("searchbox").fill("käse?");
   await page.keyboard.press("Enter");
   await page.getByRole("region", { name: "Similar names" }).getByRole("link", { name: key }).click();
@@ -209,7 +209,7 @@ test("a wrong token is refused, a reader can change nothing, and another user se
     await page.getByRole("button", { name: "Sign in" }).click();
   };
   await signIn("wrong");
-  await page.getByRole("alert").getByText("not accepted").waitFor();
+  await page.getByRole("alert").getByText("was rejected").waitFor();
   await signIn(reader);
   await page.locator(".figures").waitFor();
   expect(await page.getByRole("button", { name: /bounds/ }).count()).toBe(0);
@@ -257,16 +257,16 @@ test("on a phone, a user with prefixes finds the customer near its limit, with i
   await see("Capacity", "Disk", /iB of .*iB/);
   await open("Keys");
   await see("Prefixes", "credit:", /500/);
-  expect(await page.locator(".figures").innerText()).toMatch(/^Keys\s+3\s+With nothing left\s+0$/);
+  expect(await page.locator(".figures").innerText()).toMatch(/^Keys\s+3\s+Exhausted\s+0$/);
   await see("Prefixes", "quota:", /\s2\s+705\s+110\s+95$/);
   await open("quota:");
-  await see("Keys", "tiny", /50 %/);
+  await see("Keys", "tiny", /50%/);
   await open("Limits");
-  await see("Near the limit", "acme", /90 %/);
+  await see("Near the limit", "acme", /90%/);
   await page.getByRole("region", { name: "Near the limit" }).getByRole("link").first().click();
   await see("Bounds and rules", "Billing period", /year \(Europe\/Berlin\) from 2026-01-17/);
   await see("Holds", "job:", /110/);
-  expect(await page.locator(".figures").innerText()).toMatch(/Used\s+700\s+Held\s+110\s+Left\s+90\s+Limit\s+900/);
+  expect(await page.locator(".figures").innerText()).toMatch(/Used\s+700\s+Held\s+110\s+Available\s+90\s+Limit\s+900/);
   await see("Keys of customer acme", "credit:", /500\s+110/);
   await open("credit:{acme}");
   await see("Grants", "payment-7", /500\s+0\s+110\s+390\s/);
@@ -274,15 +274,15 @@ test("on a phone, a user with prefixes finds the customer near its limit, with i
   await page.getByText(/Billing period: 17 Jan \d+, 00:00:00 CET/).waitFor();
   await see("Limits", "quota:", /700\s+110\s+90\s+900/);
   await see("Holds", "job:", /110/);
-  await page.getByText("user customer-support-team needs the right to write credit:{acme}").waitFor();
+  await page.getByText("user customer-support-team needs write access to credit:{acme}").waitFor();
   expect(await page.getByRole("button", { name: /Grant|Revoke/ }).count()).toBe(0);
   await open("Rules");
-  await see("Rules for prefixes", "quota:", /Maximum 10/);
-  await see("Rules for single keys", "acme", /Maximum 900/);
+  await see("Prefix rules", "quota:", /Maximum 10/);
+  await see("Key rules", "acme", /Maximum 900/);
   await page.getByRole("textbox", { name: "Prefix" }).fill("quota:{t");
   await page.keyboard.press("Enter");
-  await page.getByRole("region", { name: "Rules for single keys" }).getByText("None.").waitFor();
-  await see("Rules for prefixes", "quota:", /Maximum 10/);
+  await page.getByRole("region", { name: "Key rules" }).getByText("None.").waitFor();
+  await see("Prefix rules", "quota:", /Maximum 10/);
 });
 
 test("support finds a customer, sees which windows are final, and grants and revokes once", async () => {
@@ -327,9 +327,9 @@ test("support finds a customer, sees which windows are final, and grants and rev
   await dialog.getByLabel("Amount").fill("70");
   expect(await dialog.locator("code").innerText()).toMatch(/Q.GRANT 'credit:\{acme\}' support-\w+ 70$/);
   await page.evaluate("for (const _ of [1, 2]) document.querySelector('dialog form').requestSubmit()");
-  await dialog.getByRole("alert").getByText("may or may not have been made").waitFor();
+  await dialog.getByRole("alert").getByText("may or may not have been applied").waitFor();
   await button("Grant 70").dblclick();
-  await dialog.getByRole("status").getByText("nothing more was added. The balance is 450.").waitFor();
+  await dialog.getByRole("status").getByText("nothing was added. The balance is 450.").waitFor();
   expect(grants).toBe(2);
   await button("Close").click();
   await row(page, "Grants", "support-").waitFor();
@@ -366,9 +366,9 @@ test("support gives a customer its first credit, and charges it back when it is 
   const button = (name: string) => dialog.getByRole("button", { name, exact: true });
   await page.getByRole("button", { name: "Grant credit" }).click();
   await dialog.getByLabel("Amount").fill("70");
-  await dialog.getByLabel("Id").fill("payment-7");
+  await dialog.getByLabel("ID").fill("payment-7");
   await dialog.getByLabel("Counter").fill("credit:acme");
-  await dialog.getByText("A key of this customer contains {acme}.").waitFor();
+  await dialog.getByText("This customer's keys must contain {acme}.").waitFor();
   expect(await button("Grant 70").isDisabled()).toBe(true);
   await dialog.getByLabel("Counter").fill("credit:{acme}");
   await button("Grant 70").click();
@@ -378,11 +378,11 @@ test("support gives a customer its first credit, and charges it back when it is 
 
   await admin("DECRBY", "credit:{acme}", "70");
   for (const [id, result] of [
-    ["payment-8", "This counter has had no grant payment-8, so nothing was taken."],
+    ["payment-8", "This counter has no grant payment-8, so nothing was revoked."],
     ["payment-7", "Revoked 0, and charged back 70. The balance is -70."],
   ] as const) {
-    await page.getByRole("button", { name: "Revoke by id" }).click();
-    await dialog.getByLabel("Id of the grant").fill(id);
+    await page.getByRole("button", { name: "Revoke by ID" }).click();
+    await dialog.getByLabel("Grant ID").fill(id);
     await dialog.getByRole("checkbox", { name: "Chargeback" }).check();
     await button("Charge back").click();
     await dialog.getByRole("status").getByText(result).waitFor();
@@ -414,7 +414,7 @@ test("a node that lacks shards counts the seats of the whole cluster, in several
   await laterPart;
   await page.getByText("Counted on all shards").waitFor();
   expect(await page.locator(".figures").innerText()).toMatch(
-    /Keys\s+120\s000\s[^]*Left\s+119\s100\s+With nothing left\s+900/,
+    /Keys\s+120\s000\s[^]*Available\s+119\s100\s+Exhausted\s+900/,
   );
   expect(await row(page, "Prefixes", "seat:{0}:").innerText()).toMatch(/400\s+397\s+397/);
 });
@@ -426,7 +426,7 @@ test("a dead node: the others say which command repairs it, and its own page lea
   const { name } = nodeAt(2);
   await watching.getByRole("heading", { name: `but ${name} is not reachable` }).waitFor();
   await watching.getByText(`quipu cluster replace ${name}`).waitFor();
-  await dying.getByRole("alert").getByText("This node does not answer since").waitFor();
+  await dying.getByRole("alert").getByText("This node is not responding (since").waitFor();
   const link = dying.getByRole("link", { name: nodeAt(0).name, exact: true });
   expect(await link.getAttribute("href")).toBe(`${nodeAt(0).server.httpUrl}/`);
   await nodeAt(2).server.restart();
@@ -438,7 +438,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   const page = await visit(`${nodeAt(0).server.httpUrl}/#/nodes`);
   const dialog = page.getByRole("dialog");
   const endpoint = nodeAt(0).server.httpUrl;
-  await page.getByRole("button", { name: "Switch engine of the log" }).click();
+  await page.getByRole("button", { name: "Switch log engine" }).click();
   await dialog.getByRole("combobox", { name: "Engine" }).selectOption("multi-paxos");
   expect(await dialog.locator("code").innerText()).toBe(`quipu engine switch multi-paxos --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Switch engine", exact: true }).click();
@@ -460,7 +460,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   expect(await page.evaluate(cutOff)).toEqual([]);
   await page.setViewportSize(desk);
   await page.getByRole("button", { name: "Cancel drain of n3" }).click();
-  await dialog.getByRole("button", { name: "Use again", exact: true }).click();
+  await dialog.getByRole("button", { name: "Resume node", exact: true }).click();
   await dialog.getByRole("status").waitFor();
   await row(page, "Nodes", "n3").getByText("drained").waitFor({ state: "detached" });
 });

@@ -136,7 +136,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     ]);
     await database.query("UPDATE quipu_outbox SET error = 'OUTOFBOUNDS'");
     expect(await problems()).toEqual([
-      ["left:cap", expect.stringContaining("was refused")],
+      ["left:cap", expect.stringContaining("was rejected")],
       ["left:hat", undefined],
     ]);
     await database.query("DELETE FROM quipu_outbox");
@@ -157,7 +157,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     expect(await refusal("SELECT item FROM orders")).toContain("it has 1 columns instead of two");
     expect(await refusal("SELECT item, 1.5 FROM orders")).toContain("is 1.5, not a 64-bit integer");
     expect(await refusal("SELECT 'sold:' || item, 1 FROM orders", "--prefix", "sold:")).toContain(
-      "Let the query return the rest of the name",
+      "Return names without the prefix",
     );
     expect(await refusal("SELECT nothing")).toContain('column "nothing" does not exist');
     expect(await refusal("DELETE FROM orders RETURNING item, amount")).toMatch(/PostgreSQL: /);

@@ -206,8 +206,8 @@ function startLoad(site: Site, ports: readonly number[], token: string): { stop(
 
 async function replaceClusterSecret(site: Site): Promise<void> {
   site.write("n3", "cluster-secret", `${clusterSecret.old}\n${clusterSecret.new.slice(0, 20)}`);
-  await expect.poll(() => site.server("n3").log, patience).toMatch(/"level":50.*may be cut off/);
-  expect(await site.statusText("n3")).toMatch(/needs attention.*cluster-secret may be cut off/);
+  await expect.poll(() => site.server("n3").log, patience).toMatch(/"level":50.*may be truncated/);
+  expect(await site.statusText("n3")).toMatch(/needs attention.*cluster-secret may be truncated/);
   await expect.poll(() => site.statusText("n1"), patience).toContain('"secrets" keeps failing on n3');
   const [old, both] = [fingerprintOf(clusterSecret.old), Object.values(clusterSecret).map(fingerprintOf).toSorted()];
   await site.rollLines("cluster-secret", [clusterSecret.old, clusterSecret.new], async () => {
@@ -367,7 +367,7 @@ test.skipIf(postgresMissing() !== undefined)(
       site.write("n2", "datastore-password", `${password.new}\n`);
       await expect
         .poll(() => site.server("n2").log, patience)
-        .toMatch(/has no secret that works.*authentication failed/);
+        .toMatch(/contains no working secret.*authentication failed/);
       await site.rollLines("datastore-password", [password.old, password.new]);
       await database.query(`ALTER ROLE quipu PASSWORD '${password.new}'`);
       const [{ now }] = (await database.query("SELECT now()::text")).rows as [{ now: string }];

@@ -16,9 +16,9 @@ test("quipu user sets limits, shows the usage, and ends sessions", async () => {
     return `${code} ${stdout}${stderr}`;
   };
   expect(await user("limit", "shop", "keys=2", "idempotency-keys=9")).toBe(
-    "0 limits of shop: keys=2 idempotency-keys=9\n",
+    "0 limits for shop: keys=2 idempotency-keys=9\n",
   );
-  expect(await user("limit", "shop", "keyz=2")).toMatch(/^2 .*the resources are keys, bytes/);
-  expect(await user("usage")).toMatch(/shop +keys +2 +2 +gets no more/);
-  expect(await user("kill", "shop", "--sessions")).toBe("0 shop: its sessions are ended\n");
+  expect(await user("limit", "shop", "keyz=2")).toMatch(/^2 .*valid resources are keys, bytes/);
+  expect(await user("usage")).toMatch(/shop +keys +2 +2 +exhausted/);
+  expect(await user("kill", "shop", "--sessions")).toBe("0 shop: sessions terminated\n");
 });

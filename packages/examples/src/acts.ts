@@ -65,9 +65,9 @@ export class Stage {
     const said = await Promise.all(nodes.map(async (node) => ({ node, status: await this.cluster.status([node]) })));
     const lines = said.map(({ node: { name, server }, status }) => {
       if (!server.isRunning) return `${name} is not running`;
-      if (status === undefined) return `${name} does not answer`;
+      if (status === undefined) return `${name} is not responding`;
       const waits = status.cluster?.waitingFor ?? undefined;
-      return `${name} is on ${status.engine}, ${waits === undefined ? "ready" : `waits for ${waits}`}`;
+      return `${name} is on ${status.engine}, ${waits === undefined ? "ready" : `waiting for ${waits}`}`;
     });
     return lines.join("; ");
   }
@@ -120,7 +120,7 @@ export class Acts {
 
   async finished(): Promise<void> {
     await Promise.race([this.failure, this.#running]);
-    if (this.#acts.length > 0) throw new Error("the count ended before all events had happened");
+    if (this.#acts.length > 0) throw new Error("counting finished before all events had happened");
   }
 
   async #play(act: Act, afterHits: number): Promise<void> {

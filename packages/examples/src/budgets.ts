@@ -98,7 +98,7 @@ export async function runBudgets(options: BudgetOptions, resources: DemoResource
   const note = (text: string): void => void options.output.write(`${text}\n`);
   // With a mark of 0, one event follows the other. The first comes just before the end of the period.
   const acts = new Acts(cluster, dramaActs(), 0, { note }, probe.gaps);
-  const ending = delay(gateway.endMs - Date.now()).then(() => note("the period ends, and all free credit with it"));
+  const ending = delay(gateway.endMs - Date.now()).then(() => note("the period ends, and all free credit expires"));
   await Promise.race([Promise.all([gateway.run(acts), ending]), acts.failure]);
   await acts.finished();
   await probe.stop();
@@ -259,7 +259,7 @@ class Gateway {
     await Promise.all(this.#customers.map((customer) => this.#checkCredit(customer)));
     const found = new Map<string, readonly UsageWindow[]>();
     for await (const { key, windows } of this.#client.windows({ prefix: "use:" })) {
-      if (found.has(key) || !this.#quotas.has(key)) this.#faults.push(`${key} is listed once too often`);
+      if (found.has(key) || !this.#quotas.has(key)) this.#faults.push(`${key} is listed more than once`);
       found.set(key, windows);
     }
     const invoices = [...this.#quotas.values()].flatMap((quota) => this.#invoiceOf(quota, found.get(quota.key) ?? []));

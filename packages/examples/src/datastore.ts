@@ -49,7 +49,7 @@ const calmMs = 1_500;
 export function datastoreProblem(url: string | undefined): string | undefined {
   if (url !== undefined) return /^postgres(?:ql)?:\/\//.test(url) ? undefined : "--datastore takes a postgres:// URL";
   const missing = postgresMissing();
-  const how = "Install it (apt install postgresql, or brew install postgresql), or give --datastore the URL of one";
+  const how = "Install it (apt install postgresql, or brew install postgresql), or pass a URL to --datastore";
   return missing && `${missing}. ${how}`;
 }
 
@@ -57,7 +57,7 @@ export async function runDatastore(options: DatastoreOptions, resources: DemoRes
   const { seed, output } = options;
   const datastore = await (options.url === undefined ? newServer(resources) : newSchema(options.url, resources));
   output.write(
-    `each node is: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text} --shards ${shards}\n`,
+    `each node runs: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text} --shards ${shards}\n`,
   );
   const cluster = await LocalCluster.prepare({
     ...{ directory: resources.directory, nodes: 5, datastore, startTimeoutMs: timeoutMs },
@@ -106,8 +106,8 @@ function eventsOf(cluster: LocalCluster): readonly (readonly [string, () => Prom
   };
   return [
     [`n1 serves ${callers} callers alone, with ${shards} shards`, () => Promise.resolve()],
-    ...["n2", "n3", "n4"].map((name) => [`${name} starts, and takes its share`, () => join(name)] as const),
-    ["kill -9 of all four; their directories are deleted; n5 starts with an empty one", replaceAll],
+    ...["n2", "n3", "n4"].map((name) => [`${name} starts and takes its share`, () => join(name)] as const),
+    ["all four nodes are killed and their directories deleted; n5 starts with an empty one", replaceAll],
   ];
 }
 

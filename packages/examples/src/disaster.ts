@@ -63,19 +63,19 @@ export async function runDisaster(options: DisasterOptions, resources: DemoResou
   resources.client = client;
   const shop = new Shop(client, options);
   await shop.open();
-  note(`three nodes with ${shards} shards sell articles, and archive every change`);
+  note(`three nodes with ${shards} shards sell items and archive every change`);
   const selling = shop.sell();
   await delay(saleMs / 2);
   const [first] = cluster.nodes;
   await quipu("backup", "create", "--to", archive, "--endpoint", first?.server.httpUrl ?? "");
-  note("a backup was made meanwhile");
+  note("a backup was taken during the sale");
   await delay(saleMs / 2);
 
   const endMs = Date.now();
   cluster.killNow();
   shop.close();
   rmSync(directory, { recursive: true, force: true });
-  note("kill -9 of all three, and their disks are deleted");
+  note("all three nodes are killed and their disks deleted");
   // Requests that are still in flight will never get a reply.
   await client.close().catch(() => undefined);
   await selling;
@@ -160,8 +160,8 @@ class Shop {
       const least = sales.filter(({ answeredMs }) => answeredMs < momentMs - toleranceMs).length;
       const most = sales.filter(({ beganMs }) => beganMs < momentMs + toleranceMs).length;
       restored += sold;
-      if (stock + BigInt(sold) !== opening) differences.push(`article ${article}: ${stock} left, but ${sold} sold`);
-      if (sold < least || sold > most) differences.push(`article ${article}: ${sold} sold, not ${least} to ${most}`);
+      if (stock + BigInt(sold) !== opening) differences.push(`item ${article}: ${stock} left, but ${sold} sold`);
+      if (sold < least || sold > most) differences.push(`item ${article}: ${sold} sold, expected ${least} to ${most}`);
     }
     return { restored, differences };
   }

@@ -21,7 +21,7 @@ export function dramaActs(): readonly Act[] {
     {
       what: async (stage) => {
         node = await stage.leader();
-        return `kill -9 of ${node.name}, the leader`;
+        return `kill -9 ${node.name}, the leader`;
       },
       happen: async () => {
         await present().server.stop("SIGKILL");
@@ -29,7 +29,7 @@ export function dramaActs(): readonly Act[] {
       },
     },
     {
-      what: () => Promise.resolve(`${present().name} is started again`),
+      what: () => Promise.resolve(`${present().name} restarts`),
       happen: async (stage) => {
         await present().server.restart();
         await stage.whenWhole();
@@ -38,7 +38,7 @@ export function dramaActs(): readonly Act[] {
     {
       what: async (stage) => {
         node = await stage.leader();
-        return `SIGSTOP of ${node.name}, the new leader, for ${pauseMs / 1000} s`;
+        return `SIGSTOP pauses ${node.name}, the new leader, for ${pauseMs / 1000} s`;
       },
       happen: async (stage) => {
         present().server.signal("SIGSTOP");

@@ -56,7 +56,7 @@ const pollMs = 100;
 const calmMs = 1_500;
 
 export function describeGrowEvent({ seconds, withoutWriteMs, shards, microsecondsPerAdd }: GrowEvent): string {
-  const after = `${shards} ${shards === 1 ? "shard" : "shards"}, ${microsecondsPerAdd} µs of processor time for an add`;
+  const after = `${shards} ${shards === 1 ? "shard" : "shards"}, ${microsecondsPerAdd} µs of CPU time per add`;
   return `${seconds.toFixed(1)} s, at most ${withoutWriteMs} ms without a successful write; then ${after}`;
 }
 
@@ -103,7 +103,7 @@ class Growth {
 
   async run(): Promise<void> {
     try {
-      await this.#during("n1 is alone", 8, () => Promise.resolve());
+      await this.#during("n1 runs alone", 8, () => Promise.resolve());
       await this.#during("n2 and n3 join", callersMax, () => this.#joinTwo());
       await this.#during("n4 and n5 join", callersMax, async () => {
         await this.#joinTwo();
@@ -113,11 +113,11 @@ class Growth {
             others.length > 0 && others.every(({ replicas, move }) => replicas.length === 3 && move === null),
         );
       });
-      await this.#during("kill -9 of n2", callersMax, async () => {
+      await this.#during("kill -9 n2", callersMax, async () => {
         await this.#cluster.node("n2").server.stop("SIGKILL");
         await delay(calmMs);
       });
-      await this.#during("n2 is started again", callersMax, async () => {
+      await this.#during("n2 restarts", callersMax, async () => {
         await this.#cluster.node("n2").server.restart();
         await this.#until("n2 to be ready", ({ nodes }) => nodes.every(({ isReady }) => isReady));
       });

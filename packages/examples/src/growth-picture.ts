@@ -48,9 +48,7 @@ export class GrowthPicture {
     const nodes = this.#cluster.nodes.filter(({ server }) => server.isRunning).map(({ name }) => name);
     const cluster = status?.cluster ?? undefined;
     const lines = cluster === undefined ? [] : nodes.map((name) => nodeLine(name, cluster));
-    this.#screen.show(
-      [load, ...lines, `${formatCount(added)} answered, ${failures.length} without an answer`].join("\n"),
-    );
+    this.#screen.show([load, ...lines, `${formatCount(added)} succeeded, ${failures.length} failed`].join("\n"));
     this.#isDrawing = false;
   }
 }

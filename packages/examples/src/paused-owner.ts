@@ -47,7 +47,7 @@ export async function runPausedOwner(
     const [port] = redis?.ports ?? [];
     say(`A lock with an expiry (SET account … NX PX ${leaseMs}), on ${redis === undefined ? "Quipu" : "Redis"}:`);
     const plain = await play({ port: port ?? server.respPort, kind: "plain", say }, resources);
-    say(`\nThe lock of Quipu (Q.LOCK account ${leaseMs}), and writes that name its token (Q.FENCE):`);
+    say(`\nA Quipu lock (Q.LOCK account ${leaseMs}), with writes fenced by its token (Q.FENCE):`);
     const fenced = await play({ port: server.respPort, kind: "fenced", say }, resources);
     return { plain, fenced, expected: credit - payments.anna - payments.ben };
   } finally {
@@ -62,12 +62,12 @@ async function play(scene: Scene, resources: DemoResources): Promise<number> {
   const anna = work("anna", scene, resources);
   await anna.hasRead;
   anna.process.kill("SIGSTOP");
-  scene.say("  anna  is paused, as by a slow disk or a long garbage collection");
+  scene.say("  anna  is paused, as if by a slow disk or a long garbage collection");
   const ben = work("ben", scene, resources);
   await ben.ended;
   // Wait, so that anna's output does not mix with ben's.
   await delay(100);
-  scene.say("  anna  continues, and knows nothing of this");
+  scene.say("  anna  resumes, unaware of the pause");
   anna.process.kill("SIGCONT");
   await anna.ended;
   return Number(await RawConnection.askOnce(scene.port, "GET", "credit"));

@@ -36,7 +36,7 @@ export class Tour {
   readonly acts: Act[] = [
     {
       what: () =>
-        Promise.resolve("n2 and n3 join the cluster of one node, whose log then moves from local to raft by itself"),
+        Promise.resolve("n2 and n3 join the single node, and the log switches from local to raft automatically"),
       happen: joinAll,
     },
     switchTo("multi-paxos"),
@@ -54,7 +54,7 @@ export class Tour {
     for (const { name, missing, start, url } of datastores) {
       const reason = missing();
       if (reason !== undefined) {
-        this.leftOut.push(`${name} is left out: ${reason}`);
+        this.leftOut.push(`${name} is skipped: ${reason}`);
         continue;
       }
       const service = await start();

@@ -31,12 +31,12 @@ async function lock(): Promise<string> {
 async function pay(): Promise<boolean> {
   const token = await lock();
   const credit = Number(await ask("GET", "credit"));
-  say(`has the lock${isFenced ? ` with token ${token}` : ""}, and reads a credit of ${credit}`);
+  say(`acquires the lock${isFenced ? ` with token ${token}` : ""} and reads a credit of ${credit}`);
   await new Promise((resolve) => setTimeout(resolve, workMs));
   const left = String(credit - Number(payment));
   const reply = await (isFenced ? ask("Q.FENCE", lockName, token, "SET", "credit", left) : ask("SET", "credit", left));
   if (reply instanceof RawError) {
-    say(`writes ${left}, and is refused: ${reply.text}`);
+    say(`writes ${left} and is rejected: ${reply.text}`);
     return false;
   }
   say(`writes ${left}`);

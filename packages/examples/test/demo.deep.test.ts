@@ -36,9 +36,9 @@ test("2,000 generated hits through a kill, a restart and a pause: every counter 
   const { result, printed } = await demo();
   expect(result).toMatchObject({ hits: 2000, linesRefused: 0 });
   expect(result.events.map(({ what }) => what.replaceAll(/n\d/g, "nX"))).toEqual([
-    "kill -9 of nX, the leader",
-    "nX is started again",
-    "SIGSTOP of nX, the new leader, for 3 s",
+    "kill -9 nX, the leader",
+    "nX restarts",
+    "SIGSTOP pauses nX, the new leader, for 3 s",
   ]);
   for (const { afterHits } of result.events) expect(afterHits).toBeLessThan(2000);
   expect(result.counters).toBeGreaterThan(500);
@@ -53,7 +53,7 @@ test(
   async () => {
     const { result } = await demo(undefined, true);
     const skipped = process.env["CI"] === undefined ? result.leftOut.map((text) => text.split(" ")[0]) : [];
-    expect(result.events.map(({ what }) => / (?:in)?to (\S+)( by itself)?$/.exec(what)?.[1])).toEqual(
+    expect(result.events.map(({ what }) => / (?:in)?to (\S+)( automatically)?$/.exec(what)?.[1])).toEqual(
       ["raft", "multi-paxos", "raft", "PostgreSQL", "etcd", "ZooKeeper"].filter((name) => !skipped.includes(name)),
     );
     for (const { afterHits } of result.events) expect(afterHits).toBeLessThan(2000);

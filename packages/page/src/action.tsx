@@ -41,7 +41,7 @@ export function Action({ name, title, command, run, children }: ActionProps): JS
       (text) => setState({ text, isError: false }),
       (error: unknown) => {
         isSent.current = false;
-        const lost = "The node did not answer, so the change may or may not have been made. Try again.";
+        const lost = "The node did not respond, so the change may or may not have been applied. Try again.";
         setState({ text: error instanceof RequestFailed ? error.message : lost, isError: true });
       },
     );

@@ -53,14 +53,16 @@ function ReleaseDialog({
     const path = `/v1/holds/${encodeURIComponent(id)}:release?database=${database}`;
     const { counters } = await ask<{ readonly counters: number }>("POST", path);
     onDone?.();
-    return counters === 1 ? "One counter has its amount back." : `${counters} counters have their amounts back.`;
+    return counters === 1
+      ? "Released the amount held on one counter."
+      : `Released the amounts held on ${counters} counters.`;
   };
   const shown = amounts.map(({ key, delta }) => `${delta.replace(/^-/, "")} of ${key}`);
   return (
     <Action name="Release" title={`Release ${id}`} command={line(["Q.RELEASE", id])} run={release}>
       <p>
-        {[...shown, ...(omitted === undefined ? [] : ["the amounts that are not shown"])].join(", ")} can be taken by
-        others again. The owner cannot book the hold any more.
+        {[...shown, ...(omitted === undefined ? [] : ["other amounts not shown"])].join(", ")} will become available
+        again. The owner can no longer settle this hold.
       </p>
     </Action>
   );
@@ -84,17 +86,17 @@ export function DrainNode({ name, isDrained }: DrainNodeProps): JSX.Element {
   const title = isDrained ? `Cancel drain of ${name}` : `Drain ${name}`;
   const dialog = (
     <Action
-      name={isDrained ? "Use again" : "Drain"}
+      name={isDrained ? "Resume node" : "Drain"}
       title={title}
       command={quipuCommand(["cluster", "drain", name, ...(isDrained ? ["--cancel"] : [])])}
       run={() => operate({ type: "drain", name, isCancelled: isDrained })}
     >
       {isDrained ? (
-        <p>{name} may lead shards and have replicas again.</p>
+        <p>{name} can lead shards and store replicas again.</p>
       ) : (
         <p>
-          {name} stops leading, and its shards and its vote go to other nodes. Then you can switch it off, unless no
-          other node can vote in its place: the answer says so. Clients do not notice.
+          {name} hands its leadership, shards and vote to other nodes without affecting clients. You can then shut it
+          down, unless the result says that no other node can take over its vote.
         </p>
       )}
     </Action>
@@ -102,7 +104,7 @@ export function DrainNode({ name, isDrained }: DrainNodeProps): JSX.Element {
   return <DialogButton name={what} title={title} dialog={dialog} />;
 }
 
-const switchTitle = "Switch engine of the log";
+const switchTitle = "Switch log engine";
 
 export interface SwitchEngineProps {
   /** The current engine of the log. */
@@ -123,7 +125,7 @@ function EngineDialog({ present }: SwitchEngineProps): JSX.Element {
       command={quipuCommand(["engine", "switch", engine])}
       run={() => operate({ type: "switchEngine", engine })}
     >
-      <p>The log goes on in another engine while clients write. Now it is {present}.</p>
+      <p>The log moves to another engine while clients keep writing. The current engine is {present}.</p>
       <label>
         Engine{" "}
         <select value={engine} onChange={(event) => setEngine(event.currentTarget.value)}>

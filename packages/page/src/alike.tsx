@@ -30,7 +30,9 @@ export function Alike({ database, text, user }: AlikeProps): JSX.Element {
           ))}
         </Table>
       )}
-      {counters.length === 0 && <p class="note">{isWhole ? "No counter has this in its name." : "None found yet."}</p>}
+      {counters.length === 0 && (
+        <p class="note">{isWhole ? "No counter name contains this text." : "None found yet."}</p>
+      )}
       {footer}
     </Section>
   );

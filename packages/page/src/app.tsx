@@ -210,7 +210,7 @@ function Search(): JSX.Element {
         type="search"
         name="key"
         placeholder="Customer or counter"
-        aria-label="Name of a customer or counter"
+        aria-label="Customer or counter name"
         autocomplete="off"
       />
     </form>
@@ -234,11 +234,11 @@ function SignIn({
       <h1>Sign in</h1>
       <label for="token">Token</label>
       <input id="token" name="token" type="password" autocomplete="current-password" required autofocus />
-      {problem !== undefined && <p role="alert">This token is not accepted: {problem}.</p>}
+      {problem !== undefined && <p role="alert">This token was rejected: {problem}.</p>}
       <button type="submit">Sign in</button>
       <p class="note">
-        The token of the first user is in the file that <code>--admin-secret-file</code> names. For others,{" "}
-        <code>quipu user add</code> prints it. It stays in this tab.
+        The admin token is in the file set by <code>--admin-secret-file</code> on the server. For other users,{" "}
+        <code>quipu user add</code> prints a token. Your token is stored only in this tab.
       </p>
     </form>
   );
@@ -259,8 +259,8 @@ function Lost({
   return (
     <div class="lost" role="alert">
       <p>
-        This node does not answer{sinceMs === undefined ? "" : ` since ${clock(sinceMs)}`}. The page tries again every
-        second.{problem instanceof RequestFailed ? ` The node says: ${problem.message}.` : ""}
+        This node is not responding{sinceMs === undefined ? "" : ` (since ${clock(sinceMs)})`}. Retrying every second.
+        {problem instanceof RequestFailed ? ` Last error: ${problem.message}.` : ""}
       </p>
       {others.length > 0 && (
         <p>

@@ -49,7 +49,7 @@ const [lowest, highest] = [-(2n ** 63n), 2n ** 63n - 1n];
  */
 export function wholeNumber(text: string): string {
   const digits = text.replaceAll(/\s/g, "").replace(/^\u2212/, "-");
-  if (!/^-?\d+$/.test(digits)) throw new Error(`"${text.trim()}" is no whole number; write it like 1000`);
+  if (!/^-?\d+$/.test(digits)) throw new Error(`"${text.trim()}" is not an integer. Enter digits, such as 1000`);
   const value = BigInt(digits);
   if (value < lowest || value > highest) throw new Error(`"${text.trim()}" is too large for a counter`);
   return String(value);

@@ -25,10 +25,10 @@ function BoundsDialog({ database, name, bounds: before, commandOf, onDone }: Cha
   const [choice, setChoice] = useState(before);
   const change = changeOrProblem(before, choice);
   const run = async (): Promise<string> => {
-    if (change === undefined || change instanceof Error) return "Nothing is different.";
+    if (change === undefined || change instanceof Error) return "Nothing changed.";
     await ask("PATCH", `/v1/key-rules/${encodeURIComponent(name)}?database=${database}`, change.body);
     onDone();
-    return "The bounds are changed.";
+    return "Bounds updated.";
   };
   return (
     <Action
@@ -43,7 +43,9 @@ function BoundsDialog({ database, name, bounds: before, commandOf, onDone }: Cha
         <Bound name="Minimum" choice={choice.min} onChange={(min) => setChoice({ ...choice, min })} />
         <Bound name="Maximum" choice={choice.max} onChange={(max) => setChoice({ ...choice, max })} />
       </div>
-      <p class="note">They hold in later windows too. A value outside them stays, and can only change towards them.</p>
+      <p class="note">
+        Bounds also apply to later windows. A value outside them is kept, and can only move toward them.
+      </p>
       {change instanceof Error && <p role="alert">{change.message}</p>}
     </Action>
   );
@@ -71,7 +73,7 @@ function Bound({ name, choice: { text, isNone }, onChange }: BoundProps): JSX.El
         <input
           inputMode="numeric"
           value={isNone ? "" : text}
-          placeholder={isNone ? "none" : "as the rule says"}
+          placeholder={isNone ? "none" : "inherit from rule"}
           disabled={isNone}
           onInput={(event) => onChange({ text: event.currentTarget.value, isNone })}
         />

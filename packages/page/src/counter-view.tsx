@@ -40,7 +40,7 @@ function useCounter(database: number, name: string, news: unknown): readonly [Am
     if (name === "." || name === "..") {
       // Browsers treat these names as directories in a URL.
       const line = `redis-cli${database === 0 ? "" : ` -n ${database}`} Q.INFO ${name}`;
-      setAmounts(new Error(`no address can have the name "${name}". In a terminal: ${line}`));
+      setAmounts(new Error(`browsers cannot request a key named "${name}". In a terminal, run: ${line}`));
       return undefined;
     }
     const load = (): Promise<void> =>
@@ -172,12 +172,10 @@ function CounterCurve({ database, name, overview: { day } }: CounterInOverview):
   const isShown = points.length > 1;
   const isWhole = (points.at(-1)?.[0] ?? 0) - sinceMs >= wholeDayMs;
   return (
-    <Section title="Last day" note={isShown && !isReading && !isWhole ? `since ${clock(sinceMs)}` : undefined}>
+    <Section title="Last 24 hours" note={isShown && !isReading && !isWhole ? `since ${clock(sinceMs)}` : undefined}>
       {isShown && <Chart names={["value"]} points={points} isInteger />}
       {isReading && <p class="note">Reading the archive …</p>}
-      {!isShown && !isReading && sinceMs > 0 && (
-        <p class="note">This node remembers the values of the counter from now on.</p>
-      )}
+      {!isShown && !isReading && sinceMs > 0 && <p class="note">This node is now recording this counter's values.</p>}
     </Section>
   );
 }
@@ -192,20 +190,20 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
     <>
       {expiresAtMs !== null && (
         <p class="note">
-          {hasWindows ? "The window ends" : "Expires"} {moment(Number(expiresAtMs))}
+          {hasWindows ? "Window ends" : "Expires"} {moment(Number(expiresAtMs))}
         </p>
       )}
       <dl class="figures">
         <Figure name={isQuota ? "Used" : "Value"}>{integer(value)}</Figure>
         {reserved !== "0" && <Figure name="Held">{integer(reserved)}</Figure>}
-        {available !== null && (min ?? max) !== null && <Figure name="Left">{integer(available)}</Figure>}
+        {available !== null && (min ?? max) !== null && <Figure name="Available">{integer(available)}</Figure>}
         {isQuota && <Figure name="Limit">{max === null ? "Unlimited" : integer(max)}</Figure>}
         {isQuota && available !== null && max !== null && (
           <Figure name="Used or held">
             <Meter share={usedShare({ left: available, limit: max })} />
           </Figure>
         )}
-        {!isQuota && room !== null && <Figure name="Room to the maximum">{integer(room)}</Figure>}
+        {!isQuota && room !== null && <Figure name="Headroom">{integer(room)}</Figure>}
         {returning !== "0" && (
           <Figure name={isQuota ? "Will be subtracted" : "Will be added"}>{integer(returning)}</Figure>
         )}
@@ -215,12 +213,12 @@ function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
 }
 
 function sourceOf(property: string, prefix: string | null): string {
-  if (prefix === null) return "of this counter";
-  return property === "PERIOD" ? "of its customer" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`;
+  if (prefix === null) return "key rule";
+  return property === "PERIOD" ? "customer setting" : `rule for ${prefix === "" ? "all keys" : `${prefix}…`}`;
 }
 
 function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Element {
-  if (rules.length === 0) return <p class="note">It has no bounds, and no rule names it.</p>;
+  if (rules.length === 0) return <p class="note">No bounds or rules apply to this counter.</p>;
   // The period of a customer replaces the windows of the rule.
   const hasPeriod = rules.some(({ property }) => property === "PERIOD");
   return (

@@ -69,7 +69,7 @@ export function CustomerView({ database, name, overview, user }: CustomerViewPro
 
 function Period({ period }: Pick<Customer, "period">): JSX.Element {
   if (period === null)
-    return <p class="period note">No billing period of its own: the rules decide when limits reset.</p>;
+    return <p class="period note">No custom billing period. Limits reset according to their rules.</p>;
   const { of, every, zone, startMs, endMs } = period;
   return (
     <p class="period">
@@ -124,7 +124,7 @@ function CustomerKeys({ database, name, overview, customer, refresh }: CustomerK
       {kept.length > charts && (
         <p class="wide">
           <button type="button" class="action" onClick={() => setCharts(Infinity)}>
-            Show the usage of {kept.length - charts} more
+            Show usage for {kept.length - charts} more
           </button>
         </p>
       )}

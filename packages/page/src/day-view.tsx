@@ -65,7 +65,7 @@ export function Day({ day: { lastAtMs, events }, isBrief = false }: DayProps): J
   );
   const isShown = points.length > 1;
   const latency = (
-    <Section title="Write latency" note="until durable, on this node">
+    <Section title="Write latency" note="time to durable, on this node">
       {chart(["p50", "p99"], 7, " ms")}
     </Section>
   );
@@ -73,7 +73,7 @@ export function Day({ day: { lastAtMs, events }, isBrief = false }: DayProps): J
     if (!isShown) return null;
     return (
       <>
-        <Section title="Commands per second" note="of the whole cluster">
+        <Section title="Commands per second" note="across the cluster">
           {chart(["commands"], 1)}
         </Section>
         {latency}
@@ -83,14 +83,14 @@ export function Day({ day: { lastAtMs, events }, isBrief = false }: DayProps): J
   if (!isShown && events.length === 0) return null;
   return (
     <>
-      <div class="choices wide" role="group" aria-label="Time range of the charts">
+      <div class="choices wide" role="group" aria-label="Chart time range">
         {Object.entries(spansMs).map(([name, ms]) => (
           <button key={name} type="button" aria-pressed={ms === spanMs} onClick={() => setSpan(ms)}>
             {name}
           </button>
         ))}
       </div>
-      <Section title="Commands per second" note="of the whole cluster">
+      <Section title="Commands per second" note="across the cluster">
         {isShown && chart(["commands"], 1)}
         {events.length > 0 && (
           <ol class="events" aria-label="Events">
@@ -104,11 +104,11 @@ export function Day({ day: { lastAtMs, events }, isBrief = false }: DayProps): J
       </Section>
       {isShown && (
         <>
-          <Section title="Refusals and errors per second" note="on this node">
-            {chart(["refusals and errors"], 6)}
+          <Section title="Rejections and errors per second" note="on this node">
+            {chart(["rejections and errors"], 6)}
           </Section>
           {latency}
-          <Section title="Stages of a write" note="means, on this node">
+          <Section title="Write stages" note="averages, on this node">
             {chart(stages, 2, " ms")}
           </Section>
         </>

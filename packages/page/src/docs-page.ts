@@ -83,11 +83,11 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
 <html lang="en"><head><meta charset="utf-8"><meta name="viewport" content="width=device-width">
 <title>${escaped(info.title)} ${escaped(info.version)}: HTTP</title><style>${style}</style></head><body>
 <h1>${escaped(info.title)} ${escaped(info.version)}</h1>
-<p>${escaped(info.description ?? "")} Integers are decimal strings. For programs: <a href="/openapi.json">/openapi.json</a>.
-<code>/metrics</code> is for Prometheus, and <a href="/">the dashboard</a> for people. To try a route, paste its <code>curl</code> line into a shell.</p>
+<p>${escaped(info.description ?? "")} Integers are decimal strings. The OpenAPI document is at <a href="/openapi.json">/openapi.json</a>.
+This node also serves <a href="/">the dashboard</a>, and Prometheus metrics at <code>/metrics</code>. To try a route, paste its <code>curl</code> line into a shell.</p>
 <nav>${contents.join("\n")}</nav>
 ${sections.join("\n")}
-<h2>Shapes</h2>
+<h2>Schemas</h2>
 ${schemas.map(([name, schema]) => `<section id="${escaped(name)}"><h3>${escaped(name)}</h3>${fieldsOf(schema)}</section>`).join("\n")}
 </body></html>
 `;
@@ -121,7 +121,7 @@ function operationSection(method: string, path: string, operation: Operation, or
 <p>${escaped(operation.summary ?? "")}</p>
 ${parameters.length === 0 ? "" : `<ul>${parameters.join("\n")}</ul>`}
 ${body === undefined ? "" : `<p>Body: ${shown(body)}</p>`}
-<p>Replies:</p><ul>${replies.join("\n")}</ul>
+<p>Responses:</p><ul>${replies.join("\n")}</ul>
 ${exampleOf(method, path, operation, body, origin)}</section>`;
 }
 

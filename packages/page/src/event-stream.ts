@@ -51,17 +51,17 @@ async function read(path: string, { onEvent, onProblem }: StreamListener, contro
   let silence: number | undefined;
   const heard = (): void => {
     window.clearTimeout(silence);
-    silence = window.setTimeout(() => controller.abort(new Error("nothing comes from the node")), silenceMsMax);
+    silence = window.setTimeout(() => controller.abort(new Error("no data from the node")), silenceMsMax);
   };
   try {
     heard();
     const { body } = await request("GET", path, undefined, controller.signal);
-    if (body === null) throw new Error("the answer is empty");
+    if (body === null) throw new Error("the response is empty");
     const reader = body.pipeThrough(new TextDecoderStream()).getReader();
     let text = "";
     for (;;) {
       const { done, value } = await reader.read();
-      if (done) throw new Error("the connection ended");
+      if (done) throw new Error("the connection closed");
       heard();
       onProblem(undefined);
       const parts = (text + value).split("\n\n");

@@ -48,10 +48,10 @@ export function size(mebibytes: number): string {
 const ruleNames: Readonly<Record<string, string>> = {
   MIN: "Minimum",
   MAX: "Maximum",
-  ONLYUP: "Only up",
+  ONLYUP: "Increase only",
   OVERDRAFT: "Overdraft",
-  RETENTION: "Remembers requests for",
-  REFUSALS: "Remembers refusals for",
+  RETENTION: "Keeps replies for",
+  REFUSALS: "Keeps rejections for",
   EVERY: "Resets every",
   ZONE: "Time zone",
   FROM: "Windows start",

@@ -32,10 +32,10 @@ export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element 
   const mayName = tag !== undefined && user !== undefined && (user.isAdmin || user.write.length > 0);
   const choice = { keys: own, tag };
   const rows = counters.flatMap(({ key, grants }) => grants.map((grant) => ({ key, grant })));
-  const numbers = ["Granted", "Spent", "Held", "Left"].map((number) => ({ number }));
+  const numbers = ["Granted", "Spent", "Held", "Remaining"].map((number) => ({ number }));
   const showsKeys = new Set(rows.map(({ key }) => key)).size > 1;
   return (
-    <Section title="Grants" isWide note="spent in this order; those with nothing left or held are not listed">
+    <Section title="Grants" isWide note="in spending order; used-up grants are hidden">
       {rows.length === 0 && <p class="note">None.</p>}
       {rows.length > 0 && (
         <Table class="stacked" columns={["Grant", "State", ...numbers, { number: "Expires" }, null]}>
@@ -66,12 +66,12 @@ export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element 
       {(own.length > 0 || mayName) && (
         <p>
           <DialogButton name="Grant credit" title="Grant credit" dialog={<GrantDialog {...context} {...choice} />} />{" "}
-          <DialogButton name="Revoke by id" title="Revoke by id" dialog={<RevokeDialog {...context} {...choice} />} />
+          <DialogButton name="Revoke by ID" title="Revoke by ID" dialog={<RevokeDialog {...context} {...choice} />} />
         </p>
       )}
       {own.length === 0 && !mayName && keys.length > 0 && user !== undefined && (
         <p class="note">
-          To grant or revoke credit, user {user.name} needs the right to write <Name text={keys[0] ?? ""} />.
+          To grant or revoke credit, user {user.name} needs write access to <Name text={keys[0] ?? ""} />.
         </p>
       )}
     </Section>
@@ -86,7 +86,7 @@ function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
       <td title={startsAtMs === null ? undefined : moment(Number(startsAtMs))}>
         {startsAtMs === null ? stateText : `starts ${day(Number(startsAtMs))}`}
       </td>
-      {Object.entries({ granted, spent, held, left }).map(([name, amount]) => (
+      {Object.entries({ granted, spent, held, remaining: left }).map(([name, amount]) => (
         <td key={name} class="number" data-name={name}>
           {integer(amount)}
         </td>
@@ -158,8 +158,8 @@ function CounterNote({ name, ...choice }: Choice & { readonly name: string }): J
   return (
     <p class="note">
       {isChoice(choice, name)
-        ? "The customer has no credit under this key yet, so check its spelling."
-        : `A key of this customer contains ${choice.tag}.`}
+        ? "The customer has no credit under this key yet. Check the spelling."
+        : `This customer's keys must contain ${choice.tag}.`}
     </p>
   );
 }
@@ -175,7 +175,7 @@ function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice
     type Granted = { readonly isNew: boolean; readonly value: string };
     const { isNew, value } = await ask<Granted>("POST", pathOf(database, key, "grant"), { id, amount, expiresAtMs });
     onDone();
-    const what = isNew ? `Granted ${integer(amount)}.` : `The id ${id} was used before, so nothing more was added.`;
+    const what = isNew ? `Granted ${integer(amount)}.` : `The ID ${id} was already used, so nothing was added.`;
     return `${what} The balance is ${integer(value)}.`;
   };
   return (
@@ -191,7 +191,7 @@ function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice
         </label>
         <CounterField {...choice} bound={bind("key")} />
         <label>
-          Id <input autocomplete="off" {...bind("id")} />
+          ID <input autocomplete="off" {...bind("id")} />
         </label>
         <label>
           Expires (optional) <input type="date" {...bind("expires")} />
@@ -199,10 +199,10 @@ function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice
       </div>
       <CounterNote {...choice} name={key} />
       <p class="note">
-        Each id grants once; you can use the number of a ticket. The credit{" "}
+        Each ID grants credit once, so a ticket number works well. The credit{" "}
         {expiresAtMs === undefined ? "never expires" : `expires on ${moment(Number(expiresAtMs))}`}.
       </p>
-      {amount !== "" && !isAmount && <p role="alert">The amount must be a whole number above 0.</p>}
+      {amount !== "" && !isAmount && <p role="alert">The amount must be a positive integer.</p>}
     </Action>
   );
 }
@@ -213,9 +213,9 @@ type Revoked = Readonly<Record<"value" | "amount" | "revoked" | "held" | "charge
 
 function revokedText(id: string, done: Revoked): string {
   if (done.amount === "0")
-    return `This counter has had no grant ${id}, so nothing was taken. If that grant comes later, it adds nothing.`;
+    return `This counter has no grant ${id}, so nothing was revoked. If that grant arrives later, it adds nothing.`;
   return [
-    `${done.isNew ? "Revoked" : "This was done before: revoked"} ${integer(done.revoked)}`,
+    `${done.isNew ? "Revoked" : "Already revoked"} ${integer(done.revoked)}`,
     done.charged === "0" ? "." : `, and charged back ${integer(done.charged)}.`,
     done.held === "0" ? "" : ` Open holds can still spend ${integer(done.held)}.`,
     ` The balance is ${integer(done.value)}.`,
@@ -244,19 +244,19 @@ function RevokeDialog(props: Context & Choice & { readonly grant?: Grant }): JSX
       {grant === undefined && (
         <div class="fields">
           <label>
-            Id of the grant <input autocomplete="off" {...bind("id")} />
+            Grant ID <input autocomplete="off" {...bind("id")} />
           </label>
           <CounterField {...choice} bound={bind("key")} />
         </div>
       )}
       <CounterNote {...choice} name={key} />
       <p>
-        {grant === undefined ? "The counter" : <Name text={key} />} loses what is left of this grant
-        {grant && `, now ${integer(grant.left)}`}. This cannot be undone, and the id cannot be used again.
+        {grant === undefined ? "The counter" : <Name text={key} />} loses this grant's remaining credit
+        {grant && ` (${integer(grant.left)})`}. This cannot be undone, and the ID cannot be reused.
       </p>
       <label>
         <input type="checkbox" checked={chargeback} onChange={(event) => setChargeback(event.currentTarget.checked)} />{" "}
-        Chargeback: also take what was spent{grant && ` (${integer(grant.spent)})`} and is held
+        Chargeback: also reclaim spent credit{grant && ` (${integer(grant.spent)})`} and held credit
         {grant && ` (${integer(grant.held)})`}. The balance may become negative.
       </label>
     </Action>

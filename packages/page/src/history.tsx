@@ -43,13 +43,13 @@ export function History({ database, name }: CounterProps): JSX.Element {
       isWide
       note={
         <>
-          the newest first <Refresh what="the history" isReading={found === undefined} onClick={again} />
+          newest first <Refresh what="the history" isReading={found === undefined} onClick={again} />
         </>
       }
     >
       {found === undefined && <p class="note">Reading the archive …</p>}
       {found instanceof Error && <p class="note">{found.message}</p>}
-      {Array.isArray(found) && found.length === 0 && <p class="note">No change in the last week.</p>}
+      {Array.isArray(found) && found.length === 0 && <p class="note">No changes in the last week.</p>}
       {Array.isArray(found) && found.length > 0 && (
         <Table class="stacked" columns={["Time", { number: "Change" }, { number: "Value" }, "Request"]}>
           {(found as readonly Change[]).map(changeRow)}

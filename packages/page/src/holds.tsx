@@ -42,16 +42,12 @@ function OpenHolds({
       note={
         open === 0
           ? undefined
-          : `${integer(String(open))} open${chosen.length > holdsShown ? `, the oldest ${holdsShown}` : ", the oldest first"}`
+          : `${integer(String(open))} open${chosen.length > holdsShown ? `, showing the oldest ${holdsShown}` : ", oldest first"}`
       }
     >
       {oldest.length === 0 && (
         <p class="note">
-          {open === 0
-            ? "Nothing is held."
-            : isWhole
-              ? "None that you may see."
-              : "The node is looking through the holds …"}
+          {open === 0 ? "No open holds." : isWhole ? "None that you have permission to see." : "Scanning holds …"}
         </p>
       )}
       {choices.length > 2 && (
@@ -70,7 +66,7 @@ function OpenHolds({
         </div>
       )}
       {oldest.length > 0 && chosen.length === 0 && (
-        <p class="note">{owner === null ? "All holds have an owner." : `${owner} holds nothing any more.`}</p>
+        <p class="note">{owner === null ? "All holds have an owner." : `${owner} has no open holds.`}</p>
       )}
       {chosen.length > 0 && <HoldTable holds={chosen.slice(0, holdsShown)} overview={overview} />}
     </Section>
@@ -110,7 +106,7 @@ export function CounterHolds({ database, names, overview, onReleased }: CounterH
     : found;
   const note = (
     <>
-      the oldest first{!isWhole && names.length > countersMax && `, of the first ${countersMax} counters`}{" "}
+      oldest first{!isWhole && names.length > countersMax && `, for the first ${countersMax} counters`}{" "}
       {!isWhole && <Refresh what="the holds" isReading={found === undefined} onClick={again} />}
     </>
   );
@@ -120,7 +116,7 @@ export function CounterHolds({ database, names, overview, onReleased }: CounterH
   };
   return (
     <Section title="Holds" isWide note={note}>
-      {its !== undefined && its.length === 0 && <p class="note">None that you may see.</p>}
+      {its !== undefined && its.length === 0 && <p class="note">None that you have permission to see.</p>}
       {its !== undefined && its.length > 0 && <HoldTable holds={its} overview={overview} onReleased={released} />}
     </Section>
   );
@@ -173,7 +169,7 @@ function HoldTable({
   const { user, cluster } = overview;
   const nowMs = useNow(1_000);
   return (
-    <Table class="holds stacked" columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Ends in" }, null]}>
+    <Table class="holds stacked" columns={["Hold", "Owner", "Held", { number: "Age" }, { number: "Expires in" }, null]}>
       {holds.map((hold) => (
         <tr key={`${hold.database}:${hold.id}`}>
           <th scope="row" class="key">
@@ -192,7 +188,7 @@ function HoldTable({
           <td class="number" data-name="age">
             {duration(nowMs - hold.openedAtMs)}
           </td>
-          <td class="number" data-name="ends in">
+          <td class="number" data-name="expires in">
             {duration(hold.expiresAtMs - nowMs)}
           </td>
           <td class="number">

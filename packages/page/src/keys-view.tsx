@@ -52,7 +52,7 @@ export function KeysView({ route }: { readonly route: PrefixRoute }): JSX.Elemen
   return (
     <>
       <p class="note" role="status">
-        {progress < 1 && `Counting, ${Math.floor(progress * 100)} % done … `}
+        {progress < 1 && `Counting, ${Math.floor(progress * 100)}% done … `}
         {progress === 1 && problem === undefined && `Counted on all shards at ${clock(atMs)} `}
         <Refresh what="the keys" isReading={progress < 1} onClick={again} />
       </p>
@@ -79,8 +79,8 @@ function Totals({ count, kind, sum, held, left, bounded, empty }: Summary["total
       <Figure name="Keys">{integer(String(count))}</Figure>
       {sum !== null && <Figure name={kind === "quota" ? "Used" : "Sum"}>{integer(sum)}</Figure>}
       {held !== null && held !== "0" && <Figure name="Held">{integer(held)}</Figure>}
-      {left !== null && bounded > 0 && <Figure name="Left">{integer(left)}</Figure>}
-      {bounded > 0 && <Figure name="With nothing left">{integer(String(empty))}</Figure>}
+      {left !== null && bounded > 0 && <Figure name="Available">{integer(left)}</Figure>}
+      {bounded > 0 && <Figure name="Exhausted">{integer(String(empty))}</Figure>}
     </dl>
   );
 }
@@ -88,7 +88,7 @@ function Totals({ count, kind, sum, held, left, bounded, empty }: Summary["total
 /** A cell with an integer. On a phone it shows its `name`, or is hidden if there is no integer. */
 function Amount({ name, text }: { readonly name: string; readonly text: string | null }): JSX.Element {
   return (
-    <td class={name === "left" && text !== null && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
+    <td class={name === "available" && text !== null && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
       {text !== null && integer(text)}
     </td>
   );
@@ -107,17 +107,24 @@ function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summar
   const hidden = prefixes.reduce((rest, { count }) => rest - count, total.count - keys.length);
   return (
     <>
-      {total.count === 0 && <p class="note">No key begins with this.</p>}
+      {total.count === 0 && <p class="note">No keys have this prefix.</p>}
       {hidden > 0 && (
         <p class="note wide">
-          These are the first by name. Enter a longer prefix to see the other {integer(String(hidden))} keys.
+          Showing the first keys by name. Enter a longer prefix to see the other {integer(String(hidden))} keys.
         </p>
       )}
       {prefixes.length > 0 && (
         <Section title="Prefixes" isWide>
           <Table
             class="stacked"
-            columns={["Prefix", "Kind", { number: "Keys" }, { number: "Sum" }, { number: "Held" }, { number: "Left" }]}
+            columns={[
+              "Prefix",
+              "Kind",
+              { number: "Keys" },
+              { number: "Sum" },
+              { number: "Held" },
+              { number: "Available" },
+            ]}
           >
             {prefixes.map(({ prefix, kind, count, sum, held, left, bounded }) => (
               <tr key={prefix}>
@@ -130,7 +137,7 @@ function Tree({ route, summary }: { readonly route: PrefixRoute; readonly summar
                 <Amount name="keys" text={String(count)} />
                 <Amount name="sum" text={sum} />
                 <Amount name="held" text={held === "0" ? null : held} />
-                <Amount name="left" text={bounded === 0 ? null : left} />
+                <Amount name="available" text={bounded === 0 ? null : left} />
               </tr>
             ))}
           </Table>
@@ -155,8 +162,8 @@ function Limits({ database, summary }: { readonly database: number; readonly sum
   return (
     <>
       {summary.total.bounded === 0 && <p class="note">No counter with this prefix has a minimum or maximum.</p>}
-      {list("Nothing left", "those furthest beyond their limit first", summary.usedUp)}
-      {list("Near the limit", "quotas, by the share of their own limit that is used or held", summary.nearLimit)}
+      {list("Exhausted", "furthest over the limit first", summary.usedUp)}
+      {list("Near the limit", "quotas, by share used or held", summary.nearLimit)}
       {list("Running low", "stock and credit", summary.leastLeft)}
     </>
   );
@@ -176,7 +183,7 @@ export function Balances({
   const numbers = [
     rows.every(({ isQuota }) => isQuota) ? "Used" : "Value",
     "Held",
-    "Left",
+    "Available",
     ...(hasQuotas ? ["Limit", "Share"] : []),
   ];
   return (
@@ -186,11 +193,11 @@ export function Balances({
           <tr key={key}>
             <th scope="row">
               {value === null ? <Name text={key} /> : <CounterName database={database} name={key} />}
-              {value === null && <span class="note"> hash, set or text</span>}
+              {value === null && <span class="note"> hash, set or string</span>}
             </th>
             <Amount name={isQuota ? "used" : "value"} text={value} />
             <Amount name="held" text={held === "0" ? null : held} />
-            <Amount name="left" text={left} />
+            <Amount name="available" text={left} />
             {hasQuotas && <Amount name="limit" text={limit} />}
             {hasQuotas && (
               <td class="number whole">{limit !== null && <Meter share={usedShare({ left, limit })} />}</td>

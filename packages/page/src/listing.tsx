@@ -55,10 +55,12 @@ export function useListing<Row>(
   const footer = (
     <>
       {state instanceof Error && <p role="alert">{state.message}</p>}
-      {!isWhole && rows.length >= rowsMax && <p class="note">There are more. Enter more of the name.</p>}
+      {!isWhole && rows.length >= rowsMax && (
+        <p class="note">More results exist. Type more of the name to narrow them down.</p>
+      )}
       {!isWhole && rows.length < rowsMax && (
         <button type="button" class="action" aria-disabled={isReading} onClick={() => !isReading && read()}>
-          {isReading ? "Searching …" : "Search further"}
+          {isReading ? "Searching …" : "Keep searching"}
         </button>
       )}
     </>

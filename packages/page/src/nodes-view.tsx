@@ -39,9 +39,9 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
           "Node",
           "State",
           { number: "Commands/s" },
-          { number: "Behind" },
-          { number: "Process size" },
-          { number: "Disk left" },
+          { number: "Lag" },
+          { number: "Process memory" },
+          { number: "Disk free" },
           ...(mayDrain ? [null] : []),
         ]}
       >
@@ -59,7 +59,7 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
     <tr key={name}>
       <th scope="row" class="key">
         {name}
-        {isOwn && <span class="note"> this one</span>}
+        {isOwn && <span class="note"> this node</span>}
       </th>
       <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
         {!isReachable ? "not reachable" : isReady ? role : "not ready"}
@@ -69,13 +69,13 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
       <td class="number" data-name="commands/s">
         {integer(String(Math.round(commandsPerSecond)))}
       </td>
-      <td class="number" data-name="behind">
+      <td class="number" data-name="lag">
         {lag === null ? "–" : integer(String(lag))}
       </td>
-      <td class="number" data-name="process size" title={usage && `of at most ${size(usage.memoryMebibytesMax)}`}>
+      <td class="number" data-name="process memory" title={usage && `of at most ${size(usage.memoryMebibytesMax)}`}>
         {usage && size(usage.memoryMebibytes)}
       </td>
-      <td class="number" data-name="disk left">
+      <td class="number" data-name="disk free">
         {usage?.diskRoomMebibytes !== undefined && size(usage.diskRoomMebibytes)}
       </td>
       {mayDrain && (
@@ -89,7 +89,7 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
 
 function Capacity({ cluster: { capacity } }: { readonly cluster: ClusterSection }): JSX.Element {
   return (
-    <Section title="Capacity" note="of this node, with reserves; at 100 % it refuses new keys">
+    <Section title="Capacity" note="on this node, allowing for reserves; new keys are rejected at 100%">
       <Table class="stacked">
         {capacity.map(({ resource, usedBytes, limitBytes, fullInSeconds }) => (
           <tr key={resource}>
@@ -129,7 +129,7 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
       {backup.state === "read" && backup.problem !== null && <p class="empty key">{backup.problem}</p>}
       {backup.state === "unknown" && <p class="note">This node has not read the archive.</p>}
       {backup.state === "off" && (
-        <p class="note">There is no archive. If the data is lost, only backups that you have made can be restored.</p>
+        <p class="note">No archive is configured. If data is lost, you can restore only from your own backups.</p>
       )}
     </Section>
   );
@@ -151,9 +151,9 @@ function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterS
               <th scope="row">{shard}</th>
               <td class={leader === null ? "empty" : undefined}>{leader ?? leaderless}</td>
               <td>
-                {move !== null && `moves to ${move.to.join(", ")} (${move.phase})`}
-                {split !== null && ` splits (${split.phase})`}
-                {merge !== null && ` merges into shard ${merge.into} (${merge.phase})`}
+                {move !== null && `moving to ${move.to.join(", ")} (${move.phase})`}
+                {split !== null && ` splitting (${split.phase})`}
+                {merge !== null && ` merging into shard ${merge.into} (${merge.phase})`}
                 {disputed && <span class="empty"> replicas differ</span>}
               </td>
               <td class="number">{integer(String(Math.round(commandsPerSecond)))}</td>

@@ -39,7 +39,7 @@ function Tiles({ overview: { cluster, holds, backup } }: { readonly overview: Pa
     </a>
   );
   return (
-    <nav class="tiles" aria-label="Main figures">
+    <nav class="tiles" aria-label="Key figures">
       {nodes.length > 0 && tile("#/nodes", "Nodes ready", `${ready} of ${nodes.length}`, ready < nodes.length)}
       {cluster && tile("#/keys/", "Stored keys", integer(String(keys)))}
       {holds && tile("#/holds", "Open holds", integer(String(holds.open)))}
@@ -47,7 +47,7 @@ function Tiles({ overview: { cluster, holds, backup } }: { readonly overview: Pa
         tile(
           "#/nodes",
           "This node",
-          `${fullest.resource} ${Math.floor(fullest.share * 100)} % full`,
+          `${fullest.resource} ${Math.floor(fullest.share * 100)}% full`,
           fullest.share >= 0.9,
         )}
       {backup && tile("#/nodes", "Archive", ...archiveState(backup))}
@@ -64,12 +64,12 @@ function archiveState(backup: BackupSection): readonly [text: string, isBad: boo
 
 function Stuck({ transactions }: { readonly transactions: readonly StuckTransaction[] }): JSX.Element {
   return (
-    <Section title="Stuck transactions" isWide note="the oldest first">
+    <Section title="Stuck transactions" isWide note="oldest first">
       <p>
-        They keep others from their counters. Mostly, one of their shards has no leader: then they end when it has one
-        again.
+        These transactions block access to their counters. Usually one of their shards has no leader, and they finish
+        once it has one.
       </p>
-      <Table columns={["Transaction", "Shards", { number: "Age" }, "To end it now"]}>
+      <Table columns={["Transaction", "Shards", { number: "Age" }, "Resolve now"]}>
         {transactions.map(({ id, shards, ageMs }) => (
           <tr key={id}>
             <th scope="row">{id}</th>
@@ -90,17 +90,13 @@ function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters
     0,
     rowsShown,
   );
-  const note = (
-    <a href="#/limits/">{emptyCount === 0 ? "All limits" : `${integer(String(emptyCount))} with nothing left`}</a>
-  );
+  const note = <a href="#/limits/">{emptyCount === 0 ? "All limits" : `${integer(String(emptyCount))} exhausted`}</a>;
   return (
     <Section title="Running low" note={note}>
       {rows.length === 0 ? (
-        <p class="note">
-          {scarce === null ? "The node is looking through its counters …" : "No counter has a minimum or maximum."}
-        </p>
+        <p class="note">{scarce === null ? "Scanning counters …" : "No counter has a minimum or maximum."}</p>
       ) : (
-        <Table columns={["Counter", { number: "Value" }, { number: "Left" }]}>{rows.map(scarceRow)}</Table>
+        <Table columns={["Counter", { number: "Value" }, { number: "Available" }]}>{rows.map(scarceRow)}</Table>
       )}
     </Section>
   );
@@ -122,7 +118,7 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
   return (
     <Section title="Busiest" note="share of all changes">
       {most === undefined ? (
-        <p class="note">No counter has changed lately.</p>
+        <p class="note">No counters have changed recently.</p>
       ) : (
         <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
           {busiest.slice(0, rowsShown).map(({ database, key, value, share }) => (
@@ -131,7 +127,7 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
               <td class="number">{value === null ? "–" : integer(value)}</td>
               <td class="number share">
                 <span class="bar" style={{ width: `${(share / most.share) * 4}rem` }} />
-                {(share * 100).toFixed(share < 0.1 ? 1 : 0)} %
+                {(share * 100).toFixed(share < 0.1 ? 1 : 0)}%
               </td>
             </tr>
           ))}

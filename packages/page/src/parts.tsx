@@ -143,7 +143,7 @@ export function Meter({ share }: { readonly share: number }): JSX.Element {
       <span class="track">
         <span style={{ width: `${Math.max(0, Math.min(100, percent))}%` }} />
       </span>
-      <span>{percent} %</span>
+      <span>{percent}%</span>
     </span>
   );
 }
@@ -151,7 +151,7 @@ export function Meter({ share }: { readonly share: number }): JSX.Element {
 /** Links to all prefixes of `route.prefix` that end in a colon. */
 export function Breadcrumbs({ route }: { readonly route: PrefixRoute }): JSX.Element {
   return (
-    <nav class="breadcrumbs" aria-label="Shorter prefixes">
+    <nav class="breadcrumbs" aria-label="Parent prefixes">
       <a href={prefixLink({ ...route, prefix: "" })}>All keys</a>
       {Array.from(route.prefix.matchAll(/[^:]*:/gy), ({ 0: part, index }) => (
         <a key={index} href={prefixLink({ ...route, prefix: route.prefix.slice(0, index + part.length) })}>
@@ -173,7 +173,7 @@ export function MissingShards({ cluster }: { readonly cluster: ClusterSection })
   return (
     <p class="note wide">
       This node has {own} of {shards.length} shards, and this view lists only their counters and holds.{" "}
-      <a href="#/limits/">See the limits of the whole cluster</a>
+      <a href="#/limits/">See limits for the whole cluster</a>
     </p>
   );
 }

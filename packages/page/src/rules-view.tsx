@@ -18,7 +18,7 @@ export function RulesView({ route, user }: { readonly route: PrefixRoute; readon
   const applying = ofPrefixes.rows.filter(({ prefix }) => prefix.startsWith(wanted) || wanted.startsWith(prefix));
   return (
     <div class="grid">
-      <Section title="Rules for prefixes" isWide note="the longest prefix wins">
+      <Section title="Prefix rules" isWide note="the longest prefix wins">
         {ofPrefixes.isWhole && applying.length === 0 && <p class="note">None.</p>}
         <Table class="stacked rules">
           {applying.map(({ prefix, ...properties }) => (
@@ -34,7 +34,7 @@ export function RulesView({ route, user }: { readonly route: PrefixRoute; readon
         </Table>
         {ofPrefixes.footer}
       </Section>
-      <Section title="Rules for single keys" isWide note="in no order; they override those of prefixes">
+      <Section title="Key rules" isWide note="unordered; these override prefix rules">
         {ofKeys.isWhole && ofKeys.rows.length === 0 && <p class="note">None.</p>}
         <Table class="stacked rules">
           {ofKeys.rows.map(({ key, ...properties }) => (

@@ -33,7 +33,7 @@ export async function request(method: string, path: string, body?: unknown, sign
   const token = sessionStorage.getItem(tokenName);
   // Browsers cannot send other characters in a header, and no token has them.
   if (token !== null && !/^[\x21-\x7e]+$/.test(token)) {
-    throw new RequestFailed({ code: "UNAUTHENTICATED", detail: "it has characters that no token has" });
+    throw new RequestFailed({ code: "UNAUTHENTICATED", detail: "it contains invalid characters" });
   }
   const response = await fetch(path, {
     method,
@@ -48,7 +48,7 @@ export async function request(method: string, path: string, body?: unknown, sign
   });
   if (response.ok) return response;
   const problem = (await response.json().catch(() => ({}))) as Partial<Problem>;
-  const { code = "INTERNAL", detail = `the server answered ${response.status}` } = problem;
+  const { code = "INTERNAL", detail = `the server returned ${response.status}` } = problem;
   throw new RequestFailed({ code, detail });
 }
 

@@ -21,6 +21,6 @@ test("an empty field returns to the rule; no bound at all is a choice of its own
 test("numbers are accepted as the page writes them; others get a reason", () => {
   for (const text of ["-9223372036854775808", "9223372036854775807"]) expect(wholeNumber(integer(text))).toBe(text);
   expect(wholeNumber(" \u22125 ")).toBe("-5");
-  expect(() => wholeNumber("1.5")).toThrow('"1.5" is no whole number; write it like 1000');
+  expect(() => wholeNumber("1.5")).toThrow('"1.5" is not an integer. Enter digits, such as 1000');
   expect(() => wholeNumber("9223372036854775808")).toThrow("too large");
 });

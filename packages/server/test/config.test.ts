@@ -130,7 +130,7 @@ test("the password in the URL of a datastore is split off, because addresses are
   });
   const environment = { QUIPU_DATASTORE_PASSWORD: "other" };
   expect(loadConfiguration({ flags, environment }).service?.login?.passwords.values).toEqual(["other"]);
-  expect(refusal({ datastore: "etcd://a" }, environment).message).toMatch(/needs both a user in the URL and/);
+  expect(refusal({ datastore: "etcd://a" }, environment).message).toMatch(/requires both a user in the URL and/);
 });
 
 test("errors for invalid values name their source", () => {
@@ -172,13 +172,13 @@ test("the admin's secret comes from the environment or a private file", () => {
   expect(load({}, { QUIPU_ADMIN_SECRET_FILE: file })).toEqual([token]);
   expect(load({}, { QUIPU_ADMIN_SECRET: token })).toEqual([token]);
   expect(load({}, { QUIPU_ADMIN_SECRET: `${token}\n${token}-2` })).toEqual([token, `${token}-2`]);
-  expect(refusal({}, { QUIPU_ADMIN_SECRET: "short" }).message).toMatch(/5 characters, at least 16/);
+  expect(refusal({}, { QUIPU_ADMIN_SECRET: "short" }).message).toMatch(/5 characters, but needs at least 16/);
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "" }).code).toBe("INVALID_CONFIGURATION");
   expect(refusal({ "admin-secret-file": fileWith("nothing", "\n") }).message).toMatch(
     /^--admin-secret-file: 0 characters/,
   );
   chmodSync(file, 0o644);
-  expect(refusal({ "admin-secret-file": file }).message).toMatch(/every user of this machine can read .*chmod 600/);
+  expect(refusal({ "admin-secret-file": file }).message).toMatch(/any user on this machine can read .*chmod 600/);
 });
 
 test("a list is a text with commas, or an array in the file", async () => {
@@ -238,23 +238,23 @@ describe("a cluster", () => {
   });
 
   test.each([
-    [{ "cluster-peers": "n1=h:1,n2" }, /names no node: expected name=host:port/],
-    [{ "cluster-peers": "n1=h:1,n2=h:x" }, /is no address: expected host:port/],
+    [{ "cluster-peers": "n1=h:1,n2" }, /is not a valid node: expected name=host:port/],
+    [{ "cluster-peers": "n1=h:1,n2=h:x" }, /is not a valid address: expected host:port/],
     [{ "cluster-peers": "n1=h:1,n2=h:1" }, /n1 and n2 have the same address h:1/],
-    [{ "cluster-peers": "n2=h:1,n2=h:2" }, /n2 is named twice/],
-    [{ "cluster-peers": "n 2=h:1" }, /is no name/],
-    [{ name: "n9" }, /--name n9 is not among --cluster-peers: n1, n2, n3/],
-    [{ name: undefined }, /--name is required with --cluster-peers: which of n1, n2, n3/],
-    [{ "cluster-secret-file": undefined }, /a cluster needs a secret.*--cluster-secret-file or QUIPU_CLUSTER_SECRET/],
+    [{ "cluster-peers": "n2=h:1,n2=h:2" }, /n2 is listed twice/],
+    [{ "cluster-peers": "n 2=h:1" }, /is not a valid name/],
+    [{ name: "n9" }, /--name n9 is not in --cluster-peers: n1, n2, n3/],
+    [{ name: undefined }, /--name is required with --cluster-peers: choose one of n1, n2, n3/],
+    [{ "cluster-secret-file": undefined }, /a cluster needs a shared secret.*--cluster-secret-file or QUIPU_CLUSTER_SECRET/],
     [{ "cluster-secret-file": "/nowhere" }, /cannot read the secret file \/nowhere/],
-    [{ "cluster-secret-file": fileWith("short", "abc") }, /has 3 bytes, at least 16/],
+    [{ "cluster-secret-file": fileWith("short", "abc") }, /has 3 bytes, but needs at least 16/],
     [
       { "cluster-peers": undefined, "cluster-secret-file": undefined },
-      /--name is a setting of a cluster; also set --cluster-secret/,
+      /--name applies only to a cluster; also set --cluster-secret/,
     ],
-    [{ join: "10.0.0.1" }, /--join: "10.0.0.1" is no address: expected host:port/],
-    [{ advertise: "a b" }, /--advertise: "a b" is no address/],
-    [{ label: "zone" }, /--label: "zone" is no label: expected key=value/],
+    [{ join: "10.0.0.1" }, /--join: "10.0.0.1" is not a valid address: expected host:port/],
+    [{ advertise: "a b" }, /--advertise: "a b" is not a valid address/],
+    [{ label: "zone" }, /--label: "zone" is not a valid label: expected key=value/],
     [{ label: "zone=a,zone=b" }, /--label: the label zone is given twice/],
     [{ "peer-tls": "/nowhere" }, /^--peer-tls: cannot read/],
     [{ "resp-port": 7381 }, /--resp-port and the peer port are both 7381/],

@@ -54,11 +54,11 @@ test("the limits of a request and of its reply are for all its commands together
     )
     .toContain("at most 65536 items");
   await run(1, ["SET", "a", "\u0001".repeat(100_000)]);
-  expect.soft(await run(30, ["GET", "a"])).toContain("too long as JSON");
+  expect.soft(await run(30, ["GET", "a"])).toContain("too large for JSON");
   await run(1, ["SET", "a", "ж".repeat(100_000)]);
   expect.soft(await run(60, ["GET", "a"])).toContain("жжж");
   await run(1, ["SET", "a", '"'.repeat(100_000)]);
-  expect.soft(await run(90, ["GET", "a"])).toContain("too long as JSON");
+  expect.soft(await run(90, ["GET", "a"])).toContain("too large for JSON");
   await application.close();
 });
 

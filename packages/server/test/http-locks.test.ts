@@ -64,7 +64,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
         status: 400,
         body: {
           code: "INVALID_ARGUMENT",
-          detail: expect.stringContaining(`${method} ${path} cannot honour the header`),
+          detail: expect.stringContaining(`${method} ${path} does not support the header`),
         },
       });
     }

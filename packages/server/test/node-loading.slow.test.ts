@@ -79,7 +79,7 @@ test("a loading node is alive but not ready, and tells Redis clients to wait", a
   let client: RawClient | undefined;
   while (client === undefined) client = await RawClient.open(respPort).catch(() => undefined);
   client.lines("INCR a");
-  const refusal = "-LOADING Quipu is loading; it waits for its log\r\n";
+  const refusal = "-LOADING Quipu is loading and waiting for its log\r\n";
   expect(await client.take(refusal)).toBe(refusal);
   goOn();
   const node = await opening;

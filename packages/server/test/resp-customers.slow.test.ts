@@ -11,7 +11,7 @@ test("one shard refuses them in every kind of transaction, as several shards hav
     await ask("MULTI");
     expect(await ask(...words)).toBe("-ERR Command not allowed inside a transaction");
     await ask("DISCARD");
-    const text = `${name} is not possible in a transaction; send it alone`;
+    const text = `${name} is not allowed in a transaction; send it separately`;
     expect(await ask("Q.TRANSACTION", `*${words.length}`, ...words)).toBe(`-ERR ${text}`);
     expect(await ask("Q.FENCE", "lock", "1", ...words)).toBe(`-ERR Q.FENCE cannot run '${name.toLowerCase()}'`);
     const body = { operations: [{ type: "command", words }] };
@@ -23,7 +23,7 @@ test("a batch refuses Q.ERASE, because it could run only its first step", async 
   const ask = await (await openSecured()).client(adminSecret);
   const [session = ""] = /[0-9a-f]{12}-[0-9a-f]{32}/.exec(String(await ask("Q.SESSION"))) ?? [];
   expect(await ask("Q.BATCH", session, "1", "1", "Q.ERASE", "{a}")).toBe(
-    "-ERR Q.ERASE is not possible in a batch; send it alone",
+    "-ERR Q.ERASE is not allowed in a batch; send it separately",
   );
 });
 

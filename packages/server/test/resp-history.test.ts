@@ -115,7 +115,7 @@ test("times are written as how long ago, or in Unix time", async () => {
     expect(await another.ask(`Q.HISTORY k UNTIL ${time}`), time).toMatch(/^-ERR a time is written 7d, 12h or 30m/);
   }
   for (const limit of [0, 10_001])
-    expect(await another.ask(`Q.HISTORY k COUNT ${limit}`)).toMatch(/^-ERR COUNT is 1 to/);
+    expect(await another.ask(`Q.HISTORY k COUNT ${limit}`)).toMatch(/^-ERR COUNT must be 1 to/);
   const refused = "+OK\r\n-ERR Command not allowed inside a transaction\r\n";
   another.lines("MULTI", "Q.HISTORY k");
   expect(await another.take(refused)).toBe(refused);

@@ -60,7 +60,7 @@ test("long replies that wait for a write are limited, and arrive in order after 
   appends.release();
   const replies = await caller.takeThrough("the-end\r\n");
   expect(replies.startsWith(":1\r\n*")).toBe(true);
-  expect(replies.split("Describe all commands for clients")).toHaveLength(asked + 1);
+  expect(replies.split("Return details of all commands")).toHaveLength(asked + 1);
 });
 
 test("the commands of a transaction share its steps, and those that need none are still executed", async () => {
@@ -80,12 +80,12 @@ function long(start: readonly string[], count: number): string {
 }
 
 test.each([
-  { limit: "has at most 131072 words", start: ["EVAL", "return 0", "0"], max: 131_069 },
-  { limit: "names at most 16384 keys", start: ["EXISTS"], max: 16_384 },
+  { limit: "can have at most 131072 words", start: ["EVAL", "return 0", "0"], max: 131_069 },
+  { limit: "can use at most 16384 keys", start: ["EXISTS"], max: 16_384 },
 ])("a command, or a transaction as a whole, $limit", async ({ limit, start, max }) => {
   const { client } = await openTestServer();
   const caller = await client();
-  const refusal = `-ERR a command or a transaction ${limit}; send fewer keys at once\r\n`;
+  const refusal = `-ERR a command or transaction ${limit}; send fewer keys at once\r\n`;
   const part = long(start, Math.ceil(max * 0.6));
   caller.send(`${long(start, max + 1)}MULTI\r\n${part}${part}DISCARD\r\n${part}`);
   const replies = `${refusal}+OK\r\n+QUEUED\r\n${refusal}+OK\r\n:0\r\n`;
@@ -104,7 +104,7 @@ test("the SCRIPT LOADs of a MULTI may together be as long as one script", async 
   const caller = await client();
   const load = `SCRIPT LOAD --${"x".repeat(50_000)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${load.repeat(6)}INCR a\r\nEXEC`);
-  expect(replies).toMatch(/\*7\r\n(?:\$40\r\n\w+\r\n){5}-ERR the scripts that one MULTI loads .*\r\n:1\r\n$/);
+  expect(replies).toMatch(/\*7\r\n(?:\$40\r\n\w+\r\n){5}-ERR the scripts loaded in one MULTI .*\r\n:1\r\n$/);
 });
 
 test("the key of a hash counts once for each field, alone and in a transaction", async () => {
@@ -121,7 +121,7 @@ test("the key of a hash counts once for each field, alone and in a transaction",
   expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR a request names at most 16384 fields/);
   const remove = `HDEL ${key}${" f".repeat(150)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${remove.repeat(3)}DISCARD`);
-  expect(replies).toMatch(/^\+OK\r\n(\+QUEUED\r\n){2}-OVERLOADED a transaction holds at most/);
+  expect(replies).toMatch(/^\+OK\r\n(\+QUEUED\r\n){2}-OVERLOADED a transaction can contain at most/);
 });
 
 test("patterns that no budget pays for are short", async () => {
@@ -129,7 +129,7 @@ test("patterns that no budget pays for are short", async () => {
   const caller = await client();
   for (const command of ["CONFIG GET", "COMMAND LIST FILTERBY PATTERN"]) {
     expect(await caller.ask(`${command} ${"x".repeat(256)}`)).toBe("*0\r\n");
-    expect(await caller.ask(`${command} ${"x".repeat(257)}`)).toBe("-ERR a pattern has at most 256 bytes\r\n");
+    expect(await caller.ask(`${command} ${"x".repeat(257)}`)).toBe("-ERR the pattern is longer than 256 bytes\r\n");
   }
 });
 
@@ -250,7 +250,7 @@ describe("named limits", () => {
   test("commands and bytes of a MULTI", async () => {
     const { client } = await openTestServer({ limits: { queuedCommandsMax: 2, queuedBytesMax: 100 } });
     const caller = await client();
-    const refusal = "-OVERLOADED a transaction holds at most 2 commands and 100 bytes\r\n";
+    const refusal = "-OVERLOADED a transaction can contain at most 2 commands and 100 bytes\r\n";
     caller.lines("MULTI", "INCR a", "INCR a", "INCR a", "EXEC", "MULTI", `SET a ${"x".repeat(100)}`, "EXEC", "GET a");
     const expected =
       `+OK\r\n+QUEUED\r\n+QUEUED\r\n${refusal}` +
@@ -262,9 +262,9 @@ describe("named limits", () => {
   test("watched keys", async () => {
     const { client } = await openTestServer({ limits: { watchedKeysMax: 2 } });
     const caller = await client();
-    expect(await caller.ask("WATCH a b c")).toBe("-OVERLOADED a connection watches at most 2 keys\r\n");
+    expect(await caller.ask("WATCH a b c")).toBe("-OVERLOADED a connection can watch at most 2 keys\r\n");
     expect(await caller.ask("WATCH a b")).toBe("+OK\r\n");
-    expect(await caller.ask("WATCH c")).toBe("-OVERLOADED a connection watches at most 2 keys\r\n");
+    expect(await caller.ask("WATCH c")).toBe("-OVERLOADED a connection can watch at most 2 keys\r\n");
   });
 });
 

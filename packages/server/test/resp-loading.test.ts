@@ -13,7 +13,7 @@ async function loadingServer(): Promise<TestServer> {
   return openTestServer({ loading: () => "its state: 7 entries are loaded" });
 }
 
-const refusal = "-LOADING Quipu is loading; it waits for its state: 7 entries are loaded\r\n";
+const refusal = "-LOADING Quipu is loading and waiting for its state: 7 entries are loaded\r\n";
 
 test("commands get LOADING; commands that need no state are answered", async () => {
   const { client } = await loadingServer();

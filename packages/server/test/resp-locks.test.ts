@@ -137,7 +137,7 @@ describe.each(servers)("%s", (_, open) => {
     await caller.ask("Q.LOCK job:7 30000");
     for (const command of ["flushall", "keys *", "script load x"]) {
       const [name] = command.split(" ");
-      const refusal = `-ERR Q.FENCE cannot run '${name}', which is on no key\r\n`;
+      const refusal = `-ERR Q.FENCE cannot run '${name}', which takes no keys\r\n`;
       expect(await caller.ask(`Q.FENCE job:7 1 ${command}`)).toBe(refusal);
     }
   });
@@ -159,7 +159,7 @@ describe.each(servers)("%s", (_, open) => {
       return caller.ask("PING").then((reply) => reply.replace("+PONG\r\n", ""));
     };
     expect(await ask([...fences(16), "INCR", "done"])).toBe(":1\r\n");
-    const refusal = "-ERR a command has at most 16 fences\r\n";
+    const refusal = "-ERR a command can have at most 16 fences\r\n";
     expect(await ask([...fences(17), "INCR", "done"])).toBe(refusal);
     expect(await ask([...fences(16_000), "INCR", "done"])).toBe(refusal);
     const onces = Array.from({ length: 30_000 }, () => ["Q.ONCE", "a"]).flat();
@@ -194,7 +194,7 @@ describe.each(servers)("%s", (_, open) => {
       ["Q.UNLOCK job:7 -1", "ERR a fencing token is the positive integer that Q.LOCK has returned"],
       ["Q.FENCE job:7 1 PING", "ERR Q.FENCE cannot run 'ping'"],
       ["Q.FENCE job:7 1 Q.LOCK a 9", "ERR Q.FENCE cannot run 'q.lock'"],
-      ["Q.TRANSACTION Q.UNLOCK job:7 1", "ERR Q.UNLOCK is not possible in a transaction; send it alone"],
+      ["Q.TRANSACTION Q.UNLOCK job:7 1", "ERR Q.UNLOCK is not allowed in a transaction; send it separately"],
     ];
     for (const [command, text] of refusals) expect(await caller.ask(command), command).toBe(`-${text}\r\n`);
   });

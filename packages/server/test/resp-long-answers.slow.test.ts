@@ -48,7 +48,7 @@ describe("EXEC with many commands that need no log", () => {
     const long = "x".repeat(4_000);
     const replies = await caller.ask(`MULTI\r\n${`ECHO ${long}\r\n`.repeat(3)}SELECT 1\r\nINCR a\r\nEXEC`);
     expect(replies.split(long)).toHaveLength(3);
-    expect(replies).toMatch(/-OVERLOADED replies about the server may take 10000 bytes [^\r]*\r\n\+OK\r\n:1\r\n$/);
+    expect(replies).toMatch(/-OVERLOADED server information is limited to 10000 bytes [^\r]*\r\n\+OK\r\n:1\r\n$/);
   });
 });
 

@@ -204,7 +204,7 @@ describe("read modes", () => {
     const { client } = await openTestServer();
     const caller = await client();
     expect(await caller.ask("Q.READMODE eventual")).toBe("-ERR syntax error\r\n");
-    expect(await caller.ask("Q.READMODE session x")).toBe("-ERR a position is written lsn-index\r\n");
+    expect(await caller.ask("Q.READMODE session x")).toBe("-ERR a position must have the form lsn-index\r\n");
   });
 });
 

@@ -73,7 +73,7 @@ describe("Q.ONCE", () => {
     expect(await caller.ask("Q.ONCE k AT x INCR a")).toBe("-ERR value is not an integer or out of range\r\n");
     caller.lines("MULTI", "Q.ONCE k INCR a", "EXEC");
     const expected =
-      "+OK\r\n-ERR Q.ONCE inside MULTI takes only EXEC\r\n" +
+      "+OK\r\n-ERR Q.ONCE inside MULTI accepts only EXEC\r\n" +
       "-EXECABORT Transaction discarded because of previous errors.\r\n";
     expect(await caller.take(expected)).toBe(expected);
   });
@@ -184,7 +184,7 @@ describe("Q.SESSION and Q.BATCH", () => {
     expect(await caller.ask(`Q.BATCH ${id} 3 3 ADD a 1 MUL b 2`)).toMatch(/^-ERR operation 1 of the batch/);
     expect(await caller.ask(`Q.BATCH ${id} 3 3 ADD a x`)).toBe("-ERR value is not an integer or out of range\r\n");
     expect(await caller.ask(`Q.BATCH ${id} 3 3`)).toBe("-ERR wrong number of arguments for 'q.batch' command\r\n");
-    expect(await caller.ask("Q.SESSION 0")).toMatch(/^-ERR a session lives/);
+    expect(await caller.ask("Q.SESSION 0")).toMatch(/^-ERR the session lifetime must be/);
     expect(await caller.ask("GET a")).toBe("$1\r\n2\r\n");
   });
 
@@ -197,7 +197,7 @@ describe("Q.SESSION and Q.BATCH", () => {
     const reply = await caller.takeThrough(`*1024\r\n${":1\r\n".repeat(1024)}`);
     expect(reply.startsWith("*3\r\n")).toBe(true);
     send(["Q.BATCH", id, "2", "1", ...adds(1025)]);
-    expect(await caller.takeThrough("\r\n")).toBe("-ERR a batch holds at most 1024 operations\r\n");
+    expect(await caller.takeThrough("\r\n")).toBe("-ERR a batch can contain at most 1024 operations\r\n");
   });
 });
 

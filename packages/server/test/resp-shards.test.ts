@@ -35,7 +35,7 @@ test("a transaction can choose its commit protocol, also if it has to wait for o
   expect(await client.ask(`Q.TRANSACTION PROTOCOL 3PC ${transaction}`)).toBe("*3\r\n:1\r\n:1\r\n:1\r\n");
   expect(await client.ask(`Q.ONCE id Q.TRANSACTION protocol 2pc IF a EXISTS ${transaction}`)).toMatch(/^\*3/);
   expect(await client.ask(`Q.TRANSACTION PROTOCOL 4PC ${transaction}`)).toMatch(
-    /^-ERR the commit protocol is 2PC or 3PC/,
+    /^-ERR the commit protocol must be 2PC or 3PC/,
   );
   expect(protocols.splice(0)).toEqual(["three", "two"]);
 

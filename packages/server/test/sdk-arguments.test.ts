@@ -218,7 +218,7 @@ test("every call on a hold takes an idempotency key and a fence", async () => {
   }
   expect(await paid.extend(90_000, { idempotencyKey: "longer" })).toBe(expiresAtMs);
   expect((await hold("cart:1")).amounts).toEqual(paid.amounts);
-  await expect(client.hold(amounts, { forMs: 1, idempotencyKey: "k" })).rejects.toThrow(/needs an id too/);
+  await expect(client.hold(amounts, { forMs: 1, idempotencyKey: "k" })).rejects.toThrow(/also needs an id/);
 });
 
 test("a refusal names the key", async () => {

@@ -38,9 +38,9 @@ test("a file cut off anywhere gives the old secret alone, or both", async () => 
 
 test.each<[RegExp, (file: string) => void]>([
   [/cannot read/, (file) => rmSync(file)],
-  [/every user of this machine/, (file) => chmodSync(file, 0o644)],
+  [/any user on this machine/, (file) => chmodSync(file, 0o644)],
   [/none of the secrets in use/, (file) => writeFileSync(file, `${next}\n`)],
-  [/zero bytes/, (file) => writeFileSync(file, `${old}\n${"\0".repeat(30)}\n`)],
+  [/null bytes/, (file) => writeFileSync(file, `${old}\n${"\0".repeat(30)}\n`)],
   [/3 lines/, (file) => writeFileSync(file, `${old}\n${next}\n${next}2\n`)],
 ])("%s is logged once, and is in the status until the file is repaired", async (problem, spoil) => {
   const { file, write, list, watch } = watched();
@@ -71,7 +71,7 @@ test("a refused password is tried ever more rarely, and replaces the old one whe
   expect([await loginsAt(0), await loginsAt(1), await loginsAt(2), await loginsAt(3)]).toEqual([1, 2, 2, 3]);
   write(next);
   expect(await loginsAt(3), "other content is tried at once").toBe(4);
-  expect([list.values, watch.errors]).toEqual([[old], [expect.stringContaining("no secret that works: refused")]]);
+  expect([list.values, watch.errors]).toEqual([[old], [expect.stringContaining("no working secret: refused")]]);
   expect(watch.monitor.status).toMatchObject([{ needsAttention: true }]);
   valid = next;
   await loginsAt(4);

@@ -82,7 +82,7 @@ test.each(["incr", "exists"])(title, { timeout: 60_000 }, async (command) => {
   await expect.poll(countAndAsk, { timeout: 30_000, interval: 100 }).toContain("use another node");
   expect(await events).toMatch(/event: end\n.*the disk of this node has not finished a sync/);
   // They end like those of a dead node, and not at their deadline.
-  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|in time/);
+  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|no reply|in time/);
   expect((await ask(sick, "/v1/cluster")).status).toBe(200);
 });
 

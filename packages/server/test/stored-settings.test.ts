@@ -137,7 +137,7 @@ test("a single server has its flags, but does not lose login or archive without 
 });
 
 test("flags that make no sense are refused before the start", () => {
-  expect(() => own({ "change-settings": "bind" })).toThrow('"bind" is not a setting of the cluster');
-  expect(() => own({ ...secrets, "change-settings": "archive" })).toThrow("there is no --archive");
-  expect(() => own({ ...secrets, "change-settings": "webhook" })).toThrow("there is no --webhook");
+  expect(() => own({ "change-settings": "bind" })).toThrow('"bind" is not a cluster-wide setting');
+  expect(() => own({ ...secrets, "change-settings": "archive" })).toThrow("requires --archive");
+  expect(() => own({ ...secrets, "change-settings": "webhook" })).toThrow("requires --webhook");
 });

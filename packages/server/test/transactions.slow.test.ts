@@ -54,7 +54,7 @@ describe("Q.TRANSACTION", () => {
     const { client } = await openTestServer();
     const caller = await client();
     const id = `ffffffffffff-${"0".repeat(32)}`;
-    expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-ERR a session lives /);
+    expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-ERR the session lifetime must be /);
     expect(await caller.ask("EXISTS a")).toBe(":0\r\n");
   });
 

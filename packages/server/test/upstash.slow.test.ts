@@ -118,14 +118,14 @@ test("what it refuses changes nothing, and says why in `error`", async () => {
   const { ask, url } = await open();
   const refused: readonly (readonly [path: string, body: string, why: string])[] = [
     ["/", "[", "must be JSON"],
-    ["/", "[]", "a command is an array"],
+    ["/", "[]", "a command must be an array"],
     ["/", '["SET","a",{}]', "strings, numbers or booleans"],
-    ["/", '["SET","a",9007199254740993]', "not exact"],
-    ["/", '["CLIENT","REPLY","OFF"]', "is for connections"],
-    ["/", '["MULTI"]', "is for connections"],
-    ["/pipeline", '[["SET","a","1"],["QUIT"]]', "is for connections"],
-    ["/pipeline", '[["SUBSCRIBE","x","y"],["INCR","a"]]', "is for connections"],
-    ["/pipeline", '["SET","a","1"]', "a command is an array"],
+    ["/", '["SET","a",9007199254740993]', "loses precision"],
+    ["/", '["CLIENT","REPLY","OFF"]', "needs a persistent connection"],
+    ["/", '["MULTI"]', "needs a persistent connection"],
+    ["/pipeline", '[["SET","a","1"],["QUIT"]]', "needs a persistent connection"],
+    ["/pipeline", '[["SUBSCRIBE","x","y"],["INCR","a"]]', "needs a persistent connection"],
+    ["/pipeline", '["SET","a","1"]', "a command must be an array"],
   ];
   for (const [path, body, why] of refused) {
     const { status, text } = await ask(path, body);
@@ -137,7 +137,7 @@ test("what it refuses changes nothing, and says why in `error`", async () => {
   expect([image.status, await image.json()]).toMatchObject([401, { error: expect.stringContaining("Bearer") }]);
   expect((await fetch(`${url}/incr/a`, { method: "HEAD", headers: { authorization: "Bearer any" } })).status).toBe(404);
   expect(await ask("/exists/a")).toMatchObject({ text: '{"result":0}' });
-  expect(await ask("/favicon.ico")).toMatchObject({ status: 404, text: expect.stringContaining("there is no GET") });
+  expect(await ask("/favicon.ico")).toMatchObject({ status: 404, text: expect.stringContaining("does not support GET") });
   expect(await ask("/v1/nothing")).toMatchObject({ status: 404 });
 });
 
@@ -192,7 +192,7 @@ test("users have their own rights", async () => {
   expect(await shop.incrby("stock:a", 5)).toBe(5);
   await expect(shop.incr("other")).rejects.toThrow("NOPERM");
   await expect(shop.flushall()).rejects.toThrow("NOPERM");
-  await expect(new Redis({ url, token: "wrong", ...quiet }).incr("stock:a")).rejects.toThrow("the token is not known");
+  await expect(new Redis({ url, token: "wrong", ...quiet }).incr("stock:a")).rejects.toThrow("the token is invalid");
   expect(await new Redis({ url, token: adminSecret, ...quiet }).mget("stock:a", "other")).toEqual([5, null]);
 });
 
@@ -201,9 +201,9 @@ test("the replies of a pipeline are limited by their items, and count as memory 
   await redis.hset("h", Object.fromEntries(Array.from({ length: 1_000 }, (_, at) => [at, 1])));
   const list = async (length: number): Promise<string> =>
     (await ask("/pipeline", JSON.stringify(Array.from({ length }, () => ["HKEYS", "h"])))).text.slice(0, 500);
-  expect.soft(await list(400)).toContain("too long as JSON");
+  expect.soft(await list(400)).toContain("too large for JSON");
   expect(await list(200)).toContain('[{"result":[');
   listener.memory.limitTo(8 * 2 ** 20);
-  expect(await list(200)).toContain("the server ended the request");
+  expect(await list(200)).toContain("the server closed the request");
   expect(listener.memory.usedBytes).toBe(0);
 });

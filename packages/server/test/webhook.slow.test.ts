@@ -207,7 +207,7 @@ test("a request that gets no answer is given up, and the warning is sent again",
 test("the signature is that of Standard Webhooks", () => {
   const message = { id: "msg_loFOjxBNrRLzqYUf", body: '{"event_type":"ping","data":{"success":true}}' };
   const given = "whsec_plJ3nmyCDGBKInavdOK15jsl whsec_plJ3nmyCDGBKInavdOK15jsl\n";
-  expect(() => parseWebhookSecrets(given, "here")).toThrow(/^here: a secret is whsec_ and 24 to 64 random bytes/);
+  expect(() => parseWebhookSecrets(given, "here")).toThrow(/^here: a secret must be whsec_ followed by 24 to 64 random bytes/);
   // The example has a shorter secret than the standard allows.
   const secret = Buffer.from("plJ3nmyCDGBKInavdOK15jsl", "base64");
   expect(headersOf(message, 1_731_705_121_900, [secret])).toEqual({
@@ -231,8 +231,8 @@ test("a URL needs a secret, and a secret a URL", () => {
   });
   expect(load(undefined, undefined).webhook).toBeUndefined();
   expect(() => load("https://shop.example.com/w", undefined)).toThrow("--webhook needs --webhook-secret-file");
-  expect(() => load(undefined, secret)).toThrow("QUIPU_WEBHOOK_SECRET: there is no --webhook");
-  expect(() => load("shop.example.com", secret)).toThrow("this is no address like https://");
+  expect(() => load(undefined, secret)).toThrow("QUIPU_WEBHOOK_SECRET: requires --webhook");
+  expect(() => load("shop.example.com", secret)).toThrow("expected a URL without a user name, such as https://");
   expect(() => load("https://me:x@shop.example.com", secret)).toThrow("without a user name");
   expect(() => load("https://shop.example.com", "secret")).toThrow("openssl rand -base64 32");
 });

@@ -1,4 +1,4 @@
-"""The Python client of Quipu. Use `Quipu` in blocking code, and `AsyncQuipu` with asyncio."""
+"""The Python client for Quipu. Use `Quipu` in blocking code, and `AsyncQuipu` with asyncio."""
 
 from ._blocking import Hold, Quipu
 from ._client import AsyncHold, AsyncQuipu

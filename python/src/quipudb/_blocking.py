@@ -68,13 +68,13 @@ def described(call: T, method: Any) -> T:
 
 
 class Hold:
-    """Reserved amounts of counters. All amounts are totals since the hold was opened, with the sign that it has."""
+    """Reserved amounts of counters. All amounts are totals since the hold was opened, and keep their original sign."""
 
     def __init__(self, inner: AsyncHold) -> None:
         self._inner = inner
         self.id = inner.id
         self.amounts = inner.amounts
-        """The total that was reserved of each counter."""
+        """The total reserved on each counter."""
 
     grow = blocking(AsyncHold.grow)
     settle_part = blocking(AsyncHold.settle_part)
@@ -106,7 +106,7 @@ class Quipu:
 
     @property
     def node(self) -> str:
-        """The node that gets the next call, as the address names it."""
+        """The node that receives the next call, as written in the address."""
         return self._inner.node
 
     def __enter__(self) -> "Quipu":
@@ -116,7 +116,7 @@ class Quipu:
         self.close()
 
     def hold_by_id(self, id: str) -> Hold:
-        """Returns a hold that another call or process has opened. It does not know its `amounts`."""
+        """Returns a handle for a hold opened by another call or process. The handle does not know its `amounts`."""
         return Hold(self._inner.hold_by_id(id))
 
     close = blocking(AsyncQuipu.close)

@@ -35,7 +35,7 @@ STATEFUL = re.compile(r"MULTI|WATCH|SELECT|AUTH|HELLO|RESET|QUIT|CLIENT|[PS]?(UN
 
 
 class AsyncQuipu:
-    """A client for asyncio. Share one among all tasks of an event loop. It connects with its first call.
+    """A client for asyncio. Share one among all tasks of an event loop. It connects on first use.
 
     `address` is `quipu://user:token@host1:7379,host2:7379`, or `quipus://…` for TLS. A call is retried for `timeout`
     seconds, and moves on from a node that is silent for `attempt_timeout` seconds. `ca`, `certificate` and `key` are
@@ -59,7 +59,7 @@ class AsyncQuipu:
 
     @property
     def node(self) -> str:
-        """The node that gets the next call, as the address names it."""
+        """The node that receives the next call, as written in the address."""
         return self._cluster.node
 
     async def close(self) -> None:
@@ -78,16 +78,16 @@ class AsyncQuipu:
         return await self._cluster.send(words, idempotency_key=key)
 
     async def run_idempotent(self, command: str, *arguments: Word) -> Any:
-        """Runs a command that is harmless to repeat, such as a read. It may be executed several times."""
+        """Runs a command that is safe to retry, such as a read. It may be executed several times."""
         if STATEFUL.fullmatch(command.split()[0]):
-            raise ValueError(f"{command} needs a connection of its own; use redis-py for it")
+            raise ValueError(f"{command} needs a dedicated connection; use redis-py for it")
         return await self._cluster.send([command, *arguments])
 
     async def _read(self, *words: Word) -> Any:
         return await self._cluster.send(words, is_read=True)
 
     async def add(self, key: str, amount: int = 1, *, idempotency_key: str | None = None) -> int:
-        """Adds to a counter, or takes from it if `amount` is negative. Returns the new value. Raises `OutOfBounds`."""
+        """Adds to a counter, or subtracts if `amount` is negative. Returns the new value. Raises `OutOfBounds`."""
         return int(await self.run("INCRBY", key, amount, idempotency_key=idempotency_key))
 
     async def get(self, key: str) -> int:
@@ -95,7 +95,7 @@ class AsyncQuipu:
         return int(await self._read("GET", key) or 0)
 
     async def available(self, key: str) -> int | None:
-        """Returns what is left of a stock or a quota, without what is held. None if a quota has no limit."""
+        """Returns the remaining stock or quota, excluding held amounts. None if a quota has no limit."""
         left: int | None = await self._read("Q.AVAILABLE", key)
         return left
 
@@ -116,10 +116,10 @@ class AsyncQuipu:
         overdraft: bool | EllipsisType = ...,
         force: bool = False,
     ) -> None:
-        """Sets the given properties for all counters with a prefix; None switches one off. Only admins may call it.
+        """Sets the given properties for all counters with a prefix; None turns one off. Only admins may call it.
 
         `every` is the window of a quota, such as `day` or `month`, and `keep` the number of periods for which closed
-        windows stay. With `overdraft`, a settlement may pass the bounds. With `force`, counters may break the new rule.
+        windows are kept. `overdraft` lets a settlement exceed the bounds. `force` accepts counters that break the rule.
         """
         words = properties(MIN=min, MAX=max, EVERY=every, ZONE=zone if zone is ... else str(zone), KEEP=keep)
         if overdraft is not ...:
@@ -134,18 +134,18 @@ class AsyncQuipu:
         max: int | None | EllipsisType = ...,
         idempotency_key: str | None = None,
     ) -> None:
-        """Gives one key bounds of its own, in every window; None means unlimited. What it has used stays."""
+        """Sets one key's bounds for every window, keeping its current usage. None means unlimited."""
         await self.run("Q.RULE", "SET", key, "EXACT", *properties(MIN=min, MAX=max), idempotency_key=idempotency_key)
 
     async def grant(
         self, key: str, id: str, amount: int, *, starts: datetime | None = None, expires: datetime | None = None
     ) -> Granted:
-        """Adds credit, once for each `id`. What is left of it goes when it expires."""
+        """Adds credit once per `id`. Unused credit is removed when the grant expires."""
         is_new, value, *_ = await self._run_with_id("Q.GRANT", key, id, amount, *times(STARTS=starts, EXPIRES=expires))
         return Granted(bool(is_new), value)
 
     async def revoke(self, key: str, id: str, *, chargeback: bool = False) -> Revoked:
-        """Takes back what is left of a grant, also before it has come. A chargeback takes what was spent, too."""
+        """Revokes a grant's unused credit, even before the grant arrives. A chargeback also reclaims spent credit."""
         is_new, *totals = await self._run_with_id("Q.REVOKE", key, id, *(["CHARGEBACK"] if chargeback else []))
         return Revoked(bool(is_new), *totals[:7])
 
@@ -183,9 +183,9 @@ class AsyncQuipu:
         owner: str | None = None,
         up_to: bool = False,
     ) -> "AsyncHold":
-        """Reserves all amounts or none: negative ones of credit, positive ones of a quota. Raises `OutOfBounds`.
+        """Reserves all amounts or none: negative for credit, positive for a quota. Raises `OutOfBounds`.
 
-        The hold expires after `seconds`. With `up_to`, it takes what is left if that is less. For the rights of a user,
+        The hold expires after `seconds`. With `up_to`, it holds less if less is available. For user permissions,
         `id` counts as a key; the default begins with the first key.
         """
         id = new_hold_id(next(iter(amounts), "")) if id is None else id
@@ -194,19 +194,19 @@ class AsyncQuipu:
         return AsyncHold(self, id, dict(zip(amounts, held)))
 
     def hold_by_id(self, id: str) -> "AsyncHold":
-        """Returns a hold that another call or process has opened. It does not know its `amounts`."""
+        """Returns a handle for a hold opened by another call or process. The handle does not know its `amounts`."""
         return AsyncHold(self, id, {})
 
     async def set_period(
         self, customer: str, every: str, *, zone: str | ZoneInfo = "UTC", anchor: date | None = None
     ) -> Period:
-        """Gives one billing period to all keys of a customer, such as `use:{acme}`. What they have used stays.
+        """Sets one billing period for all keys of a customer, such as `use:{acme}`, keeping current usage.
 
         `anchor` is a date, or a datetime without `tzinfo`, on which a period begins in `zone`.
         """
         if isinstance(anchor, datetime):
             if anchor.tzinfo is not None:
-                raise ValueError("the anchor is a local time in `zone`; give it without tzinfo")
+                raise ValueError("the anchor is a local time in `zone`; pass it without tzinfo")
             anchor = anchor.replace(microsecond=0)
         elif anchor is not None and not isinstance(anchor, date):
             raise TypeError(f"`anchor` must be a date or a datetime, such as date(2027, 1, 17), not {anchor!r}")
@@ -214,17 +214,17 @@ class AsyncQuipu:
         return read_period(await self._run_with_id("Q.PERIOD", customer, "EVERY", every, "ZONE", str(zone), *start))
 
     async def new_period(self, customer: str, id: str) -> Period:
-        """Closes the windows of a customer and starts its next period now, once for each `id`."""
+        """Closes a customer's windows and starts the next period now, once per `id`."""
         return read_period(await self._run_with_id("Q.NEWPERIOD", customer, id))
 
     async def customer(
         self, customer: str, *, after: datetime | None = None, until: datetime | None = None
     ) -> Customer:
-        """Returns the period of a customer, and its keys with their grants and windows, as `windows` selects them."""
+        """Returns a customer's period and keys, with their grants and windows. Windows are selected as in `windows`."""
         return read_customer(await self._read("Q.CUSTOMER", customer, *times(AFTER=after, UNTIL=until)))
 
     async def erase(self, customer: str, *, idempotency_key: str | None = None) -> int:
-        """Deletes all keys of a customer with their grants, rules and windows. Returns their number.
+        """Deletes all keys of a customer with their grants, rules and windows. Returns the number of keys.
 
         The number may be too low after a retry, which also happens if erasing takes longer than `attempt_timeout`.
         """
@@ -237,7 +237,7 @@ class AsyncQuipu:
     async def scan_windows(
         self, prefix: str, *, after: datetime | None = None, until: datetime | None = None
     ) -> AsyncIterator[KeyWindows]:
-        """Yields `windows` of each key with a prefix that has any, in no particular order."""
+        """Yields the windows of each key under a prefix, in no particular order. Skips keys without windows."""
         pattern, cursor = re.sub(r"[\\*?\[\]]", r"\\\g<0>", prefix) + "*", "0"
         while True:
             cursor, page = await self._read("Q.WINDOWSCAN", cursor, "MATCH", pattern, *times(AFTER=after, UNTIL=until))
@@ -248,24 +248,24 @@ class AsyncQuipu:
 
 
 class AsyncHold:
-    """Reserved amounts of counters. All amounts are totals since the hold was opened, with the sign that it has."""
+    """Reserved amounts of counters. All amounts are totals since the hold was opened, and keep their original sign."""
 
     def __init__(self, client: AsyncQuipu, id: str, amounts: dict[str, int]) -> None:
         self.id = id
         self.amounts = amounts
-        """The total that was reserved of each counter."""
+        """The total reserved on each counter."""
         self._client = client
         self._cluster = client._cluster
         self._may_have_ended = False
         self._turn = client._cluster.io.lock()
 
     async def grow(self, totals: Mapping[str, int]) -> None:
-        """Raises what is reserved to these totals, all or none. Raises `OutOfBounds`, and the hold stays as it was."""
+        """Increases the hold to these totals, all or none. Raises `OutOfBounds`, leaving the hold unchanged."""
         held = await self._cluster.send(["Q.GROW", self.id, *additions(totals)])
         self.amounts.update(zip(totals, held))
 
     async def settle_part(self, totals: Mapping[str, int]) -> Settlement:
-        """Books the use so far, and keeps the hold open. An excess that finds no room is in `unbooked`."""
+        """Settles the usage so far and keeps the hold open. Any excess that cannot be covered is in `unbooked`."""
         words: list[Word] = ["Q.SETTLE", self.id, "PART", *additions(totals)]
         reply = await self._book(lambda: self._cluster.send(words))
         return read_settlement(list(totals), reply)
@@ -273,22 +273,22 @@ class AsyncHold:
     async def settle(
         self, totals: Mapping[str, int] | None = None, *, idempotency_key: str | None = None
     ) -> Settlement:
-        """Books these totals, or else all that is held, and ends the hold. The rest is available again.
+        """Settles these totals, or by default everything held, and closes the hold. The remainder is released.
 
-        A counter that `totals` leaves out gets nothing more.
-        Raises `OutOfBounds` if an excess finds no room; the hold then stays open. Raises `HoldEnded`.
+        Nothing more is settled for counters missing from `totals`.
+        Raises `OutOfBounds` if an excess cannot be covered; the hold then stays open. Raises `HoldEnded`.
         """
         if totals is not None and not totals:
-            raise ValueError("name at least one counter; to book nothing, release the hold")
+            raise ValueError("specify at least one counter; to settle nothing, release the hold")
         reply = await self._end(["Q.SETTLE", self.id, *additions(totals or {})], idempotency_key)
         return read_settlement(list(totals or {}), reply)
 
     async def release(self, *, idempotency_key: str | None = None) -> None:
-        """Ends the hold, and gives back what is not booked. Raises `HoldEnded`."""
+        """Closes the hold and releases everything that is not settled. Raises `HoldEnded`."""
         await self._end(["Q.RELEASE", self.id], idempotency_key)
 
     async def extend(self, seconds: float) -> datetime:
-        """Lets the hold last for at least `seconds` from now. Returns its end."""
+        """Extends the hold to at least `seconds` from now. Returns its expiry time."""
         return time_of(await self._cluster.send(["Q.EXTEND", self.id, math.ceil(seconds * 1000)]))
 
     async def _book(self, call: Callable[[], Awaitable[Any]]) -> Any:
@@ -326,7 +326,7 @@ def new_hold_id(key: str) -> str:
 
 def additions(amounts: Mapping[str, int]) -> list[Word]:
     if not isinstance(amounts, Mapping):
-        raise TypeError(f"give the amounts by key, as in {{'use:{{acme}}': 500}}, not {amounts!r}")
+        raise TypeError(f"pass the amounts by key, as in {{'use:{{acme}}': 500}}, not {amounts!r}")
     words: list[Word] = []
     for key, amount in amounts.items():
         words += ["ADD", key, amount]

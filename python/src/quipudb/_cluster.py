@@ -33,7 +33,7 @@ PAUSE_FIRST_SECONDS = 0.01
 PAUSE_MAX_SECONDS = 1.0
 # A client that has never reached a node probably has a wrong address. This gives a starting server time to listen.
 FIRST_CONTACT_SECONDS = 3.0
-FIRST_CONTACT_ADVICE = " (the address needs the port of the Redis protocol, 7379 by default, and quipus:// for TLS)"
+FIRST_CONTACT_ADVICE = " (the address needs the Redis protocol port, 7379 by default, and quipus:// for TLS)"
 
 
 class Rejected(Exception):
@@ -48,9 +48,9 @@ class Cluster:
         parts = ADDRESS.fullmatch(address)
         # The message does not quote the address, which may have a token.
         if parts is None or not all(PARAMETER.fullmatch(each) for each in (parts["query"] or "").split("&") if each):
-            raise ValueError("write the address like quipu://user:token@host1:7379,host2:7379/0?cluster=ID")
+            raise ValueError("expected an address such as quipu://user:token@host1:7379,host2:7379/0?cluster=ID")
         if any(tls.values()) and not parts["tls"]:
-            raise ValueError("certificates need an address with quipus://")
+            raise ValueError("certificates require a quipus:// address")
         parameters = dict(parse_qsl(parts["query"] or ""))
         self.io = io
         self.id = parameters.get("cluster")
@@ -108,7 +108,7 @@ class Cluster:
             pause = min(PAUSE_FIRST_SECONDS * 2 ** min(attempt - 1, 10), PAUSE_MAX_SECONDS)
             await self.io.sleep(random.uniform(pause / 2, pause))
         if is_in_doubt:
-            unknown = OutcomeUnknown("INDOUBT", f"the change may have been made; the last attempt got: {error}")
+            unknown = OutcomeUnknown("INDOUBT", f"the change may have been made; the last attempt failed with: {error}")
             unknown.idempotency_key = idempotency_key
             raise unknown from error
         raise Unavailable(error.code, error.message) if error.code in TEMPORARY else error
@@ -167,7 +167,7 @@ class Cluster:
         """Stays with the first cluster that it meets, and later follows only its successors. Returns the id."""
         match = LINEAGE.match(str(lineage))
         if match is None:
-            raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} does not name its cluster"))
+            raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} did not identify its cluster"))
         id, complete, partial = match[1], match[2].split(","), match[3].split(",")
         if match[4] == "1":
             problem = "whose standby has taken over: connect to the new cluster"

@@ -8,7 +8,7 @@ from ._results import optional_time
 
 
 class QuipuError(Exception):
-    """A call has failed. It has changed nothing, unless this is an `OutcomeUnknown`."""
+    """A call failed. It changed nothing, unless this is an `OutcomeUnknown`."""
 
     def __init__(self, code: str, message: str, fields: dict[str, str] | None = None) -> None:
         super().__init__(code, message, fields)
@@ -16,19 +16,19 @@ class QuipuError(Exception):
         """The first word of the server's error, such as `NOPERM`, `HELD` or `KEPT`."""
         self.message = message
         self.fields = fields or {}
-        """All fields of a refusal, as the server has sent them."""
+        """All fields of the error, as sent by the server."""
 
     def __str__(self) -> str:
         return f"{self.code} {self.message}"
 
     @property
     def key(self) -> str | None:
-        """The counter that has refused, or the id of a hold that has ended."""
+        """The counter that rejected the change, or the id of the hold that ended."""
         return self.fields.get("key")
 
 
 class OutOfBounds(QuipuError):
-    """A counter has too little left."""
+    """The change would move a counter outside its bounds."""
 
     @property
     def bound(self) -> str:
@@ -37,7 +37,7 @@ class OutOfBounds(QuipuError):
 
     @property
     def available(self) -> int:
-        """What is left until that bound. Negative after a chargeback, or a limit below what is used."""
+        """The amount available before that bound. Negative after a chargeback, or if usage exceeds the limit."""
         return int(self.fields["available"])
 
     @property
@@ -47,7 +47,7 @@ class OutOfBounds(QuipuError):
 
     @property
     def hold_end(self) -> datetime | None:
-        """The earliest end of a hold on the counter. None if nothing is held."""
+        """When the next hold on the counter expires. None if nothing is held."""
         return optional_time(self.fields.get("holdEndMs"))
 
 
@@ -61,18 +61,18 @@ class HoldEnded(QuipuError):
 
 
 class WrongCluster(QuipuError):
-    """No node of the address belongs to the cluster that this client uses."""
+    """None of the nodes in the address belongs to the cluster that this client uses."""
 
 
 class Unavailable(QuipuError):
-    """No node could serve the call in time. `code` is that of the last attempt."""
+    """No node could serve the call in time. `code` comes from the last attempt."""
 
 
 class OutcomeUnknown(QuipuError):
-    """The change may have been made, or may still be. Repeat the call with `idempotency_key` to find out."""
+    """The change may have been applied, or still may be. Retry the call with `idempotency_key` to find out."""
 
     idempotency_key: str | None = None
-    """None if the call is safe to repeat as it is."""
+    """None if the call is safe to retry as is."""
 
 
 def error_of(reply: str) -> QuipuError:

@@ -41,11 +41,11 @@ class CounterInfo:
     min: int | None
     max: int | None
     held: int
-    """What open holds will take."""
+    """The amount that open holds will subtract."""
     adding: int
-    """What open holds will add."""
+    """The amount that open holds will add."""
     available: int | None
-    """What is left of the stock or quota, without what is held. None if a quota has no limit."""
+    """The remaining stock or quota, excluding held amounts. None if a quota has no limit."""
     grants: list[Grant]
 
 
@@ -61,15 +61,15 @@ def read_info(reply: list[Any]) -> CounterInfo:
 @dataclass(frozen=True)
 class Granted:
     is_new: bool
-    """False if the counter has had this id before, also from a revocation."""
+    """False if this id was already granted or revoked on the counter."""
     value: int
 
 
 @dataclass(frozen=True)
 class Revoked:
-    """`amount` is the sum of `revoked`, `held`, `spent` and `expired`, or 0 if the grant has not come yet.
+    """`amount` is the sum of `revoked`, `held`, `spent` and `expired`, or 0 if the grant has not arrived.
 
-    These are totals of the grant, so a repeated call reports them again, with `is_new` False.
+    These are the grant's totals, so a retry reports them again, with `is_new` False.
     """
 
     is_new: bool
@@ -80,12 +80,12 @@ class Revoked:
     spent: int
     expired: int
     charged: int
-    """What a chargeback has taken for `spent`."""
+    """The amount that a chargeback reclaimed for `spent`."""
 
 
 @dataclass(frozen=True)
 class PastBooking:
-    """An amount that counts for the closed window that admitted it, and not for the current one."""
+    """An amount charged to the closed window that admitted it, rather than the current one."""
 
     key: str
     amount: int
@@ -95,11 +95,11 @@ class PastBooking:
 @dataclass(frozen=True)
 class Settlement:
     is_late: bool
-    """True if the hold had expired, and the amounts were taken anew."""
+    """True if the hold had expired, and the amounts were taken again."""
     values: dict[str, int]
-    """The new value of each counter that the call has named."""
+    """The new value of each counter named in the call."""
     unbooked: dict[str, int]
-    """After a part: what was beyond the hold and found no room, by key."""
+    """After a partial settlement, the usage beyond the hold that could not be covered, by key."""
     past_windows: list[PastBooking]
 
 
@@ -125,16 +125,16 @@ class Window:
     holds: int
     """The number of open holds in it."""
     hold_ids: list[str]
-    """Up to ten of the holds that keep a closed window from being final. A scan names none."""
+    """Up to ten of the holds that keep a closed window from being final. Always empty in a scan."""
 
 
 @dataclass(frozen=True)
 class KeyWindows:
     key: str
     since: datetime | None
-    """Every window that has ended with use after this time is still kept. None if the rule has no `keep`."""
+    """Every window with usage that ended after this time is kept. None if the rule has no `keep`."""
     windows: list[Window]
-    """The oldest first. Windows without use are left out."""
+    """Oldest first. Windows without usage are omitted."""
 
 
 def read_windows(reply: list[Any]) -> KeyWindows:
@@ -151,7 +151,7 @@ class Period:
     """The current window of a customer."""
 
     is_new: bool
-    """False if the call has changed nothing."""
+    """False if the call changed nothing."""
     start: datetime
     end: datetime
 
@@ -163,7 +163,7 @@ def read_period(reply: list[Any]) -> Period:
 @dataclass(frozen=True)
 class CustomerKey(KeyWindows):
     info: CounterInfo | None
-    """None if the key has no counter now."""
+    """None if the key currently has no counter."""
 
 
 @dataclass(frozen=True)

@@ -5,23 +5,21 @@ import { endpointOption, outputOption } from "./output.ts";
 
 export function backupCommand(): Command {
   return new Command("backup")
-    .description("make backups while clients write, list, check and remove them")
+    .description("create, list, verify and remove backups")
     .addHelpText(
       "after",
       `
-A backup shows all shards at one moment. It goes to a directory, or to an S3-compatible store: s3://BUCKET/PREFIX, with
-AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and, if it is not Amazon's, AWS_ENDPOINT_URL. If the servers require a token, set
-QUIPU_TOKEN to that of an admin. quipu restore makes a data directory of a backup.
+A backup captures all shards at one point in time while clients keep writing.
+For S3, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, plus AWS_ENDPOINT_URL
+for other providers. If authentication is on, set QUIPU_TOKEN to an admin token.
 
-Backups share the files that have not changed. Remove them only with quipu backup remove or schedule, never by hand or by a
-lifecycle rule of the bucket.
+Backups share unchanged files. Remove them only with quipu backup remove or
+schedule, never by hand or with a bucket lifecycle rule.
 
 Examples:
-  quipu backup create --to /backups/shop
-  quipu backup create --to s3://backups/shop --key-file backup-key    # encrypted; openssl rand -hex 32 makes a key
+  quipu backup create --to s3://backups/shop --key-file backup-key
   quipu backup schedule --to /backups/shop --every 6h --keep 14d
-  quipu backup list --from /backups/shop
-  quipu backup verify --from /backups/shop                            # reads all of the newest backup
+  quipu backup verify --from /backups/shop
   quipu restore --from /backups/shop --data ./restored`,
     )
     .addCommand(createCommand())
@@ -34,16 +32,16 @@ Examples:
 /** Adds the options that locate and decrypt backups: `--from` and `--key-file`. */
 export function locationOptions(command: Command): Command {
   return command
-    .requiredOption("--from <LOCATION>", "directory or s3://BUCKET/PREFIX with the backups")
-    .option("--key-file <FILE>", "file with the key of encrypted backups");
+    .requiredOption("--from <LOCATION>", "backup directory or s3://BUCKET/PREFIX")
+    .option("--key-file <FILE>", "encryption key file");
 }
 
 export function clusterOption(): Option {
-  return new Option("--cluster <ID>", "which cluster, if the location has several; quipu backup list shows them");
+  return new Option("--cluster <ID>", "cluster to use, if the location has several");
 }
 
 function createCommand(): Command {
-  return makingOptions(new Command("create").description("make a backup"))
+  return makingOptions(new Command("create").description("create a backup"))
     .addOption(outputOption())
     .action(async (options) => {
       const { runCreate } = await import("./run-backup.ts");
@@ -54,11 +52,9 @@ function createCommand(): Command {
 const minuteMs = 60_000;
 
 function scheduleCommand(): Command {
-  return makingOptions(new Command("schedule").description("make a backup from time to time, and remove old ones"))
-    .addOption(
-      durationOption("--every <DURATION>", "time between the starts of two backups: 30m, 6h, 1d", "1d", minuteMs),
-    )
-    .addOption(durationOption("--keep <DURATION>", "how long backups and archived changes are kept", "14d", minuteMs))
+  return makingOptions(new Command("schedule").description("create backups on a schedule and remove old ones"))
+    .addOption(durationOption("--every <DURATION>", "interval between backups, such as 30m, 6h or 1d", "1d", minuteMs))
+    .addOption(durationOption("--keep <DURATION>", "how long to keep backups and archived changes", "14d", minuteMs))
     .action(async (options) => {
       const { runSchedule } = await import("./run-schedule.ts");
       await runSchedule(options);
@@ -68,14 +64,15 @@ function scheduleCommand(): Command {
 function makingOptions(command: Command): Command {
   return command
     .requiredOption("--to <LOCATION>", "directory or s3://BUCKET/PREFIX; created if needed")
-    .option("--key-file <FILE>", "encrypt the backup with the key in this file; without the file, it is lost")
+    .option(
+      "--key-file <FILE>",
+      "encrypt with the key in this file (openssl rand -hex 32); without the key, the backup is lost",
+    )
     .addOption(endpointOption("HTTP address of any node"));
 }
 
 function listCommand(): Command {
-  return locationOptions(
-    new Command("list").description("list the complete backups by cluster, the newest of each last"),
-  )
+  return locationOptions(new Command("list").description("list complete backups by cluster, oldest first"))
     .addOption(outputOption())
     .action(async (options) => {
       const { runList } = await import("./run-backup.ts");
@@ -86,10 +83,10 @@ function listCommand(): Command {
 function verifyCommand(): Command {
   return locationOptions(
     new Command("verify").description(
-      "read every byte of a backup, and restore it on trial; needs the memory of the largest shard, and room for its files in TMPDIR",
+      "read a whole backup and test a restore; needs enough memory and TMPDIR space for the largest shard",
     ),
   )
-    .argument("[ID]", "id of the backup; default: the newest, with the archive after it")
+    .argument("[ID]", "backup ID (default: the newest, plus the archive after it)")
     .addOption(clusterOption())
     .addOption(outputOption())
     .action(async (id: string | undefined, options) => {
@@ -99,12 +96,10 @@ function verifyCommand(): Command {
 }
 
 function removeCommand(): Command {
-  return locationOptions(
-    new Command("remove").description("remove backups, or all that the location has of one cluster"),
-  )
-    .argument("[ID...]", "ids of backups, also of those that cannot be read")
+  return locationOptions(new Command("remove").description("remove backups, or everything stored for one cluster"))
+    .argument("[ID...]", "backup IDs, including unreadable backups")
     .option("--cluster <ID>", "remove all backups and the archive of this cluster")
-    .option("--yes", "really remove; without it, the command only says what would go")
+    .option("--yes", "confirm the removal; otherwise only show what would be removed")
     .action(async (ids: readonly string[], options) => {
       const { runRemove } = await import("./run-backup.ts");
       await runRemove(ids, options);

@@ -10,28 +10,30 @@ interface CreateOptions {
 }
 
 export function certificatesCommand(): Command {
-  const command = new Command("certificates").description("create certificates for TLS");
+  const command = new Command("certificates").description("create TLS certificates");
   command.addCommand(createCommand());
   return command;
 }
 
 function createCommand(): Command {
   return new Command("create")
-    .description("create certificates, and an authority that signs them")
-    .argument("<NAME...>", "a server or client; with its addresses: n1=10.0.0.1,n1.example.com", parseHolder)
-    .addOption(new Option("--out <DIR>", "where to write them").default("certificates"))
-    .addOption(new Option("--days <DAYS>", "how long they are valid").default(365).argParser(wholeNumber(1, 3_650)))
+    .description("create certificates and the authority that signs them")
+    .argument("<NAME...>", "server or client name, with optional addresses: n1=10.0.0.1,n1.example.com", parseHolder)
+    .addOption(new Option("--out <DIR>", "output directory").default("certificates"))
+    .addOption(new Option("--days <DAYS>", "validity period").default(365).argParser(wholeNumber(1, 3_650)))
     .addHelpText(
       "after",
       `
-Writes DIR/NAME/tls.crt, tls.key and ca.crt: the directory that --tls expects. All certificates are also valid for localhost.
-DIR/ca.key signs further certificates: run the command again to add or renew some. Keep this file in a safe place.
+Writes tls.crt, tls.key and ca.crt to DIR/NAME, ready for --tls. Certificates
+are also valid for localhost. Run the command again to add or renew
+certificates. It signs them with DIR/ca.key, so keep that file safe.
 
 Examples:
   quipu certificates create n1=10.0.0.1 n2=10.0.0.2 n3=10.0.0.3
   quipu start --data ./data --tls certificates/n1 ...
   redis-cli --tls --cacert certificates/ca.crt -p 7379 INCR visits
-  QUIPU_CA_FILE=certificates/ca.crt quipu status --endpoint https://127.0.0.1:7380`,
+  export QUIPU_CA_FILE=certificates/ca.crt
+  quipu status --endpoint https://127.0.0.1:7380`,
     )
     .action(async (holders: readonly Holder[], { out, days }: CreateOptions) => {
       const { createCertificates } = await import("@quipu/platform/tls/create-certificates");
@@ -43,7 +45,9 @@ Examples:
 function parseHolder(text: string, before: readonly Holder[] | undefined): readonly Holder[] {
   const [name = "", hosts = ""] = text.split(/=(.*)/s);
   if (!namePattern.test(name)) {
-    throw new InvalidArgumentError('expected NAME or NAME=HOST,HOST; a name has letters, digits, ".", "-" and "_"');
+    throw new InvalidArgumentError(
+      'expected NAME or NAME=HOST,HOST; a name may contain letters, digits, ".", "-" and "_"',
+    );
   }
   const list = hosts.split(",").filter((host) => host !== "");
   const wrong = list.find((host) => !/^[A-Za-z0-9.:*-]+$/.test(host));

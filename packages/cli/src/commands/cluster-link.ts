@@ -74,5 +74,5 @@ function isUnanswered(error: unknown): boolean {
 export async function clusterOf(link: ClusterLink): Promise<ClusterStatus> {
   const { cluster } = await link.status();
   if (cluster !== null) return cluster;
-  throw new QuipuError("INVALID_ARGUMENT", "this server belongs to no cluster: it is a standby");
+  throw new QuipuError("INVALID_ARGUMENT", "this server is a standby and does not belong to a cluster");
 }

@@ -8,26 +8,21 @@ import { skipOption } from "./restore.ts";
 import type { RecoverOptions } from "./run-recover.ts";
 
 const clusterHelp = `
-Send the request to any running node; only recover works on a stopped node. quipu status shows all nodes.
-If the servers require a token, set QUIPU_TOKEN.
-A cluster in a datastore needs no commands for its nodes: start or stop their processes.
+You can send these commands to any running node, except recover, which reads
+stopped nodes. In a datastore, add and remove nodes by starting and stopping
+their processes.
 
 Examples:
-  quipu cluster init                        # once, after starting the nodes of a new cluster
+  quipu cluster init
   quipu cluster transfer-leadership n2
-  quipu cluster replace n3=10.0.0.9:7381    # replace the lost machine of n3
-  quipu cluster drain n4                    # move its shards to other nodes …
-  quipu cluster remove n4                   # … and then remove it
-  quipu cluster upgrade --finish            # once all nodes run the new version, and it has proved itself
-  quipu cluster planner off                 # nothing moves by itself, until: quipu cluster planner on
-  quipu cluster replicas 5                  # store each shard on five nodes
-  quipu cluster autoscale --min 3 --max 9   # how many nodes does the cluster need?
-  quipu cluster promote-standby --endpoint http://10.1.0.1:7380   # the cluster that it follows is lost
-  quipu cluster recover --from ./data       # a majority is lost for good; shows what a remaining, stopped node has`;
+  quipu cluster replace n3=10.0.0.9:7381   # n3's machine is lost
+  quipu cluster drain n4                   # move its shards away
+  quipu cluster remove n4                  # then remove it
+  quipu cluster upgrade --finish`;
 
 export function clusterCommand(): Command {
   const command = new Command("cluster")
-    .description("create a cluster; add, drain, remove and replace its nodes, or change its leader")
+    .description("create a cluster and manage its nodes")
     .addHelpText("after", clusterHelp);
   const others = [recoverCommand(), promoteStandbyCommand(), plannerCommand(), replicasCommand(), autoscaleCommand()];
   for (const each of [initCommand(), ...nodeCommands(), upgradeCommand(), ...others]) command.addCommand(each);
@@ -36,15 +31,15 @@ export function clusterCommand(): Command {
 
 function initCommand(): Command {
   return withRequest<[]>(
-    new Command("init").description("create a new cluster; run it once, after starting all nodes in --join"),
+    new Command("init").description("create a cluster; run once, after starting all nodes listed in --join"),
     () => ({ type: "init" }),
-    "HTTP address of one of the waiting nodes",
+    "HTTP address of any waiting node",
   );
 }
 
 /** The subcommands whose argument is one node. */
 function nodeCommands(): readonly Command[] {
-  const named = (name: string, description: string, argument = "<NAME>", help = "name of the node"): Command =>
+  const named = (name: string, description: string, argument = "<NAME>", help = "node name"): Command =>
     new Command(name).description(description).argument(argument, help);
   const nameOf = (word: string, command: string): string => parseNodeName(word, `quipu cluster ${command}`);
   const peerOf = (word: string, command: string): { readonly name: string; readonly address: PeerAddress } => {
@@ -55,18 +50,18 @@ function nodeCommands(): readonly Command[] {
     withRequest(
       named(
         "add",
-        "register a node that is started with --cluster-peers; with --join, nodes do that by themselves",
+        "register a node started with --cluster-peers; not needed with --join",
         "<NAME=HOST:PORT>",
-        "name and peer address of the new node",
+        "the new node's name and peer address",
       ),
       ([word]) => ({ type: "add", ...peerOf(word, "add") }),
     ),
     withRequest(
       named(
         "set-address",
-        "change the address of a node; it keeps its data and its vote",
+        "change a node's address, keeping its data and vote",
         "<NAME=HOST:PORT>",
-        "name and new peer address of the node",
+        "the node's name and new peer address",
       ),
       ([word]) => ({ type: "move", ...peerOf(word, "set-address") }),
     ),
@@ -77,7 +72,7 @@ function nodeCommands(): readonly Command[] {
     withRequest(
       named(
         "promote",
-        "make a learner a voter now, if the number of voters stays odd; otherwise it becomes one when it has caught up",
+        "promote a learner to voter now, if the number of voters stays odd; otherwise it is promoted once it catches up",
       ),
       ([word]) => ({ type: "promote", name: nameOf(word, "promote") }),
     ),
@@ -86,15 +81,15 @@ function nodeCommands(): readonly Command[] {
       to: nameOf(word, "transfer-leadership"),
     })),
     withRequest<[string], { cancel: boolean }>(
-      named("drain", "move everything that a node has to other nodes, so that you can remove it"),
+      named("drain", "move all work and data off a node so that you can remove it"),
       ([word], { cancel }) => ({ type: "drain", name: nameOf(word, "drain"), isCancelled: cancel }),
-    ).option("--cancel", "end the drain, or a removal that has not passed its point of no return", false),
+    ).option("--cancel", "cancel the drain, or a removal that is still reversible", false),
     withRequest<[string], { force: boolean }>(
       named(
         "replace",
         "replace a node whose machine or disk is lost",
         "<NAME[=HOST:PORT]>",
-        "name of the lost node, and the new peer address if it changes",
+        "the lost node's name, and its new peer address if that changes",
       ),
       ([word], { force }) => ({
         type: "replace",
@@ -108,8 +103,8 @@ function nodeCommands(): readonly Command[] {
 function upgradeCommand(): Command {
   return withRequest<[], { finish: boolean }>(
     new Command("upgrade")
-      .description("show the state of an upgrade, or finish it once all nodes run the new version")
-      .option("--finish", "start using the new version's formats and commands; there is no way back afterwards", false),
+      .description("show upgrade progress, or finish the upgrade once all nodes run the new version")
+      .option("--finish", "enable the new version's formats and commands; you cannot roll back afterward", false),
     (_, { finish }) => ({ type: "upgrade", isFinish: finish }),
   );
 }
@@ -117,8 +112,8 @@ function upgradeCommand(): Command {
 function promoteStandbyCommand(): Command {
   return withRequest<[], { force?: true }>(
     new Command("promote-standby")
-      .description("promote a standby cluster, so that it accepts changes")
-      .option("--force", "although the other cluster still answers: it accepts no changes from then on"),
+      .description("promote a standby cluster so that it accepts writes")
+      .option("--force", "promote even if the primary still responds; the primary then stops accepting writes"),
     (_, { force = false }) => ({ type: "promoteStandby", force }),
     "HTTP address of the standby",
   );
@@ -126,19 +121,14 @@ function promoteStandbyCommand(): Command {
 
 function recoverCommand(): Command {
   return new Command("recover")
-    .description(
-      "after a majority of the cluster is lost for good: make a new cluster from the data of the remaining nodes",
-    )
+    .description("build a new cluster from the surviving nodes after a majority is permanently lost")
     .requiredOption(
       "--from <DIR...>",
-      "data directories of remaining nodes, which must be stopped, or copies of them. They are only read. The new cluster's first node gets the name of the first one",
+      "data directories of stopped surviving nodes, or copies; never modified. The first one names the new node",
     )
-    .option("--data <DIR>", "new, empty data directory to write; without it, the command only shows what would happen")
-    .option("--accept-divergence", "go on if this build computes other numbers than the one that wrote the log")
-    .option(
-      "--accept-log-loss",
-      "use the stored state of a node whose log is damaged; the changes since its last checkpoint are lost",
-    )
+    .option("--data <DIR>", "empty data directory to write; omit it for a dry run")
+    .option("--accept-divergence", "continue even if this build replays the log with different results")
+    .option("--accept-log-loss", "use the last checkpoint of a node whose log is damaged, losing all later changes")
     .addOption(skipOption())
     .addOption(outputOption())
     .action(async (options: RecoverOptions & { readonly output: OutputForm }) => {
@@ -147,6 +137,9 @@ function recoverCommand(): Command {
       const answer = await runRecover(options);
       printResult(options.output, answer, () => answer.text);
       if (answer.outcome === "would")
-        throw new QuipuError("INVALID_CONFIGURATION", "nothing was written; to do it, add --data with a new directory");
+        throw new QuipuError(
+          "INVALID_CONFIGURATION",
+          "nothing was written; to recover, add --data with a new directory",
+        );
     });
 }

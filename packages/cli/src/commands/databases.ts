@@ -19,7 +19,7 @@ export function databaseOption(description: string): Option {
  */
 export function requireOnlyDatabaseZero(server: string, used: readonly number[], advice: string): void {
   if (used.every((database) => database === 0)) return;
-  const text = `${server} has keys in database${used.length === 1 ? "" : "s"} ${used.join(", ")}, and one run takes only one database: ${advice}`;
+  const text = `${server} has keys in database${used.length === 1 ? "" : "s"} ${used.join(", ")}, but each run handles one database: ${advice}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 

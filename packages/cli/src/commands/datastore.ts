@@ -4,20 +4,19 @@ import { outputOption } from "./output.ts";
 import { datastoreOptions, divergenceOption, skipOption } from "./restore.ts";
 
 export function datastoreCommand(): Command {
-  const adopt = new Command("adopt").description(
-    "make a new cluster of a copy of a datastore, or of one that went back in time",
-  );
-  datastoreOptions(adopt, "the datastore, as for quipu start")
+  const adopt = new Command("adopt").description("create a new cluster from a copied or rolled-back datastore");
+  datastoreOptions(adopt, "datastore URL")
     .addOption(skipOption())
     .addOption(divergenceOption())
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-It replaces the cluster in the datastore by a new one with the same data, as a restore does: counters with the rule ONLYUP and
-fencing tokens jump ahead, locks are free, and the new cluster has neither the nodes, nor the archive, nor the webhook of the old one.
+Replaces the cluster in the datastore with a new one that has the same data. As
+in a restore, ONLYUP counters and fencing tokens jump ahead, and locks are
+released. The old nodes, archive and webhook do not carry over.
 
-It refuses while a node is running on this datastore. If it is interrupted, run it again.
+Stop all nodes on this datastore first. If interrupted, run the command again.
 
 Examples:
   pg_dump --schema quipu shop | psql drill
@@ -29,6 +28,6 @@ Examples:
       await runAdopt(options);
     });
   return new Command("datastore")
-    .description("work on the datastore of a cluster while no node runs")
+    .description("manage a cluster's datastore while its nodes are stopped")
     .addCommand(adopt);
 }

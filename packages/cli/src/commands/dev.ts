@@ -10,45 +10,35 @@ const nodesMax = 7;
 
 export function devCommand(): Command {
   return new Command("dev")
-    .description("start a cluster of several nodes on this machine, for development and tests")
+    .description("start a local cluster for development and testing")
     .option("--nodes <N>", "number of nodes", wholeNumber(1, nodesMax), 3)
-    .option("--data <DIR>", "data directory; by default a temporary one, which is deleted at the end")
-    .option("--shards <N>", "number of shards of a new cluster; default 1", wholeNumber(1, shardsMax))
+    .option("--data <DIR>", "data directory (default: temporary, deleted on exit)")
+    .option("--shards <N>", "number of shards in a new cluster (default: 1)", wholeNumber(1, shardsMax))
     .addOption(
-      new Option("--commit-protocol <PROTOCOL>", "how transactions over several shards commit; default 2pc").choices([
-        "2pc",
-        "3pc",
-      ]),
+      new Option("--commit-protocol <PROTOCOL>", "commit protocol for cross-shard transactions (default: 2pc)").choices(
+        ["2pc", "3pc"],
+      ),
     )
     .option(
       "--engine <ENGINE>",
-      "what stores the log of a new cluster: raft (the default) or multi-paxos; with one node also local",
+      "log engine for a new cluster: raft (default), multi-paxos, or local with one node",
       parseEngine,
     )
-    .option(
-      "--resp-port <PORT>",
-      "port of the first node for the Redis protocol; each further node adds 10",
-      wholeNumber(1, 65_000),
-      7379,
-    )
-    .option("--http-port <PORT>", "HTTP port of the first node", wholeNumber(1, 65_000), 7380)
-    .option("--peer-port <PORT>", "peer port of the first node", wholeNumber(1, 65_000), 7381)
-    .option("--cluster-port <PORT>", "Redis Cluster port of the first node", wholeNumber(1, 65_000), 7382)
-    .option("--autoscale", "start and stop nodes as the load asks for it, from 3 to 7 nodes", false)
+    .option("--resp-port <PORT>", "first node's Redis port; each further node adds 10", wholeNumber(1, 65_000), 7379)
+    .option("--http-port <PORT>", "first node's HTTP port", wholeNumber(1, 65_000), 7380)
+    .option("--peer-port <PORT>", "first node's peer port", wholeNumber(1, 65_000), 7381)
+    .option("--cluster-port <PORT>", "first node's Redis Cluster port", wholeNumber(1, 65_000), 7382)
+    .option("--autoscale", "scale between 3 and 7 nodes with the load", false)
     .addHelpText(
       "after",
       `
-Every node accepts every request. If you kill a node (kill -9), the others continue, and it starts again after a second.
-Ctrl-C stops all nodes. FLUSHALL is allowed.
+Every node accepts every request, and FLUSHALL is allowed. A killed node
+restarts after a second. Ctrl-C stops the cluster.
 
 Examples:
-  quipu dev --nodes 3
   quipu dev --nodes 3 --shards 12
-  quipu dev --autoscale --shards 12      # then put load on it
-  quipu dev --nodes 3 --engine multi-paxos
-  redis-cli -p 7389 INCR visits          # through the second node
-  redis-cli -c -p 7382 CLUSTER NODES     # as a Redis Cluster client
-  quipu status`,
+  redis-cli -p 7389 INCR visits        # through the second node
+  redis-cli -c -p 7382 CLUSTER NODES   # as a Redis Cluster client`,
     )
     .action(async (options: DevOptions) => {
       const { runDev } = await import("./run-dev.ts");

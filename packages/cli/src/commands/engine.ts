@@ -6,15 +6,14 @@ import { fetchStatus } from "quipudb/admin/endpoint";
 import { endpointOption, type NodeOptions, outputOption, printResult, withRequest } from "./output.ts";
 
 export function engineCommand(): Command {
-  const command = new Command("engine").description("show or change what stores the log").addHelpText(
+  const command = new Command("engine").description("show or switch the log engine").addHelpText(
     "after",
     `
-docs/operate/engines.md compares the engines. A cluster in a datastore (quipu start --datastore) has none to choose.
+See docs/operate/engines.md. Engines do not apply to clusters in a datastore.
 
 Examples:
   quipu engine list
-  quipu engine switch multi-paxos
-  quipu engine switch raft`,
+  quipu engine switch multi-paxos`,
   );
   command.addCommand(listCommand());
   command.addCommand(switchCommand());
@@ -23,7 +22,7 @@ Examples:
 
 function listCommand(): Command {
   return new Command("list")
-    .description("list all engines, and the log segments of each shard")
+    .description("list the engines and each shard's log segments")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async ({ endpoint, output }: NodeOptions) => {
@@ -35,7 +34,7 @@ function listCommand(): Command {
         isPresent: present.includes(name),
       }));
       const document = { engines, shards: shards.map(({ shard, chain }) => ({ shard, chain })) };
-      const fixed = cluster?.datastore && `the log is in the datastore ${cluster.datastore}, and cannot be switched`;
+      const fixed = cluster?.datastore && `the log is in the datastore ${cluster.datastore} and cannot be switched`;
       printResult(output, document, () => fixed ?? describe(document));
     });
 }
@@ -78,13 +77,13 @@ export function parseEngine(text: string): EngineName {
 
 function switchCommand(): Command {
   const command = new Command("switch")
-    .description("move the log to another engine, while clients write")
+    .description("move the log to another engine without downtime")
     .argument("<ENGINE>", engineNames.join("|"), parseEngine)
     .addHelpText(
       "after",
       `
-No acknowledged change is lost, and none is applied twice. Writes wait for some milliseconds; the command prints the longest time without a
-successful write. To move into a datastore, use a standby with --datastore: see docs/operate/standby-clusters.md.`,
+Writes pause for a few milliseconds, and no acknowledged change is lost or
+applied twice. To move into a datastore, see docs/operate/standby-clusters.md.`,
     );
   return withRequest<[EngineName], object>(command, ([engine]) => ({ type: "switchEngine", engine }));
 }

@@ -30,41 +30,36 @@ interface ExportCommandOptions {
 
 export function exportCommand(): Command {
   return new Command("export")
-    .description("write counters, strings, hashes, sets, sorted sets and rules to a file, or the usage of each window")
-    .argument("[FILE]", "file to write; - for standard output", "-")
-    .option("--prefix <TEXT>", "only keys that begin with this, and rules for such prefixes", "")
+    .description("export keys and rules, or usage per window, to a file")
+    .argument("[FILE]", "output file; - for standard output", "-")
+    .option("--prefix <PREFIX>", "export only keys and rules with this prefix", "")
     .addOption(
-      new Option("--format <FORMAT>", "default: by the name of the file, otherwise jsonl").choices(exportFormats),
+      new Option("--format <FORMAT>", "file format (default: from the file name, or jsonl)").choices(exportFormats),
     )
-    .addOption(
-      new Option("--windows", "write what was used in each window that KEEP has kept, as CSV").conflicts("format"),
-    )
+    .addOption(new Option("--windows", "export usage per window as CSV; requires a KEEP rule").conflicts("format"))
     .addOption(new Option("--key <KEY>", "with --windows: only this counter").conflicts(["prefix", "customer"]))
     .addOption(
       new Option("--customer <NAME>", "with --windows: only this customer, such as {acme}").conflicts("prefix"),
     )
-    .option("--after <TIME>", "with --windows: only those that end after this, such as 2027-02-01 (UTC)")
-    .option("--until <TIME>", "with --windows: only those that end no later, such as 2027-03-01T00:00:00+01:00")
-    .addOption(databaseOption("the database to export; needed if others than 0 have keys"))
-    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .option("--after <TIME>", "with --windows: only windows that end after this time, such as 2027-02-01 (UTC)")
+    .option("--until <TIME>", "with --windows: only windows that end by this time")
+    .addOption(databaseOption("database to export; required if any other than 0 has keys"))
+    .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addHelpText(
       "after",
       `
-quipu import reads JSON lines and CSV: values, expiries, and bounds of single counters. Rules are only in JSON lines. The format redis
-has commands for redis-cli --pipe.
+quipu import reads jsonl and csv, but only jsonl includes rules. Clients can
+keep writing: up to 512 counters with the same {hash tag} are read at one point
+in time, and other keys may be read at different times.
 
-Clients can write during the export. Up to 512 counters with the same {hash tag} are exported as they were at one moment; others can be
-from different moments.
-
---windows writes a row for each window with use, and needs an HTTP endpoint. Invoice only the rows whose state is final. The last row has
-the state end; without it, the output is incomplete.
+--windows requires an HTTP endpoint. Invoice only rows whose state is final. The
+output is complete only if the last row's state is end.
 
 Examples:
   quipu export counters.jsonl
   quipu export --prefix stock: stock.csv
-  quipu export | gzip > counters.jsonl.gz
   quipu export --format redis | redis-cli -p 6379 --pipe
-  quipu export --windows --prefix use: --after 2027-02-01 --until 2027-03-01 february.csv
+  quipu export --windows --after 2027-02-01 --until 2027-03-01 february.csv
   quipu export --windows --customer 'use:{acme}'`,
     )
     .action((file: string, options: ExportCommandOptions) =>
@@ -75,7 +70,7 @@ Examples:
 const windowOptions = ["key", "customer", "after", "until"] as const;
 
 const noWindowsNote =
-  "No window with usage was found. Windows are kept only under a rule with KEEP, and selected by their end.\n";
+  "No windows with usage were found. Windows are kept only under a KEEP rule, and are selected by their end time.\n";
 
 /** Saves the server's download. */
 async function exportWindows(file: string, options: ExportCommandOptions): Promise<void> {
@@ -96,7 +91,7 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
       tail = Buffer.concat([tail, piece.subarray(-end.length)]).subarray(-end.length);
     }
     if (!tail.equals(end)) {
-      const text = "the download ended before its last row; run the export again";
+      const text = "the download was cut off before its last row; run the export again";
       throw new QuipuError("CONNECTION_LOST", text, { outcome: "definite" });
     }
     await output.end();
@@ -108,12 +103,12 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
 
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
   const misplaced = windowOptions.find((name) => options[name] !== undefined);
-  if (misplaced !== undefined) throw new QuipuError("INVALID_CONFIGURATION", `--${misplaced} needs --windows`);
+  if (misplaced !== undefined) throw new QuipuError("INVALID_CONFIGURATION", `--${misplaced} requires --windows`);
   const format = options.format ?? formatOf(file) ?? "jsonl";
   const address = await respAddressOf(options.endpoint, process.env);
   const database = options.database ?? databaseIn(address);
   if (database === undefined) {
-    const advice = "export each to a file of its own, with --database";
+    const advice = "export each to a separate file with --database";
     requireOnlyDatabaseZero("Quipu", await databasesWithKeys(address, options.prefix), advice);
   }
   const reader = await QuipuReader.open(withDatabase(address, database ?? 0));
@@ -150,11 +145,11 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
 
 function describe({ omitted }: ExportResult, changedSets: readonly string[]): void {
   for (const key of changedSets) {
-    const why = `The sorted set ${key} changed while it was read in parts, so members may be missing or repeated`;
-    process.stderr.write(`${why}. Export it again while nobody changes it, or from a restored backup.\n`);
+    const why = `The sorted set ${key} changed during the export, so members may be missing or duplicated`;
+    process.stderr.write(`${why}. Export it again while it is idle, or from a restored backup.\n`);
   }
-  const text = `${formatCount(omitted)} entries were omitted: they have grants that start later or end, bytes that are not text, or a field or member without a name`;
-  if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl for them.\n`);
+  const text = `${formatCount(omitted)} entries were omitted because they have scheduled or expiring grants, binary data, or an empty field or member name`;
+  if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl to include them.\n`);
   if (omitted + changedSets.length > 0) throw new AlreadyReported();
 }
 

@@ -7,42 +7,37 @@ import type { GatewayFlags } from "./run-gateway.ts";
 
 export function gatewayCommand(): Command {
   return new Command("gateway")
-    .description("give clients one address for a whole cluster")
-    .addOption(endpointOption("HTTP address of one or more nodes, separated by commas; the gateway finds the others"))
+    .description("serve a whole cluster from one address")
+    .addOption(endpointOption("comma-separated HTTP addresses of one or more nodes; the gateway discovers the others"))
     .addOption(
-      new Option("--balancer <NAME>", "how the gateway chooses a node")
-        .choices(balancerNames)
-        .default("power-of-two-choices"),
+      new Option("--balancer <NAME>", "load-balancing strategy").choices(balancerNames).default("power-of-two-choices"),
     )
     .option(
       "--bind <ADDRESS>",
-      "address to listen on; other machines can only connect if the nodes require tokens",
+      "address to listen on; remote clients are allowed only if the nodes require tokens",
       "127.0.0.1",
     )
-    .option("--resp-port <PORT>", "port for the Redis protocol; 0 chooses a free port", wholeNumber(0, 65_535), 7377)
-    .option("--http-port <PORT>", "port for HTTP; 0 chooses a free port", wholeNumber(0, 65_535), 7378)
-    .option("--tls <DIR>", "directory with tls.crt and tls.key: clients have to use TLS")
-    .option("--weights <LIST>", "for weighted: n1=3,n2=1,... with the names of the nodes; default 1 each", parseWeights)
-    .option("--zone <ZONE>", "for locality: zone of this gateway")
-    .option("--zones <LIST>", "for locality: zones of the nodes, n1=east,n2=west,...", parsePairs)
-    .addOption(
-      new Option("--log-level <LEVEL>", "how much to log on standard error").choices(logLevels).default("info"),
-    )
+    .option("--resp-port <PORT>", "Redis port; 0 picks a free port", wholeNumber(0, 65_535), 7377)
+    .option("--http-port <PORT>", "HTTP port; 0 picks a free port", wholeNumber(0, 65_535), 7378)
+    .option("--tls <DIR>", "require TLS, using tls.crt and tls.key in this directory")
+    .option("--weights <LIST>", "for weighted: node weights, such as n1=3,n2=1 (default: 1 each)", parseWeights)
+    .option("--zone <ZONE>", "for locality: this gateway's zone")
+    .option("--zones <LIST>", "for locality: node zones, such as n1=east,n2=west", parsePairs)
+    .addOption(new Option("--log-level <LEVEL>", "minimum level to log").choices(logLevels).default("info"))
     .addHelpText(
       "after",
       `
-A gateway stores nothing, so you can run several. Clients send their own tokens. If the nodes require tokens, also set QUIPU_TOKEN, with which
-the gateway asks for the list of nodes.
-A Redis connection stays on one node. If the node fails, the connection ends, and the next one reaches another node.
-HTTP requests are balanced one by one.
-The gateway stays with one cluster. It follows a planned switchover if --endpoint also names the standby, but a restore or a failover only
-if an address ends in ?acceptDataLoss=true.
+Gateways are stateless, so you can run several. Clients send their own tokens,
+and the gateway uses QUIPU_TOKEN to discover nodes. It balances each HTTP
+request, but pins a Redis connection to one node and closes it if that node
+fails.
+
+The gateway follows a planned switchover if --endpoint includes the standby. It
+follows a restore or failover only if an address ends in ?acceptDataLoss=true.
 
 Examples:
-  quipu dev --nodes 3                      # in another terminal
-  quipu gateway
-  redis-cli -p 7377 INCR visits
-  quipu gateway --endpoint http://10.0.0.1:7380,http://10.0.0.2:7380 --bind 0.0.0.0 --balancer latency-aware`,
+  quipu gateway --endpoint http://10.0.0.1:7380,http://10.0.0.2:7380
+  redis-cli -p 7377 INCR visits`,
     )
     .action(async (flags: GatewayFlags) => {
       const { runGateway } = await import("./run-gateway.ts");
@@ -67,7 +62,7 @@ function parseWeights(text: string): ReadonlyMap<string, number> {
     [...parsePairs(text)].map(([name, value]) => {
       const weight = Number(value);
       if (!Number.isSafeInteger(weight) || weight < 1) {
-        throw new InvalidArgumentError(`the weight of ${name} must be a whole number from 1: ${value}`);
+        throw new InvalidArgumentError(`the weight of ${name} must be a positive integer: ${value}`);
       }
       return [name, weight] as const;
     }),

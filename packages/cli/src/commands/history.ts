@@ -6,43 +6,42 @@ import { endpointOption, outputOption, wholeNumber } from "./output.ts";
 
 export function historyCommand(): Command {
   return new Command("history")
-    .description("show why a counter has its value: each change, when it was, and who made it")
-    .argument("<KEY>", "name of the counter")
-    .option("--field <NAME>", "KEY is a hash, and this is one of its fields")
+    .description("show when a counter changed and who changed it")
+    .argument("<KEY>", "counter name")
+    .option("--field <NAME>", "field of the hash KEY")
     .addOption(
-      new Option("--since <TIME>", "how far to look back: 30m, 12h, 7d, or a time such as '2026-12-24 18:00'")
+      new Option("--since <TIME>", "start time, such as '2026-12-24 18:00', or an age, such as 12h")
         .argParser(parseSince)
         .default(parseSince("7d"), "7d"),
     )
-    .option("--until <TIME>", "up to this time, instead of now", parseSince)
-    .option("--limit <N>", "show only the last changes", wholeNumber(1, changesMax), changesDefault)
-    .option("--database <N>", "one of the 16 databases", wholeNumber(0, 15), 0)
-    .option("--from <LOCATION>", "read this archive, a directory or s3://BUCKET/PREFIX, instead of asking a server")
-    .option("--key-file <FILE>", "file with the key of an encrypted archive; only with --from")
-    .option("--cluster <ID>", "which cluster, if the archive has several; only with --from")
+    .option("--until <TIME>", "end time (default: now)", parseSince)
+    .option("--limit <N>", "show only the last N changes", wholeNumber(1, changesMax), changesDefault)
+    .option("--database <N>", "database number, 0 to 15", wholeNumber(0, 15), 0)
+    .option("--from <LOCATION>", "read this archive (directory or s3://BUCKET/PREFIX) without a server")
+    .option("--key-file <FILE>", "with --from: encryption key file")
+    .option("--cluster <ID>", "with --from: cluster to use, if there are several")
     .addOption(
-      new Option("--memory <MEBIBYTES>", "of a node that answers a client")
+      new Option("--memory <MEBIBYTES>", "internal: memory limit when a node runs this command")
         .argParser(wholeNumber(1, 2 ** 20))
         .hideHelp(),
     )
-    .addOption(new Option("--base64", "KEY and the field are in Base64, for a node that answers a client").hideHelp())
+    .addOption(new Option("--base64", "internal: KEY and the field are Base64-encoded").hideHelp())
     .addOption(
-      new Option("--step <MS>", "only the last change in each, for a chart")
+      new Option("--step <MS>", "internal: show only the last change per interval")
         .argParser(wholeNumber(1, 86_400_000))
         .hideHelp(),
     )
-    .addOption(endpointOption("HTTP address of a server that was started with --archive"))
+    .addOption(endpointOption("HTTP address of a server started with --archive"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-The history comes from the archive (quipu start --archive LOCATION), which gets each change some seconds later, and from the backups in the
-same location. It begins with the oldest of them. With --from, the command does the work itself, and the servers are not asked.
+History comes from the archive (quipu start --archive), which lags by a few
+seconds, and reaches back to the oldest backup in the same location.
 
 Examples:
-  quipu history stock:7
+  quipu history stock:7 --since 12h --limit 200
   quipu history page:17 --field views
-  quipu history stock:7 --since 12h --limit 200 --output json
   quipu history stock:7 --from s3://backups/shop --key-file backup-key`,
     )
     .action(async (key: string, options) => {

@@ -12,7 +12,7 @@ export async function undoneIfInterrupted<Result>(
     const end = (): void => process.exit(128 + constants.signals[signal]);
     if (isUndoing) end();
     isUndoing = true;
-    process.stderr.write("\nquipu: stopped; removing what is incomplete\n");
+    process.stderr.write("\nquipu: interrupted; removing incomplete files\n");
     Promise.resolve(undo()).then(end, end);
   };
   process.on("SIGINT", handle).on("SIGTERM", handle);

@@ -42,7 +42,7 @@ export interface LeadWorkOptions {
 
 /** Retries `work` until Quipu and PostgreSQL are reachable. After a reboot, they may start later than this process. */
 export async function whenReachable<Result>(log: Log, work: () => Promise<Result>): Promise<Result> {
-  const onTrouble = changesOf((why) => log.warn({ why }, "waiting until Quipu and PostgreSQL are there"));
+  const onTrouble = changesOf((why) => log.warn({ why }, "waiting for Quipu and PostgreSQL"));
   for (;;) {
     try {
       return await work();
@@ -95,11 +95,10 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
       await client.lead(
         await name(),
         async (leadership) => {
-          log.info({ token: String(leadership.token) }, "this process does the work");
+          log.info({ token: String(leadership.token) }, "this process is active");
           // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
           await work(leadership, AbortSignal.any([signal, leadership.signal]));
-          if (leadership.signal.aborted)
-            log.warn({}, "this process has lost its lock, and waits until it gets it again");
+          if (leadership.signal.aborted) log.warn({}, "this process lost its lock and is waiting to reacquire it");
         },
         { forMs: leaseMs, delayMs, signal, onError: ({ message }) => onTrouble(message) },
       );
@@ -139,6 +138,6 @@ export function changesOf(tell: (why: string) => void): (why: string | undefined
  */
 export function checkDatabaseAddress(command: string, address: string | undefined): string {
   if (address !== undefined && /^postgres(?:ql)?:\/\//.test(address)) return address;
-  const text = `name the database: quipu ${command} postgresql://user:password@host/database`;
+  const text = `missing database address: quipu ${command} postgresql://user:password@host/database`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }

@@ -9,37 +9,31 @@ import { askNode, endpointOption, type NodeOptions, outputOption, printResult, w
 export function lockCommand(): Command {
   const owner = `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`;
   return new Command("lock")
-    .description("run a command while this process has a lock")
-    .argument("<NAME>", "name of the lock")
-    .argument("<COMMAND...>", "the command and its arguments, behind --")
-    .addOption(durationOption("--wait <DURATION>", "how long to wait for the lock: 0s, 30s, 10m", "1d"))
-    .addOption(
-      durationOption("--for <DURATION>", "how long others wait if this process dies; it is renewed meanwhile", "30s"),
-    )
-    .addOption(new Option("--permits <N>", "how many may have the lock at once").argParser(wholeNumber(1, 10_000)))
-    .addOption(
-      new Option("--shared", "any number may have the lock at once, but only those that say this too").conflicts(
-        "permits",
-      ),
-    )
-    .addOption(new Option("--owner <TEXT>", "who has it, for quipu locks").default(owner, "HOSTNAME:PID"))
+    .description("run a command while holding a lock")
+    .argument("<NAME>", "lock name")
+    .argument("<COMMAND...>", "command and arguments, after --")
+    .addOption(durationOption("--wait <DURATION>", "how long to wait for the lock, such as 0s or 10m", "1d"))
+    .addOption(durationOption("--for <DURATION>", "lease duration, renewed while this process lives", "30s"))
+    .addOption(new Option("--permits <N>", "maximum number of concurrent holders").argParser(wholeNumber(1, 10_000)))
+    .addOption(new Option("--shared", "share the lock with any number of other --shared holders").conflicts("permits"))
+    .addOption(new Option("--owner <TEXT>", "owner name shown by quipu locks").default(owner, "HOSTNAME:PID"))
     .addOption(endpointOption("HTTP address of any node"))
     .addHelpText(
       "after",
       `
-The command gets the name of the lock and its fencing token in QUIPU_LOCK_NAME and QUIPU_LOCK_TOKEN. If the lock is lost, for example because
-no server can be reached, the command gets SIGTERM, and soon after SIGKILL. So do all processes that it has started.
-That is before others can get the lock, unless "quipu lock" itself is paused, for example because the machine sleeps: then the command may go on while
-others have the lock. Writes with Q.FENCE are refused then.
+The command receives QUIPU_LOCK_NAME and the fencing token QUIPU_LOCK_TOKEN. The
+lock is released once the command and all its child processes exit. They get
+SIGKILL if quipu lock is killed.
 
-The lock is released when the command and all processes that it has started have ended. If "quipu lock" is killed, they get SIGKILL.
+If the lock is lost, they get SIGTERM and then SIGKILL before anyone else can
+acquire it. But if quipu lock itself is paused, for example while the machine
+sleeps, the command can outlive its lock. Use Q.FENCE to reject its late writes.
 
-Exit codes: that of the command; 1 if others have the lock for the whole time, or if it was lost.
+Exits with the command's exit code, or 1 if the lock is unavailable or lost.
 
 Examples:
-  quipu lock backup --wait 0s -- ./backup.sh           # not twice at the same time
-  quipu lock resize --permits 4 -- ./resize.sh a.png   # at most four at once
-  quipu lock payout -- sh -c 'redis-cli -p 7379 Q.FENCE payout $QUIPU_LOCK_TOKEN DECRBY credit 250'`,
+  quipu lock backup --wait 0s -- ./backup.sh
+  quipu lock resize --permits 4 -- ./resize.sh a.png`,
     )
     .action(async (name: string, command: readonly string[], options) => {
       const { runLocked } = await import("./run-locked.ts");
@@ -53,9 +47,9 @@ interface ListOptions extends NodeOptions {
 
 export function locksCommand(): Command {
   return new Command("locks")
-    .description("list who has locks and who waits for them")
-    .argument("[PATTERN]", "only locks with such names: 'job:*'")
-    .option("--limit <N>", "show at most so many holders and waiters", "100")
+    .description("list lock holders and waiters")
+    .argument("[PATTERN]", "name pattern, such as 'job:*'")
+    .option("--limit <N>", "maximum number of rows", "100")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .action(async (pattern: string | undefined, { endpoint, output, limit }: ListOptions) => {
@@ -70,14 +64,14 @@ export function locksCommand(): Command {
 }
 
 export function describeLocks(locks: readonly ListedLock[], nowMs: number): string {
-  if (locks.length === 0) return "there are no locks";
+  if (locks.length === 0) return "no locks";
   const left = (expiresAtMs: string): string => {
     const seconds = Math.max(0, Math.round((Number(expiresAtMs) - nowMs) / 1000));
     return formatDuration(seconds * 1000);
   };
-  const states = { held: "has it", lost: "has lost it", waiting: "waits" } as const;
+  const states = { held: "held", lost: "lost", waiting: "waiting" } as const;
   return formatTable(
-    [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "" }, { title: "still for" }],
+    [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "state" }, { title: "expires in" }],
     locks.map(({ name, token, owner, state, expiresAtMs }) => [
       ...[name, token, owner ?? "-"],
       ...[states[state], left(expiresAtMs)],

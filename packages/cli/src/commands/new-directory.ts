@@ -8,7 +8,7 @@ import path from "node:path";
 
 export function requireEmpty(data: string): void {
   if (!existsSync(data) || contentOf(data).length === 0) return;
-  const text = `${path.resolve(data)} is not empty: name a new directory in --data. Nothing was changed`;
+  const text = `${path.resolve(data)} is not empty: pass a new directory to --data. Nothing was changed`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 

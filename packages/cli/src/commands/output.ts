@@ -8,9 +8,7 @@ export const outputForms = ["table", "json"] as const;
 export type OutputForm = (typeof outputForms)[number];
 
 export function outputOption(): Option {
-  return new Option("--output <FORM>", "output format: table, or json for scripts")
-    .choices(outputForms)
-    .default("table");
+  return new Option("--output <FORMAT>", "output format").choices(outputForms).default("table");
 }
 
 export function endpointOption(description: string): Option {
@@ -22,7 +20,7 @@ export function wholeNumber(min: number, max: number): (text: string) => number 
   return (text) => {
     const number = Number(text);
     if (/^\d+$/.test(text) && number >= min && number <= max) return number;
-    throw new InvalidArgumentError(`expected a whole number from ${min} to ${max}`);
+    throw new InvalidArgumentError(`expected an integer from ${min} to ${max}`);
   };
 }
 
@@ -39,10 +37,10 @@ export function commandFor(endpoint: string, command: string): string {
 export function drainedLines(endpoint: string, nodes: readonly ClusterPeerStatus[]): readonly string[] {
   return nodes.flatMap(({ name, state }) => {
     const cancel = commandFor(endpoint, `quipu cluster drain ${name} --cancel`);
-    if (state === "draining") return `${name} is drained; to undo it: ${cancel}`;
+    if (state === "draining") return `${name} is drained; to undo: ${cancel}`;
     if (state === "decommissioning")
-      return `${name} is decommissioning: it leaves when no shard needs it; to cancel that: ${cancel}`;
-    return state === "leaving" ? `${name} is leaving: the logs are dropping it; do not stop it yet` : [];
+      return `${name} is decommissioning and leaves once no shard needs it; to cancel: ${cancel}`;
+    return state === "leaving" ? `${name} is leaving and is being removed from the logs; do not stop it yet` : [];
   });
 }
 

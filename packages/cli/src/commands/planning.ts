@@ -26,45 +26,41 @@ const calmSecondsDefault = 1_200;
 
 export function plannerCommand(): Command {
   const command = new Command("planner")
-    .description("pause the planner, which moves and splits shards by itself, or let it go on")
-    .addArgument(new Argument("<STATE>", "off: nothing moves by itself; on: it goes on").choices(["on", "off"]));
+    .description("pause or resume automatic shard moves and splits")
+    .addArgument(new Argument("<STATE>", "off to pause, on to resume").choices(["on", "off"]));
   return withRequest(command, ([state]) => ({ type: "planner", isPaused: state === "off" }));
 }
 
 export function replicasCommand(): Command {
   const command = new Command("replicas")
-    .description("set how many nodes have each shard, in a cluster with more nodes than that")
-    .argument("<N>", "1, 3, 5 or 7, so that a majority is clear; in a datastore, 1 to 7", wholeNumber(1, 7));
+    .description("set the number of replicas per shard")
+    .argument("<N>", "1, 3, 5 or 7; in a datastore, 1 to 7", wholeNumber(1, 7));
   return withRequest<[number]>(command, ([count]) => ({ type: "replicas", count }));
 }
 
 export function autoscaleCommand(): Command {
   return new Command("autoscale")
-    .description("show how many nodes the cluster wants, and why; set the limits; or get and give back nodes")
-    .option("--min <N>", "fewest nodes; at least as many as a shard has replicas", wholeNumber(1, clusterNodesMax))
-    .option("--max <N>", "most nodes", wholeNumber(1, clusterNodesMax))
+    .description("show or configure autoscaling, or run a provider that adds and removes nodes")
+    .option("--min <N>", "minimum number of nodes; at least the replica count", wholeNumber(1, clusterNodesMax))
+    .option("--max <N>", "maximum number of nodes", wholeNumber(1, clusterNodesMax))
     .option(
-      "--scale-down-seconds <N>",
-      "with --min and --max: how long fewer nodes must be enough before one is given back",
+      "--scale-down-seconds <SECONDS>",
+      "with --min and --max: how long fewer nodes must suffice before scaling down",
       wholeNumber(1, 86_400),
       calmSecondsDefault,
     )
-    .option("--off", "the cluster no longer says how many nodes it wants", false)
-    .option(
-      "--provider <COMMAND>",
-      "run until stopped, and call COMMAND add to get a node, COMMAND remove NAME to give back an empty one",
-    )
-    .addOption(endpointOption("HTTP address of one or more nodes, separated by commas; --provider finds the others"))
+    .option("--off", "turn autoscaling off", false)
+    .option("--provider <COMMAND>", "keep running, and call COMMAND add or COMMAND remove NAME to scale")
+    .addOption(endpointOption("comma-separated HTTP addresses of one or more nodes; --provider discovers the others"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-The cluster looks at how busy its nodes are, at their memory, and at what the day usually brings next. It publishes the number as the
-metric quipu_nodes_wanted, which other autoscalers can follow: docs/operate/autoscaling.md.
+The cluster derives its node count from load, memory and daily patterns, and
+publishes it as quipu_nodes_wanted. See docs/operate/autoscaling.md.
 
 Examples:
   quipu cluster autoscale --min 3 --max 9
-  quipu cluster autoscale
   quipu cluster autoscale --provider ./provider.sh`,
     )
     .action(autoscale);
@@ -72,8 +68,8 @@ Examples:
 
 async function autoscale(options: AutoscaleOptions): Promise<void> {
   const { min, max, scaleDownSeconds, off, provider, endpoint, output } = options;
-  if ((min === undefined) !== (max === undefined)) throw refuse("--min and --max go together");
-  if (off && (min !== undefined || provider !== undefined)) throw refuse("--off goes with no other option");
+  if ((min === undefined) !== (max === undefined)) throw refuse("--min and --max must be used together");
+  if (off && (min !== undefined || provider !== undefined)) throw refuse("--off cannot be combined with other options");
   const link = new ClusterLink(endpoint, process.env);
   const limits = min === undefined || max === undefined ? null : { min, max, scaleDownSeconds };
   if (off || limits !== null) {
@@ -89,11 +85,10 @@ async function autoscale(options: AutoscaleOptions): Promise<void> {
 }
 
 function describe({ autoscale: present }: PlanningStatus): string {
-  if (present === null)
-    return "the cluster was not asked how many nodes it wants: quipu cluster autoscale --min 3 --max 9";
+  if (present === null) return "autoscaling is off; to turn it on: quipu cluster autoscale --min 3 --max 9";
   const { min, max, wanted, reason } = present;
   return wanted === null
-    ? `from ${min} to ${max} nodes; the cluster looks at its load, ask again in some seconds`
+    ? `from ${min} to ${max} nodes; the cluster is measuring its load, so check again in a few seconds`
     : `the cluster wants ${wanted} nodes (from ${min} to ${max}): ${reason}`;
 }
 

@@ -12,39 +12,32 @@ const recheckSecondsDefault = 5;
 
 export function recountCommand(): Command {
   return new Command("recount")
-    .description("compare counters with the rows of a database or a file, and repair those that are wrong")
+    .description("compare counters with a database or file, and repair them")
     .argument("<SOURCE>", "postgresql://user:password@host/database, or a CSV or JSON lines file")
-    .option("--sql <QUERY>", "of PostgreSQL: returns the name of each counter, and what its value should be")
+    .option("--sql <QUERY>", "PostgreSQL query that returns each counter's name and expected value")
     .option(
-      "--prefix <TEXT>",
-      "the counters begin with this: those that the source does not have should be 0. --sql returns the rest of the name",
+      "--prefix <PREFIX>",
+      "key prefix, prepended to names from --sql; counters missing from the source should be 0",
     )
-    .option("--repair", "correct the counters that are wrong")
-    .option(
-      "--recheck-seconds <SECONDS>",
-      "compare again after this time, and ignore what changed",
-      parseSeconds,
-      recheckSecondsDefault,
-    )
-    .addOption(new Option("--format <FORMAT>", "of a file, if its name does not say it").choices(fileFormats))
-    .addOption(endpointOption("address of the server, http://host:port or quipu://host:port"))
+    .option("--repair", "fix incorrect counters")
+    .option("--recheck-seconds <SECONDS>", "delay before the second comparison", parseSeconds, recheckSecondsDefault)
+    .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
+    .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-Clients can count meanwhile. A counter is wrong only if neither the counter nor the source has changed between two comparisons. It is
-repaired by adding the difference, and only if it still has the compared value, so that no count is lost. --recheck-seconds must be longer than your
-application takes from its change in the database to that in Quipu.
+Clients can keep writing. A counter is reported only if neither it nor the
+source changes between two comparisons, so --recheck-seconds must exceed your
+application's delay between its database write and its Quipu write.
 
---repair needs the original tables on the primary. It leaves counters alone while their commands wait in quipu_outbox, or while a transaction
-that has written to the tables stays open.
-
-A file does not change. So with --repair, nothing may have counted since it was written.
-
-Exit code 1: counters are wrong, and were not repaired.
+--repair must query the original tables on the primary. Repair from a file only
+if nothing was counted since the file was written. Exits with 1 if incorrect
+counters remain.
 
 Examples:
-  quipu recount postgresql://shop@db/shop --sql 'SELECT item, sum(amount) FROM orders GROUP BY item' --prefix sold:
+  quipu recount postgresql://shop@db/shop --prefix sold: \\
+    --sql 'SELECT item, sum(amount) FROM orders GROUP BY item'
   quipu recount counts.csv --repair`,
     )
     .action(async (source: string, options: RecountCommandOptions) => {

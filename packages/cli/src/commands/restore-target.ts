@@ -53,7 +53,7 @@ export async function openTarget(flags: DatastoreFlags & { readonly data?: strin
   }
   const access = datastoreOf(flags);
   if (access === undefined)
-    throw new QuipuError("INVALID_CONFIGURATION", "name the place of the new cluster: --data DIR, or --datastore URL");
+    throw new QuipuError("INVALID_CONFIGURATION", "specify where to restore: --data DIR or --datastore URL");
   await withConnection(access, ({ service }) => checkImport(service));
   return { place: { datastore: access.datastore.text }, fill: (work) => fillDatastore(access, work) };
 }

@@ -22,30 +22,28 @@ interface ApplyOptions extends CommonOptions {
 
 export function rulesCommand(): Command {
   return new Command("rules")
-    .description("show and change the rules for key prefixes and for single keys")
+    .description("manage rules for prefixes and individual keys")
     .addHelpText(
       "after",
       `
-A file of rules:
+A rules file:
   rules:
     - prefix: "stock:"
-      min: 0                       # no client takes stock below 0
+      min: 0
     - prefix: "api:"
       max: 1000
-      every: day                   # a quota that resets at midnight
+      every: day            # resets at midnight
       zone: Europe/Berlin
     - prefix: "use:"
-      every: month                 # or quarter, or year
-      keep: 12                     # for invoices: quipu export --windows
+      every: month
+      keep: 12              # for quipu export --windows
     - prefix: "invoice:"
       onlyUp: true
 
 Examples:
-  quipu rules apply rules.yaml --dry-run         # shows what would change
-  quipu rules apply rules.yaml --prune stock:    # deletes rules for stock: that are not in the file
-  quipu rules list
-  quipu rules set api:42 --max 500  # for this one key
-  quipu rules keys api:`,
+  quipu rules apply rules.yaml --dry-run
+  quipu rules apply rules.yaml --prune stock:
+  quipu rules set api:42 --max 500`,
     )
     .addCommand(applyCommand())
     .addCommand(listCommand())
@@ -58,20 +56,17 @@ Examples:
 function common(name: string, description: string): Command {
   return new Command(name)
     .description(description)
-    .option("--database <NUMBER>", "one of the 16 databases", wholeNumber(0, 15), 0)
+    .option("--database <N>", "database number, 0 to 15", wholeNumber(0, 15), 0)
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption());
 }
 
 function applyCommand(): Command {
-  return common("apply", "set the rules of a file, all in one step")
+  return common("apply", "apply a rules file atomically")
     .argument("<FILE>", "YAML or JSON; - for standard input")
     .option("--dry-run", "only show what would change")
-    .option(
-      "--prune <PREFIX>",
-      'delete the rules of prefixes that begin with this and are not in the file; "" for all of the database',
-    )
-    .option("--force", "leave counters that break the rules as they are, instead of refusing")
+    .option("--prune <PREFIX>", 'delete rules under this prefix that are not in the file; "" for all')
+    .option("--force", "apply even if existing counters violate the rules")
     .action(async (file: string, options: ApplyOptions) => {
       const { dryRun = false, prune, force = false } = options;
       const body = { rules: readRules(await readText(file), file), prune, force, dryRun };
@@ -82,8 +77,8 @@ function applyCommand(): Command {
 }
 
 function listCommand(): Command {
-  return common("list", "list the rules of prefixes")
-    .argument("[PREFIX]", "only rules whose prefix begins with this", "")
+  return common("list", "list prefix rules")
+    .argument("[PREFIX]", "only rules under this prefix", "")
     .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
       const query = new URLSearchParams({ database: String(database), prefix });
       const list = await askNode<RuleListReply>(endpoint, "GET", `/v1/rules?${query.toString()}`);
@@ -97,13 +92,17 @@ const pathOf = (key: string, database: number): string =>
 type Bounds = Readonly<Record<"min" | "max" | "value" | "windowEndMs", string | null>>;
 
 function setCommand(): Command {
-  return common("set", "change the rule of one key; what is used stays")
-    .argument("<KEY>", "the whole key")
-    .option("--min <NUMBER>", "lowest value")
-    .option("--max <NUMBER>", "highest value")
-    .option("--warn-below <LIMIT>", "warn below this number, or this part of the maximum such as 10%")
-    .option("--warn-above <LIMIT>", "warn above this")
-    .addHelpText("after", '\n"rule" leaves a property to the prefix again; "none" switches a bound or a warning off.')
+  return common("set", "change one key's rule, keeping its value")
+    .argument("<KEY>", "full key name")
+    .option("--min <N>", "minimum value")
+    .option("--max <N>", "maximum value")
+    .option("--warn-below <LIMIT>", "warn below this value, or a share of the maximum such as 10%")
+    .option("--warn-above <LIMIT>", "warn above this value")
+    .addHelpText(
+      "after",
+      `
+Pass "rule" to inherit from the prefix, or "none" to turn a property off.`,
+    )
     .action(async (key: string, options: CommonOptions & Omit<KeyRuleDocument, "key">) => {
       const { endpoint, output, database, min, max, warnBelow, warnAbove } = options;
       const now = await askNode<Bounds>(endpoint, "PATCH", pathOf(key, database), {
@@ -118,8 +117,8 @@ function setCommand(): Command {
 }
 
 function getCommand(): Command {
-  return common("get", "show the rule of one key")
-    .argument("<KEY>", "the whole key")
+  return common("get", "show one key's rule")
+    .argument("<KEY>", "full key name")
     .action(async (key: string, { endpoint, output, database }: CommonOptions) => {
       const rule = await askNode<KeyRuleDocument>(endpoint, "GET", pathOf(key, database));
       printResult(output, rule, () => describeKeyRule(rule));
@@ -127,8 +126,8 @@ function getCommand(): Command {
 }
 
 function deleteCommand(): Command {
-  return common("delete", "delete the rule of one key")
-    .argument("<KEY>", "the whole key")
+  return common("delete", "delete one key's rule")
+    .argument("<KEY>", "full key name")
     .action(async (key: string, { endpoint, output, database }: CommonOptions) => {
       const reply = await askNode<{ readonly deleted: boolean }>(endpoint, "DELETE", pathOf(key, database));
       printResult(output, reply, () => (reply.deleted ? "deleted" : `${quoted(key)} has no rule of its own`));
@@ -136,8 +135,8 @@ function deleteCommand(): Command {
 }
 
 function keysCommand(): Command {
-  return common("keys", "list the rules of single keys, in no order; as JSON, one document for each")
-    .argument("[PREFIX]", "only keys that begin with this", "")
+  return common("keys", "list key rules, unordered; as JSON, one document per rule")
+    .argument("[PREFIX]", "only keys with this prefix", "")
     .action(async (prefix: string, { endpoint, output, database }: CommonOptions) => {
       const query = new URLSearchParams({ database: String(database), prefix, limit: "1000" });
       for (;;) {
@@ -201,7 +200,7 @@ export function describeChanges({ changes }: RuleChangesReply, isDry: boolean): 
 const quoted = (prefix: string): string => JSON.stringify(prefix);
 
 function describeList({ rules }: RuleListReply): string {
-  if (rules.length === 0) return "there are no rules; add some: quipu rules apply FILE, or Q.RULE SET stock: MIN 0";
+  if (rules.length === 0) return "no rules; add one with quipu rules apply FILE, or Q.RULE SET stock: MIN 0";
   const rest = ({ prefix: _, ...properties }: RuleDocument): string =>
     Object.entries(properties)
       .map(([name, value]) => `${name}: ${value}`)

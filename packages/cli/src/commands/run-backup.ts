@@ -59,7 +59,7 @@ export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions
   printResult(output, result, () => {
     const what = `${countOf(shards, "shard")}, ${sizeText(bytes)} written, ${seconds} s`;
     const check = `quipu backup verify --from ${to}${keyFile === undefined ? "" : ` --key-file ${keyFile}`} ${id}`;
-    return `Backup ${id} is complete: ${what}.\nCheck it with: ${check}`;
+    return `Backup ${id} is complete: ${what}.\nVerify it with: ${check}`;
   });
 }
 
@@ -107,7 +107,7 @@ export async function runList({ from, keyFile, output }: LocationOptions): Promi
     if (backups.length === 0) return `There are no complete backups in ${from}.`;
     const columns = [
       { title: "id" },
-      { title: "made at" },
+      { title: "created at" },
       { title: "cluster" },
       { title: "restored from" },
       { title: "shards", align: "right" },
@@ -157,7 +157,10 @@ export async function runRemove(
   { from, keyFile, cluster, yes }: RemoveOptions,
 ): Promise<void> {
   if ((cluster === undefined) === (given.length === 0)) {
-    throw new QuipuError("INVALID_CONFIGURATION", "name either backups or --cluster; quipu backup list shows them");
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      "specify either backup IDs or --cluster; quipu backup list shows both",
+    );
   }
   const location = await openLocation(from, keyFile);
   const files = new BackupFiles(location);
@@ -174,7 +177,7 @@ export async function runRemove(
   }
   const what = countOf(ids.length, "backup") + (cluster === undefined ? "" : ` and the archive of cluster ${cluster}`);
   if (yes !== true)
-    throw new QuipuError("INVALID_CONFIGURATION", `this would remove ${what} for good; add --yes to do it`);
+    throw new QuipuError("INVALID_CONFIGURATION", `this would permanently remove ${what}; add --yes to confirm`);
   for (const id of ids) await files.remove(id);
   if (cluster !== undefined) await new ArchiveFiles({ ...location, cluster }).remove();
   process.stdout.write(`Removed ${what}.\n`);
@@ -200,7 +203,7 @@ export async function runVerify(given: string | undefined, options: LocationOpti
   progress.finish();
   const { keys, shards, moment } = result;
   const notes = [...(result.notes ?? []), ...warnings];
-  const what = moment === undefined ? "is sound" : `and the archive after it, up to ${moment}, are sound`;
+  const what = moment === undefined ? "is intact" : `and the archive after it, up to ${moment}, are intact`;
   const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
   printResult(output, { id, ...result, notes }, () => [text, ...notes].join("\n"));
 }
@@ -238,9 +241,9 @@ async function verifiedWithArchive(
       if (archive.damageCount > damageCount) continue;
       throw error;
     }
-    const end = moment === undefined ? "nothing of it can be used" : `only changes until ${moment} can be used`;
-    const text = `backup ${id} is sound, but the archive after it is not: ${end}\n  ${problems.join("\n  ")}`;
-    throw new QuipuError("BACKUP_CORRUPT", `${text}\nMake a new backup now: quipu backup create`);
+    const end = moment === undefined ? "none of it is usable" : `only changes up to ${moment} are usable`;
+    const text = `backup ${id} is intact, but the archive after it is not: ${end}\n  ${problems.join("\n  ")}`;
+    throw new QuipuError("BACKUP_CORRUPT", `${text}\nCreate a new backup now: quipu backup create`);
   }
 }
 

@@ -28,7 +28,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
     if (hasLeftOut) return;
     hasLeftOut = true;
     const text =
-      "a counter is not in the table: its key has more than 2,600 bytes, or characters that the database cannot store. Others like it are left out without a message";
+      "skipped a counter whose key is longer than 2,600 bytes or has characters that the database cannot store; further such counters are skipped silently";
     log.warn({ key: key.slice(0, 100) }, text);
   };
   const table = new ChangesTable(checkDatabaseAddress("changes", address), prefix, onLeftOut);
@@ -39,8 +39,10 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
   };
   try {
     await whenReachable(log, () => table.prepare(create));
-    const onTrouble = changesOf((why) => log.warn({ why }, "changes have to wait"));
-    const onWatchTrouble = changesOf((why) => log.warn({ why }, "Quipu sends no changes, so the table falls behind"));
+    const onTrouble = changesOf((why) => log.warn({ why }, "changes are delayed"));
+    const onWatchTrouble = changesOf((why) =>
+      log.warn({ why }, "Quipu is not sending changes, so the table is falling behind"),
+    );
     const source = {
       watch: (watched: WatchOptions) =>
         client.watch({ ...watched, onStatus: (error) => onWatchTrouble(error?.message) }),

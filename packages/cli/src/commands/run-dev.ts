@@ -134,7 +134,7 @@ class DevCluster {
     this.#screen.end();
     this.#screen.note("stopping");
     await this.#cluster.stop("SIGTERM");
-    this.#screen.note("stopped; everything acknowledged is on the nodes' disks");
+    this.#screen.note("stopped; all acknowledged changes are on disk");
   }
 
   /** Called when the start failed: stops the status refresh, which would keep the process alive. */
@@ -149,7 +149,7 @@ class DevCluster {
     void node.server.exited.then(({ code, signal }) => {
       // A node that the autoscaler has removed is not restarted.
       if (this.#isStopping || !this.#cluster.nodes.includes(node)) return;
-      this.#screen.note(`${node.name} ended (${signal ?? `code ${code}`}); restarting it`);
+      this.#screen.note(`${node.name} exited (${signal ?? `code ${code}`}); restarting it`);
       this.#asked = undefined;
       if (this.#nextRefresh !== undefined) this.#refresh();
       setTimeout(() => {
@@ -190,7 +190,7 @@ class DevCluster {
     const answers = (this.#asked === undefined ? this.#cluster.nodes : [this.#asked]).map(async (node) => {
       const cluster = (await this.#cluster.status([node]))?.cluster ?? undefined;
       found ??= cluster;
-      if (cluster === undefined || cluster.leader === null) throw new Error("it knows no leader");
+      if (cluster === undefined || cluster.leader === null) throw new Error("no known leader");
       return [node, cluster] as const;
     });
     [this.#asked, found] = await Promise.any(answers).catch(() => [undefined, found] as const);
@@ -232,12 +232,12 @@ function localProvisioner(
 ): Provisioner {
   const ask = async (request: ClusterRequest): ReturnType<typeof askCluster> => {
     const node = cluster.nodes.find(({ server }) => server.isRunning);
-    if (node === undefined) throw new QuipuError("OVERLOADED", "no node runs");
+    if (node === undefined) throw new QuipuError("OVERLOADED", "no node is running");
     return await askCluster(node.server.httpUrl, request, {});
   };
   const status = async (): Promise<ClusterStatus> => {
     const present = (await cluster.status())?.cluster;
-    if (present === undefined || present === null) throw new QuipuError("OVERLOADED", "no node answers");
+    if (present === undefined || present === null) throw new QuipuError("OVERLOADED", "no node is responding");
     if (present.planning.autoscale !== null) return present;
     await ask({ type: "autoscale", limits });
     return { ...present, planning: { ...present.planning, autoscale: { ...limits, wanted: null, reason: null } } };

@@ -55,7 +55,7 @@ async function read(text: string, from: string, options: HistoryOptions): Promis
 function limitMemory(mebibytes: number): void {
   const check = (): void => {
     if (process.memoryUsage.rss() <= mebibytes * 1024 * 1024) return;
-    const text = `the history needs more than ${mebibytes} MiB of memory: run quipu history --from where there is more`;
+    const text = `the history needs more than ${mebibytes} MiB of memory: run quipu history --from on a machine with more`;
     process.stderr.write(`${describeError(new QuipuError("OVERLOADED", text))}\n`);
     process.exit(exitFailure);
   };

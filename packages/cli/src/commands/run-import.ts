@@ -36,14 +36,14 @@ export interface ImportCommandOptions {
 export async function runImport(source: string, options: ImportCommandOptions): Promise<void> {
   const isComparing = options.verify === true;
   if (/^quipus?:/.test(source)) {
-    const text = "quipu import reads from Redis and from files; for another Quipu, use quipu export first";
+    const text = "quipu import reads from Redis or a file; to copy from another Quipu, run quipu export first";
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   if (!isRedisAddress(source)) {
     const format = options.format ?? formatOf(source);
     if (format === undefined && source.endsWith(".rdb")) throw rdbFile(source);
     if (format === undefined) {
-      const text = `${source} is neither an address (redis://host:port) nor a file ending in .csv or .jsonl; set --format for others`;
+      const text = `${source} is not a Redis address (redis://host:port) or a .csv or .jsonl file; use --format for other file names`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     return isComparing ? compareFile(source, format, options) : fromFile(source, format, options);
@@ -51,7 +51,7 @@ export async function runImport(source: string, options: ImportCommandOptions): 
   const redis = await RedisSource.open(parseRedisAddress(source), { match: options.match });
   try {
     const from = databaseIn(source);
-    const advice = `name each in the address, as in ${redis.name}/0, with a --state of its own`;
+    const advice = `put each in the address, as in ${redis.name}/0, and give each its own --state`;
     if (from === undefined) requireOnlyDatabaseZero(redis.name, await redis.databases(), advice);
     const settled = { ...options, database: options.database ?? from ?? 0 };
     await (isComparing ? compareRedis(redis, settled) : fromRedis(redis, from ?? 0, settled));
@@ -67,7 +67,7 @@ export async function runImport(source: string, options: ImportCommandOptions): 
 function rdbFile(file: string): QuipuError {
   const { dir, base } = path.parse(path.resolve(file));
   const server = `redis-server --port 6380 --save '' --dir '${dir}' --dbfilename '${base}'`;
-  const text = `${file} is a file of Redis: load it there (${server}), and import from redis://127.0.0.1:6380`;
+  const text = `${file} is a Redis data file: load it into Redis (${server}), then import from redis://127.0.0.1:6380`;
   return new QuipuError("INVALID_CONFIGURATION", text);
 }
 
@@ -255,7 +255,7 @@ function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
   let isAsked = false;
   const ask = (): void => {
     isAsked = true;
-    process.stderr.write("\nstopping; press Ctrl-C again to end at once\n");
+    process.stderr.write("\nstopping; press Ctrl-C again to exit immediately\n");
   };
   process.once("SIGINT", ask);
   return {
@@ -313,7 +313,7 @@ function describeSkipped(counts: Report["skipped"]): readonly string[] {
   const types = skipped.filter(([what]) => !what.includes(" ")).map(([type, count]) => `${formatCount(count)} ${type}`);
   const lines =
     types.length > 0
-      ? [`skipped, because Quipu has only counters, strings, hashes, sets and sorted sets: ${types.join(", ")}`]
+      ? [`skipped, because Quipu supports only counters, strings, hashes, sets and sorted sets: ${types.join(", ")}`]
       : [];
   for (const [what, count] of skipped) if (what.includes(" ")) lines.push(`skipped: ${formatCount(count)} × ${what}`);
   return lines;
@@ -322,11 +322,11 @@ function describeSkipped(counts: Report["skipped"]): readonly string[] {
 function describeComparison(result: Comparison, { badLines, badLineCount, skipped }: Report): string {
   const { compared, same, changing, missing, extra, different, differences } = result;
   const counts = [
-    `${formatCount(same)} the same in Quipu`,
-    ...(missing > 0 ? [`${formatCount(missing)} missing there`] : []),
-    ...(extra > 0 ? [`${formatCount(extra)} only there`] : []),
+    `${formatCount(same)} identical`,
+    ...(missing > 0 ? [`${formatCount(missing)} missing in Quipu`] : []),
+    ...(extra > 0 ? [`${formatCount(extra)} only in Quipu`] : []),
     ...(different > 0 ? [`${formatCount(different)} different`] : []),
-    ...(changing > 0 ? [`${formatCount(changing)} changed meanwhile`] : []),
+    ...(changing > 0 ? [`${formatCount(changing)} changed during the comparison`] : []),
   ];
   const lines = [`${countOf(compared, "key")} compared: ${counts.join(", ")}`];
   if (differences.length > 0) {
@@ -342,9 +342,9 @@ function describeComparison(result: Comparison, { badLines, badLineCount, skippe
 function describeBadLines(badLines: readonly BadLine[], count: number): readonly string[] {
   if (count === 0) return [];
   const shown = badLines.slice(0, linesShown).map(({ line, why }) => `  line ${formatCount(line)}: ${why}`);
-  return [`not usable: ${countOf(count, "line")}`, ...shown, ...others(count - shown.length)];
+  return [`invalid: ${countOf(count, "line")}`, ...shown, ...others(count - shown.length)];
 }
 
 function others(count: number): readonly string[] {
-  return count > 0 ? [`  and ${countOf(count, "other")}; --output json names up to ${formatCount(namedMax)}`] : [];
+  return count > 0 ? [`  and ${countOf(count, "other")}; --output json lists up to ${formatCount(namedMax)}`] : [];
 }

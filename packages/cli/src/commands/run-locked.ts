@@ -32,7 +32,7 @@ export async function runLocked(name: string, words: readonly string[], options:
   try {
     const kind = permits === undefined ? { shared } : { permits };
     const lock = await client.lock(name, { waitMs: wait, forMs, owner, ...kind });
-    if (lock === null) throw new QuipuError("CONFLICT", `others have the lock ${name}`);
+    if (lock === null) throw new QuipuError("CONFLICT", `the lock ${name} is held by another client`);
     let code: number;
     try {
       code = await run(lock, words, forMs * graceShare);
@@ -99,7 +99,7 @@ async function untilNoneIsLeft(job: LockedJob, { name, signal }: Lock): Promise<
     if (checks === 5 && !signal.aborted) {
       const left = job.processes().join(", ");
       process.stderr.write(
-        `quipu: the command has ended; keeping the lock ${name} until its processes have too: ${left}\n`,
+        `quipu: the command exited; holding the lock ${name} until its child processes exit: ${left}\n`,
       );
     }
     await pause(checkIntervalMs);
@@ -154,7 +154,7 @@ class LockedJob {
     });
     this.#watchdog.on("error", () => undefined).stdin?.on("error", () => undefined);
     if (this.#watchdog.pid === undefined) {
-      const text = `${file} was not started: quipu lock needs /bin/sh, to end the command if it is killed itself`;
+      const text = `${file} was not started: quipu lock needs /bin/sh to stop the command if quipu lock is killed`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     const env = { ...environment, [this.#variable]: "1" };

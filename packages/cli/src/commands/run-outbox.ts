@@ -29,7 +29,7 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
   const rows = new PostgresRows(database);
   const quipu = parseAddress(await whenReachable(log, () => respAddressOf(options.endpoint, process.env)));
   const client = await whenReachable(log, () => connectParsed(quipu));
-  const onTrouble = changesOf((why) => log.warn({ why }, "commands have to wait"));
+  const onTrouble = changesOf((why) => log.warn({ why }, "commands are delayed"));
   const sender = new OnceSender({ openLink: (attempt) => Pipeline.open(quipu, attempt), clock, onTrouble });
   const close = async (): Promise<void> => {
     sender.close();
@@ -42,8 +42,8 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
       const table = await rows.name();
       const others = await rows.namesakes();
       if (others.length === 0) return;
-      const text = "other schemas have a table quipu_outbox too, and this process does not run their rows";
-      log.warn({ table, others }, `${text}; the search_path of its role chooses the table`);
+      const text = "other schemas also have a quipu_outbox table, which this process ignores";
+      log.warn({ table, others }, `${text}; the role's search_path selects the table`);
     });
     const onSettled = ({ refused, open }: Sent): void => {
       if (open === 0) onTrouble(undefined);

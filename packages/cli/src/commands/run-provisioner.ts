@@ -23,7 +23,7 @@ export async function runProvisioner(command: string, link: ClusterLink): Promis
       provisioner.stop();
       // Wait for the provider's command: interrupting it may leave a machine behind that the cluster does not know.
       if (provider.running !== undefined) {
-        output.write(`stops when ${provider.running} has ended; a second signal interrupts it\n`);
+        output.write(`waiting for ${provider.running} to finish; a second signal interrupts it\n`);
       }
       await running.catch(() => undefined);
     },
@@ -32,7 +32,7 @@ export async function runProvisioner(command: string, link: ClusterLink): Promis
       const group = provider.interrupt();
       if (group === undefined) return;
       output.write(
-        `${what} was asked to end, and may have started a machine. If it does not end: kill -9 -- -${group}\n`,
+        `${what} was asked to stop and may have started a machine. If it keeps running: kill -9 -- -${group}\n`,
       );
     },
   });

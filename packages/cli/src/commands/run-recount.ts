@@ -58,17 +58,17 @@ async function truthOf(
 ): Promise<Truth> {
   if (/^postgres(?:ql)?:\/\//.test(source)) {
     if (sql === undefined)
-      throw new QuipuError("INVALID_CONFIGURATION", "--sql is missing: a SELECT with two columns, name and value");
+      throw new QuipuError("INVALID_CONFIGURATION", "--sql is required: a SELECT with two columns, name and value");
     const { truthOfPostgres } = await import("@quipu/connectors/recount/postgres-truth");
     return truthOfPostgres(source, sql, prefix ?? "");
   }
   if (format === undefined) {
     const text =
-      "the source must be an address (postgresql://…) or a file ending in .csv or .jsonl; set --format for others";
+      "the source must be a PostgreSQL address (postgresql://…) or a .csv or .jsonl file; use --format for other file names";
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   if (source === "-")
-    throw new QuipuError("INVALID_CONFIGURATION", "a recount reads the file twice, so it cannot be standard input");
+    throw new QuipuError("INVALID_CONFIGURATION", "a recount reads the file twice, so it cannot use standard input");
   sizeOf(source);
   return truthOfFile({ file: source, format });
 }
@@ -86,7 +86,7 @@ function describe({ compared, changing, repaired, drifts }: RecountResult, isRep
     `${formatCount(compared)} compared`,
     `${formatCount(drifts.length)} wrong`,
     ...(isRepairing ? [`${formatCount(repaired)} repaired`] : []),
-    ...(changing > 0 ? [`${formatCount(changing)} changed meanwhile; compare them again`] : []),
+    ...(changing > 0 ? [`${formatCount(changing)} changed during the recount; run it again`] : []),
   ];
   const lines = [`counters: ${counts.join(", ")}`];
   if (drifts.length === 0) return lines.join("\n");
@@ -106,6 +106,6 @@ function describe({ compared, changing, repaired, drifts }: RecountResult, isRep
   ];
   lines.push("", formatTable(columns, rows));
   if (drifts.length > rowsShown)
-    lines.push(`and ${formatCount(drifts.length - rowsShown)} more; --output json has all`);
+    lines.push(`and ${formatCount(drifts.length - rowsShown)} more; --output json lists all`);
   return lines.join("\n");
 }

@@ -80,7 +80,7 @@ export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswe
 }
 
 const startInstead =
-  "These nodes are a majority of the voters. Start them instead: unless a shard has lost most of its replicas, nothing is lost then.";
+  "These nodes are a majority of the voters. Start them instead: you lose nothing unless a shard has lost most of its replicas.";
 
 /** Resolves the symbolic links in a path whose end need not exist. */
 function realPathOf(file: string): string {
@@ -90,14 +90,14 @@ function realPathOf(file: string): string {
 function requireSource(source: string, target: string | undefined): void {
   // Check first, because locking a directory would create it.
   if (!existsSync(path.join(source, clusterMetadataDirectory))) {
-    const what = `${source} is no data directory: it has no ${clusterMetadataDirectory}/`;
+    const what = `${source} is not a data directory: it has no ${clusterMetadataDirectory}/`;
     throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
   }
   // It would be deleted with the old data.
   if (target !== undefined && realPathOf(target).startsWith(realPathOf(source) + path.sep))
     throw new QuipuError(
       "INVALID_CONFIGURATION",
-      `${target} is inside ${source}: name a directory beside it in --data`,
+      `${target} is inside ${source}: pass a directory outside it to --data`,
     );
 }
 
@@ -126,7 +126,7 @@ function answerOf(
   };
   const voters = first.voters.map((member) => nameOf(nodeOf(member))).join(", ");
   const lines = [
-    `The data is that of cluster ${facts.fromCluster}${voters === "" ? "" : `, whose voters are ${voters}`}.`,
+    `This data belongs to cluster ${facts.fromCluster}${voters === "" ? "" : `, whose voters are ${voters}`}.`,
     written === undefined
       ? `${nameOf(node)} would become the only voter of a new cluster.`
       : `${written.directory} is now the data directory of ${nameOf(node)}, the only voter of the new cluster ${facts.toCluster}.`,
@@ -145,57 +145,57 @@ function contents({ shards, lacking, skip }: Facts): readonly string[] {
   return [
     ...shards.map(
       ({ shard, storedPosition, keptRecords, position, from }) =>
-        `Shard ${shard} has its changes up to position ${position}. Kept from ${from}: the state at position ${storedPosition}, and ${keptRecords} records of the log above it.`,
+        `Shard ${shard} has its changes up to position ${position}. Kept from ${from}: the state at position ${storedPosition} and ${keptRecords} later log records.`,
     ),
     ...lacking.map(({ shard, on }) => `NOT HERE: shard ${shard}. Its replicas are on ${on.join(", ")}.`),
     ...(lacking.length === 0 ? [] : addOthers),
-    "Some of those records may never have been acknowledged: whoever sent them was told that the outcome is unknown, and may find it",
+    "Some of those records may never have been acknowledged. Their clients saw an unknown outcome, and may find the change",
     "done.",
     ...(skip !== null && shards.some(({ lacksRest }) => !lacksRest) ? maybeMissing : []),
     ...(skip !== null && shards.length + lacking.length > 1 ? halfThere : []),
     ...shards.flatMap(missingFrom),
     skip === null
-      ? "These nodes have every replica, with its log, so sessions and locks stay, and nothing jumps ahead."
-      : `Sessions and locks end. Versions and fencing tokens jump ahead, and so do ONLYUP counters, by ${skip} (--skip).`,
+      ? "These nodes have every replica and its log, so sessions and locks are kept, and nothing jumps ahead."
+      : `Sessions and locks are dropped. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip).`,
   ];
 }
 
 const addOthers: readonly string[] = [
-  "The new cluster needs every shard. Copy the data directory of a stopped node that has them to this machine, and add it to --from.",
+  "The new cluster needs every shard. Copy the data directory of a stopped node that has the missing ones to this machine, and add it to --from.",
   "",
 ];
 
 const maybeMissing: readonly string[] = [
-  "May be missing: what the other voters had acknowledged without these nodes, after their last records. Nobody can tell from",
-  "here whether there is such a thing. If other nodes remain, add their data directories to --from.",
+  "May be missing: changes that the other voters acknowledged after the last records on these nodes. There is no way to",
+  "detect them from here. If other nodes survive, add their data directories to --from.",
 ];
 
 const halfThere: readonly string[] = [
-  "Where one node is ahead in some shards and another in others, none has everything; and of a transaction over several shards that",
-  "was finishing when the others were lost, the data may have the part of one shard and not that of another.",
+  "If different nodes are ahead on different shards, no single node has everything. A cross-shard transaction that was",
+  "committing when the other nodes were lost may be applied on only some of its shards.",
 ];
 
 function missingFrom({ shard, position, lacksRest }: ShardAnswer): readonly string[] {
   if (!lacksRest) return [];
   return [
-    `MISSING of shard ${shard}: everything that was acknowledged after position ${position}. The log went on on another node alone.`,
-    "If that node can come back, bring it back instead: nothing is lost then. Otherwise stop all remaining nodes",
-    "with SIGTERM, so that each stores all that it has, and add their data directories to --from.",
+    `MISSING from shard ${shard}: everything acknowledged after position ${position}. The log continued on another node alone.`,
+    "If you can bring that node back, do that instead and lose nothing. Otherwise, stop all surviving nodes with",
+    "SIGTERM so that they save their state, and add their data directories to --from.",
   ];
 }
 
 function next({ outcome, name, others }: Facts, directory: string): readonly string[] {
   const rest = others.length === 0 ? "the other nodes" : others.join(" and ");
   const steps = [
-    `1. Be sure that no node of the old cluster runs any more, and none will: ${rest} must not serve beside this one.`,
-    ...(outcome === "would" ? ["2. Repeat the command with --data NEW, an empty directory."] : []),
+    `1. Make sure that the old cluster is stopped and stays stopped: ${rest} must not serve alongside this node.`,
+    ...(outcome === "would" ? ["2. Run the command again with --data NEW, an empty directory."] : []),
   ];
   const number = steps.length + 1;
   return [
     "Next:",
     ...steps,
-    `${number}. Start ${name ?? "this node"} as before, with the same secret, but with --data ${directory}, and without --standby-of. It serves alone.`,
-    `${number + 1}. Start ${rest} with EMPTY data directories under their old names. They fetch the state and vote again.`,
-    `${number + 2}. quipu status: until all are voters, only the new directory has everything. Keep the old ones until then.`,
+    `${number}. Start ${name ?? "this node"} with the same flags and secret, but with --data ${directory}, and without --standby-of. It serves alone.`,
+    `${number + 1}. Start ${rest} with EMPTY data directories under their old names. They copy the state and become voters.`,
+    `${number + 2}. Watch quipu status. Until all nodes are voters, only the new directory has all the data, so keep the old ones.`,
   ];
 }

@@ -87,7 +87,7 @@ async function restoreChosen(
   const unrelated = read
     .filter(({ isUnrelated }) => isUnrelated === true && report.skipped.length > 0)
     .map(({ description: { cluster } }) => {
-      return `Counters with the rule ONLYUP also go on above those of cluster ${cluster}. If that belongs to another application, restore again with --ignore-cluster ${cluster}.`;
+      return `ONLYUP counters also continue above those of cluster ${cluster}. If that cluster belongs to another application, restore again with --ignore-cluster ${cluster}.`;
     });
   return { report, notes: [...notes, ...warnings, ...unrelated, ...userNotes(users, laterUsers)] };
 }
@@ -104,9 +104,10 @@ function requireNothingLater({ lateByClock }: Pick<RestoreReport, "lateByClock">
   );
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `the state of ${at} has changes that were made after it. The servers had been off, and for a minute after their start, log time was behind ` +
-      `their clocks: a change at ${clock} has the log time ${logTime}. Nothing was restored.\n` +
-      `To go back to just before that change, use --at ${before} --log-time. If you meant a log time, as quipu status shows it, add --log-time`,
+    `the state at ${at} includes changes made after that time. The servers had been down, and log time ` +
+      `lagged behind their clocks for a minute after they started: a change at ${clock} has the log time ` +
+      `${logTime}. Nothing was restored.\nTo restore to just before that change, use --at ${before} --log-time. If ` +
+      "you meant a log time, as shown by quipu status, add --log-time",
   );
 }
 
@@ -140,8 +141,8 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   const count = skipped.filter(({ hasRule }) => !hasRule).length;
   if (count === 0) return [];
   return [
-    `The rule ONLYUP of ${countOf(count, "counter")} came after this moment, so the restored cluster does not have it. ` +
-      "Set it again before clients connect: quipu rules apply, or Q.RULE SET prefix ONLYUP.",
+    `The ONLYUP rule for ${countOf(count, "counter")} was set after this time, so the restored cluster does not have it. Set ` +
+      "it again before clients connect: quipu rules apply, or Q.RULE SET prefix ONLYUP.",
   ];
 }
 
@@ -149,11 +150,11 @@ function textOf(result: Result): string {
   const { cluster, backup, moment, keys, shards, skipped, notes } = result;
   const [place, flag] = "data" in result ? [result.data, "--data"] : [result.datastore, "--datastore"];
   return [
-    `${place} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    `${place} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
     "",
-    `Next: make sure that no node of the old cluster runs, and start it: quipu start ${flag} …`,
+    `Next: make sure that the old cluster is stopped, then run: quipu start ${flag} …`,
   ].join("\n");
 }
 
@@ -163,13 +164,13 @@ function skippedLines(skipped: readonly SkippedTexts[]): readonly string[] {
     const columns = [
       { title: "key" },
       { title: "was", align: "right" },
-      { title: "goes on after", align: "right" },
+      { title: "continues after", align: "right" },
       { title: "rule ONLYUP" },
     ] as const;
     const rows = skipped
       .slice(0, skippedShownMax)
       .map(({ key, from, to, hasRule }) => [key, from, to, hasRule ? "restored" : "missing"]);
-    lines.push("", "These counters may only grow, and jumped ahead. The numbers between are not used:", "");
+    lines.push("", "These ONLYUP counters jumped ahead. The skipped numbers will not be issued:", "");
     lines.push(formatTable(columns, rows));
     const more = skipped.length - rows.length;
     if (more > 0) lines.push(`… and ${formatCount(more)} more; --output json shows all.`);
@@ -201,11 +202,11 @@ export async function runAdopt(
   const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
   const [skipped, notes] = [report.skipped.map(textsOf), [...warnings, ...userNotes(users, [])]];
   const lines = [
-    `${datastore} now has the new cluster ${cluster}, with the ${countOf(keys, "key")} of cluster ${adopted}, in ${countOf(shards, "shard")}, as they were at ${moment}.`,
+    `${datastore} now has the new cluster ${cluster}, with the ${countOf(keys, "key")} of cluster ${adopted}, in ${countOf(shards, "shard")}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
     "",
-    "Next: start nodes, without their old data directories: quipu start --datastore …",
+    "Next: start the nodes without their old data directories: quipu start --datastore …",
   ];
   const result = { cluster, adopted, moment, datastore, keys, shards, skipped, notes };
   printResult(options.output, result, () => lines.join("\n"));
@@ -235,16 +236,16 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
   const rightsOf = ({ read, write, rules, isAdmin }: UserAccess): string =>
     JSON.stringify([read, write, rules, isAdmin]);
   const changes = [
-    [since((_, last) => last === undefined), "were removed after this moment, and are back", "quipu user remove NAME"],
+    [since((_, last) => last === undefined), "were removed later and exist again", "quipu user remove NAME"],
     [
       since((user, last) => last !== undefined && user.tokenHashes.some((hash) => !last.tokenHashes.includes(hash))),
-      "have tokens again that were revoked after this moment",
+      "have working tokens that were revoked later",
       "quipu user rotate NAME, twice",
     ],
     [
       since((user, last) => last !== undefined && rightsOf(user) !== rightsOf(last)),
-      "have their earlier rights again",
-      "quipu user add NAME, with the right flags",
+      "have their earlier permissions again",
+      "quipu user add NAME, with the correct flags",
     ],
     [
       since((user, last) => last !== undefined && !isDeepStrictEqual(user.limits, last.limits)),
@@ -253,7 +254,7 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
     ],
     [
       since((user, last) => last !== undefined && last.sessionsEndedAtMs > user.sessionsEndedAtMs),
-      "have sessions again that were ended after this moment",
+      "have live sessions that were killed later",
       "quipu user kill NAME --sessions",
     ],
   ] as const;
@@ -262,11 +263,12 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
     .map(([users, what, how]) => {
       return `Warning: these users ${what}: ${users.map(({ name }) => name).join(", ")}. Before clients connect: ${how}.`;
     });
-  const safely = "To do that, first start the server with --bind 127.0.0.1, so that no other machine reaches it.";
+  const safely =
+    "To do that safely, first start the server with --bind 127.0.0.1 so that no other machine can reach it.";
   const shown = restored.slice(0, namesShownMax).map(({ name }) => name);
   const more = restored.length > shown.length ? ` and ${restored.length - shown.length} more` : "";
   return [
-    `These users can log in with the tokens and rights of that moment: ${shown.join(", ")}${more}. Check them with quipu user list.`,
+    `These users can log in with the tokens and permissions they had at that time: ${shown.join(", ")}${more}. Review them with quipu user list.`,
     ...warnings,
     ...(warnings.length === 0 ? [] : [safely]),
   ];

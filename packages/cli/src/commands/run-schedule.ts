@@ -91,12 +91,12 @@ export class Schedule {
       if (dueMs > 0) return Math.min(dueMs, checkIntervalMs);
       await this.#create(cluster);
       await this.#tidy(cluster).catch((error: unknown) => {
-        warn(`${describeError(error)}; old backups stay, and new ones are made as before`);
+        warn(`${describeError(error)}; old backups are kept, and new ones continue on schedule`);
       });
       // Always pause between two backups, even if their dates are wrong.
       return Math.min(retryMs, retention.everyMs / 2);
     } catch (error) {
-      warn(`${describeError(error)}; trying again in a minute`);
+      warn(`${describeError(error)}; retrying in a minute`);
       return retryMs;
     }
   }
@@ -135,8 +135,8 @@ export class Schedule {
     await this.#removeIncomplete(backups);
     const others = [...clusters.values()].flat().length - backups.length + unreadable.size;
     if (others === 0) return;
-    const how = "see quipu backup list, and quipu backup remove";
-    say(`Not covered by --keep: ${countOf(others, "backup")} of other clusters, or unreadable; ${how}.`);
+    const how = "see quipu backup list and quipu backup remove";
+    say(`Not covered by --keep: ${countOf(others, "backup")} (unreadable or from other clusters); ${how}.`);
   }
 
   /**

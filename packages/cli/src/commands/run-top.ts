@@ -46,7 +46,7 @@ export async function runTop(endpoint: string, environment: ClientEnvironment): 
       if (!screen.isLive && isWhole(found)) return void process.stdout.write(`${text(found)}\n`);
       draw();
     }
-    throw new QuipuError("CONNECTION_LOST", "the server has closed the connection; run quipu status");
+    throw new QuipuError("CONNECTION_LOST", "the server closed the connection; run quipu status");
   } finally {
     counter.read(undefined);
     release();
@@ -199,7 +199,7 @@ const headingLines = 3;
 function counterRows({ scarce, empty, busiest }: CountersSection, sort: TopView["sort"]): readonly CounterRow[] {
   const nameOf = (row: { readonly database: number; readonly key: string }): string => `${row.database}:${row.key}`;
   const left = new Map([...empty, ...(scarce ?? [])].map((row) => [nameOf(row), row.left]));
-  const shares = new Map(busiest.map((row) => [nameOf(row), `${(row.share * 100).toFixed(1)} %`]));
+  const shares = new Map(busiest.map((row) => [nameOf(row), `${(row.share * 100).toFixed(1)}%`]));
   const listed = sort === "left" ? [...empty.slice(0, countersShown / 3), ...(scarce ?? [])] : busiest;
   return listed.slice(0, countersShown).map(({ database, key, value }) => {
     const name = nameOf({ database, key });
@@ -212,7 +212,7 @@ const countText = (text: string | null | undefined): string =>
 
 export function topText(overview: Overview, view: TopView, screen: TopScreen): string {
   const head = headText(overview, screen);
-  const hints = view.opened === undefined ? "up/down choose, Enter open, s sort" : "Esc back";
+  const hints = view.opened === undefined ? "up/down select, Enter open, s sort" : "Esc back";
   const hasBar = Number.isFinite(screen.linesMax) && screen.linesMax >= barLinesMin;
   const bar = hasBar ? [`quipu top | q quit, ${hints} | ${screen.endpoint}`.slice(0, screen.columns)] : [];
   const left = screen.linesMax - [head, ...bar].join("\n\n").split("\n").length;
@@ -234,7 +234,7 @@ function headText({ health, transactions }: Overview, { columns, linesMax, endpo
     ...health.remedies.map(({ when, command, asksNode }) => {
       return `  ${when}: ${asksNode ? withEndpoint(command, endpoint) : command}`;
     }),
-    ...transactions.map(({ id }) => `Transaction ${id} does not end: ${withEndpoint("quipu transactions", endpoint)}`),
+    ...transactions.map(({ id }) => `Transaction ${id} is stuck: ${withEndpoint("quipu transactions", endpoint)}`),
   ].flatMap((line) => wrapLine(line, columns).split("\n"));
   return [sentence, ...advice.slice(0, Math.ceil(linesMax / 2))].join("\n");
 }
@@ -242,14 +242,14 @@ function headText({ health, transactions }: Overview, { columns, linesMax, endpo
 const textBlock = (text: string): Block => ({ rows: 1, otherLines: 1, text: () => text });
 
 function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Block {
-  if (counters.scarce === null && sort === "left") return textBlock("the server is looking through its counters");
+  if (counters.scarce === null && sort === "left") return textBlock("scanning counters");
   const all = counterRows(counters, sort);
   if (all.length === 0) return textBlock("no counters to show");
   const columns = [
     { title: " " },
     { title: "counter" },
     { title: "value", align: "right" },
-    { title: "left", align: "right" },
+    { title: "available", align: "right" },
     { title: "changes", align: "right" },
   ] as const;
   const text = (count: number): string => {
@@ -266,7 +266,7 @@ function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Blo
 function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>, screen: TopScreen): readonly Block[] {
   const { amounts, nowMs } = screen;
   if (amounts === undefined || amounts instanceof Error) {
-    return [textBlock(formatPairs([["counter", opened.key]])), textBlock(amounts?.message ?? "reading it …")];
+    return [textBlock(formatPairs([["counter", opened.key]])), textBlock(amounts?.message ?? "loading …")];
   }
   const { counter, available, held, room, holds } = amounts;
   const figures = [
@@ -274,7 +274,7 @@ function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>
     ["value", countText(counter.value)],
     ["available", available === null ? "unlimited" : countText(available)],
     ["held", countText(held)],
-    ...(room === null ? [] : [["room", countText(room)] as const]),
+    ...(room === null ? [] : [["headroom", countText(room)] as const]),
   ] as const;
   const its = overview.holds.oldest.filter((hold) => {
     return hold.database === opened.database && hold.amounts.some(({ key }) => key === opened.key);
@@ -288,14 +288,14 @@ function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>
  * all.
  */
 function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Block {
-  if (open === 0) return textBlock("nothing is held");
+  if (open === 0) return textBlock("no open holds");
   if (holds.length === 0) return textBlock(open === 1 ? "1 open hold" : `${formatCount(open)} open holds`);
   const columns = [
     { title: "hold" },
     { title: "owner" },
     { title: "held" },
     { title: "age", align: "right" },
-    { title: "ends in", align: "right" },
+    { title: "expires in", align: "right" },
   ] as const;
   const text = (count: number): string => {
     const rows = holds
@@ -326,7 +326,7 @@ function nodeBlock({ nodes }: ClusterSection): Block {
     { title: "node" },
     { title: "state" },
     { title: "commands/s", align: "right" },
-    { title: "behind", align: "right" },
+    { title: "lag", align: "right" },
   ] as const;
   const text = (count: number): string => {
     const rows = all.slice(0, count).map((node) => {

@@ -22,24 +22,22 @@ import { skipOption } from "./restore.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
-    .description("show the shards of a cluster: slots, leaders, replicas, load; or move, split or merge them")
+    .description("show, move, split and merge shards")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-Each shard has a part of the 16384 hash slots of Redis Cluster, a log and a leader. A cluster with more nodes than replicas splits shards that are
-large or busy, moves them, and merges those that it no longer needs, by itself. With as many nodes as replicas, it splits its keys when
-its memory is 90 % full. To prevent both: quipu cluster planner off
+Each shard owns some of the 16384 hash slots and has its own log and leader. A
+cluster with more nodes than replicas splits, moves and merges shards
+automatically. With as many nodes as replicas, it splits them when memory is 90%
+full. To pause both, run quipu cluster planner off. Clients keep reading and
+writing throughout.
 
 Examples:
-  quipu shards
-  quipu shards --output json
-  quipu shards split 0                 # half of its slots get a shard of their own, while clients read and write
-  quipu shards split 0 --key stock:7   # the slot of this key gets one
-  quipu shards merge 3 --into 0        # shard 0 gets its slots and keys, while clients read and write
-  quipu shards move 3 --to n4,n5,n6    # while clients read and write
-  quipu shards cancel 3                # it stays where it was`,
+  quipu shards split 0 --key stock:7
+  quipu shards merge 3 --into 0
+  quipu shards move 3 --to n4,n5,n6`,
     )
     .action(async ({ endpoint, output }: NodeOptions) => {
       const status = await fetchStatus(endpoint, process.env);
@@ -58,22 +56,22 @@ Examples:
 
 function cancelCommand(): Command {
   const command = new Command("cancel")
-    .description("cancel the move, split or merge of a shard while its data is still being copied")
-    .argument("<SHARD>", "number of the shard", parseShard);
+    .description("cancel a move, split or merge that is still copying data")
+    .argument("<SHARD>", "shard number", parseShard);
   return withRequest<[number]>(command, ([shard]) => ({ type: "cancelShardWork", shard }));
 }
 
 function voidCommand(): Command {
   const command = new Command("void")
-    .description("let a shard go on without a command that has stopped all its replicas")
-    .argument("<SHARD>", "number of the shard", parseShard)
-    .argument("<COMMAND>", "the command, as quipu status names it: 1204/3")
-    .option("--accept-data-loss", "void it, although a replica may have acknowledged it before a crash")
+    .description("skip a command that has stopped all replicas of a shard")
+    .argument("<SHARD>", "shard number", parseShard)
+    .argument("<COMMAND>", "command position from quipu status, such as 1204/3")
+    .option("--accept-data-loss", "void the command, even though a replica may have acknowledged it before crashing")
     .addHelpText(
       "after",
       `
-Every node has to answer. Without --accept-data-loss, this only shows the command and checks that it can be voided.
-Stop the client that has sent the command first: if it sends it again, the shard stops again.`,
+All nodes must be reachable. Without --accept-data-loss, this is a dry run. Stop
+the client that sent the command first, or its retry stops the shard again.`,
     );
   return withRequest<[number, string], { acceptDataLoss?: true }>(
     command,
@@ -88,19 +86,16 @@ Stop the client that has sent the command first: if it sends it again, the shard
 
 function recoverCommand(): Command {
   const command = new Command("recover")
-    .description("let a shard go on from its best remaining copy, after most of its replicas are lost for good")
-    .argument("<SHARD>", "number of the shard; not 0", parseShard)
-    .option("--accept-data-loss", "recover it, although changes that only the lost nodes had are lost")
+    .description("recover a shard from its best surviving copy after most replicas are permanently lost")
+    .argument("<SHARD>", "shard number, other than 0", parseShard)
+    .option("--accept-data-loss", "recover, losing changes that only the lost nodes had")
     .addOption(skipOption())
     .addHelpText(
       "after",
       `
-Without --accept-data-loss, this only says what may be lost or half applied. If the lost nodes can be started with their data, do that instead.
-The other shards serve meanwhile. If the cluster itself has no majority, use quipu cluster recover.
-
-Examples:
-  quipu shards recover 3
-  quipu shards recover 3 --accept-data-loss`,
+Without --accept-data-loss, this only reports what may be lost or partly
+applied. If you can restart the lost nodes with their data, do that instead. If
+the whole cluster has no majority, use quipu cluster recover.`,
     );
   return withRequest<[number], { acceptDataLoss?: true; skip: number }>(
     command,
@@ -112,10 +107,10 @@ type SlotRange = Readonly<Record<"first" | "last", number>>;
 
 function splitCommand(): Command {
   const command = new Command("split")
-    .description("give some slots of a shard, half of them by default, a shard of their own")
-    .argument("<SHARD>", "number of the shard", parseShard)
-    .addOption(new Option("--slots <RANGES>", "these slots: 0-99,200").argParser(parseSlots).conflicts("key"))
-    .option("--key <KEY>", "the slot of this key");
+    .description("move some of a shard's slots (half by default) to a new shard")
+    .argument("<SHARD>", "shard number", parseShard)
+    .addOption(new Option("--slots <RANGES>", "slots to move, such as 0-99,200").argParser(parseSlots).conflicts("key"))
+    .option("--key <KEY>", "move only this key's slot");
   return withRequest<[number], { slots?: readonly SlotRange[]; key?: string }>(command, ([shard], { slots, key }) => {
     const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
     return { type: "splitShard", shard, slots: slots ?? ofKey };
@@ -124,9 +119,9 @@ function splitCommand(): Command {
 
 function mergeCommand(): Command {
   const command = new Command("merge")
-    .description("give all slots and keys of a shard to another one, which may be on other nodes")
-    .argument("<SHARD>", "number of the shard that ends; not 0", parseShard)
-    .requiredOption("--into <SHARD>", "number of the shard that stays", parseShard);
+    .description("merge a shard into another")
+    .argument("<SHARD>", "source shard number, other than 0", parseShard)
+    .requiredOption("--into <SHARD>", "target shard number", parseShard);
   return withRequest<[number], { into: number }>(command, ([shard], { into }) => ({
     type: "mergeShards",
     shard,
@@ -139,7 +134,7 @@ function parseSlots(text: string): readonly SlotRange[] {
     const [, first, last = first] = /^\s*(\d+)(?:-(\d+))?\s*$/.exec(range) ?? [];
     const slots = { first: Number(first), last: Number(last) };
     if (first !== undefined && slots.first <= slots.last && slots.last < slotCount) return slots;
-    throw new InvalidArgumentError(`"${range}" is no range of slots between 0 and ${slotCount - 1}, such as 0-99.`);
+    throw new InvalidArgumentError(`"${range}" is not a slot range between 0 and ${slotCount - 1}, such as 0-99.`);
   });
 }
 
@@ -149,9 +144,9 @@ function oneSlot(slot: number): SlotRange {
 
 function moveCommand(): Command {
   const command = new Command("move")
-    .description("place the replicas of a shard on these nodes, and on no others")
-    .argument("<SHARD>", "number of the shard; not 0, which has a replica on every node", parseShard)
-    .requiredOption("--to <NAMES>", "names of 1 to 7 nodes, separated by commas; the first one leads", parseNames);
+    .description("place a shard's replicas on exactly these nodes")
+    .argument("<SHARD>", "shard number, other than 0", parseShard)
+    .requiredOption("--to <NAMES>", "1 to 7 comma-separated node names; the first becomes leader", parseNames);
   return withRequest<[number], { to: readonly string[] }>(command, ([shard], { to }) => ({
     type: "moveShard",
     shard,
@@ -162,7 +157,7 @@ function moveCommand(): Command {
 function parseShard(text: string): number {
   const shard = Number(text);
   if (/^\d+$/.test(text) && shard <= shardNumberMax) return shard;
-  throw new InvalidArgumentError(`not the number of a shard: 0 to ${shardNumberMax}.`);
+  throw new InvalidArgumentError(`expected a shard number from 0 to ${shardNumberMax}.`);
 }
 
 function parseNames(text: string): readonly string[] {
@@ -193,14 +188,13 @@ function describePlanning(endpoint: string, { cluster }: NodeStatus): readonly s
   if (cluster === null) return [];
   const { isPaused, remarks } = cluster.planning;
   const goOn = commandFor(endpoint, "quipu cluster planner on");
-  const paused = isPaused ? [`the planner is paused, and moves nothing; to let it go on: ${goOn}`] : [];
+  const paused = isPaused ? [`the planner is paused; to resume it: ${goOn}`] : [];
   const lines = [...drainedLines(endpoint, cluster.nodes), ...paused, ...remarks];
   return lines.length === 0 ? [] : ["", ...lines];
 }
 
 function describe(endpoint: string, shards: readonly ClusterShardStatus[], hasTerms: boolean): string {
-  if (shards.length === 0)
-    return "no shards are known yet, because the node is waiting for its cluster; see quipu status";
+  if (shards.length === 0) return "no shards yet: the node is waiting for its cluster; see quipu status";
   const lines = shards.flatMap(({ shard, move, split, merge, recoversFrom }) => {
     const cancel = `; to cancel it: ${commandFor(endpoint, `quipu shards cancel ${shard}`)}`;
     const line = ({ phase }: { readonly phase: string }, text: string): string =>
@@ -217,7 +211,7 @@ function describe(endpoint: string, shards: readonly ClusterShardStatus[], hasTe
 
 function describeSplit({ phase, shard, slots }: NonNullable<ClusterShardStatus["split"]>): string {
   const child = shard === null ? "a new shard" : `the new shard ${shard}`;
-  return `is being split (${phase}): the slots ${describeSlots(slots)} go to ${child}`;
+  return `is being split (${phase}): slots ${describeSlots(slots)} move to ${child}`;
 }
 
 function describeSlots(slots: readonly SlotRange[]): string {
@@ -227,7 +221,7 @@ function describeSlots(slots: readonly SlotRange[]): string {
 /** Describes a move, for example "moves from n1 to n4: the data is copied … (n1 is drained)". */
 function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   const origin = from.length === 0 ? "" : ` from ${from.join(", ")}`;
-  return `moves${origin} to ${to.join(", ")}: ${state} (${reason})`;
+  return `is moving${origin} to ${to.join(", ")}: ${state} (${reason})`;
 }
 
 /** In a datastore there are no elections, and so no terms. */

@@ -13,32 +13,30 @@ import {
 import { parseEngine } from "./engine.ts";
 
 export function startCommand(): Command {
-  const command = new Command("start").description("start a server, alone or as a node of a cluster");
-  command.addOption(
-    new Option("--config <FILE>", "YAML file; its keys are the names of the flags").env("QUIPU_CONFIG"),
-  );
+  const command = new Command("start").description("start a single server or a cluster node");
+  command.addOption(new Option("--config <FILE>", "YAML file with flag names as keys").env("QUIPU_CONFIG"));
   for (const name of settingNames) if (settings[name].isSecret !== true) command.addOption(optionOf(name));
   return command
     .addHelpText(
       "after",
       `
-Flags override environment variables (QUIPU_DATA, QUIPU_RESP_PORT, ...), and these override the file.
-With --admin-secret-file or QUIPU_ADMIN_SECRET, clients have to log in; quipu user adds users.
-The settings of the whole cluster, for --change-settings, are ${sharedNames.join(", ")}.
+Flags override environment variables, which override the file.
 
-With --datastore, all data is in PostgreSQL, etcd or ZooKeeper. All nodes with the same URL form a cluster, and you can start and stop
-them at any time. Put the password into QUIPU_DATASTORE_PASSWORD.
-With --cluster-secret-file or QUIPU_CLUSTER_SECRET, the server is a node of a cluster with an own log. With an empty data directory, it joins the cluster
-of the nodes in --join, or waits until you create one with quipu cluster init. All nodes can have the same flags.
+Nodes with the same --datastore form a cluster. To use built-in replication
+instead, set --cluster-secret-file: a new node joins the nodes in --join, or
+waits for quipu cluster init.
 
-SIGTERM and Ctrl-C stop the server without losing changes; a second signal ends it at once. SIGHUP, SIGUSR1 and SIGUSR2 do nothing, but a
-server that was started in a terminal stops when the terminal is closed.
+SIGTERM or Ctrl-C stops the server without losing changes, and a second signal
+exits immediately. SIGHUP, SIGUSR1 and SIGUSR2 are ignored, but closing the
+server's terminal stops it.
 
+--change-settings accepts these cluster-wide settings:
+${sharedNames.join(", ").replaceAll(/(.{1,78})(?: |$)/g, "  $1\n")}
 Examples:
   quipu start --data ./data
-  quipu start --datastore postgres://quipu@db/shop   # on any number of machines
-  quipu start --data ./data --cluster-secret-file secret --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381   # on each machine
-  QUIPU_ADMIN_SECRET=$(openssl rand -hex 32) quipu start --data /var/lib/quipu --bind 0.0.0.0`,
+  quipu start --datastore postgres://quipu@db/shop
+  quipu start --data ./data --cluster-secret-file secret \\
+    --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381`,
     )
     .action(async (_options: unknown, self: Command) => {
       // Until the server is loaded, there is nothing to save.

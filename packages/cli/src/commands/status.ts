@@ -9,19 +9,20 @@ import { drainedLines, endpointOption, type OutputForm, outputOption, printResul
 
 export function statusCommand(): Command {
   return new Command("status")
-    .description("show the health of a server and its cluster")
+    .description("show server and cluster health")
     .addOption(endpointOption("HTTP address of the server"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-The first line summarizes the health, and says what to do if there is a problem.
-If the server requires a token, set QUIPU_TOKEN.
-Exit codes: 0 the server accepts changes, 1 it rejects some, does not answer, or needs an operator, 2 wrong usage.
-An operator is needed for full memory or disk, damage, background work that keeps failing, and an archive that is a minute behind.
+The first line summarizes health and says what to do about any problem. If
+authentication is on, set QUIPU_TOKEN.
+
+Exits with 1 if the server is unreachable, rejects some writes, or needs an
+operator: for full memory or disk, damaged data, failing background work, or an
+archive that is a minute behind.
 
 Examples:
-  quipu status
   quipu status --endpoint http://10.0.0.5:7380 --output json`,
     )
     .action(async (options: { readonly endpoint: string; readonly output: OutputForm }) => {
@@ -44,7 +45,7 @@ function describe(status: NodeStatus, endpoint: string): string {
   );
   const pairs: (readonly [string, string])[] = [
     ["node", `${status.node}, incarnation ${status.incarnation}, version ${status.version}`],
-    ["state", status.overloaded ? "overloaded: changes are refused" : status.ready ? "ready" : "not ready"],
+    ["state", status.overloaded ? "overloaded: rejecting writes" : status.ready ? "ready" : "not ready"],
     ["up", duration(status.uptimeSeconds)],
     ["RESP", `${resp.host}:${resp.port}`],
     ["HTTP", `${http.host}:${http.port}`],
@@ -104,7 +105,7 @@ function capacityLines({ capacity = [] }: NodeStatus): readonly Pair[] {
       seconds === null || seconds > yearSeconds ? "" : `, full in about ${duration(seconds)} at this rate`;
     return [
       resource,
-      `${mebibytes(usedBytes)} of ${mebibytes(limitBytes)} MiB${seconds === 0 ? ": FULL, new keys are refused" : forecast}`,
+      `${mebibytes(usedBytes)} of ${mebibytes(limitBytes)} MiB${seconds === 0 ? ": FULL, rejecting new keys" : forecast}`,
     ];
   });
 }
@@ -113,10 +114,10 @@ function restoreLines({ archive, settings, follows }: NodeStatus): readonly Pair
   if (settings === undefined || follows !== undefined) return [];
   if (archive === undefined) {
     const isOff = settings.values["archive"] === undefined;
-    return [["restorable", isOff ? "only from your own backups: there is no --archive" : "not known to this node"]];
+    return [["restorable", isOff ? "only from your own backups: --archive is not set" : "unknown on this node"]];
   }
   const { restorableUntilMs, lastBackupMs, readAgoMs, problem } = archive;
-  if (readAgoMs === null) return [["restorable", `not known: ${problem ?? "the archive is being read"}`]];
+  if (readAgoMs === null) return [["restorable", `unknown: ${problem ?? "the archive is being read"}`]];
   const until = restorableUntilMs === null ? "nothing" : `until ${new Date(restorableUntilMs).toISOString()}`;
   return [
     [
@@ -164,16 +165,16 @@ export function clockText({
   clockOffsetMs,
 }: Pick<NodeStatus["shards"][number], "clockAheadMs" | "clockBelievedInMs" | "clockOffsetMs">): string | undefined {
   if (clockOffsetMs < -behindMsMax) {
-    const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind the time by which keys expire`;
-    return `${behind}: correct it; if it is right, a clock was ahead before: then EXAT and the windows of rules come early until the difference is gone, which takes ten times as long`;
+    const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind log time, which governs expiry`;
+    return `${behind}: correct the clock. If it is right, a clock was ahead earlier, and EXAT and rule windows expire early until the gap closes, which takes ten times as long as the gap`;
   }
   if (clockAheadMs === 0) return undefined;
-  const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of the time by which keys expire`;
+  const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of log time, which governs expiry`;
   if (clockBelievedInMs === null) {
-    return `${ahead}: it was set while the server ran, and is followed slowly, in a cluster only if most clocks say the same`;
+    return `${ahead}: it was changed while the server was running. Log time catches up slowly, and in a cluster only if most clocks agree`;
   }
   const seconds = Math.ceil(clockBelievedInMs / 1000);
-  return `${ahead}; it is believed in ${seconds} s if it runs evenly, or at once after a start with --trust-clock. Until then, commands whose result depends on it are refused`;
+  return `${ahead}; it will be trusted in ${seconds} s if it runs steadily, or immediately after a start with --trust-clock. Until then, commands that depend on it are rejected`;
 }
 
 type Row = ClusterStatus["nodes"][number];
@@ -190,7 +191,7 @@ const clusterColumns: readonly ClusterColumn[] = [
   { title: "node", text: (node) => node.name },
   {
     title: "role",
-    text: (node) => (node.isLeader ? "leader" : node.membership === "none" ? "not in it" : node.membership),
+    text: (node) => (node.isLeader ? "leader" : node.membership === "none" ? "not a member" : node.membership),
   },
   { title: "state", text: stateOf },
   { title: "applied", align: "right", text: (node) => node.appliedPosition ?? "-" },

@@ -4,18 +4,14 @@ import { endpointOption } from "./output.ts";
 
 export function topCommand(): Command {
   return new Command("top")
-    .description("watch a server: its health, busy and scarce counters, open holds, nodes")
+    .description("watch health, counters, holds and nodes live")
     .addOption(endpointOption("HTTP address of any node"))
     .addHelpText(
       "after",
       `
-Keys: s sorts the counters by what is left or by changes; up and down choose one, Enter opens it, Escape closes it; q ends.
-If the output is no terminal, it prints what there is once, and ends.
-If the server requires a token, set QUIPU_TOKEN. http://127.0.0.1:7380/ shows the same in a browser.
-
-Examples:
-  quipu top
-  quipu top --endpoint http://10.0.0.5:7380`,
+Press s to change the sort order, up and down to select a counter, Enter to open
+it, Escape to go back and q to quit. Without a terminal, it prints once and
+exits. If authentication is on, set QUIPU_TOKEN.`,
     )
     .action(async ({ endpoint }: { readonly endpoint: string }) => {
       const { runTop } = await import("./run-top.ts");

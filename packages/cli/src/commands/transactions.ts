@@ -11,17 +11,17 @@ interface TransactionList {
 
 export function transactionsCommand(): Command {
   const command = new Command("transactions")
-    .description("show the transactions over several shards that are in progress")
+    .description("list cross-shard transactions in progress")
     .addOption(endpointOption("HTTP address of any node"))
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-A transaction takes milliseconds. If the node that coordinates it fails, other nodes complete it: at most two seconds after its deadline,
-which is three seconds after its start. If a transaction stays longer, one of its shards has no majority: see quipu shards.
+If a coordinator fails, other nodes resolve its transactions within five seconds
+of their start. One that stays longer involves a shard with no majority: see
+quipu shards.
 
 Examples:
-  quipu transactions
   quipu transactions resolve 1203-2-7-4711`,
     )
     .action(async ({ endpoint, output }: NodeOptions) => {
@@ -30,8 +30,8 @@ Examples:
     });
   command.addCommand(
     new Command("resolve")
-      .description("end a transaction now: complete it if it is committed, otherwise abort it")
-      .argument("<ID>", "id of the transaction, as quipu transactions shows it")
+      .description("complete a committed transaction now, or abort an uncommitted one")
+      .argument("<ID>", "transaction ID from quipu transactions")
       .action(async (id: string, _: unknown, self: Command) => {
         const { endpoint, output } = self.optsWithGlobals<NodeOptions>();
         const path = `/v1/transactions/${encodeURIComponent(id)}:resolve`;
@@ -43,7 +43,7 @@ Examples:
 }
 
 function describe(transactions: readonly ListedTransaction[]): string {
-  if (transactions.length === 0) return "no transaction is in progress";
+  if (transactions.length === 0) return "no transactions in progress";
   return formatTable(
     [
       { title: "id" },

@@ -14,17 +14,15 @@ interface AddOptions extends NodeOptions {
 }
 
 export function userCommand(): Command {
-  const command = new Command("user").description("add, list, limit and remove users").addHelpText(
+  const command = new Command("user").description("manage users, permissions and limits").addHelpText(
     "after",
     `
-The servers need --admin-secret-file. Its content is the token of the user admin: set it as QUIPU_TOKEN to run these commands. Changes
-take effect on all nodes within a second, also for open connections.
+Start the servers with --admin-secret-file, and set QUIPU_TOKEN to that file's
+contents. Changes reach all nodes and open connections within a second.
 
 Examples:
-  quipu user add shop --write stock:,cart:           # prints the token of shop
-  quipu user add reports --read '*'
-  quipu user add prometheus                          # may read the metrics, but no keys
-  quipu user usage                                   # what each user has
+  quipu user add shop --write stock:,cart:   # prints the token
+  quipu user add prometheus                  # metrics only, no keys
   quipu user limit shop keys=1000000 connections=200
   redis-cli --user shop --pass TOKEN INCR stock:7`,
   );
@@ -40,20 +38,12 @@ function common(name: string, description: string): Command {
 const pathOf = (name: string): string => `/v1/users/${encodeURIComponent(name)}`;
 
 function addCommand(): Command {
-  return common("add", "add a user, or replace all rights of one")
-    .argument("<NAME>", "name of the user")
-    .option(
-      "--read <PREFIXES>",
-      "keys that the user may read, by prefix, separated by commas; '*' for all",
-      parsePrefixes,
-    )
-    .option("--write <PREFIXES>", "keys that the user may change and read", parsePrefixes)
-    .option(
-      "--rules <PREFIXES>",
-      "keys that the user may give rules of their own, such as a limit, and read",
-      parsePrefixes,
-    )
-    .option("--admin", "the user may do everything, also change the cluster and its users")
+  return common("add", "add a user, or replace a user's permissions")
+    .argument("<NAME>", "user name")
+    .option("--read <PREFIXES>", "comma-separated key prefixes to allow reading; '*' for all", parsePrefixes)
+    .option("--write <PREFIXES>", "prefixes to allow reading and writing", parsePrefixes)
+    .option("--rules <PREFIXES>", "prefixes to allow reading and setting key rules", parsePrefixes)
+    .option("--admin", "allow everything, including cluster and user management")
     .action(
       async (name: string, { endpoint, output, read = [], write = [], rules = [], admin = false }: AddOptions) => {
         const rights = { read, write, rules, isAdmin: admin };
@@ -62,7 +52,7 @@ function addCommand(): Command {
         if (read.length + write.length + rules.length === 0 && !admin && users.some((user) => user.name === name)) {
           throw new QuipuError(
             "INVALID_ARGUMENT",
-            `${name} exists, and would have no rights: give --read, --write, --rules or --admin`,
+            `${name} already exists and would lose all permissions: pass --read, --write, --rules or --admin`,
           );
         }
         const before = describeList({ users: users.filter((user) => user.name === name) });
@@ -70,15 +60,15 @@ function addCommand(): Command {
         printToken(
           output,
           answer,
-          `the rights of ${name} are replaced; the token stays the same. They were:\n${before}`,
+          `replaced the permissions of ${name}; the token is unchanged. Previous permissions:\n${before}`,
         );
       },
     );
 }
 
 function renewCommand(): Command {
-  return common("rotate", "create another token for a user; the one before stays valid until the next time")
-    .argument("<NAME>", "name of the user")
+  return common("rotate", "issue a new token; the previous one stays valid until the next rotation")
+    .argument("<NAME>", "user name")
     .action(async (name: string, { endpoint, output }: NodeOptions) => {
       const answer = await askNode<UserToken>(endpoint, "POST", `${pathOf(name)}:rotate`, {});
       printToken(output, answer, "");
@@ -87,15 +77,15 @@ function renewCommand(): Command {
 
 function removeCommand(): Command {
   return common("remove", "remove a user")
-    .argument("<NAME>", "name of the user")
+    .argument("<NAME>", "user name")
     .action(async (name: string, { endpoint, output }: NodeOptions) => {
       await askNode(endpoint, "DELETE", pathOf(name));
-      printResult(output, { name }, () => `${name} is removed`);
+      printResult(output, { name }, () => `removed ${name}`);
     });
 }
 
 function listCommand(): Command {
-  return common("list", "list the users and their rights").action(async ({ endpoint, output }: NodeOptions) => {
+  return common("list", "list users and their permissions").action(async ({ endpoint, output }: NodeOptions) => {
     const list = await askNode<UserList>(endpoint, "GET", "/v1/users");
     printResult(output, list, () => describeList(list));
   });
@@ -105,7 +95,7 @@ function listCommand(): Command {
 const searchMs = 600_000;
 
 function usageCommand(): Command {
-  return common("usage", "show what each user has, and its limits; this looks at every key").action(
+  return common("usage", "show each user's usage and limits; scans every key").action(
     async ({ endpoint, output }: NodeOptions) => {
       const usage = await askNode<UserUsage>(endpoint, "GET", "/v1/usage", undefined, searchMs);
       printResult(output, usage, () => describeUsage(usage));
@@ -116,14 +106,15 @@ function usageCommand(): Command {
 type LimitChanges = Readonly<Partial<Record<Resource, number | null>>>;
 
 function limitCommand(): Command {
-  return common("limit", "set or remove limits of a user; the others stay as they are")
-    .argument("<NAME>", "name of the user")
+  return common("limit", "set or remove individual limits for a user")
+    .argument("<NAME>", "user name")
     .argument("<RESOURCE=NUMBER...>", `${resources.map(wordOf).join(", ")}; "none" removes a limit`, parseLimit)
     .addHelpText(
       "after",
       `
-Connections, readers and subscriptions count on each node, the others in the whole cluster. Those are checked twice a second, or less often if there are
-many keys, so a user can pass them by what it adds meanwhile. A user at a limit gets OVERLOADED for whatever would take more.`,
+Connections, readers and subscriptions are limited per node. Other limits are
+cluster-wide and checked at most twice a second, so a user can overshoot them
+between checks. Requests beyond a limit fail with OVERLOADED.`,
     )
     .action(async (name: string, changes: LimitChanges, { endpoint, output }: NodeOptions) => {
       const path = `${pathOf(name)}/limits`;
@@ -131,15 +122,15 @@ many keys, so a user can pass them by what it adds meanwhile. A user at a limit 
       const set = resources.flatMap((each) =>
         each in answer.limits ? [`${wordOf(each)}=${answer.limits[each]}`] : [],
       );
-      printResult(output, answer, () => `limits of ${name}: ${set.join(" ") || "none"}`);
+      printResult(output, answer, () => `limits for ${name}: ${set.join(" ") || "none"}`);
     });
 }
 
 function parseLimit(text: string, earlier: LimitChanges = {}): LimitChanges {
   const [, word, value] = /^([^=]*)=(\d{1,15}|none)$/.exec(text) ?? [];
-  if (value === undefined) throw new InvalidArgumentError("write a limit as keys=1000000, or keys=none");
+  if (value === undefined) throw new InvalidArgumentError("expected a limit such as keys=1000000 or keys=none");
   const resource = resources.find((each) => wordOf(each) === word);
-  if (resource === undefined) throw new InvalidArgumentError(`the resources are ${resources.map(wordOf).join(", ")}`);
+  if (resource === undefined) throw new InvalidArgumentError(`valid resources are ${resources.map(wordOf).join(", ")}`);
   return { ...earlier, [resource]: value === "none" ? null : Number(value) };
 }
 
@@ -150,24 +141,24 @@ interface EndOptions extends NodeOptions {
 }
 
 function endCommand(): Command {
-  return common("kill", "end the sessions, connections or holds of a user; it can make new ones")
-    .argument("<NAME>", "name of the user")
-    .option("--sessions", "end its SDK sessions; calls whose reply was lost end with an unknown outcome")
-    .option("--connections", "close its connections on all nodes, with their readers of events and waits for locks")
+  return common("kill", "terminate a user's current sessions, connections or holds")
+    .argument("<NAME>", "user name")
+    .option("--sessions", "terminate SDK sessions; calls with a lost reply fail with an unknown outcome")
+    .option("--connections", "close connections on all nodes, including event readers and lock waiters")
     .option(
       "--holds",
-      "release all open holds whose ids and counters have its prefixes; they cannot be settled any more",
+      "release open holds whose IDs and counters match the user's prefixes; they can no longer be settled",
     )
     .action(async (name: string, { endpoint, output, ...wanted }: EndOptions) => {
       const { sessions = false, connections = false, holds = false } = wanted;
       if (!sessions && !connections && !holds) {
-        throw new QuipuError("INVALID_ARGUMENT", "say what to end: --sessions, --connections or --holds");
+        throw new QuipuError("INVALID_ARGUMENT", "specify what to kill: --sessions, --connections or --holds");
       }
       const body = { sessions, connections, holds };
       const answer = await askNode<UserEnded>(endpoint, "POST", `${pathOf(name)}:kill`, body, searchMs);
       const done = [
-        sessions && "its sessions are ended",
-        connections && "its connections are closed within a second",
+        sessions && "sessions terminated",
+        connections && "connections close within a second",
         holds && `holds released: ${answer.releasedHolds}`,
       ];
       printResult(output, answer, () => `${name}: ${done.filter((text) => text !== false).join("; ")}`);
@@ -182,29 +173,29 @@ function describeUsage({ users }: UserUsage): string {
       wordOf(resource),
       String(usage[resource]),
       String(limits[resource] ?? "-"),
-      exhausted.includes(resource) ? "gets no more" : "",
+      exhausted.includes(resource) ? "exhausted" : "",
     ]),
   );
-  const numbers = ["has", "limit"].map((title) => ({ title, align: "right" }) as const);
+  const numbers = ["used", "limit"].map((title) => ({ title, align: "right" }) as const);
   const table = formatTable([{ title: "user" }, { title: "resource" }, ...numbers, { title: "" }], rows);
   const share =
-    'Below its limit, a user "gets no more" if it has three times as much as a shard or this node has left.';
+    'A resource is "exhausted" below its limit if the user has three times as much as a shard or this node has left.';
   const isAny = users.some(({ exhausted }) => exhausted.length > 0);
-  return [table, "Connections, readers and subscriptions are those of this node.", ...(isAny ? [share] : [])].join(
-    "\n",
-  );
+  return [
+    table,
+    "Connections, readers and subscriptions are counted on this node only.",
+    ...(isAny ? [share] : []),
+  ].join("\n");
 }
 
-const noUsers = "there are no users besides admin; add one: quipu user add NAME --write PREFIX";
+const noUsers = "no users besides admin; add one with: quipu user add NAME --write PREFIX";
 
 /** Prints a new token. Standard output gets only the token, so that scripts can capture it. */
 function printToken(output: OutputForm, answer: UserToken, otherwise: string): void {
   const { name, token } = answer;
   printResult(output, answer, () => token ?? otherwise);
   if (token === null || output === "json") return;
-  process.stderr.write(
-    `This is the token of ${name}. It is not shown again: store it where the application finds it.\n`,
-  );
+  process.stderr.write(`This is the token for ${name}. Store it now, because it is not shown again.\n`);
 }
 
 function describeList({ users }: UserList): string {
@@ -229,7 +220,7 @@ function describeList({ users }: UserList): string {
 
 function parsePrefixes(text: string): readonly string[] {
   const prefixes = text.split(",").map((prefix) => prefix.trim());
-  if (prefixes.includes("")) throw new InvalidArgumentError("a prefix is empty; '*' stands for all keys");
+  if (prefixes.includes("")) throw new InvalidArgumentError("a prefix is empty; use '*' for all keys");
   const wrong = prefixes.find((prefix) => prefix !== "*" && prefix.includes("*"));
   if (wrong !== undefined) throw new InvalidArgumentError(`${wrong} is not a prefix: write it without *`);
   return prefixes.map((prefix) => (prefix === "*" ? "" : prefix));

@@ -106,7 +106,7 @@ export class ChangesTable {
     );
     if (row?.found === true) return await this.#requireUsable();
     if (creates) await this.#link.query(schema);
-    else throw new QuipuError("INVALID_CONFIGURATION", "the database has no table quipu_changes: add --create");
+    else throw new QuipuError("INVALID_CONFIGURATION", "the quipu_changes table does not exist: add --create");
   }
 
   /**
@@ -130,7 +130,7 @@ WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill'
 WHERE prefix <> ${own} AND (starts_with(prefix, ${own}) OR starts_with(${own}, prefix))`);
     if (other === undefined) return;
     const literal = pg.escapeLiteral(other.prefix);
-    const text = `the prefix ${own} overlaps with ${literal}, which quipu_changes has already. Stop the process for that one, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
+    const text = `the prefix ${own} overlaps with ${literal}, which is already in quipu_changes. Stop the process for that prefix, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
@@ -150,7 +150,7 @@ INSERT INTO quipu_changes_position (prefix, round, version)
 SELECT ${prefix}, (SELECT coalesce(max(round), 0) FROM quipu_changes WHERE starts_with(key, ${prefix})), '${randomUUID()}'
 WHERE NOT EXISTS (SELECT FROM quipu_changes_position WHERE prefix = ${prefix}) ON CONFLICT DO NOTHING;
 SELECT position, round, version FROM quipu_changes_position WHERE prefix = ${prefix}`);
-    if (row === undefined) throw new QuipuError("CONNECTION_LOST", "quipu_changes_position was emptied just now");
+    if (row === undefined) throw new QuipuError("CONNECTION_LOST", "quipu_changes_position was just emptied");
     this.#version = row.version;
     this.#nextVersion = randomUUID();
     return { position: row.position, round: BigInt(row.round) };

@@ -40,9 +40,7 @@ export async function followChanges(options: FollowOptions): Promise<void> {
       progress = await (progress.position === null ? readAll(options, progress) : follow(options, progress));
     }
     if (signal.aborted) return;
-    onTrouble(
-      "somebody else has changed the table, or the database went back to an earlier state; making the table right again",
-    );
+    onTrouble("the table was modified externally, or the database was rolled back; rebuilding the table");
     await pause(retryMs);
   }
 }

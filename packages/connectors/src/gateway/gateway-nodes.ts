@@ -62,7 +62,8 @@ export class GatewayNodes {
       for (const node of this.all) this.#setReady(node, false, "its cluster has a successor");
     });
     const { policy, random, zone, log, clock } = options;
-    const refused = "a node refuses QUIPU_TOKEN, so the gateway finds no new nodes: restart it with a valid token";
+    const refused =
+      "a node rejected QUIPU_TOKEN, so the gateway cannot discover new nodes: restart it with a valid token";
     this.#tokenRefused = new RareWarning(log, clock, refused);
     this.#balancer = new Balancer({ policy, random, zone });
   }
@@ -127,7 +128,7 @@ export class GatewayNodes {
 
   /** Reports that the node accepts no connections, so that the next clients do not try it. */
   unreachable(node: GatewayNode): void {
-    this.#setReady(node, false, "it accepts no connections");
+    this.#setReady(node, false, "it is not accepting connections");
   }
 
   // Discovery
@@ -149,7 +150,7 @@ export class GatewayNodes {
       } catch (error) {
         if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
         const fields = { endpoint, error: error instanceof Error ? error.message : String(error) };
-        const text = "could not read the cluster's status from a node; the gateway tries again";
+        const text = "could not read the cluster status from a node; retrying";
         const isRefused = error instanceof QuipuError && error.code === "UNAUTHENTICATED";
         if (isRefused) this.#tokenRefused.warn(fields);
         else if (isFirst) this.#options.log.warn(fields, text);
@@ -191,7 +192,7 @@ export class GatewayNodes {
     // Nodes found at the gateway's start are probably warm. Later ones get their load gradually, once they are ready.
     if (!isFirst) this.#balancer.setUp(index, false, nowMs);
     this.#nodes.set(name, { name, index, addresses, isReady: isFirst, unreadySinceMs: nowMs });
-    log.info({ node: name, resp: addresses.resp, http: addresses.http }, "found a node");
+    log.info({ node: name, resp: addresses.resp, http: addresses.http }, "discovered a node");
   }
 
   // Health checks
@@ -219,7 +220,7 @@ export class GatewayNodes {
     if (!isReady) node.unreadySinceMs = nowMs;
     this.#balancer.setUp(node.index, isReady, nowMs);
     if (isReady) this.#options.log.info({ node: node.name }, "a node is ready");
-    else this.#options.log.warn({ node: node.name, why }, "a node is not ready and gets no requests");
+    else this.#options.log.warn({ node: node.name, why }, "a node is not ready and receives no requests");
   }
 }
 
@@ -228,10 +229,10 @@ async function readiness(addresses: NodeAddresses, pin: ClusterPin): Promise<str
   try {
     const response = await fetch(`${urlOf(addresses)}/readyz`, { signal: AbortSignal.timeout(probeTimeoutMs) });
     await response.arrayBuffer();
-    if (!response.ok) return `it answers ${response.status}`;
+    if (!response.ok) return `it returned ${response.status}`;
     return pin.check("it", parseLineage(response.headers.get(lineageHeader) ?? ""));
   } catch {
-    return "it does not answer";
+    return "it is not responding";
   }
 }
 

@@ -111,7 +111,7 @@ export class HttpProxy {
   #admit(socket: Socket): boolean {
     const max = this.#options.connectionsMax ?? connectionsMax;
     if (this.#connections >= max && !this.#unauthenticated.evictOldest()) {
-      const error = new QuipuError("OVERLOADED", `the gateway has ${max} clients, which is the limit`);
+      const error = new QuipuError("OVERLOADED", `the gateway has reached its limit of ${max} clients`);
       refuseConnection(socket, wholeResponse(problemOf(error)));
       return false;
     }
@@ -191,7 +191,7 @@ class Forwarding {
       if (isWell) return;
       if (fate === "unreachable") nodes.unreachable(node);
       if (fate === "unreachable" || isRepeatable(this.#request)) return this.#next();
-      this.#refuse(new QuipuError("CONNECTION_LOST", `${node.name} did not answer: ${cause}`));
+      this.#refuse(new QuipuError("CONNECTION_LOST", `${node.name} did not respond: ${cause}`));
     });
   }
 
@@ -288,7 +288,9 @@ class Forwarding {
 function whenConnected(upstream: ClientRequest, isTls: boolean, clock: Clock, connected: () => void): void {
   upstream.on("socket", (socket) => {
     if (!socket.connecting) return connected();
-    const cancel = clock.setTimer(connectTimeoutMs, () => upstream.destroy(new Error("it accepts no connections")));
+    const cancel = clock.setTimer(connectTimeoutMs, () =>
+      upstream.destroy(new Error("it is not accepting connections")),
+    );
     upstream.once("close", cancel);
     socket.once(isTls ? "secureConnect" : "connect", () => {
       cancel();

@@ -13,7 +13,7 @@ import { isWithinShare } from "@quipu/state";
 const tokensPerConnectionMax = 16;
 
 export const tooManyWithToken =
-  "this token has as many connections to the gateway as it may have; close some, or use another gateway";
+  "this token has reached its connection limit on the gateway; close some connections or use another gateway";
 
 interface Counted {
   /**

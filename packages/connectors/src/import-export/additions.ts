@@ -155,7 +155,7 @@ export class Additions {
 }
 
 const forgotten: AdditionProblem = {
-  why: "may be missing, because the import was interrupted for too long, or its directory is an old copy; compare the values",
+  why: "may be missing, because the import was interrupted for too long or its state directory is an old copy; compare the values",
   isMade: true,
 };
 
@@ -199,7 +199,7 @@ function resultsOf(
     if (sum instanceof ReplyError) return { why: sum.text, isMade: false };
     const { delta, total } = addition;
     if ((typeof sum === "number" || typeof sum === "bigint") && sum < BigInt(total)) {
-      const why = `Quipu has ${sum} after adding ${delta}, and Redis ${total}, so Quipu has lost counts or subtracted; correct it there`;
+      const why = `Quipu has ${sum} after adding ${delta}, but Redis has ${total}, so counts were lost or subtracted in Quipu; correct the value in Quipu`;
       return { why, isMade: true };
     }
     const error = expiry.find((reply) => reply instanceof ReplyError);

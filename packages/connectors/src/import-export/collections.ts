@@ -100,7 +100,7 @@ async function readPages(
     if (page instanceof ReplyError) throw refusal(link.name, scans(type) ? scanCommands[type] : "ZRANGE", page);
     if (typeof before !== "number" || typeof after !== "number") throw invalid(source, expiryCommand);
     if (!isSameExpiry(before, after, source.expiryToleranceMs)) {
-      if (walk.attempt === attemptsMax) throw invalid(source, `${expiryCommand}: an expiry changes all the time`);
+      if (walk.attempt === attemptsMax) throw invalid(source, `${expiryCommand}: an expiry keeps changing`);
       rest.push({ ...walk, attempt: walk.attempt + 1 });
       continue;
     }

@@ -96,14 +96,14 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
     if (!replies.some((reply) => Array.isArray(reply) && reply[0] === 0)) return "created";
     return problem(
       entry,
-      "it was created, but Quipu has had the id of one of its grants before, so that part cannot end, start or be revoked",
+      "it was created, but one of its grant ids was already used in Quipu, so that credit cannot start, expire or be revoked",
       "left alone",
     );
   } catch (error) {
     if (!(error instanceof QuipuError) || error.code !== "PRECONDITION_FAILED") return refused(entry, error);
     const result = await create(target, { ...entry, value: encodeUtf8(`${value}`) }, overwrites);
     if (result !== "replaced" || grants.length === 0) return result;
-    return problem(entry, "its value was replaced, but only a new counter gets the grants of the file", "left alone");
+    return problem(entry, "its value was replaced, but grants from the file apply only to new counters", "left alone");
   }
 }
 

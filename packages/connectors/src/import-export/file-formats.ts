@@ -31,10 +31,10 @@ type Fields = Readonly<Partial<Record<FieldName, string | undefined>>>;
 function entryFrom(fields: Fields): BoundedEntry {
   const { key, field, value, expiresAtMs, min, max } = fields;
   if (fields.member !== undefined) return memberFrom(fields.member, fields);
-  if (key === undefined) throw new LineProblem("there is no key");
-  if (value === undefined) throw new LineProblem("there is no value");
+  if (key === undefined) throw new LineProblem("the key is missing");
+  if (value === undefined) throw new LineProblem("the value is missing");
   if (field !== undefined && (min ?? "") + (max ?? "") !== "") {
-    throw new LineProblem("a field of a hash has no bounds of its own");
+    throw new LineProblem("a hash field cannot have its own bounds");
   }
   return {
     key: bytesOf(key, keyBytesMax, "key"),
@@ -48,7 +48,7 @@ function entryFrom(fields: Fields): BoundedEntry {
 
 /** A member with a score belongs to a sorted set, and one without to a set. */
 function memberFrom(member: string, { key, expiresAtMs, score = "", field, value, min, max }: Fields): BoundedEntry {
-  if ([field, value, min, max].join("") !== "") throw new LineProblem("a member has no field, value or bounds");
+  if ([field, value, min, max].join("") !== "") throw new LineProblem("a member cannot have a field, value or bounds");
   const stored = score === "" ? noValue : scoreValue(score);
   if (stored === undefined) throw new LineProblem(`the score is not a number: ${score}`);
   return {
@@ -60,7 +60,7 @@ function memberFrom(member: string, { key, expiresAtMs, score = "", field, value
 }
 
 function bytesOf(text: string, bytesMax: number, what: string): Uint8Array {
-  if (utf8Length(text) > bytesMax) throw new LineProblem(`the ${what} has more than ${bytesMax} bytes`);
+  if (utf8Length(text) > bytesMax) throw new LineProblem(`the ${what} is longer than ${bytesMax} bytes`);
   return encodeUtf8(text);
 }
 
@@ -160,11 +160,11 @@ export class CsvReader {
       return undefined;
     }
     if (cells.length !== this.#columns.length) {
-      throw new LineProblem(`it has ${cells.length} instead of ${this.#columns.length} cells`);
+      throw new LineProblem(`it has ${cells.length} cells instead of ${this.#columns.length}`);
     }
     const columns = this.#columns;
     const fields: Fields = Object.fromEntries(cells.map((cell, index) => [columns[index] ?? "", cell]));
-    if (fields.score && !fields.member && !fields.value) throw new LineProblem("there is a score, but no member");
+    if (fields.score && !fields.member && !fields.value) throw new LineProblem("it has a score but no member");
     return entryFrom({ ...fields, field: fields.field || undefined, member: fields.member || undefined });
   }
 
@@ -239,7 +239,7 @@ function quoted(text: string): string {
 
 /** A string, or a safe integer. Larger numbers are refused, because JSON.parse has already rounded them. */
 const text = z.union([z.string(), z.int().transform(String)], {
-  error: "expected a string, or an integer below 2^53; larger ones are exact only as strings",
+  error: "expected a string or an integer below 2^53; write larger integers as strings",
 });
 const bytes = z.base64();
 
@@ -299,7 +299,7 @@ export function readJsonLine(line: string): FileRecord {
     ...rest
   } = checked(entrySchema, document);
   if ((rest.member ?? memberBase64) !== undefined && (fieldBase64 ?? valueBase64) !== undefined)
-    throw new LineProblem("a member has no field or value");
+    throw new LineProblem("a member cannot have a field or value");
   const entry = entryFrom({
     key: keyBase64 === undefined ? rest.key : "",
     field: fieldBase64 === undefined ? rest.field : "",
@@ -312,9 +312,9 @@ export function readJsonLine(line: string): FileRecord {
   });
   const granted = grants.map(({ amount, left, startsAtMs, expiresAtMs, ...name }) => {
     if (left > amount || entry.field !== undefined || int64Parse(entry.value) === undefined)
-      throw new LineProblem("a grant belongs to a counter, and has no more left than its amount");
+      throw new LineProblem("a grant must belong to a counter, and cannot have more left than its amount");
     if (startsAtMs !== undefined && left < amount)
-      throw new LineProblem("a grant that has not started has its whole amount left");
+      throw new LineProblem("a grant that has not started must have its whole amount left");
     const id = "id" in name ? encodeUtf8(name.id) : Buffer.from(name.idBase64, "base64");
     return { id, amount, left, startsAtMs, expiresAtMs };
   });

@@ -42,7 +42,7 @@ function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void
   if (earlier.length === 0 || options.isSameSource || isSameSource(earlier, marks)) return;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `${options.source.name} is neither the Redis process that the last run has read (${earlier[0]?.name}) nor a replica that has taken over from it, so nothing was changed. If it has the same data, for example after a restart, add --same-source. Otherwise choose another directory with --state`,
+    `${options.source.name} is neither the Redis process that the last run read (${earlier[0]?.name}) nor a replica promoted from it, so nothing was changed. If it has the same data, for example after a restart, add --same-source. Otherwise choose another directory with --state`,
   );
 }
 
@@ -53,7 +53,7 @@ async function checkRival({ directory, counters, takesOver }: ImportOptions): Pr
   if (counters.length === 0) return;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    "Quipu had keys of this Redis before the first run with this --state, so another import may be adding the same counts, and nothing was changed. Use the directory of that import; or, if there is none or it will never run again, add --take-over",
+    "Quipu already had keys from this Redis before the first run with this --state, so another import may be adding the same counts. Nothing was changed. Use that import's directory or, if no other import will ever run, add --take-over",
   );
 }
 
@@ -75,7 +75,7 @@ async function checkTarget({ directory, target }: ImportOptions): Promise<void> 
   if (checked === 0) return;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    "this Quipu has none of the keys that earlier runs have copied: check --endpoint, or choose another directory with --state",
+    "this Quipu has none of the keys that earlier runs copied: check --endpoint, or choose another directory with --state",
   );
 }
 
@@ -115,7 +115,7 @@ async function readAll(options: ImportOptions, marksBefore: readonly ServerMark[
   const loss =
     lossSince(directory.progress.marksAfter, marksAfter) ?? lossSince(directory.progress.marksBefore, marksAfter);
   if (loss !== undefined)
-    await directory.addConflicts([`${loss}, so Quipu may lack what Redis has counted since the run before`]);
+    await directory.addConflicts([`${loss}, so Quipu may be missing what Redis counted since the previous run`]);
   const mayHaveLost = loss !== undefined;
   await directory.save({
     readAtMs: await nowMs(),

@@ -153,7 +153,7 @@ class ChangeRun {
     const lost = [...taken].filter(([name, entry]) => !read.has(name) && isLost(entry, plan));
     for (const [name, entry] of lost) {
       taken.set(name, { ...entry, value: new Uint8Array(0), isLeftAlone: true });
-      const why = `was ${shownText(entry.value)} and is gone from Redis; it stays in Quipu, without what Redis has counted last`;
+      const why = `was ${shownText(entry.value)} and is gone from Redis; it stays in Quipu, without Redis' latest counts`;
       this.#count(problem(entry, why, "taken"));
     }
     return lost.length > 0;
@@ -242,9 +242,9 @@ class ChangeRun {
     // The user may have resolved a conflict by giving Quipu the value of Redis. But if Redis has only just reached
     // Quipu's value, they are equal by chance.
     if (before?.isLeftAlone === true && (!isFound || isEqual(before.value, entry.value))) return result;
-    const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, name it with --counters" : "";
+    const advice = isInteger && !counterTest(counters)(entry) ? "; if it is a counter, add it to --counters" : "";
     if (isFound && !this.#options.overwrites) {
-      const why = `both sides have changed it to ${shownText(entry.value)}, and Quipu lacks whatever Redis has counted for this`;
+      const why = `both sides changed it to ${shownText(entry.value)}, so Quipu is missing whatever Redis counted for it`;
       return problem(entry, why + advice, "taken");
     }
     // Keep the last imported value, so that the difference can still be added.
@@ -296,13 +296,13 @@ class ChangeRun {
 }
 
 function endsTooLate(entry: Entry): Problem {
-  const why = `it expires ${entry.expiresAtMs} ms after 1970, and Quipu stores no expiry above ${expiryMsMax}: change it in the source`;
+  const why = `it expires at Unix time ${entry.expiresAtMs} ms, beyond Quipu's maximum of ${expiryMsMax}: change it in the source`;
   return problem(entry, why, "again");
 }
 
 function changedTooMuch(entry: Entry): Problem {
   const why =
-    "it has changed by more than a 64-bit integer holds, so that cannot be added: set it in Quipu to the value that Redis has";
+    "the difference does not fit in a 64-bit integer, so it cannot be added: set it in Quipu to the value in Redis";
   return problem(entry, why, "left alone");
 }
 

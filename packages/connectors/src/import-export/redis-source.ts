@@ -81,7 +81,7 @@ export class RedisSource {
       if (!first.isInCluster) return new RedisSource(first.name, opened, undefined, skipped);
       const cluster = await first.primaries();
       if (cluster.length === 0)
-        throw new QuipuError("INVALID_CONFIGURATION", `the Redis Cluster of ${first.name} has no slots`);
+        throw new QuipuError("INVALID_CONFIGURATION", `the Redis Cluster at ${first.name} has no slots`);
       for (const primary of cluster) await open(primary.address);
       first.close();
       return new RedisSource(first.name, opened.slice(1), cluster, skipped);
@@ -211,7 +211,7 @@ class RedisServer {
     const info = replyText(await this.#link.run("INFO", "all")) ?? "";
     if (infoField(info, "role") !== "slave") return markOf(this.name, info);
     const primary = `${infoField(info, "master_host")}:${infoField(info, "master_port")}`;
-    const text = `${this.name} is a replica, whose values may be behind: name its primary, ${primary}`;
+    const text = `${this.name} is a replica and may be stale: use its primary, ${primary}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
@@ -365,7 +365,7 @@ async function clusterPrimaries(link: Pipeline, address: Address): Promise<reado
 }
 
 function slotsMove(name: string): QuipuError {
-  const text = `the Redis Cluster of ${name} is moving slots, so keys could be missed: run the command again when that is over`;
+  const text = `the Redis Cluster at ${name} is moving slots, so keys could be missed: run the command again when it has finished`;
   return new QuipuError("CONFLICT", text);
 }
 
@@ -433,8 +433,7 @@ export function lossSince(earlier: readonly ServerMark[], now: readonly ServerMa
     if (same !== undefined && (same.formerId === "" || same.formerId === old.formerId)) continue;
     const successor = now.find((mark) => wasReplicaOf(mark, old));
     if (successor === undefined) return `${old.name} was restarted or replaced`;
-    if (successor.formerEnd <= old.offset)
-      return `${successor.name} has taken over without the last writes of ${old.name}`;
+    if (successor.formerEnd <= old.offset) return `${successor.name} took over without the last writes of ${old.name}`;
     if (successor.canEvict) return `${old.name} may have evicted keys before ${successor.name} took over`;
   }
   for (const { name, runId, evictions, flushes } of now) {

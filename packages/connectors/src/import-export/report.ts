@@ -83,7 +83,8 @@ export function problem(entry: Entry, why: string, next: Problem["next"]): Probl
 export function refused(entry: Entry, error: unknown): Problem {
   const isRefusal = error instanceof QuipuError && error.outcome === "definite" && counterErrors.has(error.code);
   if (!isRefusal) throw error;
-  if (isWrongType(error)) return problem(entry, "the key has another type in Quipu; --overwrite replaces it", "again");
+  if (isWrongType(error))
+    return problem(entry, "the key has a different type in Quipu; use --overwrite to replace it", "again");
   // The place in a script of the import means nothing to the user.
   const why = error.message.replace(/ script: [\da-f]{40}, on @user_script:\d+\./, "");
   return problem(entry, `${shownValue(entry)} in the source: ${why}`, "again");

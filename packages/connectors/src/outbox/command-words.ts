@@ -42,13 +42,13 @@ function wordsOfJson(command: string): readonly Uint8Array[] | string {
   try {
     items = JSON.parse(command);
   } catch {
-    return "ERR the command begins with [, but is no JSON array";
+    return "ERR the command begins with [ but is not a JSON array";
   }
   if (!Array.isArray(items) || items.length === 0) return "ERR the command is empty";
   const words: Uint8Array[] = [];
   for (const item of items as readonly unknown[]) {
     const isExact = typeof item === "string" || (typeof item === "number" && Number.isSafeInteger(item));
-    if (!isExact) return "ERR the words of a command must be strings or integers; write large numbers as strings";
+    if (!isExact) return "ERR command arguments must be strings or integers; write large numbers as strings";
     words.push(Buffer.from(String(item)));
   }
   return words;

@@ -201,7 +201,7 @@ export class OnceSender {
       for (const { row, words } of sendings) appendCommand(out, [...headOf(row, words, fence), ...words]);
     });
     if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
-    this.#options.onTrouble("Quipu does not answer some commands yet; the others go on");
+    this.#options.onTrouble("some commands are still waiting for a reply from Quipu; the others continue");
     const state = this.#tokenState;
     for (const { row } of sendings) state.inProgress.add(row.once);
     void asked.answer.then((answer) => {
@@ -252,11 +252,11 @@ function isLost({ code, text }: ReplyError, { name }: Fence, words: CommandArgum
 }
 
 const tooLongText =
-  "INDOUBT The command was done, but its reply is too long to be stored. Look at the counter, then delete this row; if you set its error to null, the command is done again";
+  "INDOUBT The command was applied, but its reply is too long to store. Check the counter, then delete this row; setting its error to null applies the command again";
 
 function errorOf({ code, text }: ReplyError): string {
   return code === "IDEMPOTENCYEXPIRED"
-    ? `${text}. It was sent before, and Quipu no longer knows whether it was done: look at the counter, then delete this row or set its error to null`
+    ? `${text}. It was sent before, and Quipu no longer knows whether it was applied: check the counter, then delete this row or set its error to null`
     : text;
 }
 
@@ -341,7 +341,7 @@ function meaningOf(words: CommandArguments, reply: ReplyValue): Meaning {
   for (const meaning of meanings) {
     if (typeof meaning === "string") continue;
     if (meanings.length === 1) return meaning;
-    return { no: `${meaning.no}. The other operations were run, and would be run again with this row` };
+    return { no: `${meaning.no}. The other operations were applied, and retrying this row would apply them again` };
   }
   return meanings.includes("unknown") ? "unknown" : "yes";
 }
@@ -354,7 +354,7 @@ const zeroIsNo: ReadonlySet<string> = new Set([
 
 function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue): Meaning {
   const noIf = (isNo: boolean, otherwise: Meaning = "yes"): Meaning =>
-    isNo ? { no: `DECLINED ${name.toUpperCase()} changed nothing, because its condition does not hold` } : otherwise;
+    isNo ? { no: `DECLINED ${name.toUpperCase()} changed nothing because its condition is not met` } : otherwise;
   const has = (option: string, from: number): boolean =>
     words.some((_, index) => index >= from && keywordAt(words, index) === option);
   const items = itemsOf(reply);

@@ -123,7 +123,7 @@ WHERE row_security_active('${table}') AND (
   if (hidden === undefined) return;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `row-level security can hide rows of ${table} from the role ${hidden.role}. Let no restrictive policy apply to this role, and run: CREATE POLICY quipu ON ${table} TO ${hidden.role} USING (true)`,
+    `row-level security can hide rows of ${table} from the role ${hidden.role}. Exempt this role from all restrictive policies, and run: CREATE POLICY quipu ON ${table} TO ${hidden.role} USING (true)`,
   );
 }
 

@@ -133,8 +133,7 @@ export class PostgresRows {
    */
   async name(): Promise<string> {
     if (!(await this.#exists())) {
-      const text =
-        "the database has no table quipu_outbox: add --create, or put the output of --schema into a migration";
+      const text = "the quipu_outbox table does not exist: add --create, or put the output of --schema in a migration";
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     await requireAllRows(this.#link, "quipu_outbox");

@@ -46,7 +46,7 @@ export class CommandProvider implements NodeProvider {
     if (name === "") return undefined;
     if (namePattern.test(name)) return name;
     const shown = JSON.stringify(name.slice(0, 80));
-    const text = `${this.name} add printed ${shown}: it may print the name of the new node, or nothing`;
+    const text = `${this.name} add printed ${shown}: it must print the new node's name, or nothing`;
     // The command succeeded, so a machine may exist. Pause, because the next call would start another one.
     throw new ProviderFailure(text, commandMsMax);
   }
@@ -87,7 +87,7 @@ export class CommandProvider implements NodeProvider {
     if (end instanceof Error) throw new ProviderFailure(`${what} cannot be run: ${end.message}`);
     if (limit.isOver) {
       throw new ProviderFailure(
-        `${what} did not end within ${Math.round(this.#limits.msMax / 1000)} s, and was stopped`,
+        `${what} did not finish within ${Math.round(this.#limits.msMax / 1000)} s and was stopped`,
         commandMsMax,
       );
     }

@@ -102,7 +102,7 @@ export class Provisioner {
     const { pauseMsMin, pauseMsMax } = this.#settings;
     const least = error instanceof ProviderFailure ? error.pauseMs : 0;
     const pauseMs = Math.min(pauseMsMax, Math.max(pauseMsMin, least, 2 * beforeMs));
-    this.#tell(`${error.message}. Next try in ${Math.round(pauseMs / 1000)} s`);
+    this.#tell(`${error.message}. Retrying in ${Math.round(pauseMs / 1000)} s`);
     return pauseMs;
   }
 
@@ -110,11 +110,7 @@ export class Provisioner {
     const { nodes, planning } = await this.#options.status();
     const { autoscale, draining } = planning;
     await this.#returnMachines(nodes, planning);
-    if (autoscale === null)
-      throw new QuipuError(
-        "INVALID_ARGUMENT",
-        "the cluster was not asked how many nodes it wants: add --min and --max",
-      );
+    if (autoscale === null) throw new QuipuError("INVALID_ARGUMENT", "autoscaling is off: add --min and --max");
     const { wanted, reason } = autoscale;
     if (wanted === null) return;
     const lost = nodes.filter((node) => this.#isLost(node));
@@ -183,19 +179,19 @@ export class Provisioner {
     const isKnown = (node: ClusterPeerStatus): boolean => present.some((each) => each.name === node.name);
     // Each call may have started a machine that costs money. So the next call waits, whatever went wrong with this one.
     if (name !== undefined && present.some((node) => node.name === name)) {
-      const text = `${provider.name} add printed ${name}, which was in the cluster before: it has to print the name of the new node, or nothing`;
+      const text = `${provider.name} add printed ${name}, which was already in the cluster: it must print the new node's name, or nothing`;
       throw new ProviderFailure(text, timeoutMs);
     }
     // The provider has reused the name, so the former machine is gone.
     const former = owed.find((machine) => machine.name === name);
     if (former !== undefined) await this.#forget(former);
     const what = name ?? "a new node";
-    this.#tell(`${provider.name} starts ${what}`);
+    this.#tell(`${provider.name} is starting ${what}`);
     const joined = await this.#until((nodes) => nodes.find((node) => node.isReady && !isKnown(node)));
     if (joined === undefined) {
       throw this.#broken(`${provider.name} add succeeded, but ${what} has not joined the cluster`);
     }
-    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the name in the cluster`;
+    const other = `, but ${provider.name} add printed ${name}. It will be asked to remove this node as ${joined.name}: check that it prints the node's name in the cluster`;
     this.#tell(`${joined.name} has joined${name === undefined || name === joined.name ? "" : other}`);
   }
 
@@ -250,7 +246,7 @@ export class Provisioner {
       return;
     }
     await this.#forget(machine);
-    this.#tell(`${name} has left the cluster, and was given back`);
+    this.#tell(`${name} has left the cluster and was deprovisioned`);
   }
 
   /** Sends a request, and repeats it until the timeout if the operation takes longer than one request may. */

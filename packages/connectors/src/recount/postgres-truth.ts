@@ -74,7 +74,7 @@ async function* rowsOf(
     const why = cause instanceof Error ? cause.message : String(cause);
     // Match the routine, because the text depends on the language of the server.
     const isHidden = cause instanceof pg.DatabaseError && cause.routine === "check_enable_rls";
-    const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the owner of the table" : "";
+    const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the table's owner" : "";
     throw new QuipuError("INVALID_CONFIGURATION", `PostgreSQL: ${why}${hint}`, { cause });
   } finally {
     await client.end();
@@ -101,7 +101,7 @@ UNION ALL SELECT oid::regclass || ' is a materialized view' FROM pg_class WHERE 
 UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relkind = 'f' AND oid = ANY (${tables})`);
   const [copy] = rows;
   if (copy === undefined) return;
-  const text = `${copy.why}, so it may lack the newest rows, and nothing was repaired. For --repair, query the original tables on the primary`;
+  const text = `${copy.why}, so it may be missing recent rows, and nothing was repaired. For --repair, query the original tables on the primary`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 
@@ -117,7 +117,7 @@ WHERE mode = 'RowExclusiveLock' AND relation = ANY (${tables}) AND relation IN (
   AND virtualtransaction IN (SELECT virtualtransaction FROM pg_locks WHERE locktype = 'transactionid')`);
   return rows.map(({ id, pid, name }) => {
     const who = pid === null ? "a prepared transaction" : `a transaction of process ${pid}`;
-    return { id, keys: undefined, why: `${who} has written to ${name} and is still open; repair when it has ended` };
+    return { id, keys: undefined, why: `${who} has written to ${name} and is still open; repair after it finishes` };
   });
 }
 
@@ -138,7 +138,7 @@ async function unfinishedCommands(client: pg.Client): Promise<readonly Pending[]
 SELECT id, CASE WHEN error IS NOT NULL THEN command END AS refused FROM ${name} WHERE done_at IS NULL ORDER BY id`);
     for (const { id, refused } of rows) {
       const state =
-        refused === null ? "waits; repair when quipu outbox has run it" : "was refused; delete it or try it again";
+        refused === null ? "is pending; repair after quipu outbox has run it" : "was rejected; delete or retry it";
       pending.push({
         id: `${name} ${id}`,
         keys: refused === null ? undefined : keysOf(refused),
@@ -165,7 +165,7 @@ function countOf(row: readonly (string | null)[], prefix: string): TrueCount {
     // With --repair, the counter that was meant would be set to 0.
     throw unusable(
       source,
-      `it has ${name}, and --prefix puts another ${prefix} before it. Let the query return the rest of the name`,
+      `it contains ${name}, and --prefix would prepend ${prefix} again. Return names without the prefix`,
     );
   }
   const key = prefix + name;

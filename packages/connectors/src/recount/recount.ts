@@ -105,14 +105,14 @@ async function findDiffering(
   for await (const page of pagesOf(rows)) {
     if (prefix !== undefined) for (const { key } of page) if (key.startsWith(prefix)) named.add(key);
     if (named.size > namesMax)
-      throw unusable("the truth", `the truth names more than ${namesMax} counters; use a longer --prefix`);
+      throw unusable("the source", `the source has more than ${namesMax} counters; use a longer --prefix`);
     await compare(page);
   }
   if (prefix === undefined) return differing;
   if (result.compared === 0 && options.target !== undefined) {
     throw unusable(
-      "the truth",
-      `it is empty, so --repair would set every counter under ${prefix} to 0. If that is right, give it one row with the value 0`,
+      "the source",
+      `it is empty, so --repair would set every counter under ${prefix} to 0. If you intend that, add one row with the value 0`,
     );
   }
   for await (const page of reader.pages(prefix)) {
@@ -132,8 +132,8 @@ function refusePadded(key: string, prefix: string = ""): void {
   const name = key.startsWith(prefix) ? key.slice(prefix.length) : key;
   if (name === name.trim()) return;
   throw unusable(
-    "the truth",
-    `the name "${name}" is padded with spaces, and Quipu has no such counter. Remove them, in SQL with trim()`,
+    "the source",
+    `the name "${name}" is padded with spaces, and Quipu has no such counter. Remove the spaces, for example with trim() in SQL`,
   );
 }
 
@@ -152,13 +152,13 @@ function note(differing: Map<string, Drift>, drift: Drift): void {
   differing.set(drift.key, drift);
   if (differing.size > driftsMax)
     throw unusable(
-      "the truth",
-      `more than ${driftsMax} counters differ: is it the right server, and the right query or file?`,
+      "the source",
+      `more than ${driftsMax} counters differ: check the server address and the query or file`,
     );
 }
 
 function namedTwice(key: string): QuipuError {
-  return unusable("the truth", `it has ${shownText(encodeUtf8(key))} more than once`);
+  return unusable("the source", `it contains ${shownText(encodeUtf8(key))} more than once`);
 }
 
 /** Makes the second comparison, and keeps as drifts the counters for which neither side has changed. */
@@ -229,7 +229,7 @@ async function repairOne(
     );
     return undefined;
   } catch (error) {
-    if (error instanceof QuipuError && error.code === "PRECONDITION_FAILED") return "it has changed meanwhile";
+    if (error instanceof QuipuError && error.code === "PRECONDITION_FAILED") return "it changed during the recount";
     return refused({ key: encodeUtf8(key), value: encodeUtf8(String(truth)), expiresAtMs: null }, error).why;
   }
 }
@@ -246,7 +246,7 @@ async function valuesOf(
   return entries.map((entry) => {
     const value = entry === undefined ? undefined : integerOf(entry.value);
     if (entry !== undefined && value === undefined)
-      throw unusable("the truth", `${shownText(entry.key)} is a string in Quipu, not a counter`);
+      throw unusable("the source", `${shownText(entry.key)} is a string in Quipu, not a counter`);
     return value;
   });
 }

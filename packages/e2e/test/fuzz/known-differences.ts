@@ -465,7 +465,7 @@ const transactions = about("Transactions", [
     example: [multi(...commands("INCR a", "DBSIZE", "INCR a"))],
     changesState: true,
     matches: (difference) =>
-      fails(difference.reply, /^EXECABORT .* whole databases/) &&
+      fails(difference.reply, /^EXECABORT .* (?:whole databases|database-wide)/) &&
       has(difference, "dbsize keys scan randomkey flushdb flushall script|flush"),
   },
   { text: "In a `MULTI`, `EXEC` checks the rights on keys, not each command." },

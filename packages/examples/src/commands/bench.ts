@@ -32,16 +32,16 @@ const secondsMax = 3600;
 
 export function benchCommand(): Command {
   return new Command("bench")
-    .description("measure the speed of a server: callers add 1 through the SDK, and wait for each reply")
+    .description("benchmark a server with concurrent SDK callers that each add 1 and wait for the reply")
     .option("--callers <N>", "number of parallel callers", within(1, callersMax), 64)
     .option("--keys <N>", "number of counters", within(1, keysMax), 1000)
-    .option("--seconds <N>", "duration", within(1, secondsMax), 5)
+    .option("--seconds <SECONDS>", "duration", within(1, secondsMax), 5)
     .addOption(endpointOption())
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-The command creates counters named bench:... and deletes them at the end.
+Creates counters named bench:... and deletes them afterward.
 
 Examples:
   npm run example -- bench
@@ -62,7 +62,7 @@ function within(least: number, most: number): (text: string) => number {
   return (text) => {
     const value = Number(text);
     if (Number.isSafeInteger(value) && value >= least && value <= most) return value;
-    throw new InvalidArgumentError(`expected a whole number from ${least} to ${most}`);
+    throw new InvalidArgumentError(`expected an integer from ${least} to ${most}`);
   };
 }
 

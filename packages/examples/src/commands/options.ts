@@ -5,13 +5,11 @@ import { defaultEndpoint } from "quipudb/admin/endpoint";
 export type OutputForm = "table" | "json";
 
 export function outputOption(): Option {
-  return new Option("--output <FORM>", "output format: table, or json for scripts")
-    .choices(["table", "json"])
-    .default("table");
+  return new Option("--output <FORMAT>", "output format").choices(["table", "json"]).default("table");
 }
 
 export function endpointOption(): Option {
-  const description = "address of the server, http://host:port or quipu://host:port";
+  const description = "server address, http://host:port or quipu://host:port";
   return new Option("--endpoint <URL>", description).env("QUIPU_ENDPOINT").default(defaultEndpoint);
 }
 

@@ -33,15 +33,15 @@ export function replayCommand(): Command {
     .description("count a web server's access log (Common or Combined Log Format)")
     .argument("<FILE>", "the access log")
     .addOption(new Option("--field <FIELD>", "what to count").choices(hitFields).default("path"))
-    .option("--prefix <TEXT>", "prefix of all keys, as in hits:path:/index.html", "hits:")
+    .option("--prefix <PREFIX>", "key prefix, as in hits:path:/index.html", "hits:")
     .option("--top <N>", "number of largest counters to show", parseCount, 10)
     .addOption(endpointOption())
     .addOption(outputOption())
     .addHelpText(
       "after",
       `
-Each line is counted exactly once, even if the connection breaks. If you replay the same file again, it is counted again.
-The table shows the values on the server.
+Each line is counted exactly once, even if the connection drops. Replaying the
+same file counts it again. The table shows the values on the server.
 
 Examples:
   npm run example -- replay access.log --field path
@@ -53,7 +53,7 @@ Examples:
 
 function parseCount(text: string): number {
   const value = Number(text);
-  if (!Number.isSafeInteger(value) || value < 0) throw new InvalidArgumentError("expected a whole number, 0 or more");
+  if (!Number.isSafeInteger(value) || value < 0) throw new InvalidArgumentError("expected a non-negative integer");
   return value;
 }
 
@@ -118,7 +118,7 @@ function describe(file: string, options: ReplayOptions, result: ReplayResult): s
   if (result.firstRefused !== undefined) {
     const { line, text } = result.firstRefused;
     lines.push(
-      `${formatCount(result.linesRefused)} lines were skipped because they are not in an access log format; first, line ${line}: ${text}`,
+      `${formatCount(result.linesRefused)} lines were skipped because they are not in an access log format; the first is line ${line}: ${text}`,
     );
   }
   return lines.join("\n");

@@ -12,7 +12,11 @@ export function resellerCommand(): Command {
     .description("run a service that resells tokens: webhooks, streaming completions and invoices")
     .option("--port <PORT>", "port of the service, on 127.0.0.1", Number, 8080)
     .addOption(endpointOption())
-    .addHelpText("after", "\npackages/examples/README.md has requests to try.")
+    .addHelpText(
+      "after",
+      `
+See packages/examples/README.md for requests to try.`,
+    )
     .action(async ({ port, endpoint }: { readonly port: number; readonly endpoint: string }) => {
       const quipu = await connectTo(endpoint, process.env);
       try {

@@ -22,7 +22,7 @@ export interface ClusterSettings extends ClusterOptions {
 export function parseNodeName(text: string, where: string): string {
   if (namePattern.test(text) && !isJoiningName(text)) return text;
   throw invalidConfiguration(
-    `${where}: ${JSON.stringify(text)} is no name: letters, digits, ".", "-" and "_", at most 63 of them`,
+    `${where}: ${JSON.stringify(text)} is not a valid name: use up to 63 letters, digits, ".", "-" and "_"`,
   );
 }
 
@@ -32,7 +32,7 @@ export function parsePeerAddress(text: string, where: string): PeerAddress {
   const port = Number(match?.[3]);
   if (match === null || port < 1 || port > 65_535) {
     throw invalidConfiguration(
-      `${where}: ${JSON.stringify(text)} is no address: expected host:port, as in 10.0.0.5:7381`,
+      `${where}: ${JSON.stringify(text)} is not a valid address: expected host:port, such as 10.0.0.5:7381`,
     );
   }
   return { host: (match[1] ?? match[2]) as string, port };
@@ -49,7 +49,7 @@ export function parseAdvertised(text: string, where: string): AdvertisedAddress 
   const host = text.replace(/^\[(.*)\]$/, "$1");
   if (/^[A-Za-z0-9.:_-]{1,253}$/.test(host)) return { host };
   throw invalidConfiguration(
-    `${where}: ${JSON.stringify(text)} is no address: expected a host or host:port, as in 10.0.0.5:7381`,
+    `${where}: ${JSON.stringify(text)} is not a valid address: expected a host or host:port, such as 10.0.0.5:7381`,
   );
 }
 
@@ -60,8 +60,11 @@ export function parseLabels(list: string, where: string): readonly string[] {
   const labels = list.split(",").flatMap((part) => (part.trim() === "" ? [] : [part.trim()]));
   const wrong = labels.find((label) => !labelPattern.test(label));
   if (wrong !== undefined)
-    throw invalidConfiguration(`${where}: ${JSON.stringify(wrong)} is no label: expected key=value, as in zone=a`);
-  if (labels.length > labelsMax) throw invalidConfiguration(`${where}: ${labels.length} labels, at most ${labelsMax}`);
+    throw invalidConfiguration(
+      `${where}: ${JSON.stringify(wrong)} is not a valid label: expected key=value, such as zone=a`,
+    );
+  if (labels.length > labelsMax)
+    throw invalidConfiguration(`${where}: ${labels.length} labels exceed the limit of ${labelsMax}`);
   const keys = labels.map((label) => label.slice(0, label.indexOf("=")));
   const twice = keys.find((key, index) => keys.indexOf(key) !== index);
   if (twice !== undefined) throw invalidConfiguration(`${where}: the label ${twice} is given twice`);
@@ -71,7 +74,8 @@ export function parseLabels(list: string, where: string): readonly string[] {
 /** Parses `name=host:port`. */
 export function parseNamedPeer(text: string, where: string): readonly [name: string, address: PeerAddress] {
   const at = text.indexOf("=");
-  if (at < 0) throw invalidConfiguration(`${where}: ${JSON.stringify(text)} names no node: expected name=host:port`);
+  if (at < 0)
+    throw invalidConfiguration(`${where}: ${JSON.stringify(text)} is not a valid node: expected name=host:port`);
   return [parseNodeName(text.slice(0, at), where), parsePeerAddress(text.slice(at + 1), where)];
 }
 
@@ -82,7 +86,7 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
   for (const part of text.split(",").map((each) => each.trim())) {
     if (part === "") continue;
     const [name, address] = parseNamedPeer(part, where);
-    if (peers.has(name)) throw invalidConfiguration(`${where}: ${name} is named twice`);
+    if (peers.has(name)) throw invalidConfiguration(`${where}: ${name} is listed twice`);
     const shown = formatAddress(address);
     const owner = owners.get(shown);
     if (owner !== undefined)
@@ -91,9 +95,9 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
     peers.set(name, address);
   }
   if (peers.size === 0)
-    throw invalidConfiguration(`${where}: no node is named: expected n1=host:port,n2=host:port,...`);
+    throw invalidConfiguration(`${where}: no nodes are listed: expected n1=host:port,n2=host:port,...`);
   if (peers.size > clusterNodesMax)
-    throw invalidConfiguration(`${where}: ${peers.size} nodes, at most ${clusterNodesMax}`);
+    throw invalidConfiguration(`${where}: ${peers.size} nodes exceed the limit of ${clusterNodesMax}`);
   return peers;
 }
 
@@ -101,7 +105,7 @@ export function parsePeers(text: string, where: string): ReadonlyMap<string, Pee
 export function clusterSecrets(file: string | undefined, text: string | undefined): SecretList {
   if (file === undefined && text === undefined) {
     throw invalidConfiguration(
-      "a cluster needs a secret that its nodes share: --cluster-secret-file or QUIPU_CLUSTER_SECRET. Create one: (umask 077; openssl rand -hex 32 > cluster-secret)",
+      "a cluster needs a shared secret: set --cluster-secret-file or QUIPU_CLUSTER_SECRET. To create one: (umask 077; openssl rand -hex 32 > cluster-secret)",
     );
   }
   const parse = (line: string): string => {
@@ -109,7 +113,7 @@ export function clusterSecrets(file: string | undefined, text: string | undefine
     if (bytes >= secretBytesMin) return line.trim();
     const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
     throw invalidConfiguration(
-      `${where} has ${bytes} bytes, at least ${secretBytesMin} are needed; openssl rand -hex 32`,
+      `${where} has ${bytes} bytes, but needs at least ${secretBytesMin}; generate one with openssl rand -hex 32`,
     );
   };
   return new SecretList({

@@ -47,13 +47,13 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   const hosts = hostList.split(",").map((host) => hostPattern.exec(host));
   if (engine === undefined || hosts.includes(null)) {
     const forms = "postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181";
-    throw invalidConfiguration(`${where} is not the URL of a datastore: expected ${forms}`);
+    throw invalidConfiguration(`${where} is not a datastore URL: expected ${forms}`);
   }
   const decoded = (part: string | undefined): string | undefined => {
     try {
       return part === undefined || part === "" ? undefined : decodeURIComponent(part);
     } catch {
-      throw invalidConfiguration(`${where}: write a % in the user or the password as %25`);
+      throw invalidConfiguration(`${where}: encode % in the user name or password as %25`);
     }
   };
   const servers = hosts.map((host) => `${host?.[1]}:${host?.[2] ?? defaultPort}`);
@@ -65,7 +65,7 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
     password: decoded(password),
   };
   if (engine !== "postgresql") {
-    if (query !== "") throw invalidConfiguration(`${where}: the URL of ${engine} takes no parameters`);
+    if (query !== "") throw invalidConfiguration(`${where}: ${engine} URLs take no parameters`);
     return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined };
   }
   // As in libpq, a plus sign is no space.
@@ -81,7 +81,7 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
 }
 
 function parsePassword(line: string, where: string): string {
-  if (line === "") throw invalidConfiguration(`${where}: there is no password`);
+  if (line === "") throw invalidConfiguration(`${where}: the password is empty`);
   return line;
 }
 
@@ -100,7 +100,7 @@ export function datastoreSettings(url: DatastoreUrl, secrets: DatastoreSecrets =
     (file ?? text) === undefined ? undefined : new SecretList({ setting, file, text, parse: parsePassword });
   const { engine, endpoints, prefix, user: name } = url;
   if (engine !== "postgresql" && (name === undefined) !== (passwords === undefined))
-    throw invalidConfiguration(`a login to ${engine} needs both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
+    throw invalidConfiguration(`logging in to ${engine} requires both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
   return {
     engine,
     endpoints,

@@ -46,15 +46,13 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
   const { values, given } = readValues(sources);
   const { data, respPort, archive, archiveKeyFile, datastore } = values;
   if (data === undefined && datastore === undefined) {
-    const how = "(or QUIPU_DATA, or data in the file), unless --datastore names a PostgreSQL, etcd or ZooKeeper";
+    const how = "(or QUIPU_DATA, or data in the configuration file), unless you use --datastore";
     throw invalidConfiguration(`--data is required: ${settings.data.help} ${how}`);
   }
   checkDatastore(values, given);
   const conflicting = values.standbyOf && firstGiven(given, notForStandbys);
   if (conflicting !== undefined) {
-    throw invalidConfiguration(
-      `${conflicting} does not work with --standby-of: use it after this standby was promoted`,
-    );
+    throw invalidConfiguration(`${conflicting} cannot be used with --standby-of: promote this standby first`);
   }
   const tls = clientTls(values, given);
   const configuration: Configuration = {
@@ -86,8 +84,8 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
 function checkDatastore({ datastore, replicas = 1 }: SettingValues, given: Given): void {
   const stray = firstGiven(given, datastore === undefined ? needDatastore : notForDatastores);
   if (stray !== undefined) {
-    const why = "does not work with --datastore: the datastore has the log, and the nodes find each other there";
-    throw invalidConfiguration(`${stray} ${datastore === undefined ? "needs --datastore" : why}`);
+    const why = "cannot be used with --datastore, which stores the log and handles node discovery";
+    throw invalidConfiguration(`${stray} ${datastore === undefined ? "requires --datastore" : why}`);
   }
   if (datastore === undefined) replicaCount(replicas, given.get("replicas") ?? "--replicas");
 }
@@ -106,7 +104,7 @@ function clientTls(values: SettingValues, given: Given): ClientTls | undefined {
   const { tls, tlsOptional, requireClientCertificates: requiresClientCertificate } = values;
   if (tlsOptional && requiresClientCertificate) {
     throw invalidConfiguration(
-      "--tls-optional lets clients connect without a certificate; leave out --require-client-certificates",
+      "--tls-optional lets clients connect without a certificate; remove --require-client-certificates",
     );
   }
   if (tls !== undefined) {
@@ -114,7 +112,7 @@ function clientTls(values: SettingValues, given: Given): ClientTls | undefined {
     const files = new CertificateFiles(tls, given.get("tls") ?? "--tls", required, tlsOptional);
     return { files, requiresClientCertificate };
   }
-  const problem = "needs --tls: the server has no certificate";
+  const problem = "requires --tls: the server has no certificate";
   if (requiresClientCertificate) throw invalidConfiguration(`--require-client-certificates ${problem}`);
   if (tlsOptional && values.peerTls === undefined) throw invalidConfiguration(`--tls-optional ${problem}`);
   return undefined;
@@ -132,7 +130,9 @@ function webhookSecrets(
     );
   }
   if (webhook === undefined) return [];
-  throw invalidConfiguration(`${given.get("webhook")} needs --webhook-secret-file, so that the receiver can trust it`);
+  throw invalidConfiguration(
+    `${given.get("webhook")} requires --webhook-secret-file, so that the receiver can verify messages`,
+  );
 }
 
 function adminSecrets(
@@ -147,7 +147,7 @@ function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | u
   if (firstGiven(given, makeCluster) === undefined) {
     const stray = firstGiven(given, needCluster);
     if (stray === undefined) return undefined;
-    throw invalidConfiguration(`${stray} is a setting of a cluster; also set --cluster-secret-file`);
+    throw invalidConfiguration(`${stray} applies only to a cluster; also set --cluster-secret-file`);
   }
   const { name, join = [], label: labels = [], advertise: told } = values;
   const peers = initialPeers(values);
@@ -168,11 +168,11 @@ function clusterSettings(values: SettingValues, given: Given, tls: ClientTls | u
 function initialPeers({ clusterPeers, name, join }: SettingValues): ReadonlyMap<string, PeerAddress> {
   if (clusterPeers === undefined) return new Map();
   const names = [...clusterPeers.keys()].join(", ");
-  if (name === undefined) throw invalidConfiguration(`--name is required with --cluster-peers: which of ${names}?`);
+  if (name === undefined) throw invalidConfiguration(`--name is required with --cluster-peers: choose one of ${names}`);
   if (clusterPeers.has(name)) return clusterPeers;
   if (join !== undefined) return new Map();
   throw invalidConfiguration(
-    `--name ${name} is not among --cluster-peers: ${names}. To add it to a cluster that runs, use --join`,
+    `--name ${name} is not in --cluster-peers: ${names}. To add it to a running cluster, use --join`,
   );
 }
 
@@ -185,8 +185,8 @@ function peerTls(
   if (directory !== undefined) return new CertificateFiles(directory, "--peer-tls", required, tlsOptional);
   if (tls === undefined || tls.files.ca !== undefined) return tls?.files;
   throw invalidConfiguration(
-    `--tls: ${tls.files.directory} has no ca.crt, with which the nodes of a cluster check each other's certificates. ` +
-      "Add it, or give --peer-tls (quipu certificates create makes such a directory)",
+    `--tls: ${tls.files.directory} has no ca.crt, which cluster nodes need to verify each other. Add it, or set ` +
+      "--peer-tls (see quipu certificates create)",
   );
 }
 
@@ -196,21 +196,21 @@ function checkSecretsAlone({ cluster, changeSettings }: Configuration, given: Gi
     !given.has(name) && (cluster === undefined || changeSettings.includes(name));
   const key = given.get("archive-key-file");
   if (key !== undefined && isMissing("archive")) {
-    throw invalidConfiguration(`${key}: there is no --archive that it could encrypt`);
+    throw invalidConfiguration(`${key}: requires --archive`);
   }
   const secret = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
   if (secret !== undefined && isMissing("webhook")) {
-    throw invalidConfiguration(`${secret}: there is no --webhook whose messages it could sign`);
+    throw invalidConfiguration(`${secret}: requires --webhook`);
   }
 }
 
 function checkEngine({ engine, cluster }: Configuration): void {
   if ((engine === "raft" || engine === "multi-paxos") && cluster === undefined) {
-    throw invalidConfiguration(`--engine ${engine} needs a cluster; also set --cluster-secret-file`);
+    throw invalidConfiguration(`--engine ${engine} requires a cluster; also set --cluster-secret-file`);
   }
   if (engine === "local" && cluster !== undefined && cluster.peers.size > 1) {
     throw invalidConfiguration(
-      "--engine local stores the log on one node only; a cluster of several nodes needs raft or multi-paxos",
+      "--engine local stores the log on one node only; use raft or multi-paxos for several nodes",
     );
   }
 }
@@ -234,9 +234,9 @@ function checkBind(configuration: Configuration): void {
   if (isLoopback(configuration.bind) || configuration.adminSecrets !== undefined) return;
   throw new QuipuError(
     "PUBLIC_BIND_REFUSED",
-    `--bind ${configuration.bind} accepts connections from other machines, but anyone could change every counter. ` +
-      "Set --admin-secret-file or QUIPU_ADMIN_SECRET (for instance to the output of: openssl rand -hex 32), " +
-      "so that clients have to log in, or bind to 127.0.0.1.",
+    `--bind ${configuration.bind} accepts connections from other machines, so anyone could change any counter. Require ` +
+      "authentication with --admin-secret-file or QUIPU_ADMIN_SECRET (generate a secret with openssl " +
+      "rand -hex 32), or bind to 127.0.0.1.",
   );
 }
 

@@ -66,14 +66,14 @@ export class SecretList extends SecretFiles {
     // Nothing else tells a whole secret from its first half.
     const isTried = this.tryOut !== undefined && values.length === 1;
     if (!text.endsWith("\n") && !before.includes(values.at(-1) ?? "") && !isTried)
-      throw refuse("may be cut off: end its last line with a line break");
+      throw refuse("may be truncated: end its last line with a newline");
     if (this.tryOut === undefined && !values.some((value) => before.includes(value)))
       throw refuse(
-        "has none of the secrets in use: keep the old one on a line of its own until all nodes have the new one",
+        "contains none of the secrets in use: keep the old one on its own line until all nodes have the new one",
       );
     if (!before.every((value) => values.includes(value))) {
       await this.tryOut?.(values).catch((error: unknown) => {
-        throw refuse(`has no secret that works: ${(error as Error).message}`);
+        throw refuse(`contains no working secret: ${(error as Error).message}`);
       });
     }
     this.#text = text;
@@ -89,7 +89,7 @@ export class SecretList extends SecretFiles {
         `${this.setting}: ${lines.length} lines; expected one secret, or an old and a new one`,
       );
     // After a crash, the end of a file may be filled with zeros.
-    if (text.includes("\0")) throw invalidConfiguration(`${this.setting}: a secret is text, without zero bytes`);
+    if (text.includes("\0")) throw invalidConfiguration(`${this.setting}: a secret must be text without null bytes`);
     return (lines.length === 0 ? [""] : lines).map((line) => this.#source.parse(line, this.setting));
   }
 }
@@ -113,6 +113,6 @@ export function readSecretFile(file: string): string {
   }
   if ((mode & readableByOthers) === 0 || file.startsWith(containerSecrets)) return secret;
   throw invalidConfiguration(
-    `every user of this machine can read the secret in ${file}; make it private: chmod 600 ${file}`,
+    `any user on this machine can read the secret in ${file}; restrict it with: chmod 600 ${file}`,
   );
 }

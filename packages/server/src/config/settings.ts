@@ -66,70 +66,70 @@ class SettingTable {
     argument: "DIR",
     help: "data directory; created if needed",
     details:
-      "It is required, except with `--datastore`, where it is only a cache and by default temporary. See [data directory](../operate/configuration.md#data-directory).",
+      "Required without `--datastore`. With it, the [directory](../operate/configuration.md#data-directory) is only a cache, temporary by default.",
   };
   readonly "datastore": Setting<DatastoreUrl | undefined> = {
     type: parsed(parseDatastoreUrl),
     argument: "URL",
-    help: "keep all data in postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181. All nodes with the same URL form a cluster",
+    help: "store all data in postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181. Nodes with the same URL form a cluster",
     details: "See [run on PostgreSQL](../operate/datastore.md).",
   };
   readonly "datastore-password-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: "file with the password of the user in the URL of the datastore",
+    help: "file with the datastore user's password",
     details: "See [replace secrets](../operate/secrets.md#the-database-password).",
   };
   readonly "datastore-password": Setting<string | undefined> = {
     type: text,
     isSecret: true,
-    help: "the password of the user in the URL of the datastore",
+    help: "the datastore user's password",
   };
   readonly "datastore-tls": Setting<string | undefined> = {
     type: text,
     argument: "DIR",
-    help: "directory with the ca.crt of the datastore, and tls.crt and tls.key if it wants a client certificate",
+    help: "directory with the datastore's ca.crt, plus tls.crt and tls.key if it requires a client certificate",
   };
   readonly "bind": Setting<string> = {
     type: text,
     default: "127.0.0.1",
     argument: "ADDRESS",
-    help: "address for clients; one that other machines can reach requires --admin-secret-file",
+    help: "address to listen on for clients; remote access requires --admin-secret-file",
   };
   readonly "resp-port": Setting<number> = {
     type: port,
     default: 7379,
     argument: "PORT",
-    help: "port for the Redis protocol; 0 chooses a free port",
+    help: "Redis protocol port; 0 picks a free port",
   };
   readonly "http-port": Setting<number | undefined> = {
     type: port,
     defaultText: "--resp-port + 1 (7380)",
     argument: "PORT",
-    help: "port for HTTP; 0 chooses a free port",
+    help: "HTTP port; 0 picks a free port",
   };
   readonly "cluster-port": Setting<number | undefined> = {
     type: port,
     defaultText: "--resp-port + 3 (7382)",
     argument: "PORT",
-    help: "port for Redis Cluster clients; 0 chooses a free port",
+    help: "Redis Cluster port; 0 picks a free port",
     details: "See [Redis Cluster clients](resp.md#redis-cluster-clients).",
   };
   readonly "tls": Setting<string | undefined> = {
     type: text,
     argument: "DIR",
-    help: "directory with tls.crt and tls.key (PEM): clients have to use TLS on every port. With ca.crt, the nodes of a cluster use it too",
+    help: "require TLS on all client ports, using tls.crt and tls.key (PEM) in this directory. With ca.crt, nodes use TLS too",
     details: "See [TLS](../operate/configuration.md#tls).",
   };
   readonly "tls-optional": Setting<boolean> = {
     type: flag,
     default: false,
-    help: "with --tls: clients and other nodes may also connect without TLS, while you switch a running cluster or its clients to TLS",
+    help: "with --tls: also accept plaintext from clients and nodes while you migrate to TLS",
   };
   readonly "require-client-certificates": Setting<boolean> = {
     type: flag,
     default: false,
-    help: "with --tls: clients need a certificate from an authority in its ca.crt",
+    help: "with --tls: require client certificates signed by an authority in ca.crt",
   };
   readonly "allow-flush": SharedSetting<boolean> = {
     type: flag,
@@ -141,7 +141,7 @@ class SettingTable {
     type: hostNames,
     argument: "LIST",
     isShared: true,
-    help: "without users: host names under which web pages may use HTTP, separated by commas; localhost and IP addresses are always allowed",
+    help: "without authentication: comma-separated host names that browsers may use; localhost and IP addresses are always allowed",
     details: "See [web pages](../operate/configuration.md#web-pages).",
   };
   readonly "max-clients": SharedSetting<number> = {
@@ -149,216 +149,214 @@ class SettingTable {
     default: clientsMaxDefault,
     argument: "N",
     isShared: true,
-    help: "maximum number of client connections, all ports together; lower if the process may not open so many files",
-    details:
-      "`CONFIG GET maxclients` shows the actual limit. 32 connections are reserved for HTTP, so that health checks always work.",
+    help: "maximum client connections across all ports, capped by the open-file limit",
+    details: "`CONFIG GET maxclients` shows the effective limit. 32 connections are reserved for HTTP health checks.",
   };
   readonly "client-memory-mebibytes": SharedSetting<number | undefined> = {
     type: integer(1, 1_048_576),
     defaultText: "a quarter of the memory",
     argument: "MIB",
     isShared: true,
-    help: "memory for all clients together: unfinished commands, open MULTIs, WATCH lists, unread replies. Above it, the server disconnects the largest client of the user who holds most",
-    details:
-      "Redis does the same with `maxmemory-clients`. The memory is the lowest of: memory of the machine, limit of the container, heap limit of Node.js.",
+    help: "total memory for client buffers, MULTI queues and WATCH lists. Above it, the heaviest user's largest client is disconnected",
+    details: "The default uses the lowest of machine memory, container limit and Node.js heap limit.",
   };
   readonly "request-steps": SharedSetting<number> = {
     type: integer(requestStepsRange.min, requestStepsRange.max),
     default: defaultLimits.requestStepsMax,
     argument: "N",
     isShared: true,
-    help: "steps that one request may take, with all its scripts and patterns. Other clients wait up to 100 ms for each million",
+    help: "step budget per request, including scripts and patterns. Each million can delay other clients by up to 100 ms",
     details: "See [steps](resp.md#steps).",
   };
   readonly "memory-mebibytes": Setting<number | undefined> = {
     type: integer(512, 16_777_216),
-    defaultText: "that of the machine or the container",
+    defaultText: "machine or container memory",
     argument: "MIB",
-    help: "memory that this node may use. At 85 % of it, new keys are refused, and existing ones go on counting",
-    details: "Set it if other programs run on the machine. See [sizing](../operate/sizing.md).",
+    help: "memory limit for this node. At 85%, new keys are rejected, but existing counters keep working",
+    details: "Set it if other programs share the machine. See [sizing](../operate/sizing.md).",
   };
   readonly "checkpoint-seconds": Setting<number> = {
     type: checked(z.coerce.number().min(1).max(86_400)),
     default: 5,
     argument: "SECONDS",
-    help: "pause between checkpoints while data changes; a restart replays the log since the last one",
+    help: "interval between checkpoints while data changes; a restart replays the log since the last one",
   };
   readonly "archive": Setting<string | undefined> = {
     type: text,
     argument: "LOCATION",
-    help: "directory or s3://BUCKET/PREFIX to which every change goes some seconds later, so that a restore can go back to any moment; the same as for quipu backup",
+    help: "archive every change within seconds to this backup location (directory or s3://BUCKET/PREFIX) for point-in-time recovery",
     details:
-      "In a cluster, all nodes have to share a directory, under the same path. See [the archive](../operate/backup.md#lose-seconds-not-a-day).",
+      "All nodes must see the same directory at the same path. See [the archive](../operate/backup.md#lose-seconds-not-a-day).",
   };
   readonly "archive-key-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: "encrypt the archive with the key in this file; the same as --key-file of quipu backup",
+    help: "encrypt the archive with this key file; use the same one for quipu backup",
   };
   readonly "standby-of": Setting<readonly string[] | undefined> = {
     type: listOf(httpAddress),
     argument: "URL",
     isRepeatable: true,
-    help: "HTTP address of a node of the primary cluster. This server is its standby: it answers reads, and can be promoted (quipu cluster promote-standby)",
+    help: "run as a read-only standby of the cluster at this HTTP address",
     details: "See [standby clusters](../operate/standby-clusters.md).",
   };
   readonly "webhook": Setting<string | undefined> = {
     type: parsed(webhookUrl),
     argument: "URL",
-    help: "where to send the warnings of rules (Q.RULE SET stock: WARN BELOW 10), signed",
+    help: "URL that receives signed rule warnings (Q.RULE SET stock: WARN BELOW 10)",
     details: "See [warnings](../guides/live-counters.md#send-warnings-to-your-application).",
   };
   readonly "webhook-secret-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: 'file with the secret that signs the warnings: echo "whsec_$(openssl rand -base64 32)"',
+    help: 'file with the webhook signing secret: echo "whsec_$(openssl rand -base64 32)"',
     details:
-      "A secret is `whsec_` and 24 to 64 random bytes in Base64. With several, one per line, each message gets one signature per secret.",
+      "A secret is `whsec_` plus 24 to 64 random bytes in Base64. With several, one per line, messages are signed with each.",
   };
   readonly "webhook-secret": Setting<string | undefined> = {
     type: text,
     isSecret: true,
-    help: "the secret that signs the warnings",
+    help: "the webhook signing secret",
   };
   readonly "trust-clock": Setting<boolean> = {
     type: flag,
     default: false,
-    help: "after a start, trust the machine's clock at once if it is far ahead of the data, instead of after a minute",
+    help: "at startup, trust a clock that is far ahead of the data without waiting a minute",
     details: "See [clock](../operate/configuration.md#clock).",
   };
   readonly "log-level": Setting<LogLevel> = {
     type: checked(z.enum(logLevels)),
     default: "info",
     argument: "LEVEL",
-    help: `what to log, as JSON lines on standard error: ${logLevels.join(", ")}`,
+    help: `minimum level to log, as JSON lines on standard error: ${logLevels.join(", ")}`,
   };
   readonly "admin-secret-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: "file with the token of the first user, admin: clients then have to log in (quipu user)",
+    help: "require authentication, with the admin user's token in this file",
     details: "See [users](../operate/configuration.md#users).",
   };
   readonly "admin-secret": Setting<string | undefined> = {
     type: text,
     isSecret: true,
-    help: "the token of the user admin",
+    help: "the admin user's token",
   };
   readonly "change-settings": Setting<readonly SharedName[]> = {
     type: listOf(sharedName),
     default: [],
     argument: "LIST",
     isRepeatable: true,
-    help: "the whole cluster gets this node's values of these settings, which all its nodes share",
+    help: "apply this node's values of these shared settings to the whole cluster",
     details: "See [change a setting](../operate/configuration.md#change-a-setting).",
   };
   readonly "cluster-secret-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",
-    help: "cluster: file with the secret that all nodes share, at least 16 bytes; with it, an empty server joins a cluster or waits for quipu cluster init",
+    help: "cluster: file with the shared secret, at least 16 bytes. A new node joins a cluster or waits for quipu cluster init",
     details: "See [create a cluster](../operate/operations.md#create-a-cluster).",
   };
   readonly "cluster-secret": Setting<string | undefined> = {
     type: text,
     isSecret: true,
-    help: "cluster: the secret that all nodes share",
+    help: "cluster: the shared secret",
   };
   readonly "join": Setting<readonly PeerAddress[] | undefined> = {
     type: listOf(parsePeerAddress),
     argument: "ADDRESS",
     isRepeatable: true,
-    help: "cluster: host:port of some nodes, which may include this one; a server with an empty data directory joins their cluster",
-    details: "A server that belongs to a cluster ignores it.",
+    help: "cluster: host:port list of nodes to join, which may include this one",
+    details: "Ignored once the node has joined.",
   };
   readonly "name": Setting<string | undefined> = {
     type: parsed(parseNodeName),
     defaultText: "n1, n2, ...",
     argument: "NAME",
-    help: "cluster: name of a new node; later starts find it in the data directory",
+    help: "cluster: name for a new node, saved in its data directory",
   };
   readonly "advertise": Setting<AdvertisedAddress | undefined> = {
     type: parsed(parseAdvertised),
     argument: "ADDRESS",
-    help: "cluster: host or host:port at which the other nodes reach this one, if it cannot find out by itself",
-    details: "It is needed in containers and behind address translation.",
+    help: "cluster: host or host:port where other nodes reach this one, if detection fails",
+    details: "Needed in containers and behind NAT.",
   };
   readonly "label": Setting<readonly string[] | undefined> = {
     type: parsed(parseLabels),
     argument: "KEY=VALUE",
     isRepeatable: true,
-    help: "cluster: a property of this node, for example zone=a; kept until other labels are given",
+    help: "cluster: node label, such as zone=a; kept until you set other labels",
   };
   readonly "cluster-peers": Setting<ReadonlyMap<string, PeerAddress> | undefined> = {
     type: parsed(parsePeers),
     argument: "LIST",
-    help: "cluster: two or more nodes that create a new cluster together, n1=host:port,n2=host:port,...; each needs --name",
+    help: "cluster: two or more founding nodes, as n1=host:port,n2=host:port; each needs --name",
   };
   readonly "peer-port": Setting<number | undefined> = {
     type: port,
     defaultText: "--resp-port + 2 (7381), or the port in --cluster-peers",
     argument: "PORT",
-    help: "cluster: port for the other nodes",
+    help: "cluster: port for peer connections",
   };
   readonly "peer-bind": Setting<string | undefined> = {
     type: text,
-    defaultText: "every address, or 127.0.0.1 if this node is known by that",
+    defaultText: "all addresses, or 127.0.0.1 if that is the node's address",
     argument: "ADDRESS",
-    help: "cluster: address for the other nodes",
+    help: "cluster: address to listen on for peers",
   };
   readonly "peer-tls": Setting<string | undefined> = {
     type: text,
     defaultText: "--tls, if it has ca.crt",
     argument: "DIR",
-    help: "cluster: directory with tls.crt, tls.key and ca.crt for connections between nodes",
+    help: "cluster: directory with tls.crt, tls.key and ca.crt for peer connections",
   };
   readonly "shards": Setting<number | undefined> = {
     type: integer(1, shardsMax),
     defaultText: "1",
     argument: "N",
-    help: "number of shards of a new server or cluster, each with its own log and leader. A growing cluster splits them by itself",
+    help: "initial number of shards. A growing cluster splits them automatically",
     details:
-      "It [does so](../operate/operations.md#split-a-shard-by-hand) once it has more than three nodes. Until the first split, a node does not start with another number.",
+      "[Splitting](../operate/operations.md#split-a-shard-by-hand) starts above three nodes. Until the first split, a node with a different value does not start.",
   };
   readonly "split-load": Setting<number> = {
     type: integer(1, 1_000_000_000),
     default: 2_000,
     argument: "N",
-    help: "cluster: commands per second below which the planner does not split a shard for its load",
-    details: "Give every node the same number. See [the planner](../design/sharding.md#planner).",
+    help: "cluster: minimum commands per second at which a shard is split for load",
+    details: "Use the same value on every node. See [the planner](../design/sharding.md#planner).",
   };
   readonly "replicas": Setting<number | undefined> = {
     type: integer(1, 7),
-    defaultText: "3, in a datastore 2",
+    defaultText: "3, or 2 in a datastore",
     argument: "N",
-    help: "number of nodes of a new cluster that have each shard, once there are more nodes: 1, 3, 5 or 7, in a datastore 1 to 7",
-    details: "Until then every node has every shard.",
+    help: "replicas per shard in a new cluster: 1, 3, 5 or 7, or 1 to 7 in a datastore",
+    details: "In a smaller cluster, every node stores every shard.",
   };
   readonly "commit-protocol": Setting<"2pc" | "3pc"> = {
     type: checked(z.enum(["2pc", "3pc"])),
     default: "2pc",
     argument: "PROTOCOL",
-    help: "how transactions over several shards commit, unless they say it themselves: 2pc or 3pc",
-    details: "Nodes may differ. See [the comparison](../design/commit-protocols.md).",
+    help: "default commit protocol for cross-shard transactions: 2pc or 3pc",
+    details: "May differ between nodes. See [the comparison](../design/commit-protocols.md).",
   };
   readonly "engine": Setting<EngineName | undefined> = {
     type: checked(z.enum(engineNames, { error: ({ input }) => notAnEngine(input) })),
-    defaultText: "local, in a cluster raft",
+    defaultText: "local, or raft in a cluster",
     argument: "ENGINE",
-    help: `what stores a new own log: ${engineNames.join(", ")}. To move an existing log: quipu engine switch`,
+    help: `engine for a new built-in log: ${engineNames.join(", ")}. To change it later, use quipu engine switch`,
     details: "See [engines](../operate/engines.md).",
   };
   readonly "etcd-quota-mebibytes": SharedSetting<number> = {
     type: integer(16, 1_048_576),
     default: 2048,
-    argument: "N",
+    argument: "MIB",
     isShared: true,
-    help: "etcd: its --quota-backend-bytes in MiB, which Quipu cannot query; writes stop at 80 % of it",
+    help: "etcd: its --quota-backend-bytes, in MiB; writes stop at 80% of it",
   };
   readonly "etcd-history-seconds": SharedSetting<number> = {
     type: integer(0, 31_536_000),
     default: 300,
     argument: "SECONDS",
     isShared: true,
-    help: "etcd: compact revisions that are older, for all users of that etcd; 0: never, so you have to",
+    help: "etcd: compact older revisions, for all clients of that etcd; 0 leaves compaction to you",
   };
 }
 
@@ -386,7 +384,7 @@ function sharedName(word: string, where: string): SharedName {
   const name = sharedNames.find((each) => each === word);
   if (name !== undefined) return name;
   throw invalidConfiguration(
-    `${where}: ${JSON.stringify(word)} is not a setting of the cluster: ${sharedNames.join(", ")}`,
+    `${where}: ${JSON.stringify(word)} is not a cluster-wide setting: ${sharedNames.join(", ")}`,
   );
 }
 

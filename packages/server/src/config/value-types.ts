@@ -32,7 +32,7 @@ export function integer(min: number, max: number): ValueType<number> {
 
 const anyText = checked(z.string());
 export const text: ValueType<string> = (value, where) => {
-  if (value === "") throw invalidConfiguration(`${where} is empty: give it a value, or leave it out`);
+  if (value === "") throw invalidConfiguration(`${where} is empty: give it a value or omit it`);
   return anyText(value, where);
 };
 export const port: ValueType<number> = integer(0, 65_535);
@@ -43,7 +43,7 @@ export const flag: ValueType<boolean> = checked(
 export const replicaCount: ValueType<number> = checked(
   z.coerce
     .number()
-    .refine((count) => [1, 3, 5, 7].includes(count), "a shard has 1, 3, 5 or 7 replicas, so that a majority is clear"),
+    .refine((count) => [1, 3, 5, 7].includes(count), "a shard must have 1, 3, 5 or 7 replicas, to avoid tied votes"),
 );
 
 /** The type of a text that `parse` converts. */
@@ -56,7 +56,7 @@ export function listOf<T>(parse: TextParser<T>): ValueType<readonly T[]> {
   return (value, where) => {
     const parts = Array.isArray(value) ? value.map((part) => text(part, where)) : text(value, where).split(",");
     const items = parts.map((part) => part.trim()).filter((part) => part !== "");
-    if (items.length === 0) throw invalidConfiguration(`${where} is empty: expected values, separated by commas`);
+    if (items.length === 0) throw invalidConfiguration(`${where} is empty: expected comma-separated values`);
     return items.map((item) => parse(item, where));
   };
 }
@@ -75,26 +75,24 @@ function hostName(word: string, where: string): string {
 export function httpAddress(address: string, where: string): string {
   if (/^https?:\/\/[^/]/.test(address) && URL.canParse(address)) return address;
   throw invalidConfiguration(
-    `${where}: ${address} is not an address like http://10.0.0.1:7380; it is the HTTP port that is needed`,
+    `${where}: ${address} is not an HTTP address such as http://10.0.0.1:7380; use the node's HTTP port`,
   );
 }
 
 export function webhookUrl(address: string, where: string): string {
   const url = /^https?:/.test(address) && URL.canParse(address) ? new URL(address) : undefined;
   if (url?.username === "" && url.password === "") return address;
-  throw invalidConfiguration(
-    `${where}: this is no address like https://shop.example.com/warnings, without a user name`,
-  );
+  throw invalidConfiguration(`${where}: expected a URL without a user name, such as https://shop.example.com/warnings`);
 }
 
 /** Checks a token of the user admin, and removes the white space around it. */
 export function parseToken(word: string, where: string): string {
   const token = word.trim();
   // A token in an Authorization header cannot contain such characters (RFC 6750 §2.1).
-  if (/[^!-~]/.test(token)) throw invalidConfiguration(`${where}: a secret has no blanks and only ASCII characters`);
+  if (/[^!-~]/.test(token)) throw invalidConfiguration(`${where}: a secret must be ASCII without spaces`);
   if (token.length >= tokenCharactersMin) return token;
   throw invalidConfiguration(
-    `${where}: ${token.length} characters, at least ${tokenCharactersMin} are needed; openssl rand -hex 32`,
+    `${where}: the secret has ${token.length} characters, but needs at least ${tokenCharactersMin}; generate one with openssl rand -hex 32`,
   );
 }
 
@@ -104,10 +102,10 @@ export function parseToken(word: string, where: string): string {
  */
 export function parseWebhookSecrets(list: string, where: string): readonly Uint8Array[] {
   const words = list.split(/\s+/).filter((word) => word !== "");
-  if (words.length === 0) throw invalidConfiguration(`${where}: there is no secret`);
+  if (words.length === 0) throw invalidConfiguration(`${where}: the secret is empty`);
   const secrets = words.map((word) => Buffer.from(/^whsec_(.*)/.exec(word)?.[1] ?? "", "base64"));
   if (secrets.every(({ length }) => length >= 24 && length <= 64)) return secrets;
   throw invalidConfiguration(
-    `${where}: a secret is whsec_ and 24 to 64 random bytes in Base64: echo "whsec_$(openssl rand -base64 32)"`,
+    `${where}: a secret must be whsec_ followed by 24 to 64 random bytes in Base64: echo "whsec_$(openssl rand -base64 32)"`,
   );
 }

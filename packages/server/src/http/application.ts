@@ -106,7 +106,10 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
     return sendProblem(reply, problem);
   });
   application.setNotFoundHandler((request, reply) =>
-    sendProblem(reply, problemOf(new QuipuError("NOT_FOUND", `there is no ${request.method} at this path; see /docs`))),
+    sendProblem(
+      reply,
+      problemOf(new QuipuError("NOT_FOUND", `this path does not support ${request.method}; see /docs`)),
+    ),
   );
   application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
   ignoreTypeOfNothing(application);
@@ -205,7 +208,7 @@ function refusalWhileClosed({ url }: FastifyRequest, options: ApplicationOptions
   const aside = options.aside?.();
   if (aside === undefined && options.isClosed?.() !== true) return undefined;
   if (openPaths.has(pathOf(url)) || statusPaths.has(pathOf(url))) return undefined;
-  return aside ?? new QuipuError("NOT_READY", "this node is not ready: it waits for the settings of its cluster");
+  return aside ?? new QuipuError("NOT_READY", "this node is not ready: it is waiting for its cluster's settings");
 }
 
 /** The paths that report what a node is waiting for, and so stay open while it is closed. */
@@ -274,7 +277,7 @@ function refusalOfHeaders({ method, headers, url: path, routeOptions }: FastifyR
   const known = schema?.headers instanceof z.ZodObject ? schema.headers.shape : {};
   for (const [name, title] of Object.entries(reliedOn)) {
     if (headers[name] === undefined || name in known) continue;
-    const text = `${method} ${path.replace(/\?.*/s, "")} cannot honour the header ${title}, so nothing was changed; leave it out`;
+    const text = `${method} ${path.replace(/\?.*/s, "")} does not support the header ${title}, so nothing was changed; remove the header`;
     return new QuipuError("INVALID_ARGUMENT", text);
   }
   return undefined;

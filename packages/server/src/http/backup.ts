@@ -23,12 +23,11 @@ export function registerBackup(application: HttpApplication, present: () => Node
   const source = (meant?: string): NodeBackupSource => {
     const found = present();
     if (found === undefined) {
-      const text =
-        "the node has no log of its own at present: it is starting, or follows another cluster; see quipu status";
+      const text = "the node has no log of its own yet: it is starting or is a standby; see quipu status";
       throw new QuipuError("OVERLOADED", text);
     }
     if (meant !== undefined && meant !== found.clusterId) {
-      const text = `this node belongs to cluster ${found.clusterId} and not to ${meant}: it was restored, or is another one`;
+      const text = `this node belongs to cluster ${found.clusterId}, not ${meant}: it was restored, or it is a different node`;
       throw new QuipuError("CONFLICT", text);
     }
     return found;

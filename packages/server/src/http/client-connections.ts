@@ -41,7 +41,7 @@ export function holdForUser(socket: Socket, userName: string): void {
 /** Applies the client limits to a server. If `tls` is set, connections begin with a TLS handshake. */
 export function admitClients(server: Server, { memory, slots }: HttpClients, tls: ClientTls | undefined): void {
   const refusal = wholeResponse(
-    problemOf(new QuipuError("OVERLOADED", `there are ${slots.max} clients, which is the limit`)),
+    problemOf(new QuipuError("OVERLOADED", `the limit of ${slots.max} clients is reached`)),
   );
   const admit = (socket: Socket): boolean => {
     if (!slots.admitHttp(socket)) {

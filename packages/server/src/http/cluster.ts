@@ -14,7 +14,7 @@ export const clusterRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/cluster/requests",
     operationId: "changeCluster",
-    summary: "Change the nodes of the cluster, or its leader",
+    summary: "Change the cluster's nodes or leader",
     body: clusterRequestSchema,
     reply: clusterAnswerSchema,
     handle: ({ body, node }) => node.operate(body),
@@ -30,14 +30,16 @@ const listSchema = z
     transactions: z.array(
       z.object({
         id: z.string(),
-        protocol: z.enum(["two", "three"]).describe("Phases of its commit protocol"),
+        protocol: z.enum(["two", "three"]).describe("Number of phases in its commit protocol"),
         state: z.enum(["prepared", "committed"]),
         ageMs: count,
-        remainingMs: count.describe("Time until any node may complete it; negative: since then"),
+        remainingMs: count.describe("Time until any node may complete it; negative if overdue"),
         participants: z.array(
           z.object({
             shard: count,
-            isPrimary: z.boolean().describe("This shard keeps the idempotency key, and with two phases the decision"),
+            isPrimary: z
+              .boolean()
+              .describe("The shard that stores the idempotency key and, in two-phase commit, the decision"),
             state: z.enum(["prepared", "committed", "finished"]).nullable(),
           }),
         ),
@@ -51,7 +53,7 @@ export const openTransactionRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/transactions",
     operationId: "listTransactions",
-    summary: "Transactions over several shards that are in progress",
+    summary: "List cross-shard transactions in progress",
     reply: listSchema,
     handle: ({ node }) => ({ transactions: node.transactions()?.list(listedMax) ?? [] }),
   }),
@@ -59,15 +61,17 @@ export const openTransactionRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/transactions/:id(.+)::resolve",
     operationId: "resolveTransaction",
-    summary: "End a transaction now: complete it if it is committed, otherwise abort it",
-    params: z.object({ id: z.string().regex(/^\d+-\d+-\d+-\d+$/, "as quipu transactions shows it") }),
+    summary: "Complete a committed transaction now, or abort an uncommitted one",
+    params: z.object({
+      id: z.string().regex(/^\d+-\d+-\d+-\d+$/, "The transaction ID, as shown by quipu transactions"),
+    }),
     reply: z.object({ text: z.string() }),
     async handle({ params: { id }, node }) {
       const transactions = node.transactions();
       if (transactions === undefined)
-        throw new QuipuError("NOT_FOUND", "this server has only one shard, so there are no such transactions");
+        throw new QuipuError("NOT_FOUND", "this server has only one shard, so it has no cross-shard transactions");
       await transactions.resolve(id);
-      return { text: `${id} has ended, and its reservations are free` };
+      return { text: `${id} is resolved, and its reservations are released` };
     },
   }),
 ];

@@ -70,7 +70,7 @@ export function planSet({ database, key }: CounterName, value: string, expiry: E
   parseInteger(value, "value"); // Over HTTP a value is an integer; SET takes any text.
   const words = expiryWords(expiry);
   if (words.length > 0 && database >= firstFieldDatabase) {
-    throw new QuipuError("INVALID_ARGUMENT", "a field does not expire alone; set the expiry of its hash");
+    throw new QuipuError("INVALID_ARGUMENT", "a field cannot expire individually; set the expiry on its hash");
   }
   return planCommand(database, ["SET", key, value, ...(words.length === 0 ? ["KEEPTTL"] : words)]);
 }
@@ -237,7 +237,7 @@ function done(outcome: OutcomeValue | undefined): OutcomeValue {
   if (outcome.type === "nil") {
     throw new QuipuError(
       "PRECONDITION_FAILED",
-      "the counter has another version, or does not meet If-Match or If-None-Match; read it again",
+      "the counter does not satisfy If-Match or If-None-Match; read its current version and retry",
     );
   }
   return outcome;
@@ -257,7 +257,7 @@ export function fencesOf({ "quipu-fence": header }: ChangeHeaders, database: num
 export function fenceOf(header: string): { readonly key: Uint8Array; readonly token: Int64 } {
   const [, token, name] = /^(\d+) +(\S+)$/.exec(header.trim()) ?? [];
   if (token === undefined || name === undefined) {
-    const form = "a fencing token, a space, and the percent-encoded name of its lock, such as 12 job:7";
+    const form = "a fencing token, a space, and the percent-encoded lock name, such as 12 job:7";
     throw new QuipuError("INVALID_ARGUMENT", `Quipu-Fence: expected ${form}`);
   }
   return { key: encodeText(decoded(name)), token: parseInteger(token, "Quipu-Fence") };
@@ -274,8 +274,7 @@ function decoded(name: string): string {
 export function encodeText(text: string): Uint8Array {
   // A lone surrogate has no UTF-8 encoding. All of them would become the same replacement character, and so name the
   // same counter.
-  if (/\p{Surrogate}/u.test(text))
-    throw new QuipuError("INVALID_ARGUMENT", "the request has text that is not valid Unicode");
+  if (/\p{Surrogate}/u.test(text)) throw new QuipuError("INVALID_ARGUMENT", "the request contains invalid Unicode");
   return new TextEncoder().encode(text);
 }
 
@@ -310,20 +309,20 @@ function preconditionOf(headers: ChangeHeaders): Precondition {
   if (ifNoneMatch !== undefined && ifNoneMatch.trim() !== "*") {
     throw new QuipuError(
       "INVALID_ARGUMENT",
-      `If-None-Match: a change takes only *, "there is no such counter"; to change one version, send it in If-Match`,
+      "If-None-Match: writes accept only *, meaning that the counter must not exist; to require a version, use If-Match",
     );
   }
   if (ifMatch === undefined) return ifNoneMatch === undefined ? {} : { exists: false };
   if (ifNoneMatch !== undefined) {
     throw new QuipuError(
       "PRECONDITION_FAILED",
-      "If-Match requires that the counter exists, and If-None-Match that it does not; send only one of them",
+      "If-Match requires the counter to exist, and If-None-Match requires it not to; send only one of them",
     );
   }
   if (ifMatch.trim() === "*") return { exists: true };
   const newest = versionsIn("If-Match", ifMatch).reduce<Position | undefined>(laterOf, undefined);
   if (newest === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", `If-Match: ${ifMatch} is not a version of a counter, such as "12-1"`);
+    throw new QuipuError("INVALID_ARGUMENT", `If-Match: ${ifMatch} is not a counter version, such as "12-1"`);
   }
   // Versions only grow, so only the newest version that the client has seen can be the current one.
   return { version: newest };

@@ -43,30 +43,30 @@ import {
   type RouteSchema,
 } from "./route.ts";
 
-export const positionText: z.ZodString = z.string().describe("The record in the log that this reply reflects");
-export const shard: z.ZodNumber = z.number().int().describe("The shard that answered");
-const versionText = z.string().describe("Where the value was last changed, as lsn-index; also the ETag");
+export const positionText: z.ZodString = z.string().describe("The log record that this response reflects");
+export const shard: z.ZodNumber = z.number().int().describe("The shard that served the request");
+const versionText = z.string().describe("The log position of the last change, as lsn-index; also the ETag");
 
 /** The query of routes that also work on a field of a hash. */
 const fieldQuery = z.strictObject({
   database,
-  field: z.string().optional().describe("The key is a hash, and this is the field to read or change"),
+  field: z.string().optional().describe("The field to read or change, if the key is a hash"),
 });
 
 const readHeaders = z.object({
-  "if-none-match": z.string().optional().describe("Versions that the caller has: 304 if it is one of them"),
+  "if-none-match": z.string().optional().describe("Cached versions; returns 304 if the current version is among them"),
 });
 
 const addBody = z.strictObject({
-  delta: int64Text.describe("How much to add; negative to subtract"),
+  delta: int64Text.describe("The amount to add; negative to subtract"),
 });
 
 const expiry = {
   expiresInMs: int64Text.meta({
-    description: "The counter is deleted after this many milliseconds",
+    description: "Delete the counter after this many milliseconds",
     examples: ["60000"],
   }),
-  expiresAtMs: int64Text.describe("The counter is deleted at this time, in ms since the Unix epoch"),
+  expiresAtMs: int64Text.describe("Delete the counter at this time, in Unix milliseconds"),
 };
 
 const optionalExpiry = { expiresInMs: expiry.expiresInMs.optional(), expiresAtMs: expiry.expiresAtMs.optional() };
@@ -74,13 +74,13 @@ const optionalExpiry = { expiresInMs: expiry.expiresInMs.optional(), expiresAtMs
 const setBody = z.strictObject({ value: int64Text, ...optionalExpiry });
 
 const addWithinBody = z.strictObject({
-  delta: int64Text.describe("How much to add; negative to subtract"),
-  min: int64Text.optional().describe("The lowest result that this request may have"),
-  max: int64Text.optional().describe("The highest result that this request may have"),
+  delta: int64Text.describe("The amount to add; negative to subtract"),
+  min: int64Text.optional().describe("The lowest result allowed for this request"),
+  max: int64Text.optional().describe("The highest result allowed for this request"),
   saturate: z
     .boolean()
     .default(false)
-    .describe("If the result would be outside min and max: true adds as much as possible, false adds nothing"),
+    .describe("If the result would be outside min and max, true adds as much as possible and false adds nothing"),
   ...optionalExpiry,
   onlyIfNoExpiry: z.boolean().default(false).describe("Set the expiry only if the counter has none"),
 });
@@ -90,7 +90,9 @@ const expiryConditions = { none: "NX", some: "XX", later: "GT", earlier: "LT" } 
 const onlyIf = z
   .enum(["none", "some", "later", "earlier"])
   .optional()
-  .describe("Only if the counter has no expiry, has some, or if the new one is later or earlier than the present one");
+  .describe(
+    "Apply only if the counter has no expiry, has one, or the new expiry is later or earlier than the current one",
+  );
 
 const expireBody = z.union([
   z.strictObject({ expiresInMs: expiry.expiresInMs, onlyIf }),
@@ -98,8 +100,8 @@ const expireBody = z.union([
 ]);
 
 const renameBody = z.strictObject({
-  to: z.string().min(1).describe("The new key. A counter that has it already is replaced"),
-  onlyIfAbsent: z.boolean().default(false).describe("Do nothing if a counter has the new key already"),
+  to: z.string().min(1).describe("The new key. An existing counter with this key is replaced"),
+  onlyIfAbsent: z.boolean().default(false).describe("Do nothing if the new key already exists"),
 });
 
 /** The maximum number of keys in one read. It takes about a millisecond of the event loop. */
@@ -113,20 +115,20 @@ type ListQuery = Frozen<z.infer<typeof listQuery>>;
 
 export const listQuery = z.strictObject({
   database,
-  prefix: z.string().default("").describe("What the keys begin with"),
-  contains: z.string().default("").describe("What the keys have somewhere after the prefix"),
+  prefix: z.string().default("").describe("Only keys with this prefix"),
+  contains: z.string().default("").describe("Only keys that contain this text after the prefix"),
   cursor: z
     .string()
     .regex(/^\d{1,16}$/)
     .optional()
-    .describe("From the reply with the previous page"),
+    .describe("The cursor from the previous page"),
   limit: z.coerce
     .number()
     .int()
     .min(1)
     .max(readKeysMax)
     .default(100)
-    .describe("About how many counters a page has. There can be more or fewer, also none"),
+    .describe("Approximate page size. A page can be larger, smaller or empty"),
 });
 
 const keyAndValue = { key: z.string(), value: int64Text };
@@ -134,7 +136,7 @@ const keyAndValue = { key: z.string(), value: int64Text };
 export const limitFields = {
   min: int64Text.nullable().describe("Lower bound"),
   max: int64Text.nullable().describe("Upper bound"),
-  expiresAtMs: z.string().nullable().describe("Milliseconds since the Unix epoch, or null"),
+  expiresAtMs: z.string().nullable().describe("Unix time in milliseconds, or null"),
 };
 
 const circumstances = { ...limitFields, shard, position: positionText };
@@ -146,7 +148,7 @@ const changedFields = {
   version: versionText
     .nullable()
     .describe(
-      "Where the value was last changed, as lsn-index; also the ETag. null: this repeats the answer to a request that came over the Redis protocol, and the counter has changed since",
+      "The log position of the last change, as lsn-index; also the ETag. null if this replays the response to a Redis protocol request and the counter has changed since",
     ),
   ...circumstances,
 };
@@ -156,14 +158,14 @@ const changedReply = z.object(changedFields).meta({ id: "ChangedCounter" });
 const addedWithinReply = z
   .object({
     ...changedFields,
-    applied: int64Text.describe("How much was added. 0: nothing, because the result would be outside min and max"),
+    applied: int64Text.describe("The amount added; 0 if the result would have been outside min and max"),
   })
   .meta({ id: "AddedWithin" });
 
 const whetherChangedReply = z
   .object({
     key: z.string(),
-    changed: z.boolean().describe("False: there is no such counter, or the condition of the request is not met"),
+    changed: z.boolean().describe("False if the counter does not exist or the condition is not met"),
     shard,
     position: positionText,
   })
@@ -172,15 +174,15 @@ const whetherChangedReply = z
 const listReply = z
   .object({
     counters: z.array(counterReply),
-    cursor: z.string().nullable().describe("Send it to get the next page. null: this was the last one"),
+    cursor: z.string().nullable().describe("The cursor for the next page; null on the last page"),
   })
   .meta({ id: "CounterList" });
 
 const valuesReply = z
   .object({
     values: z
-      .array(z.object({ key: z.string(), value: int64Text.nullable().describe("null: there is no such counter") }))
-      .describe("In the order of the request, all from the same moment"),
+      .array(z.object({ key: z.string(), value: int64Text.nullable().describe("null if the counter does not exist") }))
+      .describe("In request order, all read at the same point in time"),
   })
   .meta({ id: "Values" });
 
@@ -193,58 +195,56 @@ const deleteReply = z
   })
   .meta({ id: "Deleted" });
 
-const amount = z.string().describe("An integer in decimal");
+const amount = z.string().describe("A decimal integer");
 
 export const amountFields = {
-  held: amount.describe("What open holds have taken; the value still has it"),
+  held: amount.describe("The amount reserved by open holds, still included in the value"),
   available: amount
     .nullable()
     .describe(
-      "What is left of a stock above its minimum (or 0), or of a quota below its maximum; null if the quota has no limit",
+      "Remaining stock above the minimum (or 0), or remaining quota below the maximum; null for an unlimited quota",
     ),
-  adding: amount.describe("What open holds will add"),
-  room: amount.nullable().describe("How much can be added; null: there is no maximum"),
-  holds: z.number().int().describe("Open holds"),
-  grants: z
-    .array(grantSchema)
-    .describe("Those of which something is left or held, in the order in which they are spent"),
+  adding: amount.describe("The amount that open holds will add"),
+  room: amount.nullable().describe("How much can still be added; null without a maximum"),
+  holds: z.number().int().describe("The number of open holds"),
+  grants: z.array(grantSchema).describe("Grants with remaining or held credit, in spending order"),
 };
 
 const amountsReply = z
   .object({
-    counter: counterReply.describe("A quota that is not used yet has the value 0 and an empty version"),
+    counter: counterReply.describe("An unused quota has the value 0 and an empty version"),
     ...amountFields,
     rules: z.array(
       z.object({
         property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
         value: z.string(),
-        prefix: z.string().nullable().describe("Of the rule; null: an exception of this counter"),
+        prefix: z.string().nullable().describe("The rule's prefix; null for the counter's own rule"),
       }),
     ),
   })
   .meta({ id: "CounterAmounts" });
 
 const throttleBody = z.strictObject({
-  count: int64Text.meta({ description: "How many tokens come back in each period", examples: ["100"] }),
+  count: int64Text.meta({ description: "Tokens refilled per period", examples: ["100"] }),
   periodSeconds: int64Text.meta({ description: "The period, in seconds", examples: ["60"] }),
   maxBurst: int64Text
     .optional()
-    .describe("How many requests may follow one at once. Default: count - 1, so that all of a period may come at once"),
-  quantity: int64Text
-    .default("1")
-    .describe("How many tokens to take. 0 only looks, and a negative number gives tokens back"),
+    .describe(
+      "Additional requests allowed in a burst. Default: count - 1, which allows a whole period's tokens at once",
+    ),
+  quantity: int64Text.default("1").describe("Tokens to take. 0 only checks, and a negative number returns tokens"),
 });
 
 const throttledReply = z
   .object({
     key: z.string(),
-    limited: z.boolean().describe("True: there were too few tokens, and none was taken"),
-    limit: int64Text.describe("How many tokens there are at most: maxBurst + 1"),
-    remaining: int64Text.describe("How many there are now"),
+    limited: z.boolean().describe("True if there were too few tokens, so none were taken"),
+    limit: int64Text.describe("The bucket's capacity: maxBurst + 1"),
+    remaining: int64Text.describe("Tokens remaining"),
     retryAfterSeconds: int64Text
       .nullable()
-      .describe("When there are enough for this request. null: it was not limited, or there are never so many"),
-    resetAfterSeconds: int64Text.describe("When all tokens are back"),
+      .describe("Time until this request would be allowed; null if it was not limited or can never be allowed"),
+    resetAfterSeconds: int64Text.describe("Time until the bucket is full"),
     shard: z.number().int(),
     position: z.string(),
   })
@@ -254,16 +254,16 @@ const time = z.coerce.number().int().min(0).max(dateMsMax).optional();
 
 const historyQuery = z.strictObject({
   database,
-  field: z.string().optional().describe("The key is a hash, and this is the field whose history you want"),
-  sinceMs: time.describe("In ms since 1970; default: a week ago"),
-  untilMs: time.describe("In ms since 1970; default: now"),
+  field: z.string().optional().describe("The field to show, if the key is a hash"),
+  sinceMs: time.describe("Unix time in milliseconds. Default: a week ago"),
+  untilMs: time.describe("Unix time in milliseconds. Default: now"),
   limit: z.coerce
     .number()
     .int()
     .min(1)
     .max(changesMax)
     .default(changesDefault)
-    .describe("Only the last changes are returned"),
+    .describe("Return only this many of the latest changes"),
 });
 
 const onKey = { params: keyParameters, querystring: databaseQuery } as const;
@@ -279,7 +279,7 @@ export const counterRoutes: readonly Route[] = [
     querystring: fieldQuery,
     headers: readHeaders,
     reply: counterReply,
-    otherReplies: { 304: z.undefined().describe("The caller has the present version") },
+    otherReplies: { 304: z.undefined().describe("The cached version is current") },
     async handle({ params, query, headers, handler, reply }) {
       const counter = await readCounter(handler, counterName(query.database, params.key, query.field));
       void reply.header("etag", `"${counter.version}"`);
@@ -292,7 +292,7 @@ export const counterRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/counters/:key/available",
     operationId: "getCounterAmounts",
-    summary: "How much can be taken of a counter, how much is held, and which rules hold for it",
+    summary: "Read a counter's available and held amounts, and the rules that apply to it",
     ...onKey,
     reply: amountsReply,
     handle: ({ params, query, handler }) => readAmounts(handler, counterName(query.database, params.key)),
@@ -300,7 +300,7 @@ export const counterRoutes: readonly Route[] = [
   changeRoute({
     url: "/v1/counters/:key(.+)::add",
     operationId: "addToCounter",
-    summary: "Add to a counter; one that does not exist counts as 0",
+    summary: "Add to a counter; a missing counter starts at 0",
     querystring: fieldQuery,
     body: addBody,
     reply: changedReply,
@@ -312,7 +312,7 @@ export const counterRoutes: readonly Route[] = [
     method: "PUT",
     url: "/v1/counters/:key",
     operationId: "setCounter",
-    summary: "Set a counter. Its bounds stay, and its expiry if the request has none",
+    summary: "Set a counter, keeping its bounds, and its expiry unless you send one",
     querystring: fieldQuery,
     body: setBody,
     reply: changedReply,
@@ -323,7 +323,7 @@ export const counterRoutes: readonly Route[] = [
     method: "DELETE",
     url: "/v1/counters/:key",
     operationId: "deleteCounter",
-    summary: "Delete a counter; the rule of its key stays",
+    summary: "Delete a counter, keeping its key rule",
     querystring: fieldQuery,
     reply: deleteReply,
     plan: planDelete,
@@ -332,7 +332,7 @@ export const counterRoutes: readonly Route[] = [
   changeRoute({
     url: "/v1/counters/:key(.+)::addWithin",
     operationId: "addWithin",
-    summary: "Add to a counter if the result is within limits, and set its expiry: for rate limits and quotas",
+    summary: "Add to a counter within limits and set its expiry, for rate limits and quotas",
     body: addWithinBody,
     reply: addedWithinReply,
     plan: ({ database, key }, body) =>
@@ -352,7 +352,7 @@ export const counterRoutes: readonly Route[] = [
   changeRoute({
     url: "/v1/counters/:key(.+)::expire",
     operationId: "expireCounter",
-    summary: "Set when a counter expires; it is deleted then",
+    summary: "Set a counter's expiry",
     body: expireBody,
     reply: whetherChangedReply,
     plan: ({ database, key }, body) =>
@@ -365,7 +365,7 @@ export const counterRoutes: readonly Route[] = [
   changeRoute({
     url: "/v1/counters/:key(.+)::persist",
     operationId: "persistCounter",
-    summary: "Remove the expiry of a counter",
+    summary: "Remove a counter's expiry",
     reply: whetherChangedReply,
     plan: ({ database, key }) => planCommand(database, ["PERSIST", key]),
     answer: ({ subject, outcome }) => ({ ...subject, changed: isDone(outcome) }),
@@ -374,7 +374,7 @@ export const counterRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/counters/:key(.+)::rename",
     operationId: "renameCounter",
-    summary: "Rename a counter, with its expiry; rules stay with their keys",
+    summary: "Rename a counter, keeping its expiry; rules stay with their keys",
     params: keyParameters,
     body: renameBody,
     reply: whetherChangedReply,
@@ -387,7 +387,7 @@ export const counterRoutes: readonly Route[] = [
   changeRoute({
     url: "/v1/counters/:key(.+)::throttle",
     operationId: "throttle",
-    summary: "Take a token from a bucket that fills at a constant rate: for rate limits without a fixed window",
+    summary: "Rate-limit with a token bucket",
     body: throttleBody,
     reply: throttledReply,
     plan: ({ database, key }, { count, periodSeconds, quantity, maxBurst = String(BigInt(count) - 1n) }) =>
@@ -398,7 +398,7 @@ export const counterRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/counters/:key/history",
     operationId: "getCounterHistory",
-    summary: "The last changes of a counter, from the archive: when, by how much, by which request and user",
+    summary: "List a counter's latest changes from the archive, with time, amount, request and user",
     params: keyParameters,
     querystring: historyQuery,
     reply: historyReply,
@@ -417,7 +417,7 @@ export const counterRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/counters",
     operationId: "listCounters",
-    summary: "List the counters whose keys begin with a prefix, or contain a text, in no order",
+    summary: "List counters by prefix or substring, unordered",
     querystring: listQuery,
     reply: listReply,
     handle: readPage,
@@ -426,7 +426,7 @@ export const counterRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/counters::read",
     operationId: "readCounters",
-    summary: "Read the values of several counters at one moment",
+    summary: "Read several counters at one point in time",
     querystring: databaseQuery,
     body: readBody,
     // Enough for the maximum number of keys with a few hundred bytes each.
@@ -575,7 +575,7 @@ export function limitsOf(description: OutcomeValue): z.infer<z.ZodObject<typeof 
 
 function valueText(key: string, outcome: OutcomeValue | undefined): string | null {
   if (outcome?.type === "bytes") {
-    throw new QuipuError("NOT_AN_INTEGER", `${key} holds a byte string; read it over the Redis protocol`);
+    throw new QuipuError("NOT_AN_INTEGER", `${key} contains a byte string; read it over the Redis protocol`);
   }
   return integerText(outcome);
 }

@@ -10,13 +10,13 @@ import { int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
 import { keyWindowsOf, keyWindowsSchema, rangeQuery, readInRange } from "./windows.ts";
 
 const customerParameters = z.object({
-  customer: z.string().min(1).describe("A hash tag with a prefix or without, such as use:{acme}; percent-encoded"),
+  customer: z.string().min(1).describe("A percent-encoded hash tag with an optional prefix, such as use:{acme}"),
 });
 
 const word = z.string().max(100);
 
 const periodBody = z.strictObject({
-  every: word.meta({ description: "month, quarter, year, or any other window of a rule", examples: ["month"] }),
+  every: word.meta({ description: "month, quarter, year, or any other rule window", examples: ["month"] }),
   zone: word.optional().describe("A time zone, such as Europe/Berlin. Default: UTC"),
   from: word.optional().describe("A local time at which a period begins, such as 2027-01-17 or 2027-01-17T09:30"),
 });
@@ -25,36 +25,43 @@ const newPeriodBody = z.strictObject({
   id: z
     .string()
     .min(1)
-    .meta({ description: "Such as that of the upgrade. Each id starts one period", examples: ["upgrade-7"] }),
+    .meta({
+      description: "A unique ID, such as that of the plan change. Each ID starts one period",
+      examples: ["upgrade-7"],
+    }),
 });
 
 const currentWindow = { startMs: timeText.describe("The start of the current window"), endMs: timeText };
 
 const periodReply = z
-  .object({ customer: z.string(), isNew: z.boolean().describe("False: nothing has changed"), ...currentWindow })
+  .object({ customer: z.string(), isNew: z.boolean().describe("False if nothing changed"), ...currentWindow })
   .meta({ id: "CurrentPeriod" });
 
 const keySchema = keyWindowsSchema.extend({
-  type: z.string().describe("As TYPE says it; none if the key has only a rule or closed windows"),
+  type: z.string().describe("As returned by TYPE; none if the key has only a rule or closed windows"),
   counter: z
     .object({ value: int64Text, ...limitFields, ...amountFields })
     .nullable()
-    .describe("null: the key is not a counter"),
+    .describe("null if the key is not a counter"),
 });
 
 const customerReply = z
   .object({
     customer: z.string(),
     period: z
-      .object({ of: z.string().describe("The customer that it was set for"), ...periodBody.shape, ...currentWindow })
+      .object({
+        of: z.string().describe("The customer that the period was set for"),
+        ...periodBody.shape,
+        ...currentWindow,
+      })
       .nullable()
-      .describe("null: the keys have the windows of their rules"),
-    keys: z.array(keySchema).describe("By name, all from one moment. Empty if the customer has none"),
+      .describe("null if the keys use their rules' windows"),
+    keys: z.array(keySchema).describe("Sorted by name, all read at the same point in time"),
   })
   .meta({ id: "Customer" });
 
 const erasedReply = z
-  .object({ customer: z.string(), keys: z.int().describe("How many keys were erased") })
+  .object({ customer: z.string(), keys: z.int().describe("The number of keys erased") })
   .meta({ id: "ErasedCustomer" });
 
 /** These commands cannot be in a transaction, so they take no fence. */
@@ -65,7 +72,7 @@ export const customerRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/customers/:customer",
     operationId: "getCustomer",
-    summary: "Read the period of a customer, and all its keys with their limits, grants and windows",
+    summary: "Read a customer's period, keys, limits, grants and windows",
     params: customerParameters,
     querystring: rangeQuery,
     reply: customerReply,
@@ -81,7 +88,7 @@ export const customerRoutes: readonly Route[] = [
     method: "PUT",
     url: "/v1/customers/:customer/period",
     operationId: "setPeriod",
-    summary: "Give all keys of a customer that have windows one billing period; what is used stays",
+    summary: "Set one billing period for all of a customer's windowed keys, keeping current usage",
     body: periodBody,
     reply: periodReply,
     words: ({ params, body: { every, zone, from } }) => [
@@ -94,7 +101,7 @@ export const customerRoutes: readonly Route[] = [
     ...onCustomer,
     url: "/v1/customers/:customer(.+)::newPeriod",
     operationId: "startNewPeriod",
-    summary: "Close the windows of a customer and start its next period now, once for each id",
+    summary: "Close a customer's windows and start the next period, once per ID",
     body: newPeriodBody,
     reply: periodReply,
     words: ({ params, body }) => ["Q.NEWPERIOD", params.customer, body.id],
@@ -105,7 +112,7 @@ export const customerRoutes: readonly Route[] = [
     method: "DELETE",
     url: "/v1/customers/:customer",
     operationId: "eraseCustomer",
-    summary: "Delete all keys of a customer with their grants, rules and windows, and its period",
+    summary: "Delete a customer's keys, grants, rules, windows and period",
     reply: erasedReply,
     words: ({ params }) => ["Q.ERASE", params.customer],
     answer: ({ outcome }, { params: { customer } }) => ({ customer, keys: numberOf(outcome) }),

@@ -25,20 +25,20 @@ const retryMs = 1_000;
 /** The number of events written to the socket at once. The next ones follow when the client has read them. */
 const eventsAtOnce = 100;
 
-const position = z.string().refine((text) => parsePositions(text) !== undefined, "not the id of an event");
+const position = z.string().refine((text) => parsePositions(text) !== undefined, "not a valid event id");
 
 const query = z
   .strictObject({
     database,
-    key: z.string().min(1).optional().describe("Only this counter; its present value comes first"),
-    prefix: z.string().optional().describe("All counters whose keys begin with this"),
-    only: z.enum(["warnings"]).optional().describe("Only warnings of rules, and no changes"),
-    after: position.optional().describe("The id of the last event that the client has: go on there"),
+    key: z.string().min(1).optional().describe("Watch this counter, starting with its current value"),
+    prefix: z.string().optional().describe("Watch all counters with this prefix"),
+    only: z.enum(["warnings"]).optional().describe("Send only rule warnings, without changes"),
+    after: position.optional().describe("Resume after the event with this ID"),
   })
-  .refine(({ key, prefix }) => (key === undefined) !== (prefix === undefined), "give either key or prefix");
+  .refine(({ key, prefix }) => (key === undefined) !== (prefix === undefined), "specify either key or prefix");
 
 const headers = z.object({
-  "last-event-id": position.optional().describe("The same as after; browsers send it when they connect again"),
+  "last-event-id": position.optional().describe("Same as after; browsers send it when they reconnect"),
 });
 
 /** Events become text in pieces of about this length: those of one record can be megabytes, and the client may not read. */
@@ -59,7 +59,7 @@ export function registerEvents(application: HttpApplication, { events, users, cl
     // A HEAD request would never close its reader.
     exposeHeadRoute: false,
     schema: {
-      summary: "Watch a counter, or all with a prefix: each change as a server-sent event",
+      summary: "Stream changes to a counter or prefix as server-sent events",
       operationId: "watchCounters",
       tags: ["counters"],
       querystring: query,

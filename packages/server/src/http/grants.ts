@@ -8,45 +8,50 @@ import { int64Text, keyParameters, type Route, timeText } from "./route.ts";
 const id = z.string().min(1);
 
 const grantBody = z.strictObject({
-  id: id.meta({ description: "Such as that of the payment. Each id grants once", examples: ["topup-7"] }),
-  amount: int64Text.meta({ description: "Above 0", examples: ["500"] }),
-  startsAtMs: timeText.optional().describe("When it can first be spent, in ms since 1970. Default: now"),
-  expiresAtMs: timeText.optional().describe("When the rest of it expires, in ms since 1970. Default: never"),
+  id: id.meta({
+    description: "A unique ID, such as the payment ID. Each ID grants credit once",
+    examples: ["topup-7"],
+  }),
+  amount: int64Text.meta({ description: "Must be positive", examples: ["500"] }),
+  startsAtMs: timeText.optional().describe("When the credit becomes spendable, in Unix milliseconds. Default: now"),
+  expiresAtMs: timeText.optional().describe("When unused credit expires, in Unix milliseconds. Default: never"),
 });
 
 const grantedReply = z
   .object({
     key: z.string(),
-    isNew: z.boolean().describe("False: the id was granted or revoked before, and nothing was added"),
+    isNew: z.boolean().describe("False if the ID was already granted or revoked, so nothing was added"),
     value: int64Text,
   })
   .meta({ id: "Granted" });
 
 const revokeBody = z.strictObject({
-  id: id.meta({ description: "The id of the grant. If it has not come yet, it never will", examples: ["topup-7"] }),
-  chargeback: z.boolean().default(false).describe("Also take what was spent of it, even below the minimum"),
+  id: id.meta({ description: "The grant ID. If the grant arrives later, it adds nothing", examples: ["topup-7"] }),
+  chargeback: z.boolean().default(false).describe("Also reclaim spent credit, even below the minimum"),
 });
 
 const revokedReply = z
   .object({
     key: z.string(),
-    isNew: z.boolean().describe("False: this was done before. The amounts are totals in either case"),
+    isNew: z.boolean().describe("False if this was already done. The amounts are totals in either case"),
     value: int64Text,
-    amount: int64Text.describe("The sum of revoked, held, spent and expired; 0 if the grant has not come yet"),
-    revoked: int64Text.describe("What was left, and was taken back"),
-    held: int64Text.describe("What open holds can still spend of it"),
+    amount: int64Text.describe("The sum of revoked, held, spent and expired; 0 if the grant has not arrived"),
+    revoked: int64Text.describe("Unused credit that was revoked"),
+    held: int64Text.describe("Credit that open holds can still spend"),
     spent: int64Text,
     expired: int64Text,
-    charged: int64Text.describe("What a chargeback has taken for the spent part"),
+    charged: int64Text.describe("Spent credit reclaimed by a chargeback"),
   })
   .meta({ id: "Revoked" });
 
 export const grantSchema = z
   .object({
     id: z.string(),
-    state: z.enum(["pending", "active", "expired", "revoked"]).describe("The last two are listed only while held"),
-    startsAtMs: timeText.nullable().describe("null: it has started"),
-    expiresAtMs: timeText.nullable().describe("null: it never expires"),
+    state: z
+      .enum(["pending", "active", "expired", "revoked"])
+      .describe("The last two states are listed only while credit is held"),
+    startsAtMs: timeText.nullable().describe("null if it has started"),
+    expiresAtMs: timeText.nullable().describe("null if it never expires"),
     amount: int64Text.describe("The sum of left, held, spent, expired and revoked"),
     left: int64Text,
     held: int64Text,
@@ -80,7 +85,7 @@ export const grantRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/counters/:key(.+)::grant",
     operationId: "grantCredit",
-    summary: "Add credit, once for each id; it may start later, and may expire",
+    summary: "Add credit once per ID, with an optional start and expiry",
     params: keyParameters,
     body: grantBody,
     reply: grantedReply,
@@ -96,7 +101,7 @@ export const grantRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/counters/:key(.+)::revoke",
     operationId: "revokeGrant",
-    summary: "Take back what is left of one grant, once; a chargeback also takes what was spent",
+    summary: "Revoke a grant's unused credit once; a chargeback also reclaims spent credit",
     params: keyParameters,
     body: revokeBody,
     reply: revokedReply,

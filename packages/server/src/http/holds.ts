@@ -11,18 +11,18 @@ import { database, databaseQuery, int64Text, type Route, route, timeText } from 
 
 const amount = z.strictObject({
   key: z.string().min(1).describe("The counter"),
-  delta: int64Text.describe("How much to add; negative to take from it"),
+  delta: int64Text.describe("The amount to add; negative to subtract"),
 });
 
 const amounts = z.array(amount).max(defaultLimits.holdCountersMax);
 
 const forMs = int64Text.meta({
-  description: "How long the amounts are held, in milliseconds from now; at most 366 days",
+  description: "How long to hold the amounts, in milliseconds from now; at most 366 days",
   examples: ["600000"],
 });
 
 const holdParameters = z.object({
-  id: z.string().min(1).describe("The id of the hold, UTF-8, percent-encoded"),
+  id: z.string().min(1).describe("The hold ID, as percent-encoded UTF-8"),
 });
 
 const holdBody = z.strictObject({
@@ -30,49 +30,51 @@ const holdBody = z.strictObject({
     .string()
     .min(1)
     .meta({
-      description: "A new one for each hold. While the hold is open, the same request gets the same reply",
+      description: "A unique ID. While the hold is open, the same request returns the same response",
       examples: ["basket-17"],
     }),
   forMs,
-  amounts: amounts.min(1).describe("All of them are held, or none"),
-  owner: z.string().min(1).optional().describe("Who holds it; for lists"),
-  upTo: z.boolean().default(false).describe("Hold less where a counter has less, but not nothing"),
+  amounts: amounts.min(1).describe("Either all amounts are held or none is"),
+  owner: z.string().min(1).optional().describe("The owner, shown in lists"),
+  upTo: z.boolean().default(false).describe("Hold a smaller, nonzero amount if a counter has less available"),
 });
 
 const settleBody = z.strictObject({
   amounts: amounts
     .min(1)
     .optional()
-    .describe("The totals to book since the hold opened; the rest comes back. More is taken if it is available"),
-  isPart: z.boolean().default(false).describe("Book the totals so far, and leave the hold open. Needs amounts"),
+    .describe(
+      "The totals to settle since the hold opened. Any remainder is released, and any excess is taken if available",
+    ),
+  isPart: z.boolean().default(false).describe("Settle the totals so far and keep the hold open. Requires amounts"),
 });
 
 const growBody = z.strictObject({
-  amounts: amounts.min(1).describe("The new totals since the hold opened. All of them are raised, or none"),
+  amounts: amounts.min(1).describe("The new totals since the hold opened. Either all are raised or none is"),
 });
 
 const extendBody = z.strictObject({ forMs });
 
 const heldAmounts = z.array(z.object({ key: z.string(), delta: int64Text }));
 
-const holdReply = z.object({ id: z.string(), amounts: heldAmounts.describe("What is held") }).meta({ id: "Hold" });
+const holdReply = z.object({ id: z.string(), amounts: heldAmounts.describe("The held amounts") }).meta({ id: "Hold" });
 
 const settledReply = z
   .object({
     id: z.string(),
-    isLate: z.boolean().describe("True: the hold had expired, and its amounts were taken anew"),
+    isLate: z.boolean().describe("True if the hold had expired and its amounts were taken again"),
     values: z.array(int64Text).describe("The new values in the order of the amounts"),
     pastWindows: z
       .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
-      .describe("The amounts that count for the window that admitted the hold, which has ended; they changed no value"),
-    unbooked: heldAmounts.describe("What a part has used beyond the hold, and found no room for; stop the job"),
+      .describe("Amounts charged to the closed window that admitted the hold; they changed no current value"),
+    unbooked: heldAmounts.describe("Usage beyond the hold that a partial settlement could not cover; stop the job"),
   })
   .meta({ id: "SettledHold" });
 
 type Settled = z.infer<typeof settledReply>;
 
 const releasedReply = z
-  .object({ id: z.string(), counters: z.number().int().describe("How many counters got something back") })
+  .object({ id: z.string(), counters: z.number().int().describe("The number of counters that had an amount released") })
   .meta({ id: "ReleasedHold" });
 
 const extendedReply = z.object({ id: z.string(), expiresAtMs: timeText }).meta({ id: "ExtendedHold" });
@@ -81,9 +83,9 @@ const listedMax = 10_000;
 
 const holdsQuery = z.strictObject({
   database,
-  counter: z.string().min(1).optional().describe("Only holds on this counter, with only their amount of it"),
-  owner: z.string().min(1).optional().describe("Only holds of this owner"),
-  olderThanMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open for this time"),
+  counter: z.string().min(1).optional().describe("Only holds on this counter, showing only its amount"),
+  owner: z.string().min(1).optional().describe("Only holds with this owner"),
+  olderThanMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open at least this long"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
 });
 
@@ -107,9 +109,9 @@ const statusReply = z
     state: z.enum(["open", "expired", "settled", "released"]),
     owner: z.string().nullable(),
     openedAtMs: timeText.nullable(),
-    expiresAtMs: timeText.describe("When it ends, or has ended"),
-    amounts: heldAmounts.describe("What it still holds. Empty once it is settled or released"),
-    booked: heldAmounts.describe("The totals that its parts have booked so far"),
+    expiresAtMs: timeText.describe("When the hold ends or ended"),
+    amounts: heldAmounts.describe("The amounts still held. Empty once settled or released"),
+    booked: heldAmounts.describe("The totals of its partial settlements so far"),
   })
   .meta({ id: "HoldStatus" });
 
@@ -117,7 +119,7 @@ export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds",
     operationId: "hold",
-    summary: "Take amounts of counters for a while: they come back unless the hold is settled",
+    summary: "Reserve amounts temporarily; they are released unless you settle the hold",
     body: holdBody,
     reply: holdReply,
     words: ({ query, body }) => [
@@ -131,7 +133,7 @@ export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds/:id(.+)::settle",
     operationId: "settleHold",
-    summary: "Book what is held, or other totals instead; a part leaves the hold open",
+    summary: "Settle a hold with its held amounts or other totals; a partial settlement keeps it open",
     params: holdParameters,
     body: settleBody.nullish(),
     reply: settledReply,
@@ -156,7 +158,7 @@ export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds/:id(.+)::grow",
     operationId: "growHold",
-    summary: "Raise the totals of an open hold; a lower total changes nothing",
+    summary: "Increase an open hold's totals; a lower total changes nothing",
     params: holdParameters,
     body: growBody,
     reply: holdReply,
@@ -166,7 +168,7 @@ export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds/:id(.+)::release",
     operationId: "releaseHold",
-    summary: "Give back what is held",
+    summary: "Release a hold's amounts",
     params: holdParameters,
     reply: releasedReply,
     words: ({ params }) => ["Q.RELEASE", params.id],
@@ -175,7 +177,7 @@ export const holdRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/holds/:id(.+)::extend",
     operationId: "extendHold",
-    summary: "Let a hold last longer, counted from now; never shorter",
+    summary: "Extend a hold, measured from now; never shortens it",
     params: holdParameters,
     body: extendBody,
     reply: extendedReply,
@@ -186,7 +188,7 @@ export const holdRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/holds",
     operationId: "listHolds",
-    summary: "List open holds, the oldest first. Looks at every hold",
+    summary: "List open holds, oldest first. Scans every hold",
     querystring: holdsQuery,
     reply: holdsReply,
     async handle({ query: { database, counter, owner, olderThanMs, limit }, handler }) {
@@ -205,7 +207,7 @@ export const holdRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/holds/:id",
     operationId: "getHold",
-    summary: "Look up a hold, until an hour after its end",
+    summary: "Look up a hold, up to an hour after it ends",
     params: holdParameters,
     querystring: databaseQuery,
     reply: statusReply,

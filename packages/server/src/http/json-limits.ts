@@ -15,10 +15,7 @@ export function refusalOfBody(body: unknown): QuipuError | undefined {
     if (typeof value !== "object" || value === null) continue;
     const parts = Object.values(value);
     if ((items += parts.length) > itemsMax) {
-      return new QuipuError(
-        "INVALID_ARGUMENT",
-        `the arrays and objects of a body have at most ${itemsMax} items together`,
-      );
+      return new QuipuError("INVALID_ARGUMENT", `the arrays and objects in a body can total at most ${itemsMax} items`);
     }
     for (const part of parts) open.push(part);
   }
@@ -49,7 +46,7 @@ export function measureReply(reply: unknown, before: number = 0, isEscaped: bool
   if (size <= defaultLimits.readBytesMax) return size;
   throw new QuipuError(
     "INDOUBT",
-    "the reply is too long as JSON; ask for less at a time. The request may have been done",
+    "the response is too large for JSON; request less at a time. The request may have been applied",
   );
 }
 

@@ -21,26 +21,29 @@ const property = (description: string, example: string): z.ZodOptional<z.ZodNull
     .meta({ description, examples: [example] });
 
 const properties = {
-  min: property("The lowest value; null: none, whatever the prefix says", "0"),
-  max: property("The highest value; null: none", "500"),
-  warnBelow: property("Warn below this integer, or this part of the maximum; null: never", "10%"),
-  warnAbove: property("Warn above this; null: never", "90%"),
+  min: property("The minimum; null for none, overriding the prefix rule", "0"),
+  max: property("The maximum; null for none", "500"),
+  warnBelow: property("Warn below this integer or share of the maximum; null to never warn", "10%"),
+  warnAbove: property("Warn above this value; null to never warn", "90%"),
 };
 
 const changeBody = z
   .strictObject(properties)
-  .describe('A missing property stays as it is, and "rule" leaves it to the rule of the prefix again');
+  .describe('Omitted properties are unchanged, and "rule" inherits from the prefix rule again');
 const ruleReply = z.object({ key: z.string(), ...properties }).meta({ id: "KeyRule" });
 const listReply = z
-  .object({ rules: z.array(ruleReply), cursor: z.string().nullable().describe("For the next page; null at the end") })
+  .object({
+    rules: z.array(ruleReply),
+    cursor: z.string().nullable().describe("The cursor for the next page; null on the last page"),
+  })
   .meta({ id: "KeyRuleList" });
 const boundsReply = z
   .object({
     key: z.string(),
     min: int64Text.nullable().describe("Lower bound"),
     max: int64Text.nullable().describe("Upper bound"),
-    value: int64Text.describe("It may be outside the bounds, and can then only change towards them"),
-    windowEndMs: int64Text.nullable().describe("The end of the present window"),
+    value: int64Text.describe("A value outside the bounds can only move toward them"),
+    windowEndMs: int64Text.nullable().describe("The end of the current window"),
     shard,
     position: positionText,
   })
@@ -74,7 +77,7 @@ export const keyRuleRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/key-rules",
     operationId: "listKeyRules",
-    summary: "List the rules of the keys that begin with a prefix, in no order",
+    summary: "List key rules under a prefix, unordered",
     querystring: listQuery,
     reply: listReply,
     async handle({ query, handler }) {
@@ -87,7 +90,7 @@ export const keyRuleRoutes: readonly Route[] = [
     method: "PATCH",
     url: "/v1/key-rules/:key",
     operationId: "setKeyRule",
-    summary: "Change the rule of one key, which outlives its counter; the value stays",
+    summary: "Change a key's rule, keeping its value. The rule outlives the counter",
     body: changeBody,
     reply: boundsReply,
     plan: ({ database, key }, body) =>
@@ -107,7 +110,7 @@ export const keyRuleRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/key-rules/:key",
     operationId: "getKeyRule",
-    summary: "Read the rule of one key",
+    summary: "Read a key's rule",
     params: keyParameters,
     querystring: databaseQuery,
     reply: ruleReply,
@@ -121,10 +124,10 @@ export const keyRuleRoutes: readonly Route[] = [
     method: "DELETE",
     url: "/v1/key-rules/:key",
     operationId: "deleteKeyRule",
-    summary: "Delete the rule of one key, so that those of its prefixes apply",
+    summary: "Delete a key's rule, so that its prefix rules apply",
     reply: z.object({
       key: z.string(),
-      deleted: z.boolean().describe("False: it had none"),
+      deleted: z.boolean().describe("False if the key had no rule"),
       shard,
       position: positionText,
     }),

@@ -14,12 +14,12 @@ import { database, databaseQuery, int64Text, onceHeader, type Route, route, time
 const tokenText = int64Text.meta({ description: "The fencing token", examples: ["12"] });
 
 const forMs = int64Text.meta({
-  description: "How long the lock is held, in milliseconds from now; at most a day",
+  description: "How long to hold the lock, in milliseconds from now; at most a day",
   examples: ["30000"],
 });
 
 const lockParameters = z.object({
-  name: z.string().min(1).describe("The name of the lock, UTF-8, percent-encoded"),
+  name: z.string().min(1).describe("The lock name, as percent-encoded UTF-8"),
 });
 
 const lockBody = z.strictObject({
@@ -28,25 +28,27 @@ const lockBody = z.strictObject({
     .min(1)
     .meta({ examples: ["job:7"] }),
   forMs,
-  waitMs: int64Text.optional().describe("How long to wait for the lock, in milliseconds. Default: not at all"),
+  waitMs: int64Text.optional().describe("How long to wait for the lock, in milliseconds. Default: 0"),
   permits: z
     .number()
     .int()
     .min(1)
     .max(defaultLimits.lockHoldersMax)
     .optional()
-    .describe("How many clients may have the lock at once. Default: 1"),
-  isShared: z.boolean().default(false).describe("Any number of clients may have the lock at once, instead of permits"),
-  owner: z.string().min(1).optional().describe("Who holds it; for lists"),
+    .describe("The maximum number of concurrent holders. Default: 1"),
+  isShared: z.boolean().default(false).describe("Allow any number of concurrent holders, instead of permits"),
+  owner: z.string().min(1).optional().describe("The owner, shown in lists"),
   delayMs: int64Text
     .optional()
-    .describe("How long nobody else gets the lock if it is lost, and not given back. Default: 1000"),
+    .describe("How long the lock stays unavailable if it expires without being released. Default: 1000"),
 });
 
 const lockReply = z
   .object({
     name: z.string(),
-    token: tokenText.nullable().describe("The fencing token, higher than all earlier ones. null: others have the lock"),
+    token: tokenText
+      .nullable()
+      .describe("The fencing token, higher than all earlier ones; null if the lock is held by others"),
   })
   .meta({ id: "Lock" });
 
@@ -60,15 +62,15 @@ const renewedReply = z.object({ name: z.string(), expiresAtMs: timeText }).meta(
 const unlockBody = z.strictObject({ token: tokenText });
 
 const unlockedReply = z
-  .object({ name: z.string(), wasHeld: z.boolean().describe("False: the token did not hold the lock any more") })
+  .object({ name: z.string(), wasHeld: z.boolean().describe("False if the token no longer held the lock") })
   .meta({ id: "UnlockedLock" });
 
 const listedMax = 10_000;
 
 const locksQuery = z.strictObject({
   database,
-  match: z.string().min(1).optional().describe("Only locks whose names match, as with KEYS: job:*"),
-  owner: z.string().min(1).optional().describe("Only holders and waiters of this owner"),
+  match: z.string().min(1).optional().describe("Only locks that match this KEYS pattern, such as job:*"),
+  owner: z.string().min(1).optional().describe("Only holders and waiters with this owner"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
 });
 
@@ -80,10 +82,10 @@ const locksReply = z
         token: tokenText,
         state: z
           .enum(["held", "lost", "waiting"])
-          .describe("lost: its time is over, but nobody else gets the lock yet"),
-        permits: z.number().int().describe("0: it is shared"),
+          .describe("lost means that the lock has expired but is not yet available to others"),
+        permits: z.number().int().describe("0 for a shared lock"),
         owner: z.string().nullable(),
-        sinceMs: timeText.nullable().describe("null: it waits"),
+        sinceMs: timeText.nullable().describe("null while waiting"),
         expiresAtMs: timeText,
       }),
     ),
@@ -97,7 +99,7 @@ export const lockRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/locks",
     operationId: "lock",
-    summary: "Take a lock, perhaps after waiting for it",
+    summary: "Acquire a lock, optionally waiting for it",
     querystring: databaseQuery,
     headers: onceHeader,
     body: lockBody,
@@ -120,7 +122,7 @@ export const lockRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/locks/:name(.+)::renew",
     operationId: "renewLock",
-    summary: "Hold a lock longer, counted from now; never shorter",
+    summary: "Renew a lock, measured from now; never shortens it",
     params: lockParameters,
     body: renewBody,
     reply: renewedReply,
@@ -130,7 +132,7 @@ export const lockRoutes: readonly Route[] = [
   commandRoute({
     url: "/v1/locks/:name(.+)::unlock",
     operationId: "unlock",
-    summary: "Give a lock back",
+    summary: "Release a lock",
     params: lockParameters,
     body: unlockBody,
     reply: unlockedReply,
@@ -141,7 +143,7 @@ export const lockRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/locks",
     operationId: "listLocks",
-    summary: "List who holds locks and who waits for them. Looks at every lock",
+    summary: "List lock holders and waiters. Scans every lock",
     querystring: locksQuery,
     reply: locksReply,
     async handle({ query: { database, match, owner, limit }, handler }) {

@@ -33,12 +33,12 @@ const sectionNames = [
 
 const query = z.strictObject({
   only: z.enum(sectionNames).optional().describe("Only this section"),
-  counter: z.string().min(1).optional().describe("Also an event when this counter, or what is held of it, has changed"),
+  counter: z.string().min(1).optional().describe("Also send an event when this counter or its held amount changes"),
   database,
 });
 
 const stream = streamSchema(
-  "Server-sent events: user, health, cluster, backup, counters, holds, transactions, day, counter; each with a JSON document. end: the stream ends",
+  "Server-sent events with JSON data: user, health, cluster, backup, counters, holds, transactions, day and counter. An end event closes the stream",
 );
 
 export interface OverviewOptions extends StreamServices {
@@ -56,7 +56,7 @@ export function registerOverview(
     // A HEAD request would never close its reader.
     exposeHeadRoute: false,
     schema: {
-      summary: "Watch the node as its page shows it: health, nodes, busy and scarce counters, open holds",
+      summary: "Stream the dashboard's data: health, nodes, busy and low counters, and open holds",
       operationId: "watchOverview",
       tags: ["node"],
       querystring: query,
@@ -86,7 +86,7 @@ export function registerOverview(
     },
   });
   application.addHook("preClose", (done) => {
-    overviews.close(new QuipuError("SHUTTING_DOWN", "the server is stopping; open the page of another node"));
+    overviews.close(new QuipuError("SHUTTING_DOWN", "the server is stopping; open the dashboard on another node"));
     done();
   });
 }
@@ -96,15 +96,17 @@ export function registerOverview(
 const points = (figures: string): z.ZodType<readonly (readonly (number | null)[])[]> =>
   z
     .array(z.array(z.number().nullable()))
-    .describe(`The oldest first: ms since 1970, ${figures}. Every 10 s in the last half hour, every 4 min before`);
+    .describe(
+      `Oldest first: Unix milliseconds, ${figures}. Every 10 s for the last half hour, and every 4 min before that`,
+    );
 
 const counterCurve = z.object({
   points: points("the value, rounded"),
-  sinceMs: z.number().describe("The node knows the values from then on, in ms since 1970"),
-  isReading: z.boolean().describe("The node reads earlier values from the archive: ask again for all points"),
+  sinceMs: z.number().describe("The earliest time with known values, in Unix milliseconds"),
+  isReading: z.boolean().describe("The node is loading earlier values from the archive; request again for all points"),
 });
 
-const after = z.coerce.number().int().min(0).default(0).describe("Only points after this time, in ms since 1970");
+const after = z.coerce.number().int().min(0).default(0).describe("Only points after this time, in Unix milliseconds");
 
 const later = (all: readonly Point[], afterMs: number): readonly Point[] => all.filter(([atMs]) => atMs > afterMs);
 
@@ -113,11 +115,11 @@ export function dayRoute(day: Day): Route {
     method: "GET",
     url: "/v1/overview/day",
     operationId: "getDay",
-    summary: "The load of the last day, as this node has seen it",
+    summary: "Read the last day's load, as seen by this node",
     querystring: z.strictObject({ after }),
     reply: z.object({
       points: points(
-        "commands per second of the cluster; of this node: means of a write in ms (queue, commit, apply, reply), refusals and other errors per second, p50 and p99 until a write is durable in ms (null: nothing was written)",
+        "the cluster's commands per second, then for this node: mean write stages in ms (queue, commit, apply, reply), rejections and other errors per second, and p50 and p99 durable write latency in ms (null without writes)",
       ),
     }),
     handle: ({ query }) => ({ points: later(day.load.points, query.after) }),
@@ -130,7 +132,7 @@ export function curveRoute(day: Day): Route {
     url: "/v1/counters/:key/curve",
     operationId: "getCounterCurve",
     summary:
-      "The values of a counter in the last day: from the archive, or else from the first such request on, and of busy and scarce counters before",
+      "Read a counter's values for the last day. Without an archive, recording starts at the first request, or earlier for busy and low counters",
     params: keyParameters,
     querystring: z.strictObject({ database, after }),
     reply: counterCurve,

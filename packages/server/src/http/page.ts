@@ -92,5 +92,5 @@ function load(name: string): PageFile {
       if ((error as NodeJS.ErrnoException).code !== "ENOENT") throw error;
     }
   }
-  throw new QuipuError("NOT_FOUND", "the page of this server was not built; run npm run build, and restart the server");
+  throw new QuipuError("NOT_FOUND", "the dashboard was not built; run npm run build and restart the server");
 }

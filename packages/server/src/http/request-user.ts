@@ -154,7 +154,7 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
   const user = presentUser(request, users);
   if (user.mayRead(prefix)) return;
   const prefixes = user.readable.length === 0 ? "none" : user.readable.join(" ");
-  throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only read keys with a prefix of its own (${prefixes})`);
+  throw new QuipuError("NOT_PERMITTED", `user ${user.name} may only read keys with its own prefixes (${prefixes})`);
 }
 
 function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError {
@@ -163,11 +163,11 @@ function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError 
   const user = users.find(undefined, token);
   if (user !== undefined) return user;
   return users.areKnown
-    ? new QuipuError("UNAUTHENTICATED", "the token is not known")
-    : new QuipuError("OVERLOADED", "the node is loading, and does not know its users yet; retry");
+    ? new QuipuError("UNAUTHENTICATED", "the token is invalid")
+    : new QuipuError("OVERLOADED", "the node is still loading its users; retry");
 }
 
 function refusalFor(user: User, route: string): QuipuError | undefined {
   if (user.isAdmin || onKeys.test(route) || routesOfAllUsers.has(route)) return undefined;
-  return new QuipuError("NOT_PERMITTED", `only admins may do this, and user ${user.name} is none`);
+  return new QuipuError("NOT_PERMITTED", `only admins may do this, and user ${user.name} is not an admin`);
 }

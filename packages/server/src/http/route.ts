@@ -122,9 +122,9 @@ export function addRoutes(
   }
 }
 
-export const timeText = z.string().describe("Milliseconds since the Unix epoch");
+export const timeText = z.string().describe("Unix time in milliseconds");
 
-const asDecimal = 'an integer is a decimal string without + and leading zeros, such as "5"';
+const asDecimal = 'an integer must be a decimal string without + or leading zeros, such as "5"';
 
 export const int64Text: z.ZodType<string> = z
   .string({ error: asDecimal })
@@ -132,10 +132,10 @@ export const int64Text: z.ZodType<string> = z
   .describe("A signed 64-bit integer in decimal");
 
 export const keyParameters = z.object({
-  key: z.string().min(1).describe("The counter's name, UTF-8, percent-encoded"),
+  key: z.string().min(1).describe("The counter's name, as percent-encoded UTF-8"),
 });
 
-export const database = z.coerce.number().int().min(0).max(15).default(0).describe("One of the 16 namespaces");
+export const database = z.coerce.number().int().min(0).max(15).default(0).describe("The database number, 0 to 15");
 
 export const databaseQuery = z.strictObject({ database });
 
@@ -144,14 +144,14 @@ export type ChangeHeaders = Frozen<z.infer<typeof changeHeaders>>;
 const idempotencyKey = z
   .string()
   .optional()
-  .describe("Makes retries safe: a request with the same key gets the first reply, and changes nothing");
+  .describe("Makes retries safe: a request with the same key returns the first response and changes nothing");
 
 const fence = z
   .string()
   .optional()
   .meta({
     description:
-      "A fencing token and the name of its lock: nothing is changed if the token does not hold the lock (409)",
+      "A fencing token and its lock name. Returns 409 and changes nothing if the token does not hold the lock",
     examples: ["12 job:7"],
   });
 
@@ -161,7 +161,13 @@ export const keyHeader = onceHeader.extend({ "quipu-fence": fence });
 
 export const changeHeaders = z.object({
   "idempotency-key": idempotencyKey,
-  "if-match": z.string().optional().describe('A version in quotes, or * for "exists"; else 412'),
-  "if-none-match": z.string().optional().describe('Only * ("does not exist yet"); else 412'),
+  "if-match": z
+    .string()
+    .optional()
+    .describe("A quoted version, or * to require that the counter exists. Returns 412 on a mismatch"),
+  "if-none-match": z
+    .string()
+    .optional()
+    .describe("Only *, to require that the counter does not exist. Returns 412 if it does"),
   "quipu-fence": fence,
 });

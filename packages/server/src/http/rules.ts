@@ -17,20 +17,20 @@ const listSchema = z.object({ rules: z.array(ruleSchema) }).meta({ id: "RuleList
 const requestSchema = z.strictObject({
   rules: z
     .array(ruleSchema)
-    .meta({ description: "The whole rule of each prefix", examples: [[{ prefix: "stock:", min: "0" }]] }),
+    .meta({ description: "The complete rule for each prefix", examples: [[{ prefix: "stock:", min: "0" }]] }),
   prune: z
     .string()
     .optional()
-    .meta({ description: "Delete the rules of all other prefixes that begin with this", examples: ["stock:"] }),
-  force: flag("Leave counters that break the rules as they are; otherwise they are a reason to refuse the request"),
-  dryRun: flag("Only tell what would change"),
+    .meta({ description: "Delete all other rules under this prefix", examples: ["stock:"] }),
+  force: flag("Apply the rules even if existing counters violate them; their values are unchanged"),
+  dryRun: flag("Only report what would change"),
 });
 const changesSchema = z
   .object({
     changes: z.array(
       z.object({
         prefix: z.string(),
-        before: z.string().nullable().describe("As Q.RULE LIST shows it; null: there was no rule"),
+        before: z.string().nullable().describe("As shown by Q.RULE LIST; null if there was no rule"),
         after: z.string().nullable(),
       }),
     ),
@@ -49,7 +49,7 @@ export const ruleRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/rules",
     operationId: "listRules",
-    summary: "List the rules whose prefix begins with the given one",
+    summary: "List the rules under a prefix",
     querystring: z.intersection(databaseQuery, z.object({ prefix: z.string().default("") })),
     reply: listSchema,
     handle: async ({ query: { database, prefix }, handler }) => {
@@ -65,7 +65,7 @@ export const ruleRoutes: readonly Route[] = [
     url: "/v1/rules",
     bodyLimit: bodyBytesMax,
     operationId: "putRules",
-    summary: "Set the rules of some prefixes, or of all, in one step",
+    summary: "Set some or all prefix rules atomically",
     querystring: databaseQuery,
     body: requestSchema,
     reply: changesSchema,

@@ -29,14 +29,21 @@ export function registerStatus(
   let text: Promise<string> | undefined;
   application.get(
     "/healthz",
-    { schema: { summary: "The process answers", operationId: "health", tags: ["node"], response: { 200: okSchema } } },
+    {
+      schema: {
+        summary: "Check that the process is alive",
+        operationId: "health",
+        tags: ["node"],
+        response: { 200: okSchema },
+      },
+    },
     () => ({ status: "ok" as const }),
   );
   application.get(
     "/readyz",
     {
       schema: {
-        summary: "The node accepts requests",
+        summary: "Check that the node accepts requests",
         operationId: "ready",
         tags: ["node"],
         response: { 200: okSchema, 503: problemReply },
@@ -55,7 +62,7 @@ export function registerStatus(
     "/v1/cluster",
     {
       schema: {
-        summary: "The node, its log and its state",
+        summary: "Read the status of the node, its log and its state",
         operationId: "cluster",
         tags: ["node"],
         response: { 200: nodeStatusSchema as z.ZodType<NodeStatus>, ...problems },

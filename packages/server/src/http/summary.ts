@@ -23,8 +23,12 @@ const listedMax = 250;
 
 const summaryQuery = z.strictObject({
   database,
-  prefix: z.string().default("").describe("What the keys begin with"),
-  separator: z.string().max(16).default(":").describe("What ends a longer prefix; if empty, keys are not grouped"),
+  prefix: z.string().default("").describe("Only keys with this prefix"),
+  separator: z
+    .string()
+    .max(16)
+    .default(":")
+    .describe("The separator that ends a longer prefix; empty disables grouping"),
   tag: z
     .string()
     .regex(/^[^}]+$/)
@@ -34,8 +38,8 @@ const summaryQuery = z.strictObject({
     .string()
     .regex(/^\d{1,16}$/)
     .optional()
-    .describe("From the reply with the previous part"),
-  count: z.coerce.number().int().min(1).max(100_000).default(50_000).describe("About how many keys to look at"),
+    .describe("The cursor from the previous response"),
+  count: z.coerce.number().int().min(1).max(100_000).default(50_000).describe("Approximate number of keys to scan"),
 });
 
 const totals = z
@@ -43,23 +47,23 @@ const totals = z
     prefix: z.string(),
     count: z.int().describe("Keys of any type"),
     bounded: z.int().describe("Counters with a minimum or a maximum"),
-    empty: z.int().describe("Those of them with nothing left"),
-    kind: z.enum(counterKinds).describe("What its counters are. If they are mixed, the three sums are null"),
-    sum: z.string().nullable().describe("Of the values of the counters; it may have more than 64 bits"),
-    held: z.string().nullable().describe("What open holds have reserved"),
-    left: z.string().nullable().describe("What is left of the counters with bounds"),
+    empty: z.int().describe("Bounded counters with nothing available"),
+    kind: z.enum(counterKinds).describe("The kind of its counters. If they are mixed, the three sums are null"),
+    sum: z.string().nullable().describe("The sum of the counter values, which may exceed 64 bits"),
+    held: z.string().nullable().describe("The amount reserved by open holds"),
+    left: z.string().nullable().describe("The amount available in bounded counters"),
   })
   .meta({ id: "PrefixTotals" });
 
 const balance = z
   .object({
     key: z.string(),
-    value: int64Text.nullable().describe("null: a hash, a set, a sorted set or a byte string"),
-    left: int64Text.nullable().describe("null: it has no bounds"),
+    value: int64Text.nullable().describe("null for a hash, set, sorted set or byte string"),
+    left: int64Text.nullable().describe("null if it has no bounds"),
     held: int64Text,
     limit: int64Text.nullable().describe("The maximum of a quota"),
-    isFull: z.boolean().describe("It is a stock at its maximum"),
-    isQuota: z.boolean().describe("It counts up, with a limit or without"),
+    isFull: z.boolean().describe("True for a stock at its maximum"),
+    isQuota: z.boolean().describe("True if it counts up, with or without a limit"),
   })
   .meta({ id: "KeyBalance" });
 
@@ -70,11 +74,14 @@ const summaryReply = z
     keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
     nearLimit: z
       .array(balance)
-      .describe("The 50 quotas that have used or hold the largest share of their limit, but not all"),
-    leastLeft: z.array(balance).describe("The 50 stocks with the least left, but more than nothing"),
-    usedUp: z.array(balance).describe("50 counters with nothing left, those furthest beyond their bound first"),
-    cursor: z.string().nullable().describe("Send it to get the next part, and add that to this one. null: the end"),
-    progress: z.number().describe("The share of the hash slots that is done, from 0 to 1"),
+      .describe("The 50 quotas closest to their limit, counting held amounts and excluding exhausted quotas"),
+    leastLeft: z.array(balance).describe("The 50 stocks with the least available, excluding exhausted stocks"),
+    usedUp: z.array(balance).describe("50 exhausted counters, furthest beyond their bound first"),
+    cursor: z
+      .string()
+      .nullable()
+      .describe("The cursor for the next part, which you add to this one; null on the last part"),
+    progress: z.number().describe("The fraction of hash slots scanned, from 0 to 1"),
   })
   .meta({ id: "Summary" });
 
@@ -84,7 +91,7 @@ export function summaryRoute(): Route {
     method: "GET",
     url: "/v1/summary",
     operationId: "summarizeCounters",
-    summary: "Count and sum the keys with a prefix that the user may read, and find those near their limit",
+    summary: "Count and sum the readable keys under a prefix, and find those near their limit",
     querystring: summaryQuery,
     reply: summaryReply,
     handle(call) {

@@ -46,7 +46,7 @@ const operation = z.discriminatedUnion("type", [
       .array(z.string())
       .min(2)
       .max(itemsMax)
-      .describe('A command of the Redis protocol that names its keys: ["EXPIRE", "stock", "60"]'),
+      .describe('A Redis command that takes keys, such as ["EXPIRE", "stock", "60"]'),
     database,
   }),
 ]);
@@ -57,13 +57,13 @@ const transactionBody = z.strictObject({
     .max(itemsMax)
     .default([])
     .describe(
-      "If one is not met, nothing is done (412). A counter that does not exist counts as 0, except for exists and absent. locked: the key names a lock, and the value is the fencing token that must hold it",
+      "If any condition fails, nothing is applied (412). A missing counter counts as 0, except for exists and absent. For locked, the key is a lock name and the value is the fencing token that must hold it",
     ),
-  operations: z.array(operation).min(1).max(itemsMax).describe("Executed in this order, all or none"),
+  operations: z.array(operation).min(1).max(itemsMax).describe("Executed atomically, in order"),
   commitProtocol: z
     .enum(["2pc", "3pc"])
     .optional()
-    .describe("How to commit if the counters are on several shards. Default: the setting of the node"),
+    .describe("The commit protocol for a cross-shard transaction. Default: the node's setting"),
 });
 
 const transactionReply = z
@@ -76,7 +76,7 @@ const transactionReply = z
         ]),
       )
       .describe(
-        "For each operation the value after it: a decimal integer, or the text of a byte string; null: there is no such key",
+        "The value after each operation: a decimal integer, the text of a byte string, or null if the key does not exist",
       ),
   })
   .meta({ id: "TransactionResult" });
@@ -95,7 +95,7 @@ export const transactionRoutes: readonly Route[] = [
     url: "/v1/transactions",
     bodyLimit: bodyBytesMax,
     operationId: "runTransaction",
-    summary: "Change and read several counters, all or none",
+    summary: "Change and read several counters atomically",
     headers: keyHeader,
     body: transactionBody,
     reply: transactionReply,

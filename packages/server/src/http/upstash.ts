@@ -107,7 +107,7 @@ function refuseForSeveral({ headers }: FastifyRequest): void {
     ["quipu-fence", "Q.FENCE"],
   ] as const) {
     if (headers[name] === undefined) continue;
-    const text = `/pipeline does not take the header ${name}; use /multi-exec, or put ${command} before each command`;
+    const text = `/pipeline does not accept the header ${name}; use /multi-exec, or put ${command} before each command`;
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
 }
@@ -159,7 +159,7 @@ function refuseWithoutConnection(words: CommandArguments): void {
   const { entry, container } = findCommand(words);
   const { group, name } = entry ?? container ?? { group: "server", name: "" };
   if (!groupsOfConnections.has(group) || ofNoConnection.has(name)) return;
-  const text = `${name.toUpperCase()} is for connections, and each request has a new one; /multi-exec runs a transaction`;
+  const text = `${name.toUpperCase()} needs a persistent connection, which HTTP requests do not have; use /multi-exec for transactions`;
   throw new QuipuError("INVALID_ARGUMENT", text);
 }
 
@@ -205,7 +205,7 @@ export function wordsOf(command: unknown): CommandArguments {
   if (!Array.isArray(command) || command.length === 0) {
     throw new QuipuError(
       "INVALID_ARGUMENT",
-      'a command is an array with its name and arguments, such as ["INCR","visits"]',
+      'a command must be an array of its name and arguments, such as ["INCR","visits"]',
     );
   }
   return command.map((word: unknown) => encodeUtf8(textOf(word)));
@@ -215,11 +215,11 @@ function textOf(word: unknown): string {
   if (typeof word === "string") return word;
   if (typeof word === "boolean") return String(word);
   if (typeof word !== "number") {
-    throw new QuipuError("INVALID_ARGUMENT", "the arguments of a command are strings, numbers or booleans");
+    throw new QuipuError("INVALID_ARGUMENT", "command arguments must be strings, numbers or booleans");
   }
   // JSON.parse has rounded the number, so the command would not do what the client wanted.
   if (Number.isInteger(word) && !Number.isSafeInteger(word)) {
-    throw new QuipuError("INVALID_ARGUMENT", `the number ${word} is not exact in JSON; send it as a string`);
+    throw new QuipuError("INVALID_ARGUMENT", `the number ${word} loses precision in JSON; send it as a string`);
   }
   return String(word);
 }

@@ -12,17 +12,17 @@ import { type Route, route, type RouteServices } from "./route.ts";
 const prefixes = z
   .array(z.string().max(1_024))
   .max(prefixesMax)
-  .describe("Key prefixes; the empty one stands for all keys");
+  .describe("Key prefixes; an empty prefix matches all keys");
 const rights = {
   read: prefixes.default([]),
-  write: prefixes.default([]).describe("Key prefixes that the user may change, and read"),
-  rules: prefixes.default([]).describe("Prefixes of the keys that the user may give rules of their own, and read"),
-  isAdmin: z.boolean().default(false).describe("May do everything"),
+  write: prefixes.default([]).describe("Key prefixes that the user may read and write"),
+  rules: prefixes.default([]).describe("Key prefixes that the user may read and set key rules for"),
+  isAdmin: z.boolean().default(false).describe("Has all permissions"),
 };
 const limits = userLimitsSchema.describe(
-  "Those that an admin has set; connections, readers and subscriptions count on each node",
+  "Limits set by an admin; connections, readers and subscriptions are limited per node",
 );
-const exhausted = z.array(z.enum(stateResources)).describe("Resources of which the user gets no more at present");
+const exhausted = z.array(z.enum(stateResources)).describe("Resources that the user has currently exhausted");
 const usageSchema = z
   .object({
     users: z.array(
@@ -30,20 +30,20 @@ const usageSchema = z
         name: z.string(),
         usage: z
           .record(z.enum(resources), z.int())
-          .describe("Connections, readers and subscriptions are those of this node"),
+          .describe("Connections, readers and subscriptions are counted on this node only"),
         limits,
         exhausted: z
           .array(z.enum(resources))
-          .describe("Resources of which the user gets no more at present, because of a limit or its share"),
+          .describe("Resources for which the user has reached a limit or its fair share"),
       }),
     ),
   })
   .meta({ id: "UserUsage" });
 const limitsReply = z.object({ name: z.string(), limits }).meta({ id: "UserLimits" });
 const endBody = z.strictObject({
-  sessions: z.boolean().default(false).describe("End its SDK sessions"),
-  connections: z.boolean().default(false).describe("Close its connections on all nodes, with their readers of events"),
-  holds: z.boolean().default(false).describe("Release the open holds whose ids have its prefixes"),
+  sessions: z.boolean().default(false).describe("Terminate the user's SDK sessions"),
+  connections: z.boolean().default(false).describe("Close the user's connections and event readers on all nodes"),
+  holds: z.boolean().default(false).describe("Release open holds whose IDs match the user's prefixes"),
 });
 const endReply = z.object({ name: z.string(), releasedHolds: z.int() }).meta({ id: "UserEnded" });
 const listSchema = z
@@ -63,7 +63,10 @@ const listSchema = z
   })
   .meta({ id: "UserList" });
 const tokenSchema = z
-  .object({ name: z.string(), token: z.string().nullable().describe("Shown only now; null: the user keeps its token") })
+  .object({
+    name: z.string(),
+    token: z.string().nullable().describe("Returned only once; null if the user keeps the existing token"),
+  })
   .meta({ id: "UserToken" });
 const params = z.object({ name: z.string() });
 
@@ -121,7 +124,7 @@ export const userRoutes: readonly Route[] = [
     method: "PUT",
     url: "/v1/users/:name",
     operationId: "putUser",
-    summary: "Add a user, or change its rights",
+    summary: "Add a user, or replace a user's permissions",
     params,
     body: z.object(rights),
     reply: tokenSchema,
@@ -134,7 +137,7 @@ export const userRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/users/:name(.+)::rotate",
     operationId: "renewUser",
-    summary: "Create another token; the one before stays valid until the next call",
+    summary: "Issue a new token; the previous one stays valid until the next rotation",
     params,
     reply: tokenSchema,
     handle: async ({ params: { name }, node: { users } }): Promise<UserToken> => ({
@@ -146,7 +149,7 @@ export const userRoutes: readonly Route[] = [
     method: "DELETE",
     url: "/v1/users/:name",
     operationId: "removeUser",
-    summary: "Remove a user; its connections lose their rights within a second",
+    summary: "Remove a user; open connections lose access within a second",
     params,
     otherReplies: { 204: z.undefined() },
     handle: async ({ params: { name }, node: { users, replica }, clock, reply }) => {
@@ -161,7 +164,7 @@ export const userRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/usage",
     operationId: "measureUsers",
-    summary: "Count what each user has; this looks at every key",
+    summary: "Read each user's resource usage. Scans every key",
     reply: usageSchema,
     handle: ({ node, clock }) => usageOfAll(node, clock),
   }),
@@ -169,7 +172,7 @@ export const userRoutes: readonly Route[] = [
     method: "PATCH",
     url: "/v1/users/:name/limits",
     operationId: "limitUser",
-    summary: "Set limits of a user; null removes one",
+    summary: "Set a user's limits; null removes a limit",
     params,
     body: z.partialRecord(z.enum(resources), z.int().min(0).nullable()),
     reply: limitsReply,
@@ -182,7 +185,7 @@ export const userRoutes: readonly Route[] = [
     method: "POST",
     url: "/v1/users/:name(.+)::kill",
     operationId: "endUserWork",
-    summary: "End the sessions, connections or holds of a user",
+    summary: "Terminate a user's sessions, connections or holds",
     params,
     body: endBody,
     reply: endReply,

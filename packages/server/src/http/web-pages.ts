@@ -23,7 +23,7 @@ export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: Rea
   const { host, origin } = headers;
   const name = host === undefined ? undefined : hostNameOf(host);
   if (host !== undefined && (name === undefined || !(isOurs(name) || allowedHosts.has(name)))) {
-    return `the header Host names ${shown(host)}, which is not a name of this server; ${advice(name)}`;
+    return `the Host header ${shown(host)} is not a known name of this server; ${advice(name)}`;
   }
   const site = headers["sec-fetch-site"];
   // Only browsers send this header. "none" means that the user entered the address.
@@ -31,17 +31,19 @@ export function refusalOfPage({ method, headers }: WebRequest, allowedHosts: Rea
   if (origin === undefined) {
     const isRead = method === "GET" || method === "HEAD";
     // A link or an image changes nothing, and the page cannot read the reply.
-    return site === undefined || isRead ? undefined : `a web page of another site sent it; ${advice(undefined)}`;
+    return site === undefined || isRead
+      ? undefined
+      : `the request came from a web page on another site; ${advice(undefined)}`;
   }
   const page = urlOf(origin);
   const isSame = page !== undefined && hostsSeen(headers).some((seen) => isSameHost(page, seen));
   if (isSame || (page !== undefined && allowedHosts.has(bare(page.hostname)))) return undefined;
-  return `a web page of ${shown(origin)} sent it; ${advice(page === undefined ? undefined : bare(page.hostname))}`;
+  return `the request came from a web page on ${shown(origin)}; ${advice(page === undefined ? undefined : bare(page.hostname))}`;
 }
 
 function advice(name: string | undefined): string {
   const example = name === undefined ? "" : ` (--allowed-hosts ${name})`;
-  return `to allow this, add its host name${example} or let clients log in (--admin-secret-file)`;
+  return `to allow this, add its host name${example} or require authentication (--admin-secret-file)`;
 }
 
 /** True for IP addresses, `localhost`, and names without a dot. An attacker cannot register such a name. */

@@ -13,18 +13,18 @@ import { requireReading } from "./request-user.ts";
 import { type Call, database, int64Text, type Route, route, timeText } from "./route.ts";
 import { csvEnd, csvHeader, csvRows } from "./windows-csv.ts";
 
-const times = "in ms since 1970, or such as 2027-03-01 (UTC) or 2027-03-01T00:00:00+01:00";
+const times = "Unix milliseconds, or a date such as 2027-03-01 (UTC) or 2027-03-01T00:00:00+01:00";
 
 export const rangeQuery = z.strictObject({
   database,
   after: z.string().optional().describe(`Only windows that end after this time: ${times}`),
-  until: z.string().optional().describe("Only windows that end at this time or before"),
+  until: z.string().optional().describe("Only windows that end at or before this time"),
 });
 
 const csvQuery = rangeQuery.extend({
   key: z.string().min(1).optional().describe("One counter"),
   customer: z.string().min(1).optional().describe("All keys of a customer, such as use:{acme}"),
-  prefix: z.string().optional().describe("All keys that begin with this, on all shards. The default is all keys"),
+  prefix: z.string().optional().describe("All keys with this prefix, across shards. Default: all keys"),
 });
 
 /** A scan also ends after a few milliseconds. */
@@ -35,36 +35,41 @@ const pageQuery = csvQuery.extend({
     .string()
     .regex(/^\d{1,16}$/)
     .optional()
-    .describe("From the reply with the previous page of a prefix"),
-  count: z.coerce.number().int().min(1).max(scanKeysMax).optional().describe("About how many keys to look at"),
+    .describe("The cursor from the previous page of a prefix"),
+  count: z.coerce.number().int().min(1).max(scanKeysMax).optional().describe("Approximate number of keys to scan"),
 });
 
 const windowSchema = z
   .object({
     startMs: timeText,
     endMs: timeText,
-    used: int64Text.describe("With what holds have booked to it after its end"),
+    used: int64Text.describe("Includes amounts that holds settled after the window closed"),
     limit: int64Text.nullable(),
     state: z
       .enum(["open", "closed", "final"])
-      .describe("closed: it has ended, but open holds can still add to it. final: it never changes again"),
+      .describe("A closed window has ended, but open holds can still add to it. A final window never changes"),
     holds: z.int().describe("The number of open holds in it"),
-    holdIds: z.array(z.string()).describe("Up to ten of those in a closed window; none in the list of a prefix"),
+    holdIds: z.array(z.string()).describe("Up to ten open holds of a closed window; empty when listing a prefix"),
   })
   .meta({ id: "Window" });
 
 export const keyWindowsSchema = z.object({
   key: z.string(),
-  sinceMs: timeText.nullable().describe("Every window with use that has ended after this is kept; null without KEEP"),
-  windows: z.array(windowSchema).describe("The oldest first. Windows without use are left out"),
+  sinceMs: timeText
+    .nullable()
+    .describe("Every window with usage that ended after this time is kept; null without KEEP"),
+  windows: z.array(windowSchema).describe("Oldest first. Windows without usage are omitted"),
 });
 
 export type KeyWindows = z.infer<typeof keyWindowsSchema>;
 
 const pageReply = z
   .object({
-    keys: z.array(keyWindowsSchema).describe("Those of a prefix are in no order"),
-    cursor: z.string().nullable().describe("Send it to get the next page, even after an empty one. null: the end"),
+    keys: z.array(keyWindowsSchema).describe("Unordered when listing a prefix"),
+    cursor: z
+      .string()
+      .nullable()
+      .describe("The cursor for the next page, even if this page is empty; null on the last page"),
   })
   .meta({ id: "WindowList" });
 
@@ -171,7 +176,7 @@ export const windowRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/windows",
     operationId: "listWindows",
-    summary: "List what a key, a customer or a prefix has used in each kept window, and which windows are final",
+    summary: "List usage per kept window for a key, customer or prefix, and which windows are final",
     querystring: pageQuery,
     reply: pageReply,
     async handle({ handler, query, nextTurn }) {
@@ -186,7 +191,7 @@ export const windowRoutes: readonly Route[] = [
     method: "GET",
     url: "/v1/windows.csv",
     operationId: "downloadWindows",
-    summary: "Download the same as one CSV file of any size. It is complete only if its last row has the state end",
+    summary: "Download usage per window as CSV. The file is complete only if its last row has the state end",
     querystring: csvQuery,
     textReply: "text/csv",
     async handle(call) {

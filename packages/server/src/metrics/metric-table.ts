@@ -70,40 +70,37 @@ const node: Families = [
   ...each(
     (f) => f.status && [f.status],
     { version: (s) => s.version },
-    { quipu_build_info: ["The version, as a label; the value is 1.", () => 1] },
+    { quipu_build_info: ["Always 1. The label has the version.", () => 1] },
   ),
   ...of((f) => f.status, {
     quipu_node_ready: ["1 while the node accepts requests.", (s) => s.ready],
     quipu_node_accepts_changes: [
-      "1 while the node accepts changes. 0: quipu status says why.",
+      "1 while the node accepts writes. If 0, see quipu status.",
       (s) => healthOf(s).acceptsChanges,
     ],
     quipu_node_sick: [
-      "1 while the node's disk hangs, or its disk, process or network is far slower than those of the other nodes.",
+      "1 while the node's disk hangs, or its disk, process or network is far slower than its peers'.",
       (s) => s.cluster?.nodes.some(({ name, sickness }) => name === s.cluster?.name && sickness !== undefined),
     ],
     quipu_node_evacuated: [
-      "1 while the node has left its shards to the others, because its disk or its memory is full.",
+      "1 while the node has handed off its shards because its disk or memory is full.",
       (s) =>
         s.cluster?.nodes.some(({ name, shortage }) => name === s.cluster?.name && shortage?.effect === "droppedOut"),
     ],
-    quipu_node_overloaded: [
-      "1 while the node refuses changes because a limit is reached, or the disk is full.",
-      (s) => s.overloaded,
-    ],
-    quipu_node_incarnation: ["Number of times that this node has started on its data.", (s) => s.incarnation],
+    quipu_node_overloaded: ["1 while the node rejects writes because of a limit or a full disk.", (s) => s.overloaded],
+    quipu_node_incarnation: ["Number of starts on this data directory.", (s) => s.incarnation],
     quipu_settings_warnings: [
-      "Settings of the cluster with which this node disagrees, or that a start has left off. quipu status names them.",
+      "Cluster settings that this node disagrees with or was started without. See quipu status.",
       (s) => s.settings?.warnings.length,
     ],
     quipu_standby_lag_seconds: [
-      "Only with --standby-of: the longest time by which this standby may be behind the primary cluster.",
+      "Upper bound on this standby's lag behind the primary. Only with --standby-of.",
       (s) => seconds(s.follows?.lagMs),
     ],
   }),
   ...of((f) => f.clients, {
     quipu_logger_dropped_lines_total: [
-      "Lines of the server's own log that were lost, because their reader was too slow or the disk was full.",
+      "Server log lines dropped because of a slow reader or a full disk.",
       (c) => c.linesLost,
     ],
   }),
@@ -111,10 +108,10 @@ const node: Families = [
     (f) => f.status?.capacity,
     { resource: (c) => c.resource },
     {
-      quipu_capacity_used_bytes: ["Memory that the node uses, and used space of its file system.", (c) => c.usedBytes],
-      quipu_capacity_limit_bytes: ["Use of memory or disk at which new keys are refused.", (c) => c.limitBytes],
+      quipu_capacity_used_bytes: ["Memory used by the node, and space used on its file system.", (c) => c.usedBytes],
+      quipu_capacity_limit_bytes: ["Memory or disk usage at which new keys are rejected.", (c) => c.limitBytes],
       quipu_capacity_full_in_seconds: [
-        "Time until that limit at the growth of the last hour; 0 if it is reached, +Inf without growth.",
+        "Time until that limit at the last hour's growth rate; 0 if reached, +Inf without growth.",
         (c) => c.fullInSeconds ?? Infinity,
       ],
     },
@@ -124,11 +121,11 @@ const node: Families = [
     { controller: (c) => c.name },
     {
       quipu_controller_failures_total: [
-        "Failures of background work. A few are normal during elections and restarts.",
+        "Background task failures. A few are normal during elections and restarts.",
         (c) => c.failures,
       ],
       quipu_controller_failing_seconds: [
-        "The time for which background work has been failing. 0 if it works.",
+        "How long background work has been failing. 0 if healthy.",
         (c) => seconds(c.failingMs),
       ],
     },
@@ -144,7 +141,7 @@ const cluster: Families = [
     { shard: (s) => s.shard },
     {
       quipu_shard_stalled: [
-        "1 while a change to the shard has been waiting on this node for 3 s or more.",
+        "1 while a write to the shard has been waiting on this node for 3 s or more.",
         (s) => s.isStalled === true,
       ],
     },
@@ -155,20 +152,20 @@ const cluster: Families = [
     { shard: (s) => s.shard },
     {
       quipu_shard_has_leader: [
-        "1 while this node knows the leader of the shard's log. Without a leader, changes wait.",
+        "1 while this node knows the shard's leader. Without one, writes wait.",
         (s) => s.leader !== null,
       ],
-      quipu_shard_is_leader: ["1 while this node leads the log of the shard.", (s) => s.leader === s.self],
+      quipu_shard_is_leader: ["1 while this node leads the shard.", (s) => s.leader === s.self],
       quipu_shard_term: [
-        "Term of the shard's log. Each election raises it. Absent in a datastore.",
+        "The shard's election term. Absent in a datastore.",
         (s) => (s.datastore === undefined ? s.term : undefined),
       ],
       quipu_state_divergences_total: [
-        "Times that this node's state of the shard was found to differ from that of a majority, which is a fault.",
+        "Times this replica diverged from the majority, which indicates a fault.",
         (s) => s.divergences,
       ],
       quipu_state_disputed: [
-        "1 while the states of two replicas of the shard differ and no majority decides which one is correct.",
+        "1 while replicas of the shard differ and no majority decides which is correct.",
         (s) => s.disputed,
       ],
     },
@@ -178,27 +175,27 @@ const cluster: Families = [
     { shard: (n) => n.shard, node: (n) => n.name },
     {
       quipu_follower_lag_records: [
-        "Log records of the shard that the node has not confirmed yet, reported only by the shard's leader.",
+        "Log records that the node has not confirmed. Reported by the shard's leader.",
         (n) => n.lag,
       ],
     },
   ),
   ...of(({ status }) => (status?.cluster?.datastore === undefined ? status?.cluster : undefined), {
-    quipu_voters: ["Nodes that vote. Absent in a datastore.", (c) => voters(c).length],
+    quipu_voters: ["Voting nodes. Absent in a datastore.", (c) => voters(c).length],
     quipu_voters_reachable: [
-      "Nodes that vote and that this node reaches, itself included. Changes need more than half of them.",
+      "Voters reachable from this node, including itself. Writes need a majority of all voters.",
       (c) => voters(c).filter((n) => n.isReachable).length,
     ],
   }),
   ...of((f) => f.status?.cluster, {
-    quipu_nodes: ["Nodes that belong to the cluster.", (c) => c.nodes.length],
+    quipu_nodes: ["Nodes in the cluster.", (c) => c.nodes.length],
     quipu_nodes_wanted: [
-      "Nodes that the cluster should have, if quipu cluster autoscale was used. All nodes of the cluster report the same number.",
+      "Desired node count while autoscaling is on. The same on every node.",
       (c) => c.planning.autoscale?.wanted,
     ],
-    quipu_planner_paused: ["1 after quipu cluster planner off: no shard moves by itself.", (c) => c.planning.isPaused],
+    quipu_planner_paused: ["1 while the planner is paused.", (c) => c.planning.isPaused],
     quipu_planner_warnings: [
-      "Things that the planner cannot do, or not as well as asked for. quipu shards shows them.",
+      "Goals that the planner cannot fully meet. See quipu shards.",
       (c) => c.planning.remarks.length,
     ],
   }),
@@ -206,30 +203,24 @@ const cluster: Families = [
     ({ status }) => status?.cluster?.nodes.filter((n) => n.name !== status.cluster?.name),
     { node: (n) => n.name },
     {
-      quipu_peer_reachable: ["1 while this node can reach the other node.", (n) => n.isReachable],
+      quipu_peer_reachable: ["1 while the peer is reachable.", (n) => n.isReachable],
       quipu_peer_suspected: [
-        "Only in a datastore: 1 while the other node is suspected, and about to be evicted.",
+        "1 while the peer is suspected and about to be evicted. Only in a datastore.",
         (n) => (n.membership === "member" ? n.isSuspected === true : undefined),
       ],
-      quipu_peer_relayed: [
-        "1 while a third node relays between this node and the other one, because their connection is broken.",
-        (n) => n.through !== null,
-      ],
-      quipu_peer_round_trip_seconds: [
-        "Time that the other node took to answer a heartbeat.",
-        (n) => seconds(n.roundTripMs),
-      ],
+      quipu_peer_relayed: ["1 while traffic to the peer is relayed through a third node.", (n) => n.through !== null],
+      quipu_peer_round_trip_seconds: ["Heartbeat round-trip time to the peer.", (n) => seconds(n.roundTripMs)],
     },
   ),
   ...each(
     (f) => f.clients?.peers,
     { node: (p) => p.name },
     {
-      quipu_peer_queued_bytes: ["Bytes that wait to be sent to the other node.", (p) => p.queuedBytes],
-      quipu_peer_sent_bytes_total: ["Bytes sent to the other node.", (p) => p.bytesSent],
-      quipu_peer_received_bytes_total: ["Bytes received from the other node.", (p) => p.bytesReceived],
+      quipu_peer_queued_bytes: ["Bytes queued for the peer.", (p) => p.queuedBytes],
+      quipu_peer_sent_bytes_total: ["Bytes sent to the peer.", (p) => p.bytesSent],
+      quipu_peer_received_bytes_total: ["Bytes received from the peer.", (p) => p.bytesReceived],
       quipu_peer_dropped_messages_total: [
-        "Messages to the other node that were dropped because too many bytes waited.",
+        "Messages to the peer dropped because the queue was full.",
         (p) => p.framesDropped,
       ],
     },
@@ -237,85 +228,70 @@ const cluster: Families = [
 ];
 
 const counters: Families = ofShards({
-  quipu_entries: [
-    "Stored entries: keys and, unlike in DBSIZE, the fields, members and index pages of hashes and sets.",
-    (s) => s.keys,
-  ],
-  quipu_keys_with_expiry: ["Live counters that expire.", (s) => s.keysWithExpiry],
+  quipu_entries: ["Stored keys, plus the fields, members and index pages of hashes and sets.", (s) => s.keys],
+  quipu_keys_with_expiry: ["Live counters with an expiry.", (s) => s.keysWithExpiry],
   quipu_keys_expired_total: ["Counters removed by expiry.", (s) => s.expiredKeys],
-  quipu_sessions: ["Live sessions of SDK clients.", (s) => s.sessions],
-  quipu_idempotency_keys: ["Open idempotency keys: replies that are kept for retries.", (s) => s.idempotencyEntries],
+  quipu_sessions: ["Live SDK sessions.", (s) => s.sessions],
+  quipu_idempotency_keys: ["Idempotency keys whose replies are kept for retries.", (s) => s.idempotencyEntries],
   quipu_open_holds: ["Open holds.", (s) => s.openHolds],
-  quipu_locks: ["Locks that clients hold or wait for.", (s) => s.locks],
+  quipu_locks: ["Locks held or awaited.", (s) => s.locks],
 });
 
 const log: Families = [
   ...ofShards({
-    quipu_queued_commands: ["Commands that wait for the log.", (s) => s.queuedCommands],
-    quipu_queued_bytes: ["Bytes that wait for the log.", (s) => s.queuedBytes],
-    quipu_applied_position: ["Last log record in the state.", (s) => Number(s.appliedPosition)],
-    quipu_log_tail_position: ["First unwritten position of the log.", (s) => Number(s.tailPosition)],
-    quipu_records_applied_total: ["Log records applied since the start.", (s) => s.recordsApplied],
-    quipu_log_time_seconds: ["The time by which keys expire, as Unix time.", (s) => seconds(s.logTimeMs)],
+    quipu_queued_commands: ["Commands queued for the log.", (s) => s.queuedCommands],
+    quipu_queued_bytes: ["Bytes queued for the log.", (s) => s.queuedBytes],
+    quipu_applied_position: ["Last applied log record.", (s) => Number(s.appliedPosition)],
+    quipu_log_tail_position: ["First unwritten log position.", (s) => Number(s.tailPosition)],
+    quipu_records_applied_total: ["Log records applied since startup.", (s) => s.recordsApplied],
+    quipu_log_time_seconds: ["Log time, which governs expiry, as Unix time.", (s) => seconds(s.logTimeMs)],
     quipu_clock_offset_seconds: [
-      "This machine's clock less the time by which keys expire; negative: it is behind.",
+      "This machine's clock minus log time. Negative if the clock is behind.",
       (s) => seconds(s.clockOffsetMs),
     ],
-    quipu_shard_stopped: ["1 while a bug or a damaged file has stopped this replica.", (s) => s.isStopped],
-    quipu_apply_failures_total: [
-      "Times that a bug or a damaged file has stopped this replica.",
-      (s) => s.applyFailures,
-    ],
-    quipu_engine_switches_total: [
-      "Times that the log moved to another engine since the start.",
-      (s) => s.engineSwitches,
-    ],
+    quipu_shard_stopped: ["1 while this replica is stopped by a bug or damaged file.", (s) => s.isStopped],
+    quipu_apply_failures_total: ["Times a bug or damaged file stopped this replica.", (s) => s.applyFailures],
+    quipu_engine_switches_total: ["Engine switches since startup.", (s) => s.engineSwitches],
   }),
   ...each(
     (f) => f.status?.shards,
     { shard: (s) => s.shard, engine: (s) => s.chain.at(-1)?.engine ?? "none" },
     {
-      quipu_log_engine_info: ["What stores the log of the shard, as a label; the value is 1.", () => 1],
+      quipu_log_engine_info: ["Always 1. The label has the shard's log engine.", () => 1],
     },
   ),
 ];
 
 const disk: Families = [
   ...of((f) => f.disk, {
-    quipu_disk_size_bytes: ["Size of the file system with the data directory.", (d) => d.sizeBytes],
-    quipu_disk_free_bytes: ["Free bytes of the file system with the data directory.", (d) => d.freeBytes],
+    quipu_disk_size_bytes: ["Size of the data directory's file system.", (d) => d.sizeBytes],
+    quipu_disk_free_bytes: ["Free space on the data directory's file system.", (d) => d.freeBytes],
   }),
   ...each(
     (f) => Object.entries(f.disk?.usedBytes ?? {}),
     { part: ([part]) => part },
     {
-      quipu_disk_used_bytes: [
-        "Bytes that the data directory takes: log (wal), state (store), and the rest (other).",
-        ([, bytes]) => bytes,
-      ],
+      quipu_disk_used_bytes: ["Data directory size by part: wal, store and other.", ([, bytes]) => bytes],
     },
   ),
   ...of((f) => f.status?.scrub, {
-    quipu_scrubbed_bytes_total: ["Bytes that were read in the background to find damage.", (s) => s.bytesRead],
-    quipu_damaged_files: [
-      "Files of this node, and checkpoints in a datastore, that are damaged and not repaired yet.",
-      (s) => s.damagedFiles,
-    ],
-    quipu_repaired_files_total: ["Damaged files that were repaired since the start.", (s) => s.filesRepaired],
+    quipu_scrubbed_bytes_total: ["Bytes read by background integrity checks.", (s) => s.bytesRead],
+    quipu_damaged_files: ["Damaged files and datastore checkpoints awaiting repair.", (s) => s.damagedFiles],
+    quipu_repaired_files_total: ["Damaged files repaired since startup.", (s) => s.filesRepaired],
   }),
   ...ofShards({
-    quipu_checkpoints_total: ["Checkpoints written since the start.", (s) => s.checkpoints],
+    quipu_checkpoints_total: ["Checkpoints written since startup.", (s) => s.checkpoints],
     quipu_checkpointed_position: [
-      "Last log record whose changes are in the state store. A restart replays the later ones.",
+      "Last checkpointed log record. A restart replays later ones.",
       (s) => Number(s.checkpointedPosition),
     ],
     quipu_last_checkpoint_timestamp_seconds: [
-      "When the last checkpoint ended, as Unix time. A server without changes writes none.",
+      "Unix time of the last checkpoint. An idle server writes none.",
       (s) => seconds(s.checkpointedAtMs),
     ],
     quipu_dirty_entries: ["Entries changed since the last checkpoint.", (s) => s.dirtyEntries],
     quipu_checkpoint_longest_slice_seconds: [
-      "Longest time that a checkpoint held the event loop.",
+      "Longest time a checkpoint blocked the event loop.",
       (s) => seconds(s.longestCheckpointSliceMs),
     ],
   }),
@@ -323,19 +299,19 @@ const disk: Families = [
 
 const archive: Families = of((f) => f.archive, {
   quipu_archive_lag_seconds: [
-    "Seconds of changes that would be lost if all disks were gone now. Normally below 10.",
+    "Seconds of changes that losing all disks would cost. Normally below 10.",
     (a) => seconds(a.lagMs),
   ],
   quipu_archive_restorable_timestamp_seconds: [
-    "The last moment that can be restored, as this node has read it from the archive.",
+    "Latest restorable time, as last read from the archive.",
     (a) => seconds(a.status?.restorableUntilMs),
   ],
   quipu_backup_last_timestamp_seconds: [
-    "When the newest backup of this cluster in the location of the archive began.",
+    "Start time of this cluster's newest backup in the archive location.",
     (a) => seconds(a.status?.lastBackupMs),
   ],
   quipu_archive_gaps_total: [
-    "Gaps in the archive, because it was unreachable for too long, or the server ran without it. The server makes a new backup after each.",
+    "Archive gaps from long outages or running without --archive. Each triggers a new backup.",
     (a) => a.gaps,
   ],
 });
@@ -343,16 +319,19 @@ const archive: Families = of((f) => f.archive, {
 const webhook: Families = [
   ...of((f) => f.webhook, {
     quipu_webhook_pending_warnings: [
-      "Warnings of rules that are not delivered yet, on shards that this node leads. Normally 0.",
+      "Undelivered warnings on shards that this node leads. Normally 0.",
       (w) => w.waiting,
     ],
-    quipu_webhook_dropped_warnings_total: ["Warnings that the receiver did not take in three days.", (w) => w.givenUp],
+    quipu_webhook_dropped_warnings_total: [
+      "Warnings that the receiver did not accept within three days.",
+      (w) => w.givenUp,
+    ],
   }),
   ...each(
     (f) => (["delivered", "failed"] as const).map((result) => ({ result, count: f.webhook?.[result] })),
     { result: (a) => a.result },
     {
-      quipu_webhook_attempts_total: ["Attempts to deliver a warning, by result: delivered, failed.", (a) => a.count],
+      quipu_webhook_attempts_total: ["Delivery attempts by result: delivered or failed.", (a) => a.count],
     },
   ),
 ];
@@ -370,38 +349,32 @@ export function errorsOf({
 const clients: Families = [
   ...of((f) => f.clients, {
     quipu_resp_connections: [
-      "Open connections of the Redis protocol.",
+      "Open Redis protocol connections.",
       (c) => c.resp.reduce((sum, r) => sum + r.connectionCount, 0),
     ],
     quipu_resp_connections_limit: [
-      "Connections of the Redis protocol that may be open: --max-clients, less those of HTTP clients.",
+      "Redis protocol connection limit: --max-clients minus HTTP connections.",
       (c) => c.slots.respMax,
     ],
-    quipu_http_connections: ["Open connections of HTTP clients.", (c) => c.slots.http],
+    quipu_http_connections: ["Open HTTP connections.", (c) => c.slots.http],
     quipu_resp_connections_received_total: ["Connections accepted.", total("connectionsReceived")],
-    quipu_resp_connections_rejected_total: ["Connections refused at the limit.", total("connectionsRefused")],
+    quipu_resp_connections_rejected_total: ["Connections rejected at the limit.", total("connectionsRefused")],
     quipu_resp_commands_total: ["Commands read.", total("commands")],
     quipu_resp_input_bytes_total: ["Bytes read.", total("inputBytes")],
     quipu_resp_output_bytes_total: ["Bytes written.", total("outputBytes")],
-    quipu_login_failures_total: [
-      "Logins with an unknown user or a wrong token, over all protocols.",
-      (c) => c.users.loginsRefused,
-    ],
+    quipu_login_failures_total: ["Failed logins across all protocols.", (c) => c.users.loginsRefused],
     quipu_unauthenticated_closed_total: [
-      "Connections that were closed because they did not log in in time, or to make room for others.",
+      "Unauthenticated connections closed after a timeout or to make room.",
       (c) => c.slots.unauthenticated.closed,
     ],
-    quipu_clients_evicted_total: [
-      "Clients disconnected because all clients together used too much memory.",
-      (c) => c.memory.evictions,
-    ],
+    quipu_clients_evicted_total: ["Clients disconnected at the client memory limit.", (c) => c.memory.evictions],
   }),
   ...each(
     errorsOf,
     { protocol: (e) => e.protocol, code: (e) => e.reason },
     {
       quipu_errors_total: [
-        "Errors that clients got, by code: the error code, or the first word of a reply that has none.",
+        "Errors returned to clients, by error code or, without one, the reply's first word.",
         (e) => e.count,
       ],
     },
@@ -411,7 +384,7 @@ const clients: Families = [
     { use: ([use]) => use },
     {
       quipu_certificate_expiry_timestamp_seconds: [
-        "When the certificate ends, as Unix time, by use: clients, nodes (connections between them), datastore.",
+        "Certificate expiry as Unix time, by use: clients, nodes or datastore.",
         ([, files]) => seconds(files.expiresAtMs),
       ],
     },
@@ -435,25 +408,25 @@ export const recordedMetrics: Readonly<Record<"stages" | "syncs" | "requests" | 
   {
     stages: {
       name: "quipu_write_stage_duration_seconds",
-      help: "Time that commands spent in each stage of a write: queue, commit, apply, reply.",
+      help: "Time spent in each write stage: queue, commit, apply, reply.",
       type: "histogram",
       labelNames: ["stage"],
     },
     syncs: {
       name: "quipu_disk_wal_fsync_duration_seconds",
-      help: "Time of one fdatasync of the write-ahead log.",
+      help: "Duration of write-ahead log fdatasync calls.",
       type: "histogram",
       labelNames: [],
     },
     requests: {
       name: "quipu_http_requests_total",
-      help: "HTTP requests answered, by route pattern.",
+      help: "HTTP requests served, by route pattern.",
       type: "counter",
       labelNames: ["method", "route", "status"],
     },
     requestSeconds: {
       name: "quipu_http_request_duration_seconds",
-      help: "Time to answer one HTTP request.",
+      help: "HTTP request duration.",
       type: "histogram",
       labelNames: ["method", "route"],
     },

@@ -323,7 +323,7 @@ export class Connection implements RespConnection, HotConnection, Caller, Memory
         // Submit with the rights that the user has after the wait. Without a user, the request handler would check
         // nothing.
         if (this.client.user !== undefined) this.#replica.submit(this, tag, request);
-        else this.refuse(tag, new QuipuError("NOT_PERMITTED", "the user was removed while its script waited"));
+        else this.refuse(tag, new QuipuError("NOT_PERMITTED", "the user was removed while its script was waiting"));
       } catch (error) {
         this.abort(error);
       }

@@ -32,4 +32,4 @@ export const httpRefusal: string = wholeResponse(
 );
 
 export const crossProtocolWarning =
-  "a Redis port received an HTTP request, and closed the connection: a client uses the wrong port, or a web page or a tricked server attacks";
+  "closed a connection that sent HTTP to a Redis port: either a client is using the wrong port, or this is a cross-protocol attack";

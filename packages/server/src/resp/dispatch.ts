@@ -132,7 +132,9 @@ function check(
   }
   if (!hasArity(entry, args.length)) throw new Refusal(wrongArity(entry.name));
   if (connection.transaction.queuedWords + args.length > requestWordsMax && !runsInsideMulti(entry)) {
-    throw new Refusal(`ERR a command or a transaction has at most ${requestWordsMax} words; send fewer keys at once`);
+    throw new Refusal(
+      `ERR a command or transaction can have at most ${requestWordsMax} words; send fewer keys at once`,
+    );
   }
   if (args.length > requestKeysMax) refuseTooManyKeys(keyIndexes(entry, args).length);
   const { user } = connection.client;
@@ -194,7 +196,7 @@ function refuseWhileAside({ server: { aside } }: RespConnection, entry: CommandE
 function refuseWhileLoading({ server }: RespConnection, entry: CommandEntry): void {
   const { loading } = server;
   if (loading === undefined || hasFlag(entry, "loading")) return;
-  throw new Refusal(`LOADING Quipu is loading; it waits for ${loading}`);
+  throw new Refusal(`LOADING Quipu is loading and waiting for ${loading}`);
 }
 
 function runsInsideMulti(entry: CommandEntry): boolean {
@@ -235,7 +237,7 @@ function enqueue(connection: RespConnection, entry: CommandEntry, args: CommandA
   const bytes = bytesOf(args) + repeatedKeyBytes(entry.name, args);
   if (transaction.queued.length >= queuedCommandsMax || transaction.queuedBytes + bytes > queuedBytesMax) {
     throw new Refusal(
-      `OVERLOADED a transaction holds at most ${queuedCommandsMax} commands and ${queuedBytesMax} bytes`,
+      `OVERLOADED a transaction can contain at most ${queuedCommandsMax} commands and ${queuedBytesMax} bytes`,
     );
   }
   const keys = keyIndexes(entry, args).length;

@@ -63,7 +63,7 @@ export function runCommands(
       closed() {
         server.memory.remove(holder);
         // This has no effect if all replies have arrived.
-        const text = "the server ended the request before all commands had a reply; they may have been done";
+        const text = "the server closed the request before replying to all commands; they may have been applied";
         reject(new QuipuError("INDOUBT", text));
       },
     });

@@ -38,7 +38,7 @@ export const channelCommands: readonly OperationCommand[] = operationRows("pubsu
     ...publishRow,
     name: "publish",
     since: "2.0.0",
-    summary: "Send a message to the subscribers of a channel, on all nodes",
+    summary: "Publish to a channel on all nodes",
     plan: planPublish(false),
   },
   {
@@ -48,7 +48,7 @@ export const channelCommands: readonly OperationCommand[] = operationRows("pubsu
     keys: [1, 1, 1],
     keyUse: ["not_key"],
     since: "7.0.0",
-    summary: "Send a message to the subscribers of a shard channel, on all nodes",
+    summary: "Publish to a shard channel on all nodes",
     plan: planPublish(true),
   },
 ]);

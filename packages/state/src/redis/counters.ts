@@ -164,7 +164,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     syntax: "key",
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Increment the integer value of a key by one",
+    summary: "Increment an integer by one",
     plan: (args, { database }) => planAdd(args, database, 1),
   },
   {
@@ -172,7 +172,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     syntax: "key",
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Decrement the integer value of a key by one",
+    summary: "Decrement an integer by one",
     plan: (args, { database }) => planAdd(args, database, -1),
   },
   {
@@ -181,7 +181,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     syntax: "key increment",
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Increment the integer value of a key by the given amount",
+    summary: "Increment an integer by an amount",
     plan: (args, { database }) => planAdd(args, database, int64At(args, 2)),
   },
   {
@@ -189,7 +189,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     syntax: "key decrement",
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Decrement the integer value of a key by the given number",
+    summary: "Decrement an integer by an amount",
     plan: planDecrementBy,
   },
   {
@@ -197,7 +197,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     syntax: "key decimal",
     flags: ["write", "denyoom", "fast"],
     since: "2.6.0",
-    summary: "Increment the float value of a key by the given amount",
+    summary: "Increment a float by an amount",
     plan: (args, { database }) => ({
       operation: { type: "addDecimal", database, key: keyAt(args, 1), increment: args[2] as Uint8Array },
       format: formatBulk,
@@ -218,7 +218,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     flags: ["write", "denyoom", "fast"],
     group: "quipu",
     since: "1.0.0",
-    summary: "Take tokens from a bucket that fills at a constant rate, to limit how often something happens",
+    summary: "Rate-limit with a token bucket",
     plan: planThrottle,
   },
   {
@@ -228,7 +228,7 @@ export const counterCommands: readonly OperationCommand[] = operationRows("strin
     flags: ["write", "denyoom", "fast"],
     group: "quipu",
     since: "1.0.0",
-    summary: "Set a counter if it has the expected value (~: if it does not exist)",
+    summary: "Set a counter if it has the expected value (~ means absent)",
     plan: planCompareAndSet,
   },
 ]);

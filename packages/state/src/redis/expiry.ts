@@ -82,7 +82,7 @@ export const expiryCommands: readonly OperationCommand[] = operationRows("generi
     flags: ["write", "fast"],
     keyUse: ["RW update"],
     since: "2.2.0",
-    summary: "Remove the expiration of a key",
+    summary: "Remove a key's expiration",
     plan: (args, { database }) => ({
       operation: { type: "persist", database, key: keyAt(args, 1) },
       format: formatInteger,

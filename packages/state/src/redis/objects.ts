@@ -92,14 +92,14 @@ export const objectSubcommands: readonly OperationCommand[] = operationRows("gen
   {
     ...readonlyKey,
     name: "object|idletime",
-    summary: "Refused: the time of the last read is not recorded",
+    summary: "Always fails: access times are not tracked",
     plan: notKept("ERR idle times are not recorded, because keys are never evicted"),
   },
   {
     ...readonlyKey,
     name: "object|freq",
     since: "4.0.0",
-    summary: "Refused: reads of keys are not counted",
+    summary: "Always fails: access counts are not tracked",
     plan: notKept(noFrequencies),
   },
 ]);
@@ -111,7 +111,7 @@ export const memorySubcommands: readonly OperationCommand[] = operationRows("ser
     syntax: "key [SAMPLES count]",
     categories: [],
     since: "4.0.0",
-    summary: "Estimate the bytes that a key and its value take",
+    summary: "Estimate a key's memory usage in bytes",
     plan: memoryUsage,
   },
 ]);

@@ -255,10 +255,10 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     syntax: "key decimal member",
     keyUse: ["RW access update"],
     since: "1.2.0",
-    summary: "Add a number to the score of a member",
+    summary: "Increment a member's score",
     plan: (args, context) => planAdd(args, context, ["INCR"]),
   },
-  { ...removes, name: "zrem", since: "1.2.0", summary: "Remove members of a sorted set", plan: planRemove("zset") },
+  { ...removes, name: "zrem", since: "1.2.0", summary: "Remove members from a sorted set", plan: planRemove("zset") },
   {
     ...removesRange,
     name: "zremrangebyscore",
@@ -284,13 +284,13 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     summary: "Count the members between two scores",
     plan: planCount("zset"),
   },
-  { ...finds, name: "zscore", since: "1.2.0", summary: "Get the score of a member", plan: planFind("zset", "score") },
-  { ...finds, name: "zrank", since: "2.0.0", summary: "Get the rank of a member", plan: planFind("zset", "rank") },
+  { ...finds, name: "zscore", since: "1.2.0", summary: "Get a member's score", plan: planFind("zset", "score") },
+  { ...finds, name: "zrank", since: "2.0.0", summary: "Get a member's rank", plan: planFind("zset", "rank") },
   {
     ...finds,
     name: "zrevrank",
     since: "2.0.0",
-    summary: "Get the rank of a member, counted from the highest score",
+    summary: "Get a member's rank, highest score first",
     plan: planFind("zset", "reverseRank"),
   },
   {
@@ -298,7 +298,7 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     name: "zrange",
     syntax: "key start stop [BYSCORE | BYLEX] [REV] [LIMIT offset count] [WITHSCORES]",
     since: "1.2.0",
-    summary: "Get the members between two ranks, scores or members",
+    summary: "Get members by rank, score or lexicographic range",
     plan: planRange(),
   },
   {
@@ -306,7 +306,7 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     name: "zrevrange",
     syntax: "key start stop [WITHSCORES]",
     since: "1.2.0",
-    summary: "Get the members between two ranks, the highest score first",
+    summary: "Get members by rank, highest score first",
     plan: planRange("rank", true),
   },
   {
@@ -314,7 +314,7 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     name: "zrangebyscore",
     syntax: "key min max [WITHSCORES] [LIMIT offset count]",
     since: "1.0.5",
-    summary: "Get the members between two scores",
+    summary: "Get members by score",
     plan: planRange("score", false),
   },
   {
@@ -322,7 +322,7 @@ export const sortedSetCommands: readonly OperationCommand[] = operationRows("sor
     name: "zrevrangebyscore",
     syntax: "key max min [WITHSCORES] [LIMIT offset count]",
     since: "2.2.0",
-    summary: "Get the members between two scores, the highest first",
+    summary: "Get members by score, highest first",
     plan: planRange("score", true),
   },
 ]);
@@ -337,14 +337,14 @@ export const setCommands: readonly OperationCommand[] = operationRows("set", [
     summary: "Add members to a set",
     plan: planAddToSet,
   },
-  { ...removes, name: "srem", since: "1.0.0", summary: "Remove members of a set", plan: planRemove("set") },
+  { ...removes, name: "srem", since: "1.0.0", summary: "Remove members from a set", plan: planRemove("set") },
   { ...counts, name: "scard", since: "1.0.0", summary: "Count the members of a set", plan: planCount("set") },
   {
     ...finds,
     name: "sismember",
     keyUse: ["RO"],
     since: "1.0.0",
-    summary: "Determine if a set has a member",
+    summary: "Check set membership",
     plan: planFind("set", "presence"),
   },
   {

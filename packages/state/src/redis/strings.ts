@@ -136,7 +136,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     syntax: "key",
     flags: ["readonly", "fast"],
     since: "1.0.0",
-    summary: "Get the value of a key",
+    summary: "Get a key's value",
     plan: (args, { database }) => ({
       operation: { type: "get", database, key: keyAt(args, 1) },
       format: formatBulk,
@@ -149,7 +149,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom"],
     keyUse: ["RW access update variable_flags"],
     since: "1.0.0",
-    summary: "Set the value of a key",
+    summary: "Set a key's value",
     plan: planSet,
   },
   {
@@ -158,7 +158,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom", "fast"],
     keyUse: ["OW insert"],
     since: "1.0.0",
-    summary: "Set the value of a key, only if the key does not exist",
+    summary: "Set a key if it does not exist",
     plan: (args, { database }) => planPlainSet(args, database, 2, { condition: "ifAbsent" }, formatWhetherSet),
   },
   {
@@ -167,7 +167,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom"],
     keyUse: ["OW update"],
     since: "2.0.0",
-    summary: "Set the value and expiration of a key, in seconds",
+    summary: "Set a key with an expiration in seconds",
     plan: planSetExpiring("EX", "setex"),
   },
   {
@@ -176,7 +176,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom"],
     keyUse: ["OW update"],
     since: "2.6.0",
-    summary: "Set the value and expiration of a key, in milliseconds",
+    summary: "Set a key with an expiration in milliseconds",
     plan: planSetExpiring("PX", "psetex"),
   },
   {
@@ -197,7 +197,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     syntax: "key start end",
     flags: ["readonly"],
     since: "2.4.0",
-    summary: "Get a part of the value of a key",
+    summary: "Get a substring of a value",
     plan: (args, { database }) => ({
       operation: { type: "getRange", database, key: keyAt(args, 1), start: indexAt(args, 2), end: indexAt(args, 3) },
       format: formatBulk,
@@ -209,7 +209,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["readonly", "fast"],
     keyUse: ["RO"],
     since: "2.2.0",
-    summary: "Get the length of the value of a key",
+    summary: "Get a value's length",
     plan: (args, { database }) => ({
       operation: { type: "lengthOf", database, key: keyAt(args, 1) },
       format: formatByContext,
@@ -221,7 +221,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     syntax: "key value",
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Set the value of a key and return its old value",
+    summary: "Set a key and return its old value",
     plan: (args, { database }) => planPlainSet(args, database, 2, { returnPrevious: true }, formatBulk),
   },
   {
@@ -230,7 +230,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "fast"],
     keyUse: ["RW access delete"],
     since: "6.2.0",
-    summary: "Get the value of a key and delete the key",
+    summary: "Get a key's value and delete it",
     plan: (args, { database }) => ({
       operation: { type: "getAndDelete", database, key: keyAt(args, 1) },
       format: formatBulk,
@@ -241,7 +241,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     syntax: "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | PERSIST]",
     flags: ["write", "fast"],
     since: "6.2.0",
-    summary: "Get the value of a key and optionally set its expiration",
+    summary: "Get a key's value and optionally set its expiration",
     plan: planGetAndExpire,
   },
   {
@@ -249,7 +249,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     syntax: "key [key ...]",
     flags: ["readonly", "fast"],
     since: "1.0.0",
-    summary: "Get the values of all the given keys",
+    summary: "Get the values of several keys",
     complexity: "O(N) where N is the number of keys to retrieve",
     plan: (args, { database }) => ({
       operation: { type: "getMany", database, keys: keysFrom(args, 1) },
@@ -262,7 +262,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom"],
     keyUse: ["OW update"],
     since: "1.0.1",
-    summary: "Set multiple keys to multiple values",
+    summary: "Set several keys",
     complexity: "O(N) where N is the number of keys to set",
     plan: planSetMany("mset"),
   },
@@ -272,7 +272,7 @@ export const stringCommands: readonly OperationCommand[] = operationRows("string
     flags: ["write", "denyoom"],
     keyUse: ["OW insert"],
     since: "1.0.1",
-    summary: "Set multiple keys to multiple values, only if none of the keys exist",
+    summary: "Set several keys if none of them exists",
     complexity: "O(N) where N is the number of keys to set",
     plan: planSetMany("msetnx"),
   },

@@ -69,7 +69,7 @@ export const windowCommands: readonly OperationCommand[] = operationRows("quipu"
     syntax: `key ${rangeSyntax}`,
     flags: ["readonly"],
     since: "1.0.0",
-    summary: "List what a counter has used in each window that KEEP has kept, and which of them are final",
+    summary: "List a counter's usage in each kept window, and which are final",
     complexity: "O(N) where N is the number of its windows",
     plan: (args, { database }) => ({
       operation: { type: "windows", database, key: keyAt(args, 1), range: rangeFrom(args, 2) },
@@ -81,7 +81,7 @@ export const windowCommands: readonly OperationCommand[] = operationRows("quipu"
     syntax: `cursor [MATCH pattern] [COUNT count] ${rangeSyntax}`,
     flags: ["readonly"],
     since: "1.0.0",
-    summary: "List the windows of many counters, page by page",
+    summary: "Iterate over the windows of many counters",
     complexity: "O(N) for a complete iteration, where N is the number of keys",
     plan: planScan,
   },

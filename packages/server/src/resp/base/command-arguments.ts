@@ -5,13 +5,13 @@ import { namesMax, patternBytesMax } from "../../common/limits.ts";
 
 /** Returns the arguments from index `from` on as names, such as those of commands or settings. */
 export function namesFrom(args: CommandArguments, from: number): readonly string[] {
-  if (args.length - from > namesMax) throw new Refusal(`OVERLOADED ask for at most ${namesMax} names at a time`);
+  if (args.length - from > namesMax) throw new Refusal(`OVERLOADED request at most ${namesMax} names at a time`);
   return args.slice(from).map((_, offset) => textAt(args, from + offset));
 }
 
 /** Checks the length of a pattern that will be matched without a step budget. */
 export function shortPattern(pattern: Uint8Array): Uint8Array {
-  if (pattern.length > patternBytesMax) throw new Refusal(`ERR a pattern has at most ${patternBytesMax} bytes`);
+  if (pattern.length > patternBytesMax) throw new Refusal(`ERR the pattern is longer than ${patternBytesMax} bytes`);
   return pattern;
 }
 

@@ -15,13 +15,13 @@ const subcommands = commandRows({ group: "server", since: "6.0.0" }, [
   {
     name: "acl|whoami",
     flags: ["noscript", "loading", "stale"],
-    summary: "Return the name of the connection's user",
+    summary: "Return the current user's name",
     run: ({ client }, _, reply) => reply.bulkText(client.user?.name ?? "default"),
   },
   {
     name: "acl|list",
     flags: ["admin", "noscript", "loading", "stale"],
-    summary: "List the users with their rights",
+    summary: "List users and their permissions",
     complexity: "O(N) where N is the number of users",
     run({ server: { users } }, _, reply) {
       const first = describe(users.areRequired ? adminName : "default", allRights);
@@ -31,8 +31,5 @@ const subcommands = commandRows({ group: "server", since: "6.0.0" }, [
 ]);
 
 export const aclCommands: readonly CommandEntry[] = [
-  container(
-    { name: "acl", group: "server", since: "6.0.0", summary: "Tell about users and their rights" },
-    subcommands,
-  ),
+  container({ name: "acl", group: "server", since: "6.0.0", summary: "Inspect users and permissions" }, subcommands),
 ];

@@ -11,7 +11,7 @@ export const awaitCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     syntax: "key token",
     keys: [1, 1, 1],
     flags: ["write", "blocking", "no_multi"],
-    summary: "Wait until a request in the wait queue has its lock",
+    summary: "Wait for a queued lock request to be granted",
     action: {
       type: "flow",
       mustWait: ({ pendingOrdered }) => pendingOrdered > 0,

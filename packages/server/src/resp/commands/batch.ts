@@ -59,7 +59,7 @@ function decode(words: Words, database: number): OperationList {
   let args: CommandArguments | undefined;
   for (let at = headerWords; at < words.argumentCount;) {
     if (list.operations.length === batchOperationsMax) {
-      throw new Refusal(`ERR a batch holds at most ${batchOperationsMax} operations`);
+      throw new Refusal(`ERR a batch can contain at most ${batchOperationsMax} operations`);
     }
     if (isShortAdd(words, at)) {
       list.push({ type: "add", database, key: wordAt(words, at + 1), delta: numberAt(words, at + 2) }, formatInteger);
@@ -96,7 +96,7 @@ function refusedWith(text: string): ReplyContext {
 }
 
 const severalSlots = refusedWith(
-  "CROSSSLOT in a batch, the keys of one command need the same {hash tag}; use a transaction or an idempotency key",
+  "CROSSSLOT in a batch, a command's keys must share a {hash tag}; use a transaction or an idempotency key",
 );
 
 /**
@@ -217,7 +217,7 @@ function submitTransaction(
   const nowMs = presentMsOf(connection.server.replica);
   // The entry would be stored for too long. For other batches, the state machine checks this.
   if (of.expiresAtMs - nowMs > sessionLifetimeMsMax + clocksDifferMsMax) {
-    throw new Refusal(`ERR a session lives ${sessionLifetimeMsMax} ms at most`);
+    throw new Refusal(`ERR the session lifetime must be at most ${sessionLifetimeMsMax} ms`);
   }
   const once = underSession(of, command, nowMs);
   connection.submitCommand(once, formatByContext, new TransactionContext(reply));
@@ -299,7 +299,7 @@ export const batchCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     syntax: "session number lowest-open operation argument [argument ...]",
     flags: ["write", "denyoom", "no_multi", "movablekeys"],
     movableKeys: keysOf,
-    summary: "Apply one numbered batch of an SDK session, at most once",
+    summary: "Apply a numbered SDK session batch at most once",
     complexity: "O(N) where N is the number of operations",
     action: { type: "flow", run: (connection, args) => submitBatch(connection, joined(args)) },
   },

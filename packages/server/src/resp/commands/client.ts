@@ -55,7 +55,7 @@ function kill(connection: RespConnection, args: CommandArguments, reply: RespWri
     end(connection, victim);
     return;
   }
-  if (args.length > namesMax) throw new Refusal(`OVERLOADED name at most ${namesMax / 2} filters at a time`);
+  if (args.length > namesMax) throw new Refusal(`OVERLOADED use at most ${namesMax / 2} filters at a time`);
   const filters: ((victim: RespConnection) => boolean)[] = [];
   let skipMe = true;
   for (let index = 2; index < args.length; index += 2) {
@@ -142,7 +142,7 @@ function setReplies(connection: RespConnection, args: CommandArguments): void {
 function setTracking(_: RespConnection, args: CommandArguments, reply: RespWriter): void {
   const word = keywordAt(args, 2);
   if (word !== "ON" && word !== "OFF") throw syntaxError();
-  if (word === "ON") throw new Refusal("ERR client tracking is not supported; read again instead");
+  if (word === "ON") throw new Refusal("ERR client tracking is not supported; read the key again instead");
   reply.simpleString("OK");
 }
 
@@ -178,7 +178,7 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
   {
     name: "client|id",
     since: "5.0.0",
-    summary: "Return the client ID of this connection",
+    summary: "Return the connection's ID",
     run: ({ client }, _, reply) => reply.integer(client.id),
   },
   {
@@ -192,20 +192,20 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "[TYPE (NORMAL | MASTER | REPLICA | PUBSUB)] [ID clientid [clientid ...]]",
     flags: adminFlags,
     since: "2.4.0",
-    summary: "Describe the open connections",
+    summary: "List open connections",
     run: list,
   },
   {
     name: "client|getname",
     since: "2.6.9",
-    summary: "Get the name of this connection",
+    summary: "Get the connection's name",
     run: ({ client }, _, reply) => (client.name === "" ? reply.null() : reply.bulkText(client.name)),
   },
   {
     name: "client|setname",
     syntax: "name",
     since: "2.6.9",
-    summary: "Set the name of this connection",
+    summary: "Set the connection's name",
     run: ({ client }, args, reply) => {
       client.name = nameAt(args, 2);
       reply.simpleString("OK");
@@ -215,7 +215,7 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     name: "client|setinfo",
     syntax: "(LIB-NAME name | LIB-VER version)",
     since: "7.2.0",
-    summary: "Set information about the client library",
+    summary: "Set client library information",
     run: setInfo,
   },
   {
@@ -223,7 +223,7 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "ON | OFF",
     flags: adminFlags,
     since: "7.0.0",
-    summary: "Accepted without effect: if memory runs out, the user who holds most loses its largest client",
+    summary: "Accepted, but has no effect",
     run: setNoEvict,
   },
   {
@@ -239,7 +239,7 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "ON | OFF | SKIP",
     flags: [...clientFlags, "no_multi"],
     since: "3.2.0",
-    summary: "Choose whether the server replies to commands",
+    summary: "Turn replies on or off",
     action: { type: "flow", run: setReplies },
   },
   {
@@ -247,13 +247,13 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "OFF",
     arity: -3,
     since: "6.0.0",
-    summary: "Accepted: clients are never told of changed keys",
+    summary: "Accepted; tracking is always off",
     run: setTracking,
   },
   {
     name: "client|trackinginfo",
     since: "6.2.0",
-    summary: "Return that no keys are tracked for this connection",
+    summary: "Report that no keys are tracked",
     run: trackingInfo,
   },
   {
@@ -267,14 +267,14 @@ const subcommands: readonly CommandEntry[] = commandRows({ group: "connection", 
     syntax: "clientid [TIMEOUT | ERROR]",
     flags: adminFlags,
     since: "5.0.0",
-    summary: "Return 0: it cannot end a wait for a lock or an event",
+    summary: "Return 0: lock and event waits cannot be unblocked",
     run: unblock,
   },
 ]);
 
 export const clientCommands: readonly CommandEntry[] = [
   container(
-    { name: "client", group: "connection", since: "2.4.0", summary: "Show and change connections" },
+    { name: "client", group: "connection", since: "2.4.0", summary: "Inspect and manage connections" },
     subcommands,
   ),
 ];

@@ -122,34 +122,34 @@ const clusterRow = {
 const subcommands: readonly CommandEntry[] = commandRows(clusterRow, [
   {
     name: "cluster|slots",
-    summary: "Return the mapping of slots to nodes",
+    summary: "Map slots to nodes",
     action: told((reply, roles, { client }) => writeTree(reply, slotsReply(roles, client))),
   },
   {
     name: "cluster|shards",
     since: "7.0.0",
-    summary: "Return the mapping of slots to shards and their nodes",
+    summary: "Map slots to shards and their nodes",
     action: told((reply, roles, { client }) => writeTree(reply, shardsReply(roles, client))),
   },
   {
     name: "cluster|nodes",
-    summary: "Return the nodes, one a line",
+    summary: "List the nodes, one per line",
     action: told((reply, roles, { client }) => reply.verbatim(nodesText(roles, client))),
   },
   {
     name: "cluster|info",
-    summary: "Return the state of the cluster",
+    summary: "Return the cluster's state",
     action: told((reply, roles) => reply.verbatim(clusterInfoText(roles))),
   },
   {
     name: "cluster|myid",
-    summary: "Return the id of the node",
+    summary: "Return the node's ID",
     action: told((reply, { view }) => reply.bulkText(view.nodes.find(({ name }) => name === view.self)?.id ?? "")),
   },
   {
     name: "cluster|keyslot",
     syntax: "key",
-    summary: "Return the slot of a key",
+    summary: "Return a key's hash slot",
     action: told((reply, _, __, words) => reply.integer(keySlot(words[2] as Uint8Array))),
   },
   {
@@ -157,19 +157,19 @@ const subcommands: readonly CommandEntry[] = commandRows(clusterRow, [
     syntax: "node-id",
     flags: ["admin", "stale"],
     since: "5.0.0",
-    summary: "Return the replicas of a master",
+    summary: "List a master's replicas",
     action: told(writeReplicas),
   },
   {
     name: "cluster|countkeysinslot",
     syntax: "slot",
-    summary: "Return the number of keys in a slot",
+    summary: "Count the keys in a slot",
     action: keysOfSlot("ERR Invalid slot", writeCount),
   },
   {
     name: "cluster|getkeysinslot",
     syntax: "slot count",
-    summary: "Return keys of a slot",
+    summary: "List keys in a slot",
     action: keysOfSlot("ERR Invalid slot or number of keys", (reply, keys, { count }) =>
       writeTree(reply, keys.slice(0, count)),
     ),
@@ -196,7 +196,7 @@ function acknowledged(name: string, summary: string, flags: readonly CommandFlag
 
 export const clusterCommands: readonly CommandEntry[] = [
   container(
-    { name: "cluster", group: "cluster", since: "3.0.0", summary: "Show Redis Cluster clients where keys are" },
+    { name: "cluster", group: "cluster", since: "3.0.0", summary: "Inspect the Redis Cluster topology" },
     subcommands,
   ),
   acknowledged("readonly", "Allow reads from replicas", ["loading", "stale", "fast"]),

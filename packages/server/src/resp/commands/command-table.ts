@@ -50,13 +50,10 @@ const byName = new Map<string, CommandEntry>(
     ...introspectionCommands(commandTable),
     ...operationCommands,
     container(
-      { name: "object", group: "generic", since: "2.2.3", summary: "Show how Redis would store a value" },
+      { name: "object", group: "generic", since: "2.2.3", summary: "Inspect how Redis would store a value" },
       objectSubcommands,
     ),
-    container(
-      { name: "memory", group: "server", since: "4.0.0", summary: "Show how much memory is used" },
-      memorySubcommands,
-    ),
+    container({ name: "memory", group: "server", since: "4.0.0", summary: "Inspect memory usage" }, memorySubcommands),
     ...transactionCommands,
     ...strictTransactionCommands,
     ...onceCommands(commandTable),

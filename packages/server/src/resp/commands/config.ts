@@ -129,16 +129,16 @@ const configRow = {
 } as const;
 
 const subcommands = commandRows(configRow, [
-  { name: "config|get", syntax: "pattern [pattern ...]", summary: "Get the values of settings", run: get },
+  { name: "config|get", syntax: "pattern [pattern ...]", summary: "Get settings", run: get },
   {
     name: "config|set",
     syntax: "name value [name value ...]",
-    summary: "Change settings that can be changed; others accept their present value",
+    summary: "Change mutable settings; others accept only their current value",
     run: set,
   },
   {
     name: "config|resetstat",
-    summary: "Reset the counters that INFO shows",
+    summary: "Reset the INFO statistics",
     run: ({ server }, _, reply) => {
       server.resetStatistics();
       reply.simpleString("OK");
@@ -147,8 +147,5 @@ const subcommands = commandRows(configRow, [
 ]);
 
 export const configCommands: readonly CommandEntry[] = [
-  container(
-    { name: "config", group: "server", since: "2.0.0", summary: "Read and change Redis' settings" },
-    subcommands,
-  ),
+  container({ name: "config", group: "server", since: "2.0.0", summary: "Get and set Redis settings" }, subcommands),
 ];

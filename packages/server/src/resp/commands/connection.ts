@@ -24,7 +24,7 @@ const nameBytesMax = 1_024;
 /** Parses the name of a client or library. It appears in CLIENT LIST, where fields are separated by spaces. */
 export function nameAt(args: CommandArguments, index: number, refusal: string = nameText): string {
   const name = textAt(args, index);
-  if (name.length > nameBytesMax) throw new Refusal(`ERR A name has at most ${nameBytesMax} bytes.`);
+  if (name.length > nameBytesMax) throw new Refusal(`ERR The name is longer than ${nameBytesMax} bytes.`);
   if (/[^!-~]/.test(name)) throw new Refusal(refusal);
   return name;
 }
@@ -34,7 +34,7 @@ function authenticate(connection: RespConnection, name: string, token: string): 
   const { users } = connection.server;
   const user = users.find(name, token);
   if (user === undefined && users.areRequired && !users.areKnown) {
-    throw new Refusal("LOADING Quipu is loading, and does not know its users yet");
+    throw new Refusal("LOADING Quipu is still loading its users");
   }
   if (user === undefined) {
     connection.server.failedLogins.warn({ protocol: "resp", address: connection.client.address });
@@ -170,7 +170,7 @@ export const connectionCommands: readonly CommandEntry[] = commandRows({ group: 
     syntax: "[username] password",
     flags: ["noscript", "loading", "stale", "fast", "no_auth", "no_multi", "allow_busy"],
     since: "1.0.0",
-    summary: "Authenticate to the server with a token",
+    summary: "Authenticate with a token",
     complexity: "O(N) where N is the number of tokens",
     // Earlier commands may not be in the log yet, and must get there under the name of their own user.
     action: { type: "local", isBarrier: true, run: auth },
@@ -180,7 +180,7 @@ export const connectionCommands: readonly CommandEntry[] = commandRows({ group: 
     syntax: "index",
     flags: ["loading", "stale", "fast"],
     since: "1.0.0",
-    summary: "Change the selected database of the connection",
+    summary: "Select a database",
     run: select,
   },
   {

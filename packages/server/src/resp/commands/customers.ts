@@ -30,14 +30,14 @@ function customerAt(args: CommandArguments): Uint8Array {
   if (isCustomerName(name)) return name;
   const { customerPrefixBytesMax, customerBytesMax } = bookLimits;
   throw new Refusal(
-    `ERR ${textAt(args, 1)} is not a customer; write a hash tag, with a prefix or without, such as {acme} or use:{acme} (at most ${customerPrefixBytesMax} bytes before the tag, and ${customerBytesMax} in all)`,
+    `ERR ${textAt(args, 1)} is not a customer; use a hash tag with an optional prefix, such as {acme} or use:{acme} (at most ${customerPrefixBytesMax} bytes before the tag, and ${customerBytesMax} in total)`,
   );
 }
 
 function idAt(args: CommandArguments): Uint8Array {
   const id = args[2] as Uint8Array;
   if (id.length > 0 && id.length <= grantLimits.idBytesMax) return id;
-  throw new Refusal(`ERR the id of a new period has 1 to ${grantLimits.idBytesMax} bytes`);
+  throw new Refusal(`ERR the id of a new period must be 1 to ${grantLimits.idBytesMax} bytes`);
 }
 
 /** Returns the words that follow EVERY for the `period` in the outcome of Q.CUSTOMER, or null if there is none. */
@@ -66,7 +66,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     name: "q.period",
     syntax: "key EVERY window [ZONE zone] [FROM date]",
     flags: ["write", "denyoom", "no_multi"],
-    summary: "Give all keys of a customer that have windows one billing period",
+    summary: "Set one billing period for all of a customer's windowed keys",
     plan: (args, { database }) => ({
       operation: { type: "setPeriod", database, key: customerAt(args), period: readPeriodWords(args, 2) },
       format: formatInteger,
@@ -77,7 +77,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     name: "q.newperiod",
     syntax: "key id",
     flags: ["write", "denyoom", "no_multi"],
-    summary: "Close the windows of a customer and start its next period now, once for each id",
+    summary: "Close a customer's windows and start the next period, once per ID",
     plan: (args, { database }) => ({
       operation: { type: "newPeriod", database, key: customerAt(args), id: idAt(args) },
       format: formatInteger,
@@ -88,7 +88,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     name: "q.customer",
     syntax: `key ${rangeSyntax}`,
     flags: ["readonly", "no_multi"],
-    summary: "Show the period of a customer, and all its keys with their limits, grants and windows",
+    summary: "Show a customer's period, keys, limits, grants and windows",
     plan: (args, { database }) => ({
       operation: { type: "customer", database, key: customerAt(args), range: rangeFrom(args, 2) },
       format: formatByContext,
@@ -100,7 +100,7 @@ export const customerCommands: readonly OperationCommand[] = operationRows("quip
     name: "q.erase",
     syntax: "key",
     flags: ["write", "no_multi"],
-    summary: "Delete all keys of a customer with their grants, rules and windows, and its period",
+    summary: "Delete a customer's keys, grants, rules, windows and period",
     plan: (args, { database }) => ({
       operation: { type: "erase", database, key: customerAt(args) },
       format: formatInteger,

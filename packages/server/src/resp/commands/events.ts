@@ -61,10 +61,10 @@ function questionOf(args: CommandArguments): Question {
   }
   const { isPrefix = false, only, after, count = countUsual, waitMs = 0 } = found;
   if (after !== undefined && parsePositions(after) === undefined) {
-    throw new Refusal("ERR AFTER is the position that Q.EVENTS has returned, such as 0:41@7c1f09aa2be4");
+    throw new Refusal("ERR AFTER must be a position returned by Q.EVENTS, such as 0:41@7c1f09aa2be4");
   }
-  if (count < 1 || count > countMax) throw new Refusal(`ERR COUNT is 1 to ${countMax}`);
-  if (waitMs < 0 || waitMs > waitMsMax) throw new Refusal(`ERR WAIT is 0 to ${waitMsMax} milliseconds`);
+  if (count < 1 || count > countMax) throw new Refusal(`ERR COUNT must be 1 to ${countMax}`);
+  if (waitMs < 0 || waitMs > waitMsMax) throw new Refusal(`ERR WAIT must be 0 to ${waitMsMax} milliseconds`);
   // An empty prefix stands for all keys.
   const key = isPrefix ? (args[1] as Uint8Array) : keyAt(args, 1);
   return { key: key.slice(), isPrefix, only, after, count, waitMs };
@@ -104,7 +104,7 @@ async function answer(connection: RespConnection, question: Question): Promise<A
     await withTimeout(clock, leftMs, new Promise<void>((resolve) => (reader.onEvents = resolve)));
     if (connection.client.user?.mayRead(question.key) !== true) {
       drop(connection);
-      throw new QuipuError("NOT_PERMITTED", "the user has lost the right to these keys while it waited");
+      throw new QuipuError("NOT_PERMITTED", "the user lost access to these keys while waiting");
     }
     events = reader.take(question.count);
   }
@@ -128,7 +128,7 @@ function readerFor(connection: RespConnection, { key, isPrefix, only, after }: Q
   }
   drop(connection);
   const { events } = connection.server;
-  if (events === undefined) throw new QuipuError("NOT_READY", "this server has no events");
+  if (events === undefined) throw new QuipuError("NOT_READY", "this server does not provide events");
   const reader = events.open(
     { database, key, isPrefix, only, user: connection.client.user },
     after === undefined ? undefined : parsePositions(after),
@@ -162,8 +162,8 @@ export const eventCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     syntax: "key [PREFIX] [WARNINGS] [AFTER position] [COUNT count] [WAIT milliseconds]",
     flags: ["readonly", "blocking", "no_multi"],
     keys: [1, 1, 1],
-    summary: "Watch a key, or all with a prefix: get what has changed after a position, or wait for it",
-    complexity: "O(N) of the changes; after an interruption, O(N) of all keys for a prefix",
+    summary: "Get or wait for changes to a key or prefix",
+    complexity: "O(N) where N is the number of changes, or of all keys when a prefix resumes after an interruption",
     action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: readEvents },
   },
 ]);

@@ -25,7 +25,7 @@ function history(connection: RespConnection, args: CommandArguments): void {
     askHistory(mine, client.user?.owner, server.history, question).then(
       (document) => {
         if (client.user?.mayRead(question.key) === true) return (reply) => writeTree(reply, historyReply(document));
-        throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this key while it waited");
+        throw new QuipuError("NOT_PERMITTED", "the user lost access to this key while waiting");
       },
       (error: unknown) => {
         // These codes would otherwise be replaced by Redis' fixed texts, and lose their message.
@@ -54,7 +54,7 @@ function questionOf(args: CommandArguments, database: number, nowMs: number): Hi
     else throw syntaxError();
   }
   limit ??= changesDefault;
-  if (limit < 1 || limit > changesMax) throw new Refusal(`ERR COUNT is 1 to ${changesMax}`);
+  if (limit < 1 || limit > changesMax) throw new Refusal(`ERR COUNT must be 1 to ${changesMax}`);
   const key = keyAt(args, 1).slice();
   const name = { database, key, ...(field === undefined ? {} : { field }) };
   return { ...name, sinceMs: sinceMs ?? Math.max(0, nowMs - lookBackMsDefault), untilMs, limit };
@@ -64,7 +64,7 @@ function questionOf(args: CommandArguments, database: number, nowMs: number): Hi
 function timeAt(args: CommandArguments, index: number, nowMs: number): number {
   const agoMs = parseDuration(textAt(args, index));
   if (agoMs !== undefined) return Math.max(0, nowMs - agoMs);
-  const text = "ERR a time is written 7d, 12h or 30m (how long ago), or is a Unix time in milliseconds";
+  const text = "ERR a time must be an age such as 7d, 12h or 30m, or a Unix time in milliseconds";
   const timeMs = integerAt(args, index, text);
   if (timeMs < 0 || timeMs > dateMsMax) throw new Refusal(text);
   return timeMs;
@@ -113,8 +113,8 @@ export const historyCommands: readonly CommandEntry[] = commandRows(ownCommand, 
     syntax: "key [FIELD field] [SINCE time] [UNTIL time] [COUNT count]",
     flags: ["readonly", "blocking", "no_multi"],
     keys: [1, 1, 1],
-    summary: "Show why a counter has its value: its last changes, and who made them",
-    complexity: "O(N) where N is the number of archived changes of all counters; done by another process",
+    summary: "Show a counter's recent changes and who made them",
+    complexity: "O(N) where N is the number of archived changes to all counters; runs in a separate process",
     action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: history },
   },
 ]);

@@ -216,7 +216,7 @@ export function introspectionCommands(table: CommandTable): readonly CommandEntr
       name: "command|docs",
       syntax: "[name [name ...]]",
       since: "7.0.0",
-      summary: "Describe commands for people",
+      summary: "Return command documentation",
       run(_, args, reply) {
         if (args.length === 2) return docsOfAll(reply);
         const entries = named(args).filter((entry) => entry !== undefined);
@@ -226,7 +226,7 @@ export function introspectionCommands(table: CommandTable): readonly CommandEntr
     {
       name: "command|info",
       syntax: "[name [name ...]]",
-      summary: "Describe commands for clients",
+      summary: "Return command details",
       run(_, args, reply) {
         if (args.length === 2) return infoOfAll(reply);
         const infos = named(args).map((entry) => (entry === undefined ? null : infoOf(entry)));
@@ -237,16 +237,16 @@ export function introspectionCommands(table: CommandTable): readonly CommandEntr
       name: "command|list",
       syntax: "[FILTERBY (MODULE name | ACLCAT category | PATTERN pattern)]",
       since: "7.0.0",
-      summary: "Name the commands",
+      summary: "List command names",
       run: (_, args, reply) => list(table, args, reply),
     },
     {
       name: "command|getkeys",
       syntax: "command argument [argument ...]",
-      summary: "Extract the keys of a command",
+      summary: "Extract a command's keys",
       run: (_, args, reply) => getKeys(table, args, reply),
     },
   ]);
-  const head = { ...commandRow, name: "command", arity: -1, summary: "Describe all commands for clients" };
+  const head = { ...commandRow, name: "command", arity: -1, summary: "Return details of all commands" };
   return [container(head, subcommands, infoOfAll)];
 }

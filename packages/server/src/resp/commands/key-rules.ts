@@ -22,7 +22,7 @@ export const keyRuleCommands: readonly OperationCommand[] = operationRows("quipu
     syntax: `key ${keyRuleSyntax}`,
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Short for Q.RULE SET key EXACT; replies with minimum, maximum, value and the end of the window",
+    summary: "Shorthand for Q.RULE SET key EXACT; returns minimum, maximum, value and window end",
     plan: (args, { database }) => planSet(args, database, 1, 2),
   },
 ]);
@@ -34,10 +34,10 @@ const exactForms = operationRows("quipu", [
     syntax: `key EXACT ${keyRuleSyntax}`,
     flags: ["write", "denyoom", "fast"],
     since: "1.0.0",
-    summary: "Change the rule of one key",
+    summary: "Change one key's rule",
     plan(args, { database }) {
       if (args.length === 4)
-        throw sayingNothing(`${keyRuleSyntax} (in Q.TRANSACTION, begin it with *n, its number of words)`);
+        throw sayingNothing(`${keyRuleSyntax} (in Q.TRANSACTION, prefix it with *n, its word count)`);
       return planSet(args, database, 2, 4);
     },
   },
@@ -46,7 +46,7 @@ const exactForms = operationRows("quipu", [
     syntax: "key EXACT",
     flags: ["write", "fast"],
     since: "1.0.0",
-    summary: "Delete the rule of one key",
+    summary: "Delete one key's rule",
     plan: (args, { database }) => ({
       operation: { type: "deleteKeyRule", database, key: keyAt(args, 2) },
       format: formatInteger,

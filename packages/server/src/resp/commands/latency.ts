@@ -56,26 +56,26 @@ const latencyRow = {
 } as const;
 
 const latencySubcommands = commandRows(latencyRow, [
-  { name: "latency|latest", summary: "Return the newest sample of each event, and its longest", run: latest },
-  { name: "latency|history", syntax: "event", summary: "Return the samples of an event", run: history },
+  { name: "latency|latest", summary: "Return each event's latest and longest sample", run: latest },
+  { name: "latency|history", syntax: "event", summary: "Return an event's samples", run: history },
   {
     name: "latency|reset",
     syntax: "[event [event ...]]",
-    summary: "Delete the samples of some events, or of all",
+    summary: "Reset samples for some or all events",
     run: (connection, args, reply) => reply.integer(connection.server.latencyEvents.reset(namesFrom(args, 2))),
   },
   {
     name: "latency|histogram",
     syntax: "[command [command ...]]",
     since: "7.0.0",
-    summary: "Count the calls of commands by duration",
+    summary: "Return latency histograms by command",
     run: histogram,
   },
 ]);
 
 export const latencyCommands: readonly CommandEntry[] = [
   container(
-    { name: "latency", group: "server", since: "2.8.13", summary: "Show how long commands take" },
+    { name: "latency", group: "server", since: "2.8.13", summary: "Inspect command latency" },
     latencySubcommands,
   ),
 ];
@@ -107,17 +107,17 @@ const slowlogSubcommands = commandRows(slowlogRow, [
   {
     name: "slowlog|get",
     syntax: "[count]",
-    summary: "Return the newest slow commands, 10 unless told otherwise, -1 for all",
+    summary: "Return recent slow commands: 10 by default, -1 for all",
     run: get,
   },
   {
     name: "slowlog|len",
-    summary: "Count the stored slow commands",
+    summary: "Count slow log entries",
     run: ({ server }, _, reply) => reply.integer(server.slowLog.length),
   },
   {
     name: "slowlog|reset",
-    summary: "Delete the stored slow commands",
+    summary: "Clear the slow log",
     run: ({ server }, _, reply) => {
       server.slowLog.reset();
       reply.simpleString("OK");
@@ -126,5 +126,5 @@ const slowlogSubcommands = commandRows(slowlogRow, [
 ]);
 
 export const slowLogCommands: readonly CommandEntry[] = [
-  container({ name: "slowlog", group: "server", since: "2.2.12", summary: "Show slow commands" }, slowlogSubcommands),
+  container({ name: "slowlog", group: "server", since: "2.2.12", summary: "Inspect the slow log" }, slowlogSubcommands),
 ];

@@ -161,14 +161,14 @@ const random = new SeededRandom(0);
 
 function refuseIfOnlyAlone(entry: OperationCommand): void {
   if (hasFlag(entry, "no_multi"))
-    throw new Refusal(`ERR ${entry.name.toUpperCase()} is not possible in a transaction; send it alone`);
+    throw new Refusal(`ERR ${entry.name.toUpperCase()} is not allowed in a transaction; send it separately`);
 }
 
 /** Plans a single operation, with `size` as a part of a transaction. Throws a Refusal that says what is wrong. */
 export function planOperation(words: CommandArguments, database: number, size?: RequestSize): Plan {
   const entry = entryAt(words, 0);
   if (entry === undefined || !hasArity(entry, words.length)) {
-    throw new Refusal("ERR this is not a command on keys, or some of its arguments are missing");
+    throw new Refusal("ERR this command takes no keys, or is missing arguments");
   }
   if (size !== undefined) {
     refuseIfOnlyAlone(entry);
@@ -186,7 +186,7 @@ export interface RequestSize {
 
 export function refuseTooManyKeys(count: number): void {
   if (count <= requestKeysMax) return;
-  throw new Refusal(`ERR a command or a transaction names at most ${requestKeysMax} keys; send fewer keys at once`);
+  throw new Refusal(`ERR a command or transaction can use at most ${requestKeysMax} keys; send fewer keys at once`);
 }
 
 /** A list of operations, each with its planned reply. */
@@ -211,15 +211,13 @@ export class OperationList {
     const found = findOperation(args, at);
     if (found === undefined) {
       const index = this.operations.length;
-      throw new Refusal(
-        `ERR operation ${index} of the ${this.#owner} is not a command on keys, or some of its arguments are missing`,
-      );
+      throw new Refusal(`ERR operation ${index} of the ${this.#owner} takes no keys, or is missing arguments`);
     }
     if (found.start === at && isAmbiguous(args, found)) {
       const name = found.entry.name.toUpperCase();
       throw new Refusal(
-        `ERR operation ${this.operations.length} of the ${this.#owner} is ambiguous: the next words may be more arguments of ${name}; ` +
-          `put its number of words before it, as in *5 SET price 7 EX 60`,
+        `ERR operation ${this.operations.length} of the ${this.#owner} is ambiguous: the next words may be more arguments of ${name}; prefix ` +
+          "it with its word count, as in *5 SET price 7 EX 60",
       );
     }
     this.#repeatedKeyBytes += repeatedKeyBytes(found.entry.name, found.words);
@@ -227,7 +225,7 @@ export class OperationList {
     const plan = found.entry.action.plan(found.words, this.#context);
     if (this.#owner === "transaction") refuseIfOnlyAlone(found.entry);
     // Erasing takes several commands, and a batch is one.
-    if (plan.operation.type === "erase") throw new Refusal("ERR Q.ERASE is not possible in a batch; send it alone");
+    if (plan.operation.type === "erase") throw new Refusal("ERR Q.ERASE is not allowed in a batch; send it separately");
     this.push(plan.operation, plannedReplyOf(plan));
     return found.end;
   }

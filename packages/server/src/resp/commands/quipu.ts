@@ -36,7 +36,7 @@ function positionAt(args: CommandArguments, index: number): Lsn | ShardPositions
   if (parts.length === 1 && first?.[1] === undefined && first?.[2] !== undefined) return lsn(Number(first[2]));
   return new Map(
     matches.map((match) => {
-      if (match?.[1] === undefined) throw new Refusal("ERR a position is written lsn-index");
+      if (match?.[1] === undefined) throw new Refusal("ERR a position must have the form lsn-index");
       return [Number(match[1]), lsn(Number(match[2]))] as const;
     }),
   );
@@ -47,7 +47,7 @@ function openSession({ server, client }: RespConnection, args: CommandArguments,
   if (args.length > 2) throw syntaxError();
   const lifetimeMs = args.length === 2 ? integerAt(args, 1) : sessionLifetimeMsDefault;
   if (lifetimeMs < 1 || lifetimeMs > sessionLifetimeMsMax) {
-    throw new Refusal(`ERR a session lives between 1 and ${sessionLifetimeMsMax} ms`);
+    throw new Refusal(`ERR the session lifetime must be between 1 and ${sessionLifetimeMsMax} ms`);
   }
   const nowMs = presentMsOf(server.replica);
   const expiresAtMs = nowMs + lifetimeMs;
@@ -76,7 +76,7 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     syntax: "LINEARIZABLE | SESSION [position] | STALE",
     arity: -2,
     flags: ["loading", "stale", "fast"],
-    summary: "Choose how fresh the reads of this connection are",
+    summary: "Set the connection's read consistency",
     // A barrier, so that a read in the new mode does not overtake one in the old mode.
     action: { type: "local", isBarrier: true, run: setReadMode },
   },
@@ -84,21 +84,21 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     name: "q.session",
     syntax: "[milliseconds]",
     flags: ["fast"],
-    summary: "Create a session id for Q.BATCH",
+    summary: "Create a session ID for Q.BATCH",
     run: openSession,
   },
   {
     name: "q.cluster",
     flags: ["loading", "stale", "fast"],
-    summary: "List the nodes of the cluster that accept commands",
-    complexity: "O(N) of the nodes",
+    summary: "List the nodes that accept commands",
+    complexity: "O(N) where N is the number of nodes",
     run: listNodes,
   },
   {
     name: "q.lineage",
     // A gateway asks before its client logs in.
     flags: ["fast", "no_auth", "no_multi"],
-    summary: "Get the id of the cluster and of its predecessors",
+    summary: "Get the IDs of the cluster and its predecessors",
     run({ client, server }, _args, reply) {
       client.isPinned = true;
       reply.simpleString(formatLineage(server.lineage));

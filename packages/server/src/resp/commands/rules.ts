@@ -159,15 +159,14 @@ const admin = { flags: ["admin", "write", "denyoom", "no_multi"], group: "quipu"
 
 export const ruleCommands: readonly CommandEntry[] = [
   container(
-    { name: "q.rule", group: "quipu", since: "1.0.0", summary: "Rules for all keys with a prefix, or for one key" },
+    { name: "q.rule", group: "quipu", since: "1.0.0", summary: "Manage rules for prefixes and individual keys" },
     [
       {
         name: "q.rule|set",
         syntax: `prefix [EXACT] ${rulePropertySyntax} [FORCE]`,
         arity: -3,
         ...admin,
-        summary:
-          "Set the rule for all keys with the prefix, existing or not; with EXACT for that one key, as Q.BOUND does",
+        summary: "Set the rule for all current and future keys with a prefix, or for one key with EXACT",
         complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
         action: changing(setRule),
       },
@@ -176,7 +175,7 @@ export const ruleCommands: readonly CommandEntry[] = [
         syntax: "prefix [EXACT | FORCE]",
         arity: -3,
         ...admin,
-        summary: "Delete the rule of a prefix; with EXACT that of one key",
+        summary: "Delete a prefix rule, or a key rule with EXACT",
         complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
         action: changing(deleteRule),
       },
@@ -186,7 +185,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           syntax: "[prefix]",
           flags: ["readonly"],
           since: "1.0.0",
-          summary: "List the rules whose prefix begins with the given one",
+          summary: "List the rules under a prefix",
           complexity: "O(N) where N is the number of rules",
           plan: (args, { database }) => ({
             operation: { type: "listRules", database, prefix: args[2] ?? new Uint8Array(0) },
@@ -199,7 +198,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           syntax: "key",
           flags: ["readonly", "fast"],
           since: "1.0.0",
-          summary: "Get the rule of one key as the words of Q.RULE SET key EXACT, or null",
+          summary: "Get a key's rule as Q.RULE SET arguments, or null",
           plan: (args, { database }) => ({
             operation: { type: "ruleOf", database, key: keyAt(args, 2) },
             format: formatByContext,
@@ -211,8 +210,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           syntax: "cursor [MATCH pattern] [COUNT count] [PERIODS]",
           flags: ["readonly"],
           since: "1.0.0",
-          summary:
-            "Iterate, as SCAN does, over the keys that have rules of their own, or the customers that have periods",
+          summary: "Iterate over keys with their own rules, or customers with periods",
           complexity: "O(1) for every call, O(N) for a complete iteration",
           plan(args, context) {
             // The other options come in pairs.
@@ -227,7 +225,7 @@ export const ruleCommands: readonly CommandEntry[] = [
           syntax: "key",
           flags: ["readonly", "fast"],
           since: "1.0.0",
-          summary: "Show what holds for a key: property, value, and the rule's prefix (null: the key's own rule)",
+          summary: "Show a key's effective properties and the prefix that sets each (null for its own rule)",
           plan: (args, { database }) => ({
             operation: { type: "ruleOf", database, key: keyAt(args, 2) },
             format: formatByContext,

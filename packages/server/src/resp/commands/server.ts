@@ -26,14 +26,16 @@ function planFlush(command: "flushdb" | "flushall") {
     if (args.length > 2) throw syntaxError();
     if (args.length === 2 && keywordAt(args, 1) !== "ASYNC" && keywordAt(args, 1) !== "SYNC") throw syntaxError();
     if (!isFlushAllowed) {
-      throw new Refusal(`NOPERM ${command.toUpperCase()} is refused; start the server with --allow-flush to allow it`);
+      throw new Refusal(
+        `NOPERM ${command.toUpperCase()} is disabled; start the server with --allow-flush to enable it`,
+      );
     }
     return { operation: { type: "flush", database: command === "flushdb" ? database : null }, format: formatStatus };
   };
 }
 
 export const serverCommands: readonly CommandEntry[] = commandRows({ group: "server" }, [
-  container({ name: "module", group: "server", since: "4.0.0", summary: "Return that there are no modules" }, [
+  container({ name: "module", group: "server", since: "4.0.0", summary: "Inspect modules (there are none)" }, [
     {
       name: "module|list",
       arity: 2,
@@ -51,7 +53,7 @@ export const serverCommands: readonly CommandEntry[] = commandRows({ group: "ser
     flags: ["loading", "stale"],
     categories: ["dangerous"],
     since: "1.0.0",
-    summary: "Get information and statistics about the server",
+    summary: "Get server information and statistics",
     run(connection, args, reply) {
       const sections = namesFrom(args, 1).map((name) => name.toLowerCase());
       reply.verbatim(infoText(connection.server, sections));
@@ -78,7 +80,7 @@ export const serverCommands: readonly CommandEntry[] = commandRows({ group: "ser
     flags: ["write"],
     categories: ["keyspace", "dangerous"],
     since: "1.0.0",
-    summary: "Remove all keys of the selected database",
+    summary: "Delete all keys in the selected database",
     complexity: "O(N) where N is the number of keys in the database",
     action: { type: "state", plan: planFlush("flushdb") },
   },
@@ -88,7 +90,7 @@ export const serverCommands: readonly CommandEntry[] = commandRows({ group: "ser
     flags: ["write"],
     categories: ["keyspace", "dangerous"],
     since: "1.0.0",
-    summary: "Remove all keys of all databases",
+    summary: "Delete all keys in all databases",
     complexity: "O(N) where N is the number of keys",
     action: { type: "state", plan: planFlush("flushall") },
   },

@@ -39,7 +39,7 @@ export function readTransaction(args: CommandArguments, from: number, database: 
   const { operations, replies } = list;
   if (operations.length + conditions.length === 0) throw syntaxError();
   if (operations.length + conditions.length > transactionOperationsMax) {
-    throw new Refusal(`ERR a transaction has at most ${transactionOperationsMax} conditions and operations`);
+    throw new Refusal(`ERR a transaction can have at most ${transactionOperationsMax} conditions and operations`);
   }
   const command = { type: "transaction", watches: [], conditions, atomicity: "all", operations } as const;
   return {
@@ -66,7 +66,7 @@ function readProtocol(args: CommandArguments, at: number): CommitProtocol | unde
   const name = args[at + 1];
   if (name !== undefined && isWord(name, "2pc")) return "two";
   if (name !== undefined && isWord(name, "3pc")) return "three";
-  throw new Refusal("ERR the commit protocol is 2PC or 3PC");
+  throw new Refusal("ERR the commit protocol must be 2PC or 3PC");
 }
 
 interface Conditions {
@@ -102,7 +102,7 @@ function readCondition(args: CommandArguments, at: number, database: number): Co
     if (at + 3 >= args.length) throw syntaxError();
     return { type, value: int64At(args, at + 3), ...on };
   }
-  throw new Refusal("ERR a condition is EXISTS, ABSENT, EQUALS, ATLEAST, ATMOST or LOCKED");
+  throw new Refusal("ERR a condition must be EXISTS, ABSENT, EQUALS, ATLEAST, ATMOST or LOCKED");
 }
 
 export const strictTransactionName = "q.transaction";
@@ -116,8 +116,7 @@ export const strictTransactionCommands: readonly CommandEntry[] = commandRows(ow
       "operation argument [argument ...]",
     flags: ["write", "denyoom", "no_multi", "movablekeys"],
     movableKeys: (args) => keysOfTransaction(args, 1),
-    summary:
-      "Execute all operations, or none if a condition is not met or one fails; PROTOCOL chooses how it commits over several shards",
+    summary: "Run all operations, or none if a condition or operation fails",
     complexity: "O(N) where N is the number of conditions and operations",
     action: {
       type: "flow",

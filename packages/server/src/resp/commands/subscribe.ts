@@ -15,7 +15,7 @@ import { letters, Subscriptions } from "../base/subscriptions.ts";
 function subscriptionsOf(connection: RespConnection): Subscriptions {
   if (connection.subscriptions instanceof Subscriptions) return connection.subscriptions;
   const { events } = connection.server;
-  if (events === undefined) throw new Refusal("OVERLOADED this server has no events");
+  if (events === undefined) throw new Refusal("OVERLOADED this server does not provide events");
   return (connection.subscriptions = new Subscriptions(connection, events));
 }
 
@@ -73,19 +73,19 @@ const changingCommands = commandRows(subscribeRow, [
   {
     name: "subscribe",
     syntax: "channel [channel ...]",
-    summary: "Get the messages of channels, or one for each change of a key",
+    summary: "Subscribe to channels or key changes",
     action: subscribe("channel"),
   },
   {
     name: "psubscribe",
     syntax: "pattern [pattern ...]",
-    summary: "Get the messages of all channels that match a pattern",
+    summary: "Subscribe to channels that match patterns",
     action: subscribe("pattern"),
   },
   {
     name: "unsubscribe",
     syntax: "[channel [channel ...]]",
-    summary: "Get no more messages from channels, or from all",
+    summary: "Unsubscribe from channels",
     action: unsubscribe("channel"),
   },
   {
@@ -100,7 +100,7 @@ const changingCommands = commandRows(subscribeRow, [
     keyUse: ["not_key"],
     syntax: "channel [channel ...]",
     since: "7.0.0",
-    summary: "Get the messages of shard channels",
+    summary: "Subscribe to shard channels",
     action: subscribe("sharded"),
   },
   {
@@ -156,37 +156,37 @@ const pubsubCommands = commandRows({ ...subscribeRow, since: "2.8.0", flags: ["p
   {
     name: "pubsub|channels",
     syntax: "[pattern]",
-    summary: "List the channels that have subscribers on this node",
+    summary: "List active channels on this node",
     run: listChannels("channel"),
   },
   {
     name: "pubsub|numsub",
     syntax: "[channel [channel ...]]",
-    summary: "Count the subscribers of channels on this node",
+    summary: "Count channel subscribers on this node",
     run: countSubscribers("channel"),
   },
   {
     name: "pubsub|numpat",
-    summary: "Count the patterns that have subscribers on this node",
+    summary: "Count subscribed patterns on this node",
     run: (connection, _, reply) => reply.integer(visibleNames(connection, "pattern").length),
   },
   {
     name: "pubsub|shardchannels",
     syntax: "[pattern]",
     since: "7.0.0",
-    summary: "List the shard channels that have subscribers on this node",
+    summary: "List active shard channels on this node",
     run: listChannels("sharded"),
   },
   {
     name: "pubsub|shardnumsub",
     syntax: "[channel [channel ...]]",
     since: "7.0.0",
-    summary: "Count the subscribers of shard channels on this node",
+    summary: "Count shard channel subscribers on this node",
     run: countSubscribers("sharded"),
   },
 ]);
 
 export const subscribeCommands: readonly CommandEntry[] = [
   ...changingCommands,
-  container({ name: "pubsub", group: "pubsub", since: "2.8.0", summary: "Describe the subscriptions" }, pubsubCommands),
+  container({ name: "pubsub", group: "pubsub", since: "2.8.0", summary: "Inspect subscriptions" }, pubsubCommands),
 ];

@@ -83,10 +83,10 @@ const wholeCommandsMax = 16;
 function refusalOfWhole(command: TransactionCommand, outer: string | undefined): string | undefined {
   const count = command.operations.filter(isOnDatabase).length;
   if (count === 0) return undefined;
-  if (count > wholeCommandsMax) return `a MULTI has at most ${wholeCommandsMax} commands on whole databases`;
-  if (outer !== undefined) return `${outer} takes no commands on whole databases`;
+  if (count > wholeCommandsMax) return `a MULTI can contain at most ${wholeCommandsMax} database-wide commands`;
+  if (outer !== undefined) return `${outer} does not accept database-wide commands`;
   if (divideMulti(command) !== undefined) return undefined;
-  return "reads of whole databases (DBSIZE, KEYS, SCAN) cannot stand between commands on keys; FLUSHDB, FLUSHALL and SCRIPT FLUSH cannot be together with commands on keys, or with WATCH";
+  return "database-wide reads (DBSIZE, KEYS, SCAN) cannot appear between commands on keys; FLUSHDB, FLUSHALL and SCRIPT FLUSH cannot be combined with commands on keys or with WATCH";
 }
 
 /** Wraps `context` so that a SELECT inside the transaction has no effect if EXEC does nothing. */
@@ -116,7 +116,7 @@ function watch(connection: RespConnection, args: CommandArguments): void {
   if (transaction.isOpen) throw new Refusal("ERR WATCH inside MULTI is not allowed");
   const keys = keysFrom(args, 1);
   if (transaction.watches.length + transaction.watchesPending + keys.length > server.limits.watchedKeysMax) {
-    throw new Refusal(`OVERLOADED a connection watches at most ${server.limits.watchedKeysMax} keys`);
+    throw new Refusal(`OVERLOADED a connection can watch at most ${server.limits.watchedKeysMax} keys`);
   }
   const { database } = client;
   let failure: QuipuError | undefined;
@@ -188,10 +188,10 @@ export function isNotPlanned(connection: RespConnection): boolean {
 }
 
 export const transactionCommands: readonly CommandEntry[] = [
-  transactionCommand("multi", 1, "1.2.0", "Mark the start of a transaction block", multi),
+  transactionCommand("multi", 1, "1.2.0", "Start a transaction", multi),
   transactionCommand("exec", 1, "1.2.0", "Execute all commands queued after MULTI", exec, isNotPlanned),
   transactionCommand("discard", 1, "2.0.0", "Discard all commands queued after MULTI", discard, hasUnknownWatches),
-  transactionCommand("watch", -2, "2.2.0", "Let EXEC do nothing if one of the keys changes before it", watch),
+  transactionCommand("watch", -2, "2.2.0", "Abort the next EXEC if any of the keys changes", watch),
   {
     name: "unwatch",
     arity: 1,
@@ -272,7 +272,7 @@ function planCommand(
       if (isOnScripts && show !== undefined && !transactionPlan.flushesScripts) {
         if (operation.type === "loadScript") transactionPlan.loadedScriptBytes += operation.script?.source.length ?? 0;
         if (operation.type === "loadScript" && transactionPlan.loadedScriptBytes > loadedScriptBytesMax) {
-          throw new Refusal(`ERR the scripts that one MULTI loads may have ${loadedScriptBytesMax} bytes together`);
+          throw new Refusal(`ERR the scripts loaded in one MULTI can total at most ${loadedScriptBytesMax} bytes`);
         }
         return sendAhead(connection, operation, contextOf(show));
       }
@@ -319,6 +319,6 @@ function withinLimit(operation: Operation, plan: TransactionPlan): Operation {
 function refuseTooLong(bytes: number, bytesBefore: number, bytesMax: number): void {
   if (bytes <= shortReplyBytes || bytesBefore + bytes <= bytesMax) return;
   throw new Refusal(
-    `OVERLOADED replies about the server may take ${bytesMax} bytes of one transaction; ask for this one outside of it`,
+    `OVERLOADED server information is limited to ${bytesMax} bytes per transaction; send this command separately`,
   );
 }

@@ -84,7 +84,7 @@ export function onceCommands(table: CommandTable): readonly CommandEntry[] {
       flags: ["write", "denyoom", "movablekeys"],
       movableKeys: (args) => keysOfInner(table, args, innerStart(args)),
       summary: "Run a command at most once per idempotency key",
-      complexity: "That of the command",
+      complexity: "Depends on the wrapped command",
       action: {
         type: "flow",
         isImmediate: true,
@@ -109,7 +109,7 @@ export function fenceCommands(table: CommandTable): readonly CommandEntry[] {
       flags: ["write", "denyoom", "movablekeys"],
       movableKeys: (args) => [1, ...keysOfInner(table, args, fenceWords)],
       summary: "Run a command only if a fencing token still holds its lock",
-      complexity: "That of the command",
+      complexity: "Depends on the wrapped command",
       action: {
         type: "flow",
         isImmediate: true,
@@ -206,7 +206,7 @@ function readUnfenced(
   }
   if (transaction.isOpen) {
     transaction.isBroken = true;
-    throw new Refusal(`ERR ${outer} inside MULTI takes only EXEC`);
+    throw new Refusal(`ERR ${outer} inside MULTI accepts only EXEC`);
   }
   const { entry } = table.find(words);
   if (entry === undefined) throw new Refusal(unknownCommandText(words));
@@ -215,13 +215,13 @@ function readUnfenced(
   if (entry.action.type !== "state" || !isPossible) throw new Refusal(`ERR ${outer} cannot run '${entry.name}'`);
   const { operation, format, show } = entry.action.plan(words, planContextOf(connection));
   // It would go to every shard, and no shard could check a lock or store the reply for all of them.
-  if (isOnDatabase(operation)) throw new Refusal(`ERR ${outer} cannot run '${nameAt(words, 0)}', which is on no key`);
+  if (isOnDatabase(operation)) throw new Refusal(`ERR ${outer} cannot run '${nameAt(words, 0)}', which takes no keys`);
   return { command: operation, format, context: show === undefined ? undefined : contextOf(show) };
 }
 
 /** Parses the fences at the start of `words`. `end` is the index after the last one. */
 function readFences({ client }: RespConnection, words: CommandArguments, end: number): readonly Condition[] {
-  if (end > fencesMax * fenceWords) throw new Refusal(`ERR a command has at most ${fencesMax} fences`);
+  if (end > fencesMax * fenceWords) throw new Refusal(`ERR a command can have at most ${fencesMax} fences`);
   const fences: Condition[] = [];
   for (let at = 0; at < end; at += fenceWords) {
     const on = { database: client.database, key: lockNameAt(words, at + 1) };
