@@ -133,7 +133,7 @@ class Calls(unittest.TestCase):
         with Quipu(f"quipu://{NODES}") as quipu:
             self.assertRaisesRegex(QuipuError, "NOAUTH .* put it in the address", quipu.get, "t:any")
         with Quipu(Proxy(self, b"LINEAGE", *[LOST] * 99).address, timeout=0.1) as quipu:
-            self.assertRaisesRegex(Unavailable, "port of the Redis protocol", quipu.get, "t:any")
+            self.assertRaisesRegex(Unavailable, "Redis protocol port", quipu.get, "t:any")
 
     def test_an_exception_releases_the_rest_of_a_hold(self) -> None:
         key = "t:use:{stream}"

@@ -188,7 +188,7 @@ test("numbers of a related cluster count whatever its dates say; of any other cl
     skipped: [{ to: "107" }, order],
   });
 
-  await expect(runRemove([], { from, cluster: "9" })).rejects.toThrow("would remove 1 backup");
+  await expect(runRemove([], { from, cluster: "9" })).rejects.toThrow("would permanently remove 1 backup");
   await printedBy(() => runRemove([], { from, cluster: "9", yes: true }));
   expect(readdirSync(path.join(from, "backups"))).toHaveLength(2);
   expect(await restore(from, { cluster: "7" })).toMatchObject({ skipped: [{ to: "107" }, order] });

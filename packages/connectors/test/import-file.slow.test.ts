@@ -253,7 +253,7 @@ test("bad CSV lines, too; and without names of columns, nothing is imported", as
   const report = await load(quipu, fileWith(text, "bad"), "csv");
   expect(report).toMatchObject({ created: 2, badLineCount: 3 });
   expect(report.badLines).toEqual([
-    { line: 3, why: "it has 2 instead of 3 cells" },
+    { line: 3, why: "it has 2 cells instead of 3" },
     { line: 4, why: "there is text after a closing quote" },
     { line: 7, why: "a quote is not closed, so no later line was read" },
   ]);

@@ -158,7 +158,7 @@ describe("a cluster", () => {
     expect([...cluster.nodes.keys()]).toEqual(["n1", "n2", "n3", "n4", "n5"]);
     expect(cluster.told.slice(0, 3)).toEqual([
       "the cluster has 3 nodes and wants 5: of the load",
-      "./provider starts a new node",
+      "./provider is starting a new node",
       "n4 has joined",
     ]);
     cluster.calls.length = 0;

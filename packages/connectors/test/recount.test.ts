@@ -150,9 +150,9 @@ describe("recount", () => {
     const refusal = (text: string): Promise<unknown> => compare({ truth: fileTruth(text), target: client, prefix: "" });
     await expect(refusal("key,value\na,1\nb\n")).rejects.toThrow(/line 3/);
     await expect(refusal("key,value\na,1.5\n")).rejects.toThrow("the value of a is not a 64-bit integer");
-    await expect(refusal("key,value\na,1\na,2\n")).rejects.toThrow("it has a more than once");
+    await expect(refusal("key,value\na,1\na,2\n")).rejects.toThrow("it contains a more than once");
     await client.counter("b").set(1n);
-    await expect(refusal("key,value\nb,1\nb,2\n")).rejects.toThrow("it has b more than once");
+    await expect(refusal("key,value\nb,1\nb,2\n")).rejects.toThrow("it contains b more than once");
     await client.run(["SET", "name", "Anna"]);
     rows.set("name", 1n);
     await expect(compare({ target: client })).rejects.toThrow("name is a string in Quipu");

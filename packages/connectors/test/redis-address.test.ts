@@ -15,7 +15,7 @@ test("a server that cannot be used is named, with what to do", async () => {
   await expect(open(`redis://127.0.0.1:${secured}`)).rejects.toThrow(
     /rejected PING: NOAUTH.*put the password in the address/,
   );
-  await expect(open(`redis://:secret@127.0.0.1:${secured}`)).rejects.toThrow(/^(?!.*secret).*refused AUTH: WRONGPASS/);
+  await expect(open(`redis://:secret@127.0.0.1:${secured}`)).rejects.toThrow(/^(?!.*secret).*rejected AUTH: WRONGPASS/);
 });
 
 test.each([

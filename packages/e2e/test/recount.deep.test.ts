@@ -129,7 +129,7 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
     await database.query(
       "UPDATE stock SET amount = amount + 1; INSERT INTO quipu_outbox (command) VALUES ('INCR left:cap')",
     );
-    const waits = expect.stringContaining("row 1 of quipu_outbox waits");
+    const waits = expect.stringContaining("row 1 of quipu_outbox is pending");
     expect(await problems()).toEqual([
       ["left:cap", waits],
       ["left:hat", waits],

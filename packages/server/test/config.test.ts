@@ -175,7 +175,7 @@ test("the admin's secret comes from the environment or a private file", () => {
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "short" }).message).toMatch(/5 characters, but needs at least 16/);
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "" }).code).toBe("INVALID_CONFIGURATION");
   expect(refusal({ "admin-secret-file": fileWith("nothing", "\n") }).message).toMatch(
-    /^--admin-secret-file: 0 characters/,
+    /^--admin-secret-file: the secret has 0 characters/,
   );
   chmodSync(file, 0o644);
   expect(refusal({ "admin-secret-file": file }).message).toMatch(/any user on this machine can read .*chmod 600/);

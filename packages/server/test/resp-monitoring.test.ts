@@ -144,7 +144,7 @@ describe("SLOWLOG", () => {
   test("stores the newest commands above the threshold, also frequent ones, and never a token", async () => {
     const caller = await connected();
     await caller.ask("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2");
-    expect(await caller.ask(`CLIENT SETNAME ${"x".repeat(1_025)}`)).toContain("at most 1024");
+    expect(await caller.ask(`CLIENT SETNAME ${"x".repeat(1_025)}`)).toContain("longer than 1024");
     await caller.ask("CLIENT SETNAME me");
     for (const command of ["AUTH default secret", "INCR a", "GET a"]) await caller.ask(command);
     // The marker after each command is a command too.

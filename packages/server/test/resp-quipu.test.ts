@@ -300,8 +300,8 @@ describe("FLUSHALL", () => {
     const { client } = await openTestServer({ allowFlush: false });
     const caller = await client();
     await caller.ask("SET a 1");
-    expect(await caller.ask("FLUSHALL")).toMatch(/^-NOPERM FLUSHALL is refused/);
-    expect(await caller.ask("FLUSHDB")).toMatch(/^-NOPERM FLUSHDB is refused/);
+    expect(await caller.ask("FLUSHALL")).toMatch(/^-NOPERM FLUSHALL is disabled/);
+    expect(await caller.ask("FLUSHDB")).toMatch(/^-NOPERM FLUSHDB is disabled/);
     expect(await caller.ask("DBSIZE")).toBe(":1\r\n");
   });
 });

@@ -44,7 +44,7 @@ describe.each(["one shard", "several shards"])("%s", (shards) => {
     const client = await (await open())();
     await multi(client, Array<string>(16).fill("SCRIPT FLUSH"), `*16\r\n${"+OK\r\n".repeat(16)}`);
     client.lines("MULTI", ...Array<string>(17).fill("SCRIPT FLUSH"), "EXEC", "ECHO end");
-    expect(await client.takeThrough("end\r\n")).toMatch(/-EXECABORT .*at most 16 commands/);
+    expect(await client.takeThrough("end\r\n")).toMatch(/-EXECABORT .*at most 16 database-wide commands/);
   });
 
   test("after EVAL, EVALSHA works for all keys: in the same pipeline, and on other connections", async () => {

@@ -73,7 +73,7 @@ describe("Q.TRANSACTION", () => {
   );
 
   test.each([
-    ["Q.TRANSACTION IF a NEVER ADD a 1", /^-ERR a condition is /],
+    ["Q.TRANSACTION IF a NEVER ADD a 1", /^-ERR a condition must be /],
     ["Q.TRANSACTION IF a EQUALS x ADD a 1", /^-ERR value is not an integer/],
     ["Q.TRANSACTION ADD a 1 PING b", /^-ERR operation 1 of the transaction /],
     ["Q.TRANSACTION DBSIZE", /^-ERR wrong number of arguments/],

@@ -230,7 +230,7 @@ test("a URL needs a secret, and a secret a URL", () => {
     webhookSecrets: [Buffer.alloc(32, 1), Buffer.alloc(32, 1)],
   });
   expect(load(undefined, undefined).webhook).toBeUndefined();
-  expect(() => load("https://shop.example.com/w", undefined)).toThrow("--webhook needs --webhook-secret-file");
+  expect(() => load("https://shop.example.com/w", undefined)).toThrow("--webhook requires --webhook-secret-file");
   expect(() => load(undefined, secret)).toThrow("QUIPU_WEBHOOK_SECRET: requires --webhook");
   expect(() => load("shop.example.com", secret)).toThrow("expected a URL without a user name, such as https://");
   expect(() => load("https://me:x@shop.example.com", secret)).toThrow("without a user name");
