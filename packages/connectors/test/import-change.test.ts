@@ -113,12 +113,7 @@ describe("the history of the source", () => {
   test.each<[string, ServerMark, boolean, string | undefined]>([
     ["the same process", old, true, undefined],
     ["a replica that had everything", successor, true, undefined],
-    [
-      "a replica that was behind",
-      { ...successor, formerEnd: 100 },
-      true,
-      "b took over without the last writes of a",
-    ],
+    ["a replica that was behind", { ...successor, formerEnd: 100 }, true, "b took over without the last writes of a"],
     ["a replica of a cache", { ...successor, canEvict: true }, true, "a may have evicted keys before b took over"],
     ["another process", { ...old, runId: "c" }, false, "a was restarted or replaced"],
     ["a process that has followed another", { ...old, formerId: "other" }, true, "a was restarted or replaced"],

@@ -126,7 +126,10 @@ describe("recount", () => {
         return client.transaction(build, options);
       },
     };
-    expect(await compare({ target })).toMatchObject({ repaired: 0, drifts: [{ problem: "it changed during the recount" }] });
+    expect(await compare({ target })).toMatchObject({
+      repaired: 0,
+      drifts: [{ problem: "it changed during the recount" }],
+    });
     expect(await client.counter("a").get()).toBe(4n);
   });
 

@@ -245,7 +245,10 @@ describe("a cluster", () => {
     [{ "cluster-peers": "n 2=h:1" }, /is not a valid name/],
     [{ name: "n9" }, /--name n9 is not in --cluster-peers: n1, n2, n3/],
     [{ name: undefined }, /--name is required with --cluster-peers: choose one of n1, n2, n3/],
-    [{ "cluster-secret-file": undefined }, /a cluster needs a shared secret.*--cluster-secret-file or QUIPU_CLUSTER_SECRET/],
+    [
+      { "cluster-secret-file": undefined },
+      /a cluster needs a shared secret.*--cluster-secret-file or QUIPU_CLUSTER_SECRET/,
+    ],
     [{ "cluster-secret-file": "/nowhere" }, /cannot read the secret file \/nowhere/],
     [{ "cluster-secret-file": fileWith("short", "abc") }, /has 3 bytes, but needs at least 16/],
     [

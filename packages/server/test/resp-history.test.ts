@@ -112,7 +112,9 @@ test("times are written as how long ago, or in Unix time", async () => {
   for (const words of ["SINCE 7", "COUNT 1"])
     expect(await another.ask(`Q.HISTORY k ${words} x`)).toMatch(/^-ERR syntax/);
   for (const time of ["yesterday", "-1", "9000000000000000"]) {
-    expect(await another.ask(`Q.HISTORY k UNTIL ${time}`), time).toMatch(/^-ERR a time must be an age such as 7d, 12h or 30m/);
+    expect(await another.ask(`Q.HISTORY k UNTIL ${time}`), time).toMatch(
+      /^-ERR a time must be an age such as 7d, 12h or 30m/,
+    );
   }
   for (const limit of [0, 10_001])
     expect(await another.ask(`Q.HISTORY k COUNT ${limit}`)).toMatch(/^-ERR COUNT must be 1 to/);

@@ -58,7 +58,9 @@ test("a mistaken time is refused, instead of selecting nothing or granting at on
   const [credit, ms] = [client.counter("credit:{acme}"), at("2027-03-01")];
   const date = new Date(ms) as unknown as number;
   await expect(credit.grant("p", 5, { startsAtMs: ms / 1_000 })).rejects.toThrow("looks like seconds");
-  await expect(credit.grant("p", 5, { expiresAtMs: date })).rejects.toThrow("expiresAtMs must be an integer Unix time in milliseconds");
+  await expect(credit.grant("p", 5, { expiresAtMs: date })).rejects.toThrow(
+    "expiresAtMs must be an integer Unix time in milliseconds",
+  );
   await expect(all(client.windows({ untilMs: ms / 1_000 }))).rejects.toThrow("looks like seconds");
   await expect(all(client.windows({ afterMs: ms + 1, untilMs: ms }))).rejects.toThrow("AFTER is later than UNTIL");
   expect(await all(client.windows({ afterMs: ms, untilMs: ms }))).toEqual([]);

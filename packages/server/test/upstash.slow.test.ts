@@ -137,7 +137,10 @@ test("what it refuses changes nothing, and says why in `error`", async () => {
   expect([image.status, await image.json()]).toMatchObject([401, { error: expect.stringContaining("Bearer") }]);
   expect((await fetch(`${url}/incr/a`, { method: "HEAD", headers: { authorization: "Bearer any" } })).status).toBe(404);
   expect(await ask("/exists/a")).toMatchObject({ text: '{"result":0}' });
-  expect(await ask("/favicon.ico")).toMatchObject({ status: 404, text: expect.stringContaining("does not support GET") });
+  expect(await ask("/favicon.ico")).toMatchObject({
+    status: 404,
+    text: expect.stringContaining("does not support GET"),
+  });
   expect(await ask("/v1/nothing")).toMatchObject({ status: 404 });
 });
 

@@ -207,7 +207,9 @@ test("a request that gets no answer is given up, and the warning is sent again",
 test("the signature is that of Standard Webhooks", () => {
   const message = { id: "msg_loFOjxBNrRLzqYUf", body: '{"event_type":"ping","data":{"success":true}}' };
   const given = "whsec_plJ3nmyCDGBKInavdOK15jsl whsec_plJ3nmyCDGBKInavdOK15jsl\n";
-  expect(() => parseWebhookSecrets(given, "here")).toThrow(/^here: a secret must be whsec_ followed by 24 to 64 random bytes/);
+  expect(() => parseWebhookSecrets(given, "here")).toThrow(
+    /^here: a secret must be whsec_ followed by 24 to 64 random bytes/,
+  );
   // The example has a shorter secret than the standard allows.
   const secret = Buffer.from("plJ3nmyCDGBKInavdOK15jsl", "base64");
   expect(headersOf(message, 1_731_705_121_900, [secret])).toEqual({

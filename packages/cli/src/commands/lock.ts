@@ -71,7 +71,13 @@ export function describeLocks(locks: readonly ListedLock[], nowMs: number): stri
   };
   const states = { held: "held", lost: "lost", waiting: "waiting" } as const;
   return formatTable(
-    [{ title: "lock" }, { title: "token", align: "right" }, { title: "owner" }, { title: "state" }, { title: "expires in" }],
+    [
+      { title: "lock" },
+      { title: "token", align: "right" },
+      { title: "owner" },
+      { title: "state" },
+      { title: "expires in" },
+    ],
     locks.map(({ name, token, owner, state, expiresAtMs }) => [
       ...[name, token, owner ?? "-"],
       ...[states[state], left(expiresAtMs)],
