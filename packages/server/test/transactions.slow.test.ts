@@ -54,7 +54,7 @@ describe("Q.TRANSACTION", () => {
     const { client } = await openTestServer();
     const caller = await client();
     const id = `ffffffffffff-${"0".repeat(32)}`;
-    expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-ERR a session lives /);
+    expect(await caller.ask(`Q.BATCH ${id} 1 1 TXN ADD a 1`)).toMatch(/^-ERR the session lifetime must be /);
     expect(await caller.ask("EXISTS a")).toBe(":0\r\n");
   });
 
@@ -73,7 +73,7 @@ describe("Q.TRANSACTION", () => {
   );
 
   test.each([
-    ["Q.TRANSACTION IF a NEVER ADD a 1", /^-ERR a condition is /],
+    ["Q.TRANSACTION IF a NEVER ADD a 1", /^-ERR a condition must be /],
     ["Q.TRANSACTION IF a EQUALS x ADD a 1", /^-ERR value is not an integer/],
     ["Q.TRANSACTION ADD a 1 PING b", /^-ERR operation 1 of the transaction /],
     ["Q.TRANSACTION DBSIZE", /^-ERR wrong number of arguments/],
