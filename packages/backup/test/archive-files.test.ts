@@ -165,7 +165,7 @@ test("a node that leads a shard no more still says how far it has archived it, a
 });
 
 test("a shard of which no node says how far it is archived is a problem, and not the end of the archive", async () => {
-  const unknown = (shard: number): string => `no node has stored up to when the changes of shard ${shard} are complete`;
+  const unknown = (shard: number): string => `no node has recorded how far the archive of shard ${shard} is complete`;
   const silent = await archive("silent", [[8, 40]], []);
   expect((await silent.since(backupOf(8), Infinity)).problems).toEqual([unknown(0)]);
   // A backup from after the end of the archive needs nothing of it.
@@ -216,7 +216,7 @@ test("pieces without encryption are read also if the backups have a key", async 
 test("the archive ends before a split whose new shard has nothing there yet", async () => {
   const files = await archive("new-shard", [[8, 40]], [{ shard: 0, position: 40, untilMs: cutMs + 20_000 }]);
   const { later } = await files.since(backupOf(8), Infinity);
-  expect(() => later?.requireArchived?.(1, cutMs + 15_000)).toThrow("nothing of shard 1");
+  expect(() => later?.requireArchived?.(1, cutMs + 15_000)).toThrow("no data for shard 1");
   expect(files.damageCount).toBe(1);
   const again = await files.since(backupOf(8), Infinity);
   expect([again.later?.description.cutMs, again.problems]).toEqual([cutMs + 14_999, []]);
@@ -253,7 +253,7 @@ test("a shard that has not been archived for long is a problem, and not the end 
     ],
   );
   expect((await files.since(backupOf(8, 8), Infinity)).problems).toEqual([
-    "the changes of shard 1 after 2026-12-24T18:00:04.000Z are missing; others are archived until 2026-12-24T18:59:59.000Z",
+    "the changes of shard 1 after 2026-12-24T18:00:04.000Z are missing; others are archived up to 2026-12-24T18:59:59.000Z",
   ]);
   expect((await files.since(backupOf(8, 8), cutMs + 4_000)).problems).toEqual([]);
 });

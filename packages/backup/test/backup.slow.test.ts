@@ -234,7 +234,7 @@ test("a backup that meets a damaged file succeeds ten minutes later, as it advis
   await cluster.run(120_000);
   const { disk } = cluster.host(1);
   disk.flipBit(disk.paths().find((path) => path.startsWith("store/") && path !== "store/shard-0") ?? "", 8 * 20);
-  await expect(backUp(cluster, 1)).rejects.toThrow("Make the backup again in ten minutes");
+  await expect(backUp(cluster, 1)).rejects.toThrow("Retry the backup in ten minutes");
   await cluster.run(600_000);
   const other = new TestCluster(1);
   other.isAlone = true;

@@ -89,7 +89,7 @@ describe("a restore into a datastore", () => {
     const backup = await backUp(site, 1);
     await site.stop(1);
     const names = namesIn(site.datastore);
-    await expect(site.restore(backup)).rejects.toThrow(/model already has cluster \w+, and nothing was changed/);
+    await expect(site.restore(backup)).rejects.toThrow(/model already contains cluster \w+, so nothing was changed/);
     expect(namesIn(site.datastore)).toEqual(names);
   });
 
@@ -153,9 +153,7 @@ describe("an adoption", () => {
 
   test("is refused while a node runs there, and then leaves the cluster as it is", async () => {
     const site = await shop();
-    await expect(site.adopt()).rejects.toThrow(
-      /is running on model, and nothing was changed.* stop these nodes.*: n1$/,
-    );
+    await expect(site.adopt()).rejects.toThrow(/is running on model, so nothing was changed.* stop these nodes.*: n1$/);
     await site.startEach(2);
     expect(await site.ask(2, order)).toBe("-3");
     for (const host of [1, 2]) await site.stop(host);

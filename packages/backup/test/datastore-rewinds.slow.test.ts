@@ -5,7 +5,7 @@ import type { Mark, MarkStore } from "@quipu/log";
 import { describe, expect, test } from "vitest";
 import { Site } from "./datastores.ts";
 
-const wentBack = /model went back in time, or is a copy of a cluster that has gone on/;
+const wentBack = /model went back in time, or is an outdated copy of a cluster/;
 
 describe("a running node", () => {
   test.each([true, false])(
@@ -110,7 +110,7 @@ test("a node that starts with the marks of its last run marks a rewound datastor
   await site.addTo(1, "k");
   await site.stop(1);
   server.replaceBy(snapshot);
-  await expect(site.startEach(1)).rejects.toThrow("has lost batch");
+  await expect(site.startEach(1)).rejects.toThrow("lost batch");
   expect(await site.ending(1)).toMatch(wentBack);
   await expect(site.startEach(2)).rejects.toThrow(wentBack);
 });
@@ -191,7 +191,9 @@ describe("the archive", () => {
     site.lose(1);
     site.datastore.replaceBy(snapshot);
     const { check } = await site.startArchiving(2);
-    expect(String(await site.result(check?.first))).toMatch(shard === 0 ? /has another change at/ : /its log ends at/);
+    expect(String(await site.result(check?.first))).toMatch(
+      shard === 0 ? /has a different change at/ : /its log ends at/,
+    );
     expect(await site.ending(2)).toMatch(wentBack);
     await expect(site.startEach(3)).rejects.toThrow("restore the archive into an empty datastore");
     site.datastore = site.newDatastore();

@@ -245,7 +245,7 @@ test("without the end of a source's log, only the moments before the takeover ar
   await settle();
   await settle();
   expect(await restore()).toMatchObject({ shards: [0], next: 3 });
-  await expect(restore({ at })).rejects.toThrow(/last changes of shard 1 before its merge are missing; moments from/);
+  await expect(restore({ at })).rejects.toThrow(/last changes of shard 1 before its merge are missing; restores to/);
 });
 
 test("if the lost end of a source's log has a split, the archive has a gap, and a standby needs a new copy", async () => {

@@ -49,7 +49,7 @@ test("a damaged record of the promotion does not prevent a start", async () => {
   const [blobs, warn] = [{ get: async () => Buffer.from('{"untold":nulm}') }, vi.fn()];
   const options = { directory: { blobs, location: { blobs } }, log: { warn } };
   expect(await notifyReplaced(options as unknown as NoticeOptions)).toBeUndefined();
-  expect(warn).toHaveBeenCalledWith({}, expect.stringContaining("took-over is damaged"));
+  expect(warn).toHaveBeenCalledWith({}, expect.stringContaining("took-over file is damaged"));
 });
 
 test("a damaged mark of an interrupted promotion never keeps numbers from jumping ahead", async () => {

@@ -71,7 +71,7 @@ test("a single server whose build is lost starts again after a recovery that acc
   const options = { acceptsDivergence: true, warn: (text: string) => warnings.push(text) };
   const [disk, next] = [emptyDisk(), new TestCluster(1)];
   await during(cluster, writeTo(disk, await during(cluster, planRecovery([old], options))));
-  expect(warnings).toEqual([expect.stringMatching(/^old: Shard 0 replays to other numbers/)]);
+  expect(warnings).toEqual([expect.stringMatching(/^old: Shard 0 replays to different results/)]);
   next.host(1).disk = disk;
   await startRestored(next);
   expect([await next.read(1, "first"), await next.read(1, "second")]).toEqual(["1:3", "1:1"]);

@@ -46,7 +46,7 @@ test("one node is not enough, and it says who has the rest; with another one, th
   expect((await planOf(cluster, four)).elsewhere).toEqual([{ shard: 2, nodes: [2, 3, 5] }]);
   const lacks = "the data lacks shard 2 (on node 2, node 3, node 5). Add the data directory of a node that has it";
   await expect(recover(cluster, four)).rejects.toThrow(lacks);
-  await expect(recover(cluster, four, four)).rejects.toThrow("source 1: the data directory is that of node 4");
+  await expect(recover(cluster, four, four)).rejects.toThrow("source 1: the data directory belongs to node 4");
   const recovered = await recover(cluster, four, five);
   expect(recovered.node).toBe(4);
 
@@ -76,7 +76,7 @@ test("if only shard 0 has lost its majority, the advice to stop and recover the 
   held.drop();
   await cluster.run(3_000);
   expect(await cluster.operate(1, { type: "recoverShard", shard: 0, skip: 1_000, acceptDataLoss: true })).toContain(
-    "stop the cluster, and use quipu cluster recover",
+    "stop the cluster and run quipu cluster recover",
   );
   for (const number of [1, 4, 5]) await cluster.stop(number);
   const { disk } = await recover(cluster, cluster.host(1));
@@ -429,7 +429,9 @@ test("a node whose state has a split that its shard map lacks is not recovered w
   const [disk, other] = [before.host(1).disk.crash("all"), after.host(1).disk.crash("all")];
   if (!(await disk.exists("store"))) await disk.makeDirectory("store");
   await replaceAll(disk, "store/", other);
-  await expect(planOf(after, { disk })).rejects.toThrow(/only a part of a split of shard 0.*Add the data directory/);
+  await expect(planOf(after, { disk })).rejects.toThrow(
+    /only part of a split of shard 0.*Add another node's data directory/,
+  );
   await recoverSecond(after);
   await recoverSecond(after, { disk });
 });
@@ -440,7 +442,7 @@ test("if the log is older than a split, the advice to recover another node helps
   await after.run(100);
   const disk = after.host(1).disk.crash("all");
   await replaceAll(disk, "wal/", before.host(1).disk.crash("all"));
-  await expect(planOf(after, { disk })).rejects.toThrow("may have lost data. Recover another one instead");
+  await expect(planOf(after, { disk })).rejects.toThrow("may have lost data. Recover another node instead");
   await recoverSecond(after);
 });
 

@@ -222,7 +222,7 @@ describe("recovery", () => {
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
     await expect(planOf(world, cluster.host(2))).rejects.toThrow(
-      "holds no record: recover from the directory of another node, and let this node join empty",
+      "contains no records: recover from another node's directory, and let this node join with an empty",
     );
     const recovered = await recover(world, cluster.host(1));
     await startRecovered(world, recovered);

@@ -53,7 +53,7 @@ async function start() {
   const [unknown, end] = [new ChunkBuilder(), lsn(lastPositionOf(known) + 1)];
   unknown.record(end, Uint8Array.of(255));
   const chunk = new Uint8Array([...known, ...unknown.take()]);
-  const message = `the log of shard 0 cannot be replayed: the record at position ${end} is of`;
+  const message = `the log of shard 0 cannot be replayed: the record at position ${end} has an unknown format`;
   return { cluster, location, backup: await files.open(writer.id), after, end, chunk, message };
 }
 

@@ -78,14 +78,16 @@ test.each([
   ]);
   await expect(chosenFrom(filled, { at: Date.parse(momentOf(2)) })).rejects.toThrow("several clusters");
   expect(await chosenFrom(filled, { cluster: "1" })).toBe(`1 ${momentOf(10)}`);
-  await expect(chosenFrom(filled, { cluster: "3" })).rejects.toThrow("no backup of cluster 3");
-  await expect(chosenFrom(filled, { cluster: "2", backup: filled.ids[0] ?? "" })).rejects.toThrow("is of cluster 1");
+  await expect(chosenFrom(filled, { cluster: "3" })).rejects.toThrow("no readable backup of cluster 3");
+  await expect(chosenFrom(filled, { cluster: "2", backup: filled.ids[0] ?? "" })).rejects.toThrow(
+    "belongs to cluster 1",
+  );
 });
 
 test("a cluster whose backups are lost is a reason to ask too", async () => {
   const filled = await filledLocation("lost", [production, drill]);
   await filled.files.remove(filled.ids[0] ?? "");
-  await expect(chosenFrom(filled)).rejects.toThrow("--cluster 1: an archive, but no backup");
+  await expect(chosenFrom(filled)).rejects.toThrow("--cluster 1: an archive, but no readable backup");
 });
 
 test.each([
@@ -128,7 +130,7 @@ test("no name leads out of the location", async () => {
   const { files, location } = await filledLocation("names", []);
   await expect(files.open("../../secret")).rejects.toMatchObject({ code: "NOT_FOUND" });
   for (const request of ["get", "list", "remove"] as const) {
-    await expect(location.blobs[request]("log/../../secret")).rejects.toThrow("would lead out of");
+    await expect(location.blobs[request]("log/../../secret")).rejects.toThrow("points outside");
   }
 });
 
@@ -155,7 +157,7 @@ test("a restore does without another cluster's log that replays to other numbers
     other?.onFailure?.(error);
     return other === undefined ? Promise.resolve(chosen.notes) : Promise.reject(error);
   });
-  expect(notes).toEqual([`Numbers given out until backup ${ids[1]} are unknown: another hash.`]);
+  expect(notes).toEqual([`Numbers issued up to backup ${ids[1]} are unknown: another hash.`]);
   await expect(choice.use(() => Promise.reject(error))).rejects.toBe(error);
 });
 

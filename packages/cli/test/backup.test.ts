@@ -111,7 +111,7 @@ test("no server starts on a directory whose restore was interrupted, until it is
   const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();
-  await expect(openNodeIn(data)).rejects.toThrow("was interrupted. Delete the directory, and repeat that command");
+  await expect(openNodeIn(data)).rejects.toThrow("was interrupted. Delete the directory, and run that command");
   rmSync(data, { recursive: true });
   await restore(writer.id, data);
   const restored = await openNodeIn(data);

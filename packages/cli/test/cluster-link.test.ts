@@ -71,8 +71,8 @@ test("the others are known from the status of one, and used when that one is gon
   await second.close();
   expect((await link.status()).cluster?.name).toBe("n3");
   await third.close();
-  await expect(link.status()).rejects.toThrow(/no server listens at/);
-  await expect(link.ask(drain)).rejects.toThrow(/no server listens at/);
+  await expect(link.status()).rejects.toThrow(/no server is listening at/);
+  await expect(link.ask(drain)).rejects.toThrow(/no server is listening at/);
 });
 
 test("of several addresses, the first node that is ready answers; one that is not ready, only if there is no other", async () => {

@@ -32,7 +32,7 @@ test.each(["confirmed", "unconfirmed"] as const)("the last piece differs from it
   await cluster.archive(10, add("second", 1));
   await expect(verify()).rejects.toMatchObject(diverged);
   await expect(restore()).rejects.toMatchObject(diverged);
-  expect(await restore({ acceptDivergence: true })).toMatch(/has the 2 keys.*\nShard 0 replays to other numbers/);
+  expect(await restore({ acceptDivergence: true })).toMatch(/has the 2 keys.*\nShard 0 replays to different results/);
 });
 
 test("changes just before the cut meet the next hash, and only they are replayed twice", async () => {
@@ -68,5 +68,5 @@ test("with ONLYUP counters, a restore can go back to before a difference", async
   await cluster.archive(10, add("first", 1));
   await cluster.archive(20, add("second", 1));
   await cluster.archive(30, add("first", 5));
-  expect(await restore({ at: secondMs(15) })).toMatch(/replays to other numbers.*higher --skip[^]*first +2 +107/);
+  expect(await restore({ at: secondMs(15) })).toMatch(/replays to different results.*higher --skip[^]*first +2 +107/);
 });

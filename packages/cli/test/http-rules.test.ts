@@ -102,11 +102,11 @@ test("a dry run tells what would change, and pruning deletes what is not named",
 
 test.each([
   [{ prefix: "a", min: "x" }, 'rule "a": value is not an integer'],
-  [{ prefix: "a" }, 'rule "a": the rule says nothing'],
+  [{ prefix: "a" }, 'rule "a": the rule is empty'],
   [{ prefix: "a", every: "day", zone: "Europe/Berln" }, 'rule "a": Europe/Berln is not a time zone'],
-  [{ prefix: "a", zone: "Europe/Berlin" }, 'rule "a": ZONE stands behind EVERY'],
-  [{ prefix: "a", retention: "30" }, 'rule "a": RETENTION takes a duration from 10m to 366d with its unit'],
-  [{ prefix: "a", refusals: "30s" }, 'rule "a": REFUSALS takes a duration from 1m to 366d with its unit'],
+  [{ prefix: "a", zone: "Europe/Berlin" }, 'rule "a": ZONE must come after EVERY'],
+  [{ prefix: "a", retention: "30" }, 'rule "a": RETENTION takes a duration from 10m to 366d with a unit'],
+  [{ prefix: "a", refusals: "30s" }, 'rule "a": REFUSALS takes a duration from 1m to 366d with a unit'],
   [{ prefix: "a", minimum: "0" }, "minimum"],
 ])("%j is refused, and nothing changes", async (rule, reason) => {
   const before = (await http.send("GET", "/v1/rules")).body;

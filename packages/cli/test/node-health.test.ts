@@ -112,7 +112,7 @@ function inDatastore(second: Partial<ClusterPeerStatus>, replicas: readonly stri
 
 const suspected = { ...away, isSuspected: true } as const;
 
-const hung = { isReady: false, sickness: { part: "disk", text: "has not finished a sync for 4 s" } } as const;
+const hung = { isReady: false, sickness: { part: "disk", text: "has not finished a sync in 4 s" } } as const;
 
 const out = { isReady: false, shortage: { resource: "disk", effect: "droppedOut", missingMebibytes: 27 } } as const;
 const full = { shortage: { resource: "memory", effect: "refusesKeys" } } as const;
@@ -138,32 +138,32 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       ),
     }),
     false,
-    /shard 0 has no majority\. Start n2, or repair the network\. Make room on n3\./,
+    /shard 0 has no majority\. Start n2, or check the network\. Free up space on n3\./,
   ]),
   ["a single server", statusOf({ engine: "local" }), true, /^The server is healthy/],
   [
     "a shard in a datastore has lost its second replica",
     inDatastore({}, ["n2"]),
     true,
-    /^The cluster accepts changes, but shard 1 has only one replica/,
+    /^The cluster is accepting writes, but shard 1 has only one replica/,
   ],
   [
     "the disk of a single server hangs",
     statusOf({ engine: "local", ready: false, cluster: clusterOf([node("n1", hung)]) }),
     false,
-    /^The disk of this server has not finished a sync for 4 s\. Check/,
+    /^The disk of this server has not finished a sync in 4 s\. Check/,
   ],
   [
     "a node stands aside, and only its own changes wait",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { ...hung, stalledShards: [0] }), node("n3")]) }),
     true,
-    /^The cluster accepts changes, but n2 is not ready: the disk of n2 has not .* If one more node fails/,
+    /^The cluster is accepting writes, but n2 is not ready: the disk of n2 has not .* If one more node fails/,
   ],
   [
     "a node has dropped out",
     statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3", out)]) }),
     true,
-    /n3 is not ready\. If one more node fails, .* n3 has dropped out because its disk is full\. Free 27 MiB there/,
+    /n3 is not ready\. If one more node fails, .* n3 dropped out because its disk is full\. Free up 27 MiB on it/,
   ],
   [
     "a node has dropped out, and another has taken its vote",
@@ -171,25 +171,25 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       cluster: clusterOf([node("n1"), node("n2"), node("n3", { ...out, membership: "learner" }), node("n4")], [ofFour]),
     }),
     true,
-    /n3 is not ready\. n3 has dropped out/,
+    /n3 is not ready\. n3 dropped out/,
   ],
   [
     "this node has dropped out",
     statusOf({ ready: false, cluster: clusterOf([node("n1", out), node("n2"), node("n3")]) }),
     false,
-    /^This server has dropped out because its disk is full\. Free 27 MiB there, [^.]*\.$/,
+    /^This server dropped out because its disk is full\. Free up 27 MiB on it, [^.]*\. It will then rejoin automatically\.$/,
   ],
   [
     "other nodes are full, and cannot drop out",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", full), node("n3", full)]) }),
     false,
-    /^New keys are refused, because the memory of n2, n3 is nearly full\. Delete keys/,
+    /^New keys are being rejected because the memory of n2, n3 is nearly full\. Delete keys/,
   ],
   [
     "refusals outlast a shortage",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { refusingShards: [0] }), node("n3")]) }),
     false,
-    /^New keys are refused for a few more seconds/,
+    /^New keys will be rejected for a few more seconds/,
   ],
   [
     "the disks of both followers hang",
@@ -200,39 +200,34 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       ),
     }),
     false,
-    /^Some changes are waiting on n1, because shard 0 makes no progress: the disk of n2 has .*; the disk of n3 has/,
+    /^Some writes are waiting on n1 because shard 0 is making no progress: the disk of n2 has .*; the disk of n3 has/,
   ],
   [
     "two of five nodes had the same shard",
     ofFive(2, null),
     false,
-    /^Some changes are refused, because shard 1 has no majority\. Start n4, n5, .* for good: quipu shards recover 1$/,
+    /^Some writes are being rejected because shard 1 has no majority\. Start n4, n5, .* permanently lost: quipu shards recover 1$/,
   ],
   [
     "they have returned with empty disks",
     ofFive(0, null, { isMajorityLost: true }),
     false,
-    /no majority\. Too many nodes have returned without their data\. .*: quipu shards recover 1$/,
+    /no majority\. Too many nodes came back without their data\. .*: quipu shards recover 1$/,
   ],
   [
     "no replica is past a damaged batch",
     ofFive(0, "n3", { isLogDamaged: true }),
     false,
-    /^Some changes are refused, because shard 1 has a damaged log in the datastore, .* Put the deleted or changed data back/,
+    /^Some writes are being rejected because shard 1 has a damaged log in the datastore, .* Undo the deletion or change/,
   ],
   ["the shard is being recovered", ofFive(2, null, { recoversFrom: "n3" }), false, /recovered from the copy on n3\.$/],
   [
     "the node with the copy is lost too",
     ofFive(2, null, { recoversFrom: "n4" }),
     false,
-    /on n4, which is not reachable\. Start it, or use another copy: quipu shards recover 1$/,
+    /on n4, which is unreachable\. Start it, or use another copy: quipu shards recover 1$/,
   ],
-  [
-    "one of five nodes had a shard",
-    ofFive(1, "n3"),
-    true,
-    /If one more node fails, some shards may not accept changes/,
-  ],
+  ["one of five nodes had a shard", ofFive(1, "n3"), true, /If one more node fails, some shards may not accept writes/],
   [
     "the datastore refuses writes",
     statusOf({
@@ -241,7 +236,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       ],
     }),
     false,
-    /^The datastore has just refused changes\..*: read-only\.$/,
+    /^The datastore rejected recent writes\..*: read-only\.$/,
   ],
   [
     "background work of this node keeps failing",
@@ -264,13 +259,13 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "background work of another node keeps failing",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { failingControllers: ["planner"] }), node("n3")]) }),
     true,
-    /needs attention\. The controller "planner" keeps failing on n2: quipu status there says why\.$/,
+    /needs attention\. The controller "planner" keeps failing on n2\. Run quipu status there for details\.$/,
   ],
   [
     "a new node waits for one with a damaged file",
     statusOf({ ready: false, cluster: clusterOf([node("n1"), node("n2", { failingControllers: ["state files"] })]) }),
     false,
-    /"state files" keeps failing on n2: quipu status there says why\.$/,
+    /"state files" keeps failing on n2\. Run quipu status there for details\.$/,
   ],
   [
     "a damaged file has stopped the only copy",
@@ -280,14 +275,14 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       ],
     }),
     false,
-    /^A damaged file has stopped shard 0 .*: offset 7\. Restore a backup .* quipu shards void 0 9\/0$/,
+    /^A damaged file stopped shard 0 .*: offset 7\. Restore a backup .* quipu shards void 0 9\/0$/,
   ],
   ["all nodes", statusOf({ cluster: clusterOf([node("n1"), node("n2"), node("n3")]) }), true, /all 3 nodes are ready/],
   [
     "the second node only follows",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { membership: "learner" })]) }),
     true,
-    /all 2 nodes are ready\. One copy votes, and n2 follows; add a third node to survive a failure\.$/,
+    /all 2 nodes are ready\. One node votes, and n2 follows it\. Add a third node to survive a failure\.$/,
   ],
   [
     "a third node has come, but the second one is drained",
@@ -298,43 +293,43 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       },
     }),
     true,
-    /But only n1 votes, .* quipu cluster drain n2 --cancel\.$/,
+    /However, only n1 votes, .* quipu cluster drain n2 --cancel\.$/,
   ],
   [
     "two nodes are left of three",
     statusOf({ cluster: clusterOf([node("n1"), node("n2")]) }),
     true,
-    /Both copies vote, so the cluster needs both; add a third node to survive a failure\.$/,
+    /Both nodes vote, so the cluster needs both\. Add a third node to survive a failure\.$/,
   ],
   [
     "one of three nodes is unreachable",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3")]) }),
     true,
-    /accepts changes, but n2 is not reachable\. If one more node fails, the cluster cannot accept changes\.$/,
+    /is accepting writes, but n2 is unreachable\. If one more node fails, the cluster cannot accept writes\.$/,
   ],
   [
     "one of five nodes is unreachable",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", away), node("n3"), node("n4"), node("n5")]) }),
     true,
-    /n2 is not reachable\.$/,
+    /n2 is unreachable\.$/,
   ],
   [
     "two nodes cannot reach each other directly",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { through: "n3" }), node("n3")]) }),
     true,
-    /accepts changes, but n1 reaches n2 only through n3\. Repair the network/,
+    /is accepting writes, but n1 can reach n2 only through n3\. Check the network/,
   ],
   [
     "two of three nodes are unreachable",
     lost,
     false,
-    /n1 reaches 1 of 3 voters, but needs 2\. Start n2, n3, or repair/,
+    /n1 can reach 1 of 3 voters, but needs 2\. Start n2, n3, or check the network/,
   ],
   [
     "this node was taken out of the cluster, so that no other one talks to it",
-    { ...lost, cluster: { ...(lost.cluster as ClusterStatus), removal: "n1 was taken out of the cluster" } },
+    { ...lost, cluster: { ...(lost.cluster as ClusterStatus), removal: "n1 was removed from the cluster" } },
     false,
-    /^This server serves no clients: n1 was taken out of the cluster\. Stop it; to let it join again, start it with an empty/,
+    /^This server is not serving clients: n1 was removed from the cluster\. Stop it\. To rejoin, start it with an empty/,
   ],
   [
     "two of three nodes are unreachable, before this node stops serving",
@@ -352,13 +347,13 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "a single server grows: the log is still on its disk",
     growing(["local"], clusterOf([node("n1"), node("n2", notReady), node("n3", away)])),
     true,
-    /until n2, n3 are ready, only n1 has all data on disk\. Start n3, or repair the network\.$/,
+    /until n2, n3 are ready, only n1 has all the data on disk\. Start n3, or check the network\.$/,
   ],
   [
     "the log has moved, but the other nodes still copy the state",
     growing(["local", "raft"], clusterOf([node("n1"), node("n2", notReady), node("n3", notReady)])),
     true,
-    /until n2, n3 are ready, only n1 has all data on disk\.$/,
+    /until n2, n3 are ready, only n1 has all the data on disk\.$/,
   ],
   [
     "one of the other nodes has copied the state",
@@ -374,12 +369,17 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ],
   ["a cluster of one node", growing(["local"], clusterOf([node("n1")])), true, /^The server is healthy/],
   ["two nodes in a datastore", inDatastore({}), true, /^The cluster is healthy: all 2 nodes are ready\.$/],
-  ["a suspected node", inDatastore(suspected), true, /^The cluster accepts changes, but n2 is suspected [^.]*\.$/],
-  ["a node without a link", inDatastore(away), true, /but n2 is not reachable from n1: check the network/],
+  ["a suspected node", inDatastore(suspected), true, /^The cluster is accepting writes, but n2 is suspected [^.]*\.$/],
+  ["a node without a link", inDatastore(away), true, /but n2 is unreachable from n1: check the network/],
   ["a node that stops", inDatastore({ ...away, state: "stopping" }), true, /but n2 is stopping\.$/],
-  ["a shard out of reach", inDatastore(suspected, ["n2"]), false, /n1 reaches no node with shard 1: n2 is suspected/],
+  [
+    "a shard out of reach",
+    inDatastore(suspected, ["n2"]),
+    false,
+    /n1 cannot reach any node that has shard 1: n2 is suspected/,
+  ],
   ["a shard without a node", inDatastore({}, []), false, /no node has enough free memory for shard 1/],
-  ["full queues", statusOf({ overloaded: true }), false, /refuses changes, because they arrive faster/],
+  ["full queues", statusOf({ overloaded: true }), false, /is rejecting writes because they arrive faster/],
   [
     "full queues behind two hung disks, whose nodes cannot be replaced",
     statusOf({
@@ -390,7 +390,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
       ),
     }),
     false,
-    /shard 0 makes no progress: the disk of n2 .*; the disk of n3 [^.]*\. Check that disk\.$/,
+    /shard 0 is making no progress: the disk of n2 .*; the disk of n3 [^.]*\. Check that disk\.$/,
   ],
   [
     "the hung disk of a single server",
@@ -467,13 +467,13 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
     "an archive that stands still",
     { settings: withArchive, archive: { ...archived, lagMs: 61_000, problem: "the store is away" } },
     1,
-    /^The server accepts changes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
+    /^The server is accepting writes, but needs attention\. The archive is 61 s behind, .* 2001-09-09T01:46:40.000Z: the store is away/,
   ],
   [
     "an archive that has just got a problem",
     { settings: withArchive, archive: { ...archived, problem: "the cluster was set back" } },
     0,
-    /^The server accepts changes, but needs attention\. The archive is 7 s behind, .*: the cluster was set back/,
+    /^The server is accepting writes, but needs attention\. The archive is 7 s behind, .*: the cluster was set back/,
   ],
   [
     "a first backup in progress",
@@ -490,13 +490,13 @@ test.each<[string, Partial<NodeStatus>, number, RegExp]>([
     1,
     /This node cannot read the archive: no bucket.*restorable +not known: no bucket/s,
   ],
-  ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node archives nothing/],
+  ["a node that lacks the key of the archive", { settings: withArchive }, 1, /attention\. This node is not archiving/],
   ["no archive", { settings: { values: {}, warnings: [] } }, 0, /is healthy.*there is no --archive/s],
   [
     "another node with other settings",
     { cluster: clusterOf([node("n1"), node("n2", { differingSettings: ["login"] }), node("n3")]) },
     0,
-    /^The cluster accepts changes, but needs attention\. The setting login of the cluster does not fit n2/,
+    /^The cluster is accepting writes, but needs attention\. The cluster setting login conflicts with the configuration of n2/,
   ],
 ])("quipu status with %s", async (_, change, code, text) => {
   status = statusOf(change);

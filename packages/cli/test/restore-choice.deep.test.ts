@@ -87,7 +87,7 @@ async function latestBefore(atMs: number): Promise<number> {
     (error: unknown) => String(error),
   );
   if (message === "") return atMs;
-  return await latestBefore(Date.parse(/latest moment before is (\S+)/.exec(message)?.[1] ?? message));
+  return await latestBefore(Date.parse(/closest earlier restore point is (\S+)/.exec(message)?.[1] ?? message));
 }
 
 /** The moment that the message names. */

@@ -122,7 +122,7 @@ test("a later backup that cannot be loaded does not stop a restore", async () =>
   const later = await cluster.backUp("0");
   expect(await restore(from, { backup })).toMatchObject({
     keys: 1,
-    notes: [expect.stringContaining(`Numbers given out until backup ${later} are unknown`)],
+    notes: [expect.stringContaining(`Numbers issued up to backup ${later} are unknown`)],
   });
 });
 

@@ -152,24 +152,24 @@ test("in a full location, old backups go one by one, but neither fresh ones nor 
 
 test("a store that lets nothing be removed gets its backups", async () => {
   const world = new World();
-  world.refused.remove = new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials have no permission");
+  world.refused.remove = new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials do not have permission");
   await world.runHours(8);
   expect(await world.positions()).toHaveLength(8);
   expect(world.warnings.at(-1)).toContain("old backups stay");
 });
 
-test.each([
-  new QuipuError("BACKUP_LOCATION_UNUSABLE", "the store does not know the access key"),
-  new TypeError("a bug"),
-])("the schedule goes on after: $message", async (error) => {
-  const world = new World();
-  world.refused.list = error;
-  expect(await world.schedule.step()).toBe(60_000);
-  expect(world.warnings).toEqual([expect.stringContaining(error.message)]);
-  world.refused = {};
-  await world.schedule.step();
-  expect(await world.positions()).toEqual([10]);
-});
+test.each([new QuipuError("BACKUP_LOCATION_UNUSABLE", "the access key is not recognized"), new TypeError("a bug")])(
+  "the schedule goes on after: $message",
+  async (error) => {
+    const world = new World();
+    world.refused.list = error;
+    expect(await world.schedule.step()).toBe(60_000);
+    expect(world.warnings).toEqual([expect.stringContaining(error.message)]);
+    world.refused = {};
+    await world.schedule.step();
+    expect(await world.positions()).toEqual([10]);
+  },
+);
 
 test("a cluster that was rolled back to an older copy keeps its fresh backups, and gets them no more often", async () => {
   const world = new World();

@@ -103,7 +103,7 @@ test("a small terminal shows the health first, and something of everything", () 
   const [hold] = overview.holds.oldest;
   const holds = { open: 8, isWhole: true, oldest: Array.from({ length: 8 }, () => hold as OpenHold) };
   const sentence =
-    "The cluster cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start n2, n3, or repair the network.";
+    "The cluster cannot accept writes: n1 can reach 1 of 3 voters, but needs 2. Start n2, n3, or check the network.";
   const remedies = [{ when: "If it is lost", command: "quipu cluster replace n2", asksNode: true }];
   const full: Overview = {
     ...overview,
@@ -117,8 +117,8 @@ test("a small terminal shows the health first, and something of everything", () 
   expect(lines.length).toBeGreaterThan(18);
   expect(Math.max(...lines.map(({ length }) => length))).toBeLessThanOrEqual(79);
   expect(lines.slice(0, 3).join("\n")).toBe(
-    `The cluster cannot accept changes: n1 reaches 1 of 3 voters, but needs 2. Start
-n2, n3, or repair the network.
+    `The cluster cannot accept writes: n1 can reach 1 of 3 voters, but needs 2.
+Start n2, n3, or check the network.
   If it is lost: quipu cluster replace n2 --endpoint http://10.0.0.5:7380`,
   );
   for (const part of ["> ", "cart:1", "n1"]) expect(lines.some((line) => line.startsWith(part))).toBe(true);

@@ -300,7 +300,7 @@ describe("INDOUBT", () => {
 
   test("is final if one shard has ended the session, and later calls get a new one", async () => {
     const client = await open();
-    const text = "INDOUBT 1 of 2 shards executed the request, another did not: SESSION_EXPIRED";
+    const text = "INDOUBT 1 of 2 shards executed the request, but another did not: SESSION_EXPIRED";
     server.fault = () => (server.store.values.has("a") ? "none" : `applied:${text}`);
     await expect(client.counter("a").add()).rejects.toMatchObject({ code: "SESSION_EXPIRED", outcome: "unknown" });
     expect(await client.counter("a").add()).toBe(2n);

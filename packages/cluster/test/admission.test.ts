@@ -36,7 +36,7 @@ test("a node that was meant for another cluster is refused, but not because shar
   const expecting = (shards: number | null): AdmitRequest => ({ ...request(null, "10.0.0.9"), shards });
   const two = ShardMap.even(2);
   expect(() => requireSameShards(expecting(4), two)).toThrow(
-    "the cluster has 2 shards, not 4: --shards is only for a new cluster",
+    "the cluster has 2 shards, not 4: --shards applies only to a new cluster",
   );
   for (const shards of [null, 2]) requireSameShards(expecting(shards), two);
   requireSameShards(expecting(4), new ShardMap(2, [...two.ranges]));
@@ -65,9 +65,12 @@ describe("a new node", () => {
   });
 
   test.each([
-    [request("n1", "10.0.0.9"), "a node named n1 is running at 10.0.0.1:7381. Start the new node with another --name"],
+    [
+      request("n1", "10.0.0.9"),
+      "a node named n1 is already running at 10.0.0.1:7381. Start the new node with a different --name",
+    ],
     [request("n7", "10.0.0.3"), "10.0.0.3:7381 is the address of n4, not of a node named n7"],
-    [request(null, "127.0.0.1"), "this node is known as 127.0.0.1:7381, which only its own machine reaches"],
+    [request(null, "127.0.0.1"), "this node is known as 127.0.0.1:7381, which is reachable only from its own machine"],
   ])("is refused: %j", (refused, text) => {
     expect(() => admit(nodeRegistry, refused, all)).toThrow(text);
   });

@@ -111,14 +111,14 @@ describe("a single node", () => {
     for (const path of host.disk.paths()) if (path.startsWith("metadata/")) await host.disk.remove(path);
     await expect(start(world, host)).rejects.toMatchObject({
       code: "LOG_CORRUPT",
-      message: expect.stringContaining("Restore the data directory as a whole") as unknown,
+      message: expect.stringContaining("Restore the entire data directory") as unknown,
     });
     world.wipe(host);
     await host.disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(host.disk, "metadata");
     await new CacheRegister(metadata).store({ cluster: 7 });
     await metadata.close?.();
-    await expect(start(world, host)).rejects.toThrow("the cache of a cluster in a datastore");
+    await expect(start(world, host)).rejects.toThrow("the cache of a cluster that runs on a datastore");
   });
 });
 
@@ -137,7 +137,7 @@ describe("a single node that is restarted with others", () => {
       expect(membership).toMatchObject({ cluster: b.membership?.cluster, bootstrap: { type: "join" } });
     }
     // From now on it belongs to a cluster of several nodes, and cannot be started alone by mistake.
-    await expect(start(world, b)).rejects.toThrow("Start it with the --cluster-secret-file of that cluster");
+    await expect(start(world, b)).rejects.toThrow("Start the node with that cluster's --cluster-secret-file");
   });
 
   test("another node reports that it waits to be admitted", async () => {
@@ -146,7 +146,7 @@ describe("a single node that is restarted with others", () => {
     await countedAlone(world, b);
     world.start(b);
     world.start(a);
-    await world.until(() => a.waiting === "b to let this node into its cluster");
+    await world.until(() => a.waiting === "b to admit this node to its cluster");
     await world.until(() => a.membership !== undefined);
   });
 
@@ -161,7 +161,7 @@ describe("a single node that is restarted with others", () => {
       world.start(two);
       await world.until(() => two.error !== undefined);
       expect(two.error).toMatchObject({ code: "INVALID_CONFIGURATION" });
-      expect(String(two.error)).toContain("each have data of their own");
+      expect(String(two.error)).toContain("both contain data");
       if (isSecondLater) expect(one.error).toBeUndefined();
       else await world.until(() => one.error !== undefined);
     }

@@ -10,7 +10,7 @@ test("no cluster is bootstrapped while a listed node is down, and that node is n
   for (const name of ["n1", "n2"]) world.start(world.host(name));
   await world.run(10_000);
   expect(world.hosts.every(({ membership }) => membership === undefined)).toBe(true);
-  expect(world.host("n1").waiting).toContain("an answer from n3");
+  expect(world.host("n1").waiting).toContain("a response from n3");
   world.start(world.host("n3"));
   await world.until(() => world.hosts.every(({ membership }) => membership?.origin === "bootstrapped"));
 });

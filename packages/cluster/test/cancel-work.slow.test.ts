@@ -20,8 +20,8 @@ describe.each(["raft", "multi-paxos"])("a move (%s)", (initialEngine) => {
     await cluster.run(6_000);
     const moved = cluster.request(1, { type: "moveShard", shard: 1, to: ["n1", "n4"] });
     await cluster.run(2_000);
-    expect(await cancel(cluster)).toContain("the move of shard 1 was cancelled");
-    expect(await cluster.result(moved)).toContain("an operator cancelled its move");
+    expect(await cancel(cluster)).toContain("the move of shard 1 was canceled");
+    expect(await cluster.result(moved)).toContain("an operator canceled its move");
     for (const frames of held) frames.release();
     await cluster.untilMoved(1, before ?? [1, 2, 3, 4]);
     expect([await count(cluster, 4), await count(cluster, 2)]).toEqual(["1:2", "1:3"]);
@@ -44,11 +44,11 @@ test("a split is cancelled while its data is copied, and the copy is dropped", a
   const dropping = machines.map((machine) => vi.spyOn(machine, "abandonSplit"));
   const split = cluster.request(1, { type: "splitShard", shard: 1, slots: null });
   await cluster.run(1_000);
-  expect(await cancel(cluster)).toContain("the split of shard 1 was cancelled");
-  expect(await cluster.result(split)).toBe("CONFLICT: the split was cancelled, and nothing has changed");
+  expect(await cancel(cluster)).toContain("the split of shard 1 was canceled");
+  expect(await cluster.result(split)).toBe("CONFLICT: the split was canceled, and nothing was changed");
   await cluster.until(() => dropping.every(({ mock }) => mock.calls.length === 1));
   for (const slow of copying) slow.mockRestore();
-  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 2 is new");
+  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 2 was created");
   await cluster.result(announceSplit(cluster.host(1).up, 0, SlotSet.of([[0, 0]])));
   expect(await cancel(cluster, 0)).toContain("too late");
 });
@@ -59,11 +59,11 @@ test("a merge is cancelled while it copies, and can begin again", async () => {
   const jump = cluster.holdFrames({ type: "groupMade" });
   const merged = cluster.request(1, merge);
   await cluster.until(() => jump.messages.length > 0);
-  expect(await cancel(cluster, 0)).toContain("the merge of shard 1 into shard 0 was cancelled");
+  expect(await cancel(cluster, 0)).toContain("the merge of shard 1 into shard 0 was canceled");
   jump.release();
-  expect(await cluster.result(merged)).toContain("an operator cancelled it");
+  expect(await cluster.result(merged)).toContain("an operator canceled it");
   expect(await count(cluster, 2)).toBe("1:2");
-  expect(await cluster.operate(1, merge)).toContain("which has ended");
+  expect(await cluster.operate(1, merge)).toContain("which no longer exists");
 });
 
 test("the log of a target does not jump after its merge is gone, because it may be the source of the next one", async () => {
@@ -87,10 +87,10 @@ test("a shard is split after its log has jumped for a cancelled merge, even if n
     if (next.type === "dropMerge") await reconfigure("raft", segment, lsn(base));
     return await change(next);
   });
-  expect(await cluster.operate(1, { type: "splitShard", shard: 0, slots: null })).toContain("shard 2 is new");
+  expect(await cluster.operate(1, { type: "splitShard", shard: 0, slots: null })).toContain("shard 2 was created");
   const lastMergeId = topology.map?.lastMergeId ?? 0;
   await cluster.result(change({ type: "announceMerge", source: 2, target: 1, base, lastMergeId }));
-  expect(await cancel(cluster)).toContain("was cancelled");
+  expect(await cancel(cluster)).toContain("was canceled");
   await cluster.until(() => topology.map?.merges.length === 0);
-  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 3 is new");
+  expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 3 was created");
 });

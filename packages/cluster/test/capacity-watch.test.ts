@@ -174,7 +174,7 @@ test("a small machine keeps more than 15 % free, and a tiny one is not full with
 test("a full heap needs a larger heap: more memory alone does not end the refusals", async () => {
   const { monitor, shortagesAt } = watched();
   expect(await shortagesAt({ heapBytes: 90 }, 50)).toBe(shortageBits.memory);
-  expect(monitor.healthOf("capacity").status().lastError).toContain("a larger --max-old-space-size");
+  expect(monitor.healthOf("capacity").status().lastError).toContain("raise --max-old-space-size");
   expect(await shortagesAt({ memoryBytes: 2_000 })).toBe(shortageBits.memory);
   expect(await shortagesAt({ heapBytesMax: 200 })).toBe(0);
 });

@@ -70,14 +70,14 @@ test("the node waits for a slow answer, and through a short interruption of the 
   expect(await passes(1)).toBeUndefined();
   peer.reachable = true;
   expect(await passes(13)).toBeUndefined();
-  expect(await passes(1)).toContain("n2 did not answer in time");
+  expect(await passes(1)).toContain("n2 did not respond in time");
   expect(outcome.error).toMatchObject({ code: "INDOUBT", outcome: "unknown" });
 });
 
 test("the node stops waiting if the other one is unreachable", async () => {
   const away = asked();
   away.peer.reachable = false;
-  expect(await away.passes(2)).toContain("n2 went away before it answered");
+  expect(await away.passes(2)).toContain("n2 disconnected before it responded");
 });
 
 test("nodes without a direct link send requests, answers and reports through a third one", async () => {

@@ -47,7 +47,7 @@ test.each([
     void cluster.start(3);
     await cluster.until(() => host.up.isServing);
     expect(host.up.member).not.toBe(member);
-    expect(host.up.status.damage).toMatch(/does not decode/);
+    expect(host.up.status.damage).toMatch(/cannot be decoded/);
     expect((await host.disk.list(".")).filter((name) => name.includes("damaged"))).toHaveLength(1);
     expect(await cluster.add(3, "key 1")).toBe("1:2");
     expect(new Set(await cluster.hashes()).size).toBe(1);

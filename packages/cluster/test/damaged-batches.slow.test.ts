@@ -278,9 +278,7 @@ describe("a damaged batch of the metadata", () => {
     cluster.lose(1);
     const started = cluster.start(2);
     await cluster.run(5_000);
-    expect(cluster.waits.at(-1)).toMatch(
-      /metadata .* is damaged: .*batch \d+: .* Put the deleted or changed data back/,
-    );
+    expect(cluster.waits.at(-1)).toMatch(/metadata .* is damaged: .*batch \d+: .* Undo the deletion or change/);
     if (end === "it is stopped") {
       cluster.control(2).close();
       return await expect(cluster.result(started)).rejects.toMatchObject({ code: "SHUTTING_DOWN" });

@@ -410,9 +410,9 @@ test("a command is voided once every member has stopped at it or is evicted, and
   const command = stoppedReplicas(cluster.host(2).up)[0]?.command ?? "";
   const request = { type: "voidCommand", shard: 0, command, acceptDataLoss: true } as const;
   cluster.lose(3);
-  expect(await cluster.operate(2, request)).toMatch(/no answer from n3.*lost for good, wait until it is evicted/);
+  expect(await cluster.operate(2, request)).toMatch(/no response from n3.*permanently lost, wait until it is evicted/);
   await cluster.until(() => cluster.registered(1).length === 2);
-  expect(await cluster.operate(2, request)).toContain("is voided");
+  expect(await cluster.operate(2, request)).toContain("was voided");
   await cluster.until(() => cluster.serving(0).length === 2);
   expect(await cluster.count(2, "k")).toMatch(/\b2$/);
   cluster.lose(1, 2);

@@ -138,8 +138,8 @@ describe("the loss of all nodes", () => {
   test.each([
     ["shard/", "deleted", /is missing.*Put the deleted data back/],
     ["shard/", "changed", /is missing.*Put the deleted data back/],
-    ["metadata/", "deleted", /blobs metadata\/.* are missing or changed. Put the deleted or changed data back/],
-    ["metadata/", "changed", /blobs metadata\/.* are missing or changed. Put the deleted or changed data back/],
+    ["metadata/", "deleted", /blobs from metadata\/.* are missing or changed. Undo the deletion or change/],
+    ["metadata/", "changed", /blobs from metadata\/.* are missing or changed. Undo the deletion or change/],
   ])(
     "ends each start while the blobs %s are %s, and loses nothing once they are put back",
     async (prefix, fate, message) => {
@@ -173,7 +173,7 @@ describe("the loss of all nodes", () => {
 
   test.each([
     ["shard", /ends at position 0, before its checkpoint/],
-    ["metadata", /has logs of shards, but the log of its metadata names none/],
+    ["metadata", /contains shard logs, but its metadata log lists no shards/],
   ])("starts no empty cluster if the batches of the %s log were deleted", async (which, message) => {
     const cluster = new DatastoreCluster(2);
     await cluster.startEach(1);
@@ -349,7 +349,7 @@ describe("nodes", () => {
     const cluster = new DatastoreCluster(3);
     for (const host of [1, 2, 3]) cluster.names.set(host, "a");
     await cluster.startEach(1);
-    await expect(cluster.startEach(2)).rejects.toThrow("a node named a is running");
+    await expect(cluster.startEach(2)).rejects.toThrow("a node named a is already running");
     cluster.lose(1);
     await cluster.startEach(3);
     expect(cluster.registered(3)).toEqual(["a"]);
@@ -473,7 +473,7 @@ describe("the datastore", () => {
       service.registers.get = () => Promise.resolve(undefined);
       return service;
     };
-    await expect(cluster.startEach(2)).rejects.toThrow('no register "cluster": was it deleted?');
+    await expect(cluster.startEach(2)).rejects.toThrow('no "cluster" register: was it deleted?');
   });
 
   test("is refused if it is a copy, or not the one that the data directory belongs to", async () => {

@@ -27,7 +27,9 @@ class ShrinkingCluster extends PlacedCluster {
   }
 
   async cancelDrain(node: number): Promise<void> {
-    expect(await operate(this, { type: "drain", name: `n${node}`, isCancelled: true })).toContain("may have replicas");
+    expect(await operate(this, { type: "drain", name: `n${node}`, isCancelled: true })).toContain(
+      "can receive replicas",
+    );
   }
 }
 
@@ -155,7 +157,7 @@ describe("a node that leaves", () => {
     const cluster = await clusterOfFour();
     const leaving = cluster.leader === 4 ? 2 : 4;
     expect(await cluster.ask("remove", leaving)).toContain(
-      `n${leaving} has a replica of 2 shards; first: quipu cluster drain`,
+      `n${leaving} has a replica of 2 shards; first run: quipu cluster drain`,
     );
     expect(cluster.memberNodes).toEqual([1, 2, 3, 4]);
   });
@@ -178,7 +180,9 @@ describe("a node that leaves", () => {
     await cluster.cancelDrain(leaving);
     const move = request(cluster, moveOf(1, [leaving]));
     const removal = request(cluster, { type: "remove", name: `n${leaving}` });
-    expect(await cluster.result(removal)).toContain(`n${leaving} has a replica of shard 1; first: quipu cluster drain`);
+    expect(await cluster.result(removal)).toContain(
+      `n${leaving} has a replica of shard 1; first run: quipu cluster drain`,
+    );
     expect(await cluster.result(move)).toContain("has its replicas on");
     expect(cluster.memberNodes).toContain(leaving);
   });
@@ -191,7 +195,7 @@ test("a move says that it waits for a node that has died, and the shard can be m
   cluster.crash(target);
   // The cluster has not noticed yet.
   expect(await move([target, 2, 4])).toContain(
-    `n${target} cannot take it; start or repair it (see quipu status), or move the shard`,
+    `n${target} cannot receive it; start or repair it (see quipu status), or move the shard`,
   );
   expect(await move(before)).toContain("has its replicas on");
 });

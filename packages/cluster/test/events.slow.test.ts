@@ -303,7 +303,7 @@ test("a reader resumes on a node without a replica, and is ended when no replica
   expect([client.values.get(key), client.endedBecause]).toEqual([[2], undefined]);
   cluster.crash(3);
   await cluster.run(7_000);
-  expect(client.endedBecause).toMatch(/no replica of shard 1/);
+  expect(client.endedBecause).toMatch(/cannot reach a replica of shard 1/);
 });
 
 test("a node that is cut off ends its readers, instead of leaving them without events", async () => {
@@ -313,5 +313,5 @@ test("a node that is cut off ends its readers, instead of leaving them without e
   client.open(1);
   for (const node of [2, 3]) cluster.crash(node);
   await cluster.until(() => client.endedBecause !== undefined, 15_000);
-  expect(client.endedBecause).toMatch(/no replica of shard 0/);
+  expect(client.endedBecause).toMatch(/cannot reach a replica of shard 0/);
 });

@@ -340,7 +340,9 @@ test("three nodes that are nearly full split their keys, and a new node serves w
     shards: null,
   };
   // Only nodes send this request, so it is not among those of operators.
-  expect(await cluster.operate(1, { type: "admit", ...taken } as never)).toContain("a node named n2 is running");
+  expect(await cluster.operate(1, { type: "admit", ...taken } as never)).toContain(
+    "a node named n2 is already running",
+  );
   // So a node can still be removed before another one has joined.
   expect(cluster.host(1).up.placementOf(1).phase).toBe("everywhere");
   await join();

@@ -36,11 +36,11 @@ test("a node asks again if the leader whose metadata it has copied dies before a
 
 test("a node tries its other addresses if it has asked a removed node", async () => {
   const cluster = await started({ nodes: 3 });
-  expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("its process can be stopped");
+  expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("you can stop its process");
   await cluster.run(8_000);
   cluster.joinsThrough = [3, 1];
   await cluster.result(cluster.start(4));
-  expect(cluster.waits.join()).toContain("Ask another node of the cluster");
+  expect(cluster.waits.join()).toContain("Use another node in the cluster");
   expect(await count(cluster, 4)).toBe("1:2");
 });
 

@@ -235,7 +235,7 @@ describe("quipu cluster init", () => {
 
   test("is refused while a node in --join is silent", async () => {
     const [world, first, , last] = started(all, 2);
-    expect(await world.init(first)).toContain("host2 did not answer, and may belong to a cluster");
+    expect(await world.init(first)).toContain("host2 did not respond and may belong to a cluster");
     world.start(last, all);
     expect(await world.init(first)).toBe("created");
   });
@@ -257,8 +257,8 @@ describe("quipu cluster init", () => {
     await world.until(() => first.node > 0);
     world.crash(first);
     for (const host of world.hosts) world.start(host, all);
-    expect(await world.init(first)).toContain("this node has belonged to a cluster");
-    expect(await world.init(second)).toContain("host0 has belonged to a cluster");
+    expect(await world.init(first)).toContain("this node previously belonged to a cluster");
+    expect(await world.init(second)).toContain("host0 previously belonged to a cluster");
   });
 
   test("is refused on a node that the others would not find", async () => {

@@ -20,7 +20,7 @@ export async function register(cluster: TestCluster): Promise<void> {
 /** Returns the context of admin operations on the node that leads the cluster. */
 export function leaderAdmin(cluster: TestCluster, draft?: Draft): AdminContext {
   const node = cluster.hosts.find((host) => host.node?.metadataGroup?.leadership.role === "leader")?.node;
-  if (node === undefined) throw new Error("the cluster has no leader");
+  if (node === undefined) throw new Error("the cluster currently has no leader");
   return new AdminContext({
     ...{ node, clock: cluster.clock, kind: "cluster" },
     draft: () => draft,

@@ -38,9 +38,7 @@ export function askToRecover(
 
 /** Recovers a shard, and waits until n3 serves it. */
 export async function recover(cluster: OperatedCluster, shard: number = 1): Promise<void> {
-  expect(await askToRecover(cluster, shard, true)).toContain(
-    `shard ${shard} was recovered, and has one replica, on n3`,
-  );
+  expect(await askToRecover(cluster, shard, true)).toContain(`shard ${shard} was recovered and has one replica, on n3`);
   await cluster.until(() => cluster.serving(shard).includes(3));
 }
 

@@ -11,7 +11,7 @@ const votersOf = (cluster: TestCluster, number: number): number =>
 /** Removes a node, and returns "done" or the error. */
 async function takeOut(cluster: TestCluster, node: number): Promise<string | undefined> {
   const answer = await operate(cluster, { type: "remove", name: `n${node}` });
-  return answer?.includes("its process can be stopped") === true ? "done" : answer;
+  return answer?.includes("you can stop its process") === true ? "done" : answer;
 }
 
 async function lead(cluster: TestCluster, number: number): Promise<void> {
@@ -98,7 +98,9 @@ test("a node is not removed if the others need one that died while the cluster w
   await cluster.run(30_000);
   cluster.crash(3);
   await cluster.run(2_000);
-  expect(await takeOut(cluster, 2)).toMatch(/only 1 of the 2 voters that would remain .* Start the others first/);
+  expect(await takeOut(cluster, 2)).toMatch(
+    /only 1 of the 2 remaining voters would be running.* Start the others first/,
+  );
   expect(await cluster.add(2, "a")).toBe("1:2");
   await cluster.result(cluster.start(3));
   expect(await takeOut(cluster, 2)).toBe("done");

@@ -276,7 +276,7 @@ test.each([
     for (let [round, shard] = [0, 1]; round < 3; round++) shard = await renumber(cluster, shard, [client]);
     await cluster.run(500);
     const late = cluster.host(1).up.topology?.change({ type: "reserveGroup", shard: 2_000_000_000 });
-    await expect(cluster.result(late)).rejects.toThrow("the shard has ended");
+    await expect(cluster.result(late)).rejects.toThrow("the shard no longer exists");
     for (const { number, disk } of cluster.hosts) {
       const file = Buffer.from(disk.durable("metadata/metadata") ?? []).toString("latin1");
       // Only its child still names the forgotten shard, as its parent.
@@ -304,7 +304,9 @@ test("a node that has missed a forgotten merge ends once, and then catches up an
   await renumber(cluster, await renumber(cluster, 1, [client]), [client]);
   void cluster.start(3);
   await cluster.until(() => cluster.host(3).fatal.length > 0);
-  expect(cluster.host(3).fatal.splice(0).map(String)).toEqual([expect.stringContaining("has missed more merges")]);
+  expect(cluster.host(3).fatal.splice(0).map(String)).toEqual([
+    expect.stringContaining("has missed more shard merges"),
+  ]);
   cluster.crash(3);
   expect(await cluster.result(cluster.host(3).store.has(1))).toBe(true);
   await cluster.result(cluster.start(3));
@@ -324,7 +326,7 @@ test("the last positions of logs are kept for splits", async () => {
     up.topology?.change({ type: "announceMerge", source: 1, target: 2, base: 2 ** 53 - 2 ** 48 + 2, lastMergeId: 0 }),
   );
   await untilMerged(cluster, 1, [client]);
-  await expect(cluster.result(requestMerge(up, 2, 0))).rejects.toThrow("too often");
+  await expect(cluster.result(requestMerge(up, 2, 0))).rejects.toThrow("too many times");
   await cluster.result(announceSplit(up, 2, SlotSet.of([[12_000, 16_383]])));
   await cluster.until(() => (client.go(), up.topology?.map?.splits.length === 0));
   await untilMerged(cluster, 1, [client]);
@@ -338,9 +340,11 @@ function askForMerge(cluster: PlacedCluster, shard: number, into: number): Promi
 test("an operator who repeats the request waits for the same merge, and is told when it is done", async () => {
   const cluster = await started(1, 3, "local");
   await cluster.result(requestMerge(cluster.host(1).up, 1, 0));
-  await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 is being merged already");
+  await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 is already being merged");
   for (let times = 0; times < 2; times++)
-    expect(await askForMerge(cluster, 1, 0)).toEqual({ text: "shard 0 has the slots of shard 1, which has ended" });
+    expect(await askForMerge(cluster, 1, 0)).toEqual({
+      text: "shard 0 now has the slots of shard 1, which no longer exists",
+    });
   await expect(askForMerge(cluster, 1, 2)).rejects.toThrow("shard 1 was merged into shard 0");
 });
 
@@ -365,7 +369,7 @@ test("a split by hand is refused while another shard needs the memory, and a lat
     return cluster.result(Promise.resolve(splitShard.run({ type: "splitShard", shard: 0, slots: null }, admin)));
   };
   await expect(split(1)).rejects.toThrow("need their memory for other shards; retry in a moment");
-  expect(await split()).toEqual({ text: expect.stringContaining("shard 2 is new") });
+  expect(await split()).toEqual({ text: expect.stringContaining("shard 2 was created") });
   expect(await cluster.count(1, key)).toBe("1:2");
 });
 
@@ -381,7 +385,7 @@ test("a merge or a split by hand is refused if a node has no room for the copy, 
   await expect(merge(1_000)).rejects.toThrow("n1 has no room for a copy: give that node more memory");
   const refusal = await split(0, 4_000).catch(String);
   const [, first, last] =
-    /n1 has no memory for a copy.*split off the slots (\d+)-(\d+) first/.exec(String(refusal)) ?? [];
+    /n1 does not have enough memory for a copy.*split off slots (\d+)-(\d+) first/.exec(String(refusal)) ?? [];
   await split(Number(first), Number(last));
   await merge(2_000);
   await cluster.until(() => cluster.host(1).up.shards.map.shards.join() === "0,2");
@@ -395,7 +399,7 @@ test("the operator is told why a merge was cancelled, and the advice helps", asy
     vi.spyOn(machine, "statistics", "get").mockReturnValue({ ...machine.statistics, openHolds: 200_001 });
   }
   await expect(askForMerge(cluster, 1, 0)).rejects.toThrow(
-    "the merge was cancelled, and nothing has changed: shard 1 has more than 200000 open holds and locks; try again when it has fewer",
+    "the merge was canceled, and nothing was changed: shard 1 has more than 200000 open holds and locks; try again when it has fewer",
   );
   expect(cluster.host(1).up.shards.map.shards).toEqual([0, 1]);
   vi.restoreAllMocks();
@@ -409,7 +413,7 @@ test("a merge is cancelled if its target is short of memory, and succeeds once t
   await cluster.count(1, cluster.keyOf(1));
   use.memory = 87;
   await cluster.run(3_000);
-  await expect(askForMerge(cluster, 1, 0)).rejects.toThrow("shard 0 is short of memory or disk");
+  await expect(askForMerge(cluster, 1, 0)).rejects.toThrow("shard 0 is low on memory or disk");
   use.memory = 10;
   await cluster.run(10_000);
   await merge(cluster, 1, 0, []);
@@ -437,7 +441,7 @@ test("a merge is given up if too many idempotency keys wait; the source serves o
   const beginExport = source.machine.beginExport.bind(source.machine);
   vi.spyOn(source.machine, "beginExport").mockImplementationOnce((slots) => (burst(), beginExport(slots, 1_000)));
   await expect(askForMerge(cluster, 1, 0)).rejects.toThrow(
-    "the merge was cancelled, and nothing has changed: shard 1 got too many ended holds or idempotency keys during the copy",
+    "the merge was canceled, and nothing was changed: shard 1 accumulated too many ended holds or idempotency keys during the copy",
   );
   vi.restoreAllMocks();
   expect([source.machine.isFrozen, cluster.host(1).up.shards.map.shards]).toEqual([false, [0, 1]]);
@@ -451,7 +455,7 @@ test("a merge is given up if too many idempotency keys wait; the source serves o
 });
 
 test.each([
-  [0, 1, "shard 0 has the system database and never ends: merge shard 1 into it"],
+  [0, 1, "shard 0 stores the system database and cannot be removed: merge shard 1 into it"],
   [1, 1, "shard 1 cannot be merged into itself"],
   [1, 7, "there is no shard 7"],
 ])("a merge of shard %i into %i is refused", async (source, target, message) => {

@@ -10,7 +10,7 @@ import { registrySchema } from "../src/topology/node-registry.ts";
 test("after the highest number comes that of a removed node, and a node that has missed this catches up", async () => {
   const cluster = new OperatedCluster(6, {}, 4);
   await cluster.startAll();
-  expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("is out of the cluster");
+  expect(await cluster.operate(1, { type: "remove", name: "n2" })).toContain("was removed from the cluster");
   cluster.crash(2);
   const { metadata } = cluster.host(1).up;
   assert(metadata !== undefined);

@@ -28,7 +28,7 @@ export function count(cluster: OperatedCluster, through: number): Promise<string
 
 /** Removes a node, and switches it off the moment that the answer allows it, together with the `failing` nodes. */
 export async function remove(cluster: OperatedCluster, node: number, failing: readonly number[] = []): Promise<void> {
-  expect(await cluster.request(1, { type: "remove", name: `n${node}` })).toContain("its process can be stopped");
+  expect(await cluster.request(1, { type: "remove", name: `n${node}` })).toContain("you can stop its process");
   for (const each of [node, ...failing]) cluster.crash(each);
 }
 

@@ -122,7 +122,7 @@ describe("a node that is drained", () => {
   });
 
   test("is refused if there are too few others", () => {
-    const text = "shard 4 has 3 replicas, and only 2 other nodes than n1 can have one";
+    const text = "shard 4 has 3 replicas, and only 2 other nodes besides n1 can have one";
     expect(() => plan(after(fiveNodes, move([1, 2, 3], 4)), [1, 2, 3])).toThrow(text);
   });
 });

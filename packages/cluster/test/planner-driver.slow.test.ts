@@ -113,7 +113,7 @@ describe("the planner in a cluster of five", () => {
     await cluster.begin();
     await cluster.until(areOnThree);
     const { topology } = cluster.host(cluster.clusterLeader).up;
-    await expect(topology?.setReplicas(4)).rejects.toThrow("a shard has 1, 3, 5, 7 replicas, not 4");
+    await expect(topology?.setReplicas(4)).rejects.toThrow("the replica count must be one of 1, 3, 5, 7, not 4");
     for (const replicas of [5, 3]) {
       void topology?.setReplicas(replicas);
       await cluster.until(() => [1, 2].every((shard) => cluster.remains(shard).length === replicas));

@@ -155,5 +155,5 @@ test("limits that the cluster cannot keep are refused", async () => {
   const ask = async (min: number, max: number): Promise<unknown> =>
     await autoscale.run({ type: "autoscale", limits: { min, max, scaleDownSeconds: 1 } }, admin);
   await expect(ask(5, 4)).rejects.toThrow("--min 5 is above --max 4");
-  await expect(ask(1, 4)).rejects.toThrow("a shard has 3 replicas, so --min has to be 3 at least");
+  await expect(ask(1, 4)).rejects.toThrow("each shard has 3 replicas, so --min must be at least 3");
 });

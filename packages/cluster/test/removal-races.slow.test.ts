@@ -70,8 +70,8 @@ describe("a node that is being removed", () => {
     const first = cluster.request(1, { type: "remove", name: "n4" });
     await cluster.run(1_000);
     expect(stateOf(cluster, 4)).toBe("decommissioning");
-    expect(await cancel()).toContain("may have replicas");
-    expect(await cluster.result(first)).toContain("the removal of n4 was cancelled");
+    expect(await cancel()).toContain("can receive replicas");
+    expect(await cluster.result(first)).toContain("the removal of n4 was canceled");
     log.release();
     expect(await count(cluster, 4)).toBe("1:3");
     const second = remove(cluster, 4);
@@ -90,7 +90,7 @@ describe("a node that is being removed", () => {
     await cluster.run(100);
     await cluster.operate(1, { type: "drain", name: "n4", isCancelled: true });
     log.release();
-    expect(await cluster.result(drain)).toContain("the removal of n4 was cancelled");
+    expect(await cluster.result(drain)).toContain("the removal of n4 was canceled");
     expect(stateOf(cluster, 4)).toBe("active");
   });
 
@@ -101,7 +101,9 @@ describe("a node that is being removed", () => {
     cluster.crash(2);
     // The first request wakes the metadata group, whose leader then notices the loss.
     await cluster.operate(1, { type: "remove", name: "n3" });
-    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT.*only 1 of the 2 voters/);
+    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(
+      /^INDOUBT.*only 1 of the 2 remaining voters/,
+    );
   });
 });
 
@@ -174,7 +176,9 @@ test.each([[[3]], [[1, 3]]])("a running machine that a shard on %j needs is drai
   await move(cluster, nodes);
   const replace = () => cluster.operate(1, { type: "replace", name: "n3", force: true });
   expect(await replace()).toMatch(/shard 1 needs n3.*drain it first/);
-  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("no shard of its own");
+  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain(
+    "is drained, but it still votes",
+  );
   expect(await replace()).toContain("start n3 with an empty data directory");
   await startEmpty(cluster, 3);
   expect(await count(cluster, 3)).toBe("1:2");
@@ -188,7 +192,7 @@ describe("a machine that is down with the only copy of a shard", () => {
     cluster.crash(3);
     await cluster.run(5_000);
     expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain(
-      "start it, or add --force if its data is lost",
+      "start it, or add --force if its data is permanently lost",
     );
     return cluster;
   }
@@ -265,7 +269,7 @@ test("a cancelled replacement is reported as such, also for a node that has neve
   const replacement = cluster.request(1, { type: "replace", name: "n4", address, force: false });
   await cluster.until(() => stateOf(cluster, 4) === "decommissioning");
   await cluster.operate(1, { type: "drain", name: "n4", isCancelled: true });
-  expect(await cluster.result(replacement)).toContain("the replacement of n4 was cancelled");
+  expect(await cluster.result(replacement)).toContain("the replacement of n4 was canceled");
 });
 
 test("a repeated drain does not begin again with the logs that have released the node", async () => {
@@ -330,6 +334,6 @@ test("a drain does not wait for a successor in a log where all nodes vote", asyn
   await cluster.until(() => [0, 1].every((shard) => cluster.members(shard).voters.length === 5));
   expect(cluster.members("metadata").voters).toEqual([1, 2, 3]);
   expect(await cluster.operate(1, { type: "drain", name: "n4", isCancelled: false })).toContain(
-    "it still votes, since no other node can take its place",
+    "it still votes because no other node can take its place",
   );
 });

@@ -31,7 +31,7 @@ test("a split that is only requested is cancelled", async () => {
   await cluster.result(
     cluster.host(1).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }),
   );
-  expect(await askToRecover(cluster, 1, false)).toContain("Its split is cancelled");
+  expect(await askToRecover(cluster, 1, false)).toContain("Its split is canceled");
   await recover(cluster);
   await cluster.run(2_000);
   await untilShards(cluster, "0,1");
@@ -56,7 +56,7 @@ test.each(["the child has no log", "the survivor has missed the split", "the sur
       await lose(cluster, 4, 5);
     }
     expect(cluster.host(1).up.topology?.map?.splitOf(1)).toBeDefined();
-    expect(await askToRecover(cluster, 1, false)).toContain("The same goes for shard 2");
+    expect(await askToRecover(cluster, 1, false)).toContain("The same applies to shard 2");
     await recover(cluster);
     await untilShards(cluster, "0,1,2");
     await cluster.untilMoved(2, [3]);

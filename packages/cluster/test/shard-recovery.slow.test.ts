@@ -29,9 +29,9 @@ describe.each(["raft", "multi-paxos"])("%s", (initialEngine) => {
     const before = cluster.placement(1);
     const told = await askToRecover(cluster, 1, false);
     expect(told).toMatch(
-      /^INVALID_ARGUMENT: shard 1 has no majority\. Its best copy is on n3, and ends at position \d+, at /,
+      /^INVALID_ARGUMENT: shard 1 has no majority\. Its best copy is on n3 and ends at position \d+, at /,
     );
-    expect(told).toMatch(/Lost: .*Half applied: .*Nothing was changed\. If you can start n4, n5 with their data/s);
+    expect(told).toMatch(/Lost: .*Partly applied: .*Nothing was changed\. If you can start n4, n5 with their data/s);
     expect(cluster.placement(1)).toBe(before);
     await recover(cluster);
     // Node 1 has forwarded a record that is lost now.
@@ -122,7 +122,7 @@ test("nodes join and leave while a shard is lost, and afterwards the planner rep
   const key = await countWithoutSurvivor(cluster);
   await cluster.result(cluster.start(6));
   expect(await cluster.count(6, cluster.keyOf(0))).toBe("1:1");
-  expect(await cluster.operate(1, { type: "remove", name: "n6" })).toContain("n6 is out of the cluster");
+  expect(await cluster.operate(1, { type: "remove", name: "n6" })).toContain("n6 was removed from the cluster");
   cluster.crash(6);
   // A drain of a lost node starts a move that cannot go on.
   expect(await cluster.operate(1, { type: "drain", name: "n4", isCancelled: false })).toMatch(/^INDOUBT/);
@@ -138,7 +138,7 @@ test("nodes join and leave while a shard is lost, and afterwards the planner rep
     expect(await cluster.operate(1, { type: "drain", name, isCancelled: false })).toContain(
       `quipu cluster remove ${name}`,
     );
-    expect(await cluster.operate(1, { type: "remove", name })).toContain("is out of the cluster");
+    expect(await cluster.operate(1, { type: "remove", name })).toContain("was removed from the cluster");
   }
   await lose(cluster, 3);
   expect(await cluster.count(1, key)).toBe("1:2");
@@ -235,7 +235,7 @@ test("a recovery is refused while a replica does not answer, and a retry succeed
   const key = await countWithoutSurvivor(cluster);
   vi.spyOn(cluster.host(3).up, "copyOf").mockReturnValueOnce(new Promise(() => undefined));
   const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptDataLoss: true } as const;
-  expect(await cluster.operate(1, request)).toMatch(/^OVERLOADED: n3 runs, .* but does not answer; retry/);
+  expect(await cluster.operate(1, request)).toMatch(/^OVERLOADED: n3 is running .* but is not responding; retry/);
   await recover(cluster);
   expect(await cluster.count(3, key)).toBe("1:2");
 });
@@ -277,7 +277,7 @@ test("without a copy, or in a datastore, the answer says what to do", async () =
   expect(await cluster.count(1, key)).toBe("1:1");
   await lose(cluster, 4, 5);
   expect(await askToRecover(cluster, 1, true)).toMatch(
-    /no running node has a copy of shard 1\. Start n4, n5 if any of them still has its data, or else restore a backup/,
+    /no running node has a copy of shard 1\. Start n4, n5 if any of them still has its data, or restore a backup/,
   );
   expect(await askToRecover(cluster, 7, true)).toContain("the cluster has no shard 7");
   await cluster.result(cluster.start(5));
@@ -315,7 +315,7 @@ describe("a node that has dropped out", () => {
 
   test.each(["cured", "switched off"])("counts for the majority until it is %s", async (remedy) => {
     const { cluster, key, use } = await withFullNode(4);
-    expect(await askToRecover(cluster, 1, true)).toMatch(/has a majority only with n5, .*more memory.*switch it off/);
+    expect(await askToRecover(cluster, 1, true)).toMatch(/has a majority only with n5, .*more memory.*shut it down/);
     if (remedy === "cured") {
       use.memory = 10;
       await cluster.run(5_000);
@@ -390,7 +390,7 @@ test("if the survivor cannot load its files, the operator is told how to use ano
   const { checkpointer = expect.fail() } = host.up.openShards?.of(1).parts ?? {};
   vi.spyOn(checkpointer, "verifyCounters").mockResolvedValue(undefined);
   host.disk.flipBit(`store/${file?.name}`, 8 * 20);
-  expect(await askToRecover(cluster, 1, true)).toContain("To use another copy, stop n3 and repeat this command");
+  expect(await askToRecover(cluster, 1, true)).toContain("To use another copy, stop n3 and run this command");
   void cluster.start(4);
   await cluster.run(3_000);
   await lose(cluster, 3);

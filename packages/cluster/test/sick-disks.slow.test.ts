@@ -60,7 +60,7 @@ test.each(["raft", "multi-paxos"] as const)(
     expect(leaderOf(cluster, 1)).not.toBe(sick);
     expect(cluster.control(well).peers?.reports.get(`n${sick}`)).toMatchObject({
       ready: false,
-      sickness: { part: "disk", text: expect.stringMatching(/^has not finished a sync for 1\d s$/) },
+      sickness: { part: "disk", text: expect.stringMatching(/^has not finished a sync in 1\d s$/) },
     });
     heal();
     await cluster.until(() => servingOf(cluster).length === 3, 12_000);
@@ -182,8 +182,8 @@ test("a node whose disk hangs can be removed while it runs, and its shards get o
   slowDown(cluster, 3, Infinity);
   await countFor(cluster, 1, cluster.keyOf(1), 4_000);
   expect(cluster.control(1).peers?.planning?.draft()?.find(3)).toMatchObject({ isAlive: false });
-  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("no shard of its own");
-  expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("its process can be stopped");
+  expect(await cluster.operate(1, { type: "drain", name: "n3", isCancelled: false })).toContain("is drained");
+  expect(await cluster.operate(1, { type: "remove", name: "n3" })).toContain("you can stop its process");
   expect(cluster.placement(1).nodes.toSorted((left, right) => left - right)).toEqual([1, 2, 4]);
   cluster.crash(3);
   await countFor(cluster, 4, cluster.keyOf(1), 500);
@@ -195,11 +195,11 @@ test("a node whose disk hangs does not count as running, so the cluster keeps th
   const heal = slowDown(cluster, 3, Infinity);
   await countFor(cluster, 1, cluster.keyOf(1), 4_000);
   const remove = () => cluster.operate(1, { type: "remove", name: "n2" });
-  expect(await remove()).toMatch(/the cluster needs n2.*follow the advice of quipu status/);
+  expect(await remove()).toMatch(/the cluster needs n2.*follow the advice in quipu status/);
   await countFor(cluster, 2, cluster.keyOf(1), 500);
   heal();
   await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.ready === true, 12_000);
-  expect(await remove()).toContain("its process can be stopped");
+  expect(await remove()).toContain("you can stop its process");
   cluster.crash(2);
   await countFor(cluster, 3, cluster.keyOf(1), 500);
 });

@@ -242,7 +242,7 @@ describe("a node that is removed during a split can be stopped as soon as the re
     if (order === "before") await create();
     const removal = request(cluster, { type: "remove", name: `n${3 - stays}` });
     if (order === "after") await create();
-    expect(await cluster.result(removal)).toContain("can be stopped");
+    expect(await cluster.result(removal)).toContain("you can stop its process");
     cluster.crash(3 - stays);
     await cluster.until(() => shardsAt(cluster, stays).length === 2);
     await expectCount(cluster, stays, 2);

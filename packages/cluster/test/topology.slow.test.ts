@@ -78,7 +78,7 @@ test("labels cannot take the room that the shards need in the metadata", async (
     labels,
     running: [],
   });
-  await expect(cluster.result(changed)).rejects.toThrow("may have 96 KiB together");
+  await expect(cluster.result(changed)).rejects.toThrow("are limited to 96 KiB in total");
 });
 
 function leaderOf({ hosts }: TestCluster): { host: TestHost; group: ConsensusGroup; metadata: MetadataStore } {

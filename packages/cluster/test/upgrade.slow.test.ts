@@ -89,7 +89,7 @@ test("a node that does not answer may be old, so the upgrade waits for it", asyn
   await install(cluster, newer, 1, 2);
   await cluster.stop(3);
   await cluster.run(3_000);
-  expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*No answer from n3/);
+  expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*No response from n3/);
   expect(levelsOf(cluster)).toEqual([older]);
 });
 
@@ -100,7 +100,7 @@ test("the operator learns if a full disk keeps a node from recording the level",
   raise.mockRejectedValue(new QuipuError("DISK_FULL", "no room"));
   onTestFinished(() => raise.mockRestore());
   expect(await cluster.operate(1, finish)).toMatch(
-    /^INDOUBT: the cluster has feature level \d+, but it is not in force/,
+    /^INDOUBT: the cluster is at feature level \d+, but that level is not in effect/,
   );
   raise.mockRestore();
   expect(await cluster.operate(1, finish)).toContain("There is no upgrade to finish");

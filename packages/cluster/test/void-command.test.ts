@@ -35,18 +35,18 @@ async function tryVoid(others: readonly (ReplicaProgress | undefined)[], acceptD
     (answer) => answer.text,
     (error: unknown) => String(error),
   );
-  expect(writes).toBe(text.includes("is voided") ? 1 : 0);
+  expect(writes).toBe(text.includes("was voided") ? 1 : 0);
   return text;
 }
 
 test.each([
-  ["all have stopped there", [stopped, stopped], "is voided"],
-  ["one waits for its first copy", [stopped, { phase: "fetching", position: 0 }], "is voided"],
-  ["one has stopped earlier", [stopped, stoppedAt(5, "5/0")], "is voided"],
-  ["one does not answer", [stopped, undefined], "no answer from n3"],
+  ["all have stopped there", [stopped, stopped], "was voided"],
+  ["one waits for its first copy", [stopped, { phase: "fetching", position: 0 }], "was voided"],
+  ["one has stopped earlier", [stopped, stoppedAt(5, "5/0")], "was voided"],
+  ["one does not answer", [stopped, undefined], "no response from n3"],
   ["one has applied it", [stopped, { phase: "serving", position: 7 }], "n3 may have applied"],
   ["one has stopped later in the record", [stopped, stoppedAt(7, "7/3")], "n3 may have applied"],
-  ["one is on its way there", [stopped, { phase: "replaying", position: 3 }], "n3 has not come to the command"],
+  ["one is on its way there", [stopped, { phase: "replaying", position: 3 }], "n3 has not reached the command"],
   ["it is another command", [stoppedAt(9, "9/0")], "not at command 7/2"],
   ["it is an expiry", [stoppedAt(7, null)], "install a version of Quipu that fixes the bug"],
   ["nothing has stopped", [{ phase: "serving", position: 9 }], "no replica of shard 1 is stopped"],
@@ -55,5 +55,5 @@ test.each([
 });
 
 test("without --accept-data-loss nothing is stored", async () => {
-  expect(await tryVoid([stopped], false)).toContain("repeat with --accept-data-loss");
+  expect(await tryVoid([stopped], false)).toContain("run this command again with --accept-data-loss");
 });

@@ -99,7 +99,7 @@ async function afterVoiding(step: TransactionStep["type"], cause = causes[step])
     expect(what).toContain(`command ${command} (step "${step}"`);
     const request = { type: "voidCommand", shard, command: command ?? "", acceptDataLoss: false } as const;
     const peers = { nameOf: () => "n1", ask: () => undefined };
-    await expect(voidCommandInCluster(node, request, peers)).rejects.toThrow("on some shards only");
+    await expect(voidCommandInCluster(node, request, peers)).rejects.toThrow("on only some shards");
     await cluster.result(voidCommandInCluster(node, { ...request, acceptDataLoss: true }, peers));
   }
   await cluster.until(

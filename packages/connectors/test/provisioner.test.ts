@@ -131,7 +131,7 @@ class PaperCluster implements NodeProvider {
       const lost = new QuipuError("INDOUBT", `${request.name} is out of the cluster, but do not stop it yet`);
       if (lostAnswer === "before") return Promise.reject(lost);
       if (!this.nodes.delete(request.name)) {
-        const text = `no node of the cluster is named ${request.name}; there are: n1, n2, n3`;
+        const text = `no node in the cluster is named ${request.name}; known nodes: n1, n2, n3`;
         return Promise.reject(new QuipuError("INVALID_ARGUMENT", text));
       }
       this.draining.splice(this.draining.indexOf(request.name), 1);
@@ -224,7 +224,7 @@ describe("a machine that is on its way", () => {
     await cluster.run(10_000);
     expect(cluster.calls).toEqual(["add"]);
     expect(cluster.told.at(-1)).toMatch(
-      /^another run of quipu cluster autoscale has asked for a machine, .* at 1970-01-01T00:10:0/,
+      /^another run of quipu cluster autoscale requested a machine .* at 1970-01-01T00:10:0/,
     );
     await cluster.run(120_000);
     expect(cluster.nodes.size).toBe(4);

@@ -186,7 +186,7 @@ test("a renewed certificate is used without a restart; a broken one is not", asy
   expect(await subject(), "the new key is not there yet").toBe("node");
   expect(watch.errors).toEqual([]);
   await watch.check(1);
-  expect(watch.errors).toEqual([expect.stringContaining("do not work")]);
+  expect(watch.errors).toEqual([expect.stringContaining("are not usable")]);
   place("renewed", ["tls.key"]);
   await watch.check();
   expect(await subject()).toBe("renewed");

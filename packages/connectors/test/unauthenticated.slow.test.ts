@@ -134,7 +134,7 @@ test("failed logins are logged with their address and without their token, one l
   }
   const line = {
     address: expect.stringMatching(/^127\.0\.0\.1:\d+$/),
-    text: expect.stringMatching(/^refused a login/),
+    text: expect.stringMatching(/^rejected a login/),
   };
   expect(lines).toEqual([
     { ...line, protocol: "resp" },

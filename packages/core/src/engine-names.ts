@@ -6,8 +6,8 @@ export const engineNames: readonly EngineName[] = ["local", "raft", "multi-paxos
 
 /** The descriptions that `quipu engine list` prints. */
 export const engineDescriptions: Readonly<Record<EngineName, string>> = {
-  local: "one node; a change is acknowledged when it is on that node's disk",
-  raft: "a majority of the cluster's nodes; members are added and removed one by one",
+  local: "one node; a write is acknowledged once it is on that node's disk",
+  raft: "a majority of the cluster's nodes; members are added and removed one at a time",
   "multi-paxos": "a majority of the cluster's nodes; keeps working in some partial partitions that stop raft",
 };
 

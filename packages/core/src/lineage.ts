@@ -51,7 +51,7 @@ export class ClusterPin {
     const given = new Map<string, string>();
     for (const parameter of addresses.flatMap((address) => /\?(.+)/s.exec(address)?.[1]?.split("&") ?? [])) {
       if (!/^(?:cluster=[\w-]+|acceptDataLoss=(?:true|false))$/.test(parameter)) {
-        const text = "the only parameters of an address are cluster=ID and acceptDataLoss=true";
+        const text = "an address supports only the parameters cluster=ID and acceptDataLoss=true";
         throw new QuipuError("INVALID_CONFIGURATION", text);
       }
       const [name = "", value = ""] = parameter.split("=");
@@ -84,7 +84,7 @@ export class ClusterPin {
    */
   check(node: string, lineage: Lineage | undefined): string | undefined {
     const before = this.#id;
-    if (lineage === undefined) return before === undefined ? undefined : `${node} does not name its cluster`;
+    if (lineage === undefined) return before === undefined ? undefined : `${node} does not identify its cluster`;
     const { id, complete, partial, isReplaced } = lineage;
     const belongs = `${node} belongs to cluster ${id}`;
     if (isReplaced) return `${belongs}, whose standby has taken over: connect to the new cluster`;
@@ -92,7 +92,7 @@ export class ClusterPin {
       if (!partial.includes(before))
         return `${belongs}, but this client uses cluster ${before}: correct the address, or restart the client`;
       if (!this.#acceptsDataLoss)
-        return `${belongs}, which may lack changes of cluster ${before}: to use it anyway, restart the client with the new cluster's address, or with ?acceptDataLoss=true`;
+        return `${belongs}, which may be missing writes from cluster ${before}: to use it anyway, restart the client with the new cluster's address or with ?acceptDataLoss=true`;
     }
     this.#id = id;
     if (before !== undefined && before !== id) for (const listener of [...this.#listeners]) listener();

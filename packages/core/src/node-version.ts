@@ -11,5 +11,5 @@ export function nodeVersionProblem(what: string, version: string): string | unde
   const [major = 0, minor = 0] = version.split(".").map(Number);
   const [majorMin = 0, minorMin = 0] = nodeVersionMin.split(".").map(Number);
   if (major > majorMin || (major === majorMin && minor >= minorMin)) return undefined;
-  return `${what} needs Node.js ${nodeVersionMin} or newer, and this is ${version}: install a newer one from https://nodejs.org`;
+  return `${what} requires Node.js ${nodeVersionMin} or newer, but this is ${version}: install a newer version from https://nodejs.org`;
 }

@@ -18,7 +18,7 @@ export function checkOptions<Options extends object>(
   names: OptionNames<NoInfer<Options>>,
   code: ErrorCode = "INVALID_ARGUMENT",
 ): void {
-  if (!isRecord(options)) throw new QuipuError(code, "the options must be an object, as in { name: value }");
+  if (!isRecord(options)) throw new QuipuError(code, "the options must be an object, such as { name: value }");
   for (const name of Object.keys(options)) {
     if (Object.hasOwn(names, name)) continue;
     const known = Object.keys(names).join(", ");

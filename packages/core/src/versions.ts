@@ -26,6 +26,9 @@ export function versionError(what: string, found: number, supported: VersionRang
     return new QuipuError("VERSION_TOO_OLD", `${text}. Install a newer version`);
   }
   if (found >= min) return undefined;
-  const text = `this version of Quipu is too new: ${what} ${found}, and this version needs at least ${min}`;
-  return new QuipuError("VERSION_TOO_NEW", `${text}. Run an older version, and finish each upgrade before the next`);
+  const text = `this version of Quipu is too new: ${what} ${found}, and this version requires at least ${min}`;
+  return new QuipuError(
+    "VERSION_TOO_NEW",
+    `${text}. Run an older version, and finish each upgrade before starting the next`,
+  );
 }

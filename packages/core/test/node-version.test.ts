@@ -33,5 +33,5 @@ test.each([
 ])("Node.js %s is too old: %s", (version, isTooOld) => {
   const problem = nodeVersionProblem("Quipu", version);
   expect(problem !== undefined).toBe(isTooOld);
-  if (isTooOld) expect(problem).toContain(`Quipu needs Node.js 20.19 or newer, and this is ${version}`);
+  if (isTooOld) expect(problem).toContain(`Quipu requires Node.js 20.19 or newer, but this is ${version}`);
 });

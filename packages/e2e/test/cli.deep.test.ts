@@ -55,7 +55,7 @@ test("an older Node.js gets one line with the required version, before anything 
   const options = `--import data:text/javascript,${encodeURIComponent(pretend)}`;
   const result = await runCli(["start", "--data", path.join(root, "old")], { NODE_OPTIONS: options });
   expect(result).toMatchObject({ code: 1, stdout: "" });
-  expect(result.stderr).toMatch(/^quipu: quipu needs Node\.js 20\.19 or newer, and this is 18\.20\.8: [^\n]*\n$/);
+  expect(result.stderr).toMatch(/^quipu: quipu requires Node\.js 20\.19 or newer, but this is 18\.20\.8: [^\n]*\n$/);
 });
 
 test("the version goes to standard output; an invalid flag is reported on standard error with exit code 2", async () => {
@@ -69,7 +69,7 @@ describe("quipu start", () => {
     const first = await start("first");
     const extraArguments = ["--log-level", "warn"];
     const second = { dataDirectory: path.join(root, "second"), respPort: first.respPort, extraArguments };
-    await expect(ChildServer.start(second)).rejects.toThrow(/ended with code 1[^]*PORT_IN_USE/);
+    await expect(ChildServer.start(second)).rejects.toThrow(/exited with code 1[^]*PORT_IN_USE/);
     await first.stop("SIGKILL");
   });
 

@@ -71,7 +71,7 @@ describe("a cluster whose disks fail", () => {
       await cluster.whenEqual();
       await cluster.stop(node);
       const { stderr } = await node.server.exited;
-      expect(stderr).toContain("the log of this node was damaged");
+      expect(stderr).toContain("this node's log was damaged");
       await cluster.restart(node);
     },
   );

@@ -163,12 +163,12 @@ test("what does not fit is refused in one line, and the cluster stays as it was"
   const secret = ["--cluster-secret-file", machines.secret];
   const join = ["--join", one.address];
   expect(await refusal("2", "--cluster-secret-file", machines.newSecret(), ...join)).toContain("wrong cluster secret");
-  expect(await refusal("alone", ...secret, ...join)).toContain("each have data of their own");
-  expect(await refusal("3", ...secret, ...join, "--name", "n1")).toContain("a node named n1 is running at");
+  expect(await refusal("alone", ...secret, ...join)).toContain("both contain data");
+  expect(await refusal("3", ...secret, ...join, "--name", "n1")).toContain("a node named n1 is already running at");
   expect(await refusal("4", ...secret, ...join, "--advertise", "127.0.0.1:9")).toContain(
     "n1 cannot reach this node at",
   );
-  expect(await refusal("5", ...secret, ...join, "--shards", "4")).toContain("--shards is only for a new cluster");
+  expect(await refusal("5", ...secret, ...join, "--shards", "4")).toContain("--shards applies only to a new cluster");
   expect(await nodesSeenBy(one)).toHaveLength(1);
   expect(await RawConnection.askOnce(one.server.respPort, "INCR", "a")).toBe(1);
 });

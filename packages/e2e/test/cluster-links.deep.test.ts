@@ -46,7 +46,7 @@ test(
           headers: { "content-type": "application/json" },
           body: JSON.stringify({ type: "transferLeadership", to: leader.name }),
         });
-        expect(await answer.text()).toContain(`${leader.name} leads already`);
+        expect(await answer.text()).toContain(`${leader.name} is already the leader`);
         await cluster.heal();
         await cluster.until("the direct way", async () => {
           const nodes = (await cluster.status(other))?.cluster?.nodes;

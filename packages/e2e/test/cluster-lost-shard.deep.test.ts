@@ -59,7 +59,7 @@ test("a shard without a majority waits while the others serve, and is recovered"
   const [advice = ""] = /quipu shards recover \d+/.exec(await run("quipu status")) ?? [];
   await expect
     .poll(() => run(advice), patiently)
-    .toMatch(/^[1-9]\d*: .*on n3.*Half applied.*repeat with --accept-data-loss/s);
+    .toMatch(/^[1-9]\d*: .*on n3.*Partly applied.*run this command again with --accept-data-loss/s);
   expect(await run(`${advice} --accept-data-loss`)).toMatch(/^0: shard 1 was recovered.*quipu shards move 1 --to n3,/);
 
   // The session has ended on this shard, and the SDK takes a new one.

@@ -149,7 +149,7 @@ test("operators can run quipu cluster at any node", { timeout: 180_000 }, async 
   expect(transfer.stdout).toContain(`${target.name} leads`);
   expect(await operate("remove", "n9")).toMatchObject({ code: 1, stdout: "" });
   expect((await operate("replace", third.name)).stderr).toContain("is alive; stop it first, or add --force");
-  expect((await operate("promote", third.name)).stdout).toContain("is a voter already");
+  expect((await operate("promote", third.name)).stdout).toContain("is already a voter");
   expect(await operate("add", "n 4")).toMatchObject({ code: 2 });
 });
 

@@ -153,7 +153,7 @@ test.each([
     rmSync(path.join(dataDirectory, "wal", "wal-000000000002.copy"));
   }
   for (const { server } of cluster.nodes) server.restart().catch(() => undefined);
-  const advice = "use quipu cluster recover on another one, or on all with --accept-log-loss";
+  const advice = "run quipu cluster recover on a node that does not, or on all nodes with --accept-log-loss";
   const reply = (): Promise<unknown> => RawConnection.askOnce(n1.server.respPort, "GET", "orders").catch(String);
   await expect.poll(reply, { timeout: wholeMsMax }).toMatchObject({ text: expect.stringContaining(advice) as unknown });
   await cluster.stop("SIGTERM");
@@ -161,7 +161,7 @@ test.each([
   renameSync(n3.dataDirectory, old);
   const more = damaged < 3 ? [] : [...cluster.nodes.slice(0, 2).map((node) => node.dataDirectory), "--accept-log-loss"];
   const command = ["cluster", "recover", "--from", old, ...more, "--skip", "50"];
-  expect((await runCli(command)).stdout).toContain("and so do ONLYUP counters, by 50");
+  expect((await runCli(command)).stdout).toContain("and ONLYUP counters jump by 50");
   expect((await runCli([...command, "--data", n3.dataDirectory])).code).toBe(0);
   await n3.server.restart();
   await answers(n3, "INCR orders", ":21\r\n");

@@ -57,9 +57,9 @@ test("a cluster of four continues with two nodes, on every engine", { timeout: 2
   await operate(one, "remove", three.name);
   // Its clients are told to go elsewhere: their changes do not wait for a log that has let it go, and end in doubt.
   const healthOf = async (): Promise<string> => await (await fetch(`${three.server.httpUrl}/readyz`)).text();
-  await expect.poll(healthOf, { timeout: startTimeoutMs }).toContain("serves no clients");
+  await expect.poll(healthOf, { timeout: startTimeoutMs }).toContain("is not serving clients");
   const refused = await RawConnection.askOnce(three.server.respPort, "INCR", "key 0");
-  expect(JSON.stringify(refused)).toMatch(/OVERLOADED n3 was .*; ask another node/);
+  expect(JSON.stringify(refused)).toMatch(/OVERLOADED n3 was .*; use another node/);
   await three.server.stop("SIGKILL");
   expect(await addToAll(two)).toEqual(keys.map(() => 2));
 });
@@ -118,7 +118,7 @@ test("a drain goes on when the cluster gets another leader meanwhile", { timeout
   await expect.poll(led, { timeout: startTimeoutMs }).toBeGreaterThanOrEqual(2);
   const drained = ask({ type: "drain", name: leaving.name, isCancelled: false });
   await ask({ type: "transferLeadership", to: successor.name });
-  expect(await drained).toContain(`${leaving.name} has no shard of its own any more`);
+  expect(await drained).toContain(`${leaving.name} is drained, but it still votes`);
 });
 
 test("the first node of a grown cluster can be removed", { timeout: 240_000 }, async () => {
@@ -140,7 +140,7 @@ test("the first node of a grown cluster can be removed", { timeout: 240_000 }, a
   };
   await expect
     .poll(sentence, { timeout: 60_000 })
-    .toMatch(/^This server serves no clients: n1 was (taken out of the cluster|replaced or removed)\. Stop it/);
+    .toMatch(/^This server is not serving clients: n1 was (removed from the cluster|replaced or removed)\. Stop it/);
   await one.server.stop("SIGKILL");
   expect(await addToAll(three)).toEqual(keys.map(() => 2));
 });

@@ -156,7 +156,7 @@ test(
       const { stdout, stderr } = await runCli(["transactions", ...words, "--endpoint", alone.server.httpUrl]);
       return stdout + stderr;
     };
-    await expect.poll(() => transactions(), { timeout: startTimeoutMs }).not.toContain("no server listens");
+    await expect.poll(() => transactions(), { timeout: startTimeoutMs }).not.toContain("no server is listening");
     expect(await transactions()).toContain("this node is still starting");
     expect(await transactions("resolve", "1-2-3-4")).toContain("this node is still starting");
   },

@@ -102,7 +102,7 @@ describe("unknown processes at the peer port", () => {
       writeFileSync(otherSecret, "another secret, as long as it must be", { mode: 0o600 });
       expect(await strange("n2", path.join(directory, "liar"), otherSecret)).toContain("wrong cluster secret");
       expect(await strange("n2", path.join(directory, "second"), cluster.secretFile)).toContain(
-        "another process runs as n2",
+        "another process is running as n2",
       );
       await three.server.stop("SIGTERM");
       await createFirstNode(path.join(directory, "foreign"));
@@ -119,16 +119,16 @@ describe("unknown processes at the peer port", () => {
         ],
       });
       strangers.push(foreign);
-      await problemOf(one.server, /^refused.* is of cluster [0-9a-f]{12}/);
+      await problemOf(one.server, /^refused.* belongs to cluster [0-9a-f]{12}/);
       await foreign.stop("SIGTERM");
       await three.server.restart();
       const connection = await RawConnection.open(three.server.respPort);
       expect(await connection.ask("INCR", "unharmed")).toBe(1);
       connection.close();
       const { stderr } = await one.server.stop("SIGTERM");
-      const refusals = stderr.split("\n").filter((line) => line.includes("refused a node"));
+      const refusals = stderr.split("\n").filter((line) => line.includes("rejected a node"));
       expect(refusals.filter((line) => line.includes("127.0.0.1")).length).toBe(refusals.length);
-      for (const reason of ["unknown kind", "limit", "wrong cluster secret", "another process runs as n2"]) {
+      for (const reason of ["unknown kind", "limit", "wrong cluster secret", "another process is running as n2"]) {
         expect(
           refusals.some((line) => line.includes(reason)),
           `${reason} in:\n${refusals.join("\n")}`,

@@ -69,7 +69,9 @@ testInEach("a cluster moves in by a switchover, and out by another, while client
   await switchOver(nodes.server("n1"));
   await books.pause();
   await own.stop("SIGTERM");
-  expect(await refusalOf("--standby-of", "http://127.0.0.1:1", "--datastore", url)).toContain("already has cluster");
+  expect(await refusalOf("--standby-of", "http://127.0.0.1:1", "--datastore", url)).toContain(
+    "already contains cluster",
+  );
   await nodes.lose("n1");
   await nodes.start("n2");
   expect((await nodes.untilReady("n2")).shards).toHaveLength(3);
@@ -164,7 +166,7 @@ test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook",
   const sell = async ({ respPort }: ChildServer, key: string): Promise<void> => {
     for (const delta of ["20", "-15"]) await RawConnection.askOnce(respPort, "INCRBY", key, delta);
   };
-  await expect.poll(() => original.log, { timeout }).toContain("made a backup");
+  await expect.poll(() => original.log, { timeout }).toContain("created the base backup");
   await postgres.promote();
 
   // The original archives an empty record every 20 s, which ends the copy at whatever step it is.
@@ -176,7 +178,7 @@ test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook",
     await copy.exited;
     return copy.log;
   };
-  expect(await drill().catch(String)).toContain("is a copy of a cluster that has gone on");
+  expect(await drill().catch(String)).toContain("is an outdated copy of a cluster");
   await sell(original, "stock:last");
   await expect.poll(() => warnings.join(), { timeout }).toContain("stock:last");
   expect(warnings.join()).not.toContain("stock:copy");

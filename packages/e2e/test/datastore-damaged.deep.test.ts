@@ -37,7 +37,9 @@ test.skipIf(postgresMissing() !== undefined)(
     await nodes.until(({ shards }) => shards[1]?.isLogDamaged === true);
     const status = await nodes.status();
     expect(status.ready).toBe(true);
-    expect(healthOf(status).sentence).toMatch(/shard 1 has a damaged log .* data back.* batch \d+: wrong checksum/);
+    expect(healthOf(status).sentence).toMatch(
+      /shard 1 has a damaged log .* deletion or change.* batch \d+: wrong checksum/,
+    );
     expect(await add("b")).toBe(4n);
     await sql("UPDATE shop.batches b SET bytes = s.bytes FROM saved s WHERE (b.log, b.number) = (s.log, s.number)");
     expect([await add("a"), await add("{a}last")]).toEqual([4n, 2n]);

@@ -128,7 +128,7 @@ test.skipIf(etcdMissing() !== undefined)(
       await fetch(`http://127.0.0.1:${port}/v3/kv/put`, { method: "POST", body });
     }
     const count = async (): Promise<string> => JSON.stringify(await ask(first, "INCR", "new"));
-    await expect.poll(count, patiently).toContain("raise its quota and the setting etcd-quota-mebibytes");
+    await expect.poll(count, patiently).toContain("raise its quota and the etcd-quota-mebibytes setting");
     await startWith(512);
     await expect.poll(() => ask(first, "INCR", "newer"), patiently).toBe(1);
   },
@@ -185,13 +185,13 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       const first = await startServer(...flags, "--shards", "2");
       expect(await ask(first, "INCR", "visits")).toBe(1);
       const [keys, refusal] = await fill(await connectionTo(first), 1.5 * roomMebibytes);
-      expect(refusal).toMatch(/^OVERLOADED .* new keys, holds and idempotency keys are refused/);
+      expect(refusal).toMatch(/^OVERLOADED .* new keys, holds and idempotency keys are rejected/);
       expect(first.log).toContain("the datastore is nearly full");
       expect(await ask(first, "INCR", "visits")).toBe(2);
       await first.stop("SIGKILL");
       const second = await startServer(...flags);
       expect(await ask(second, "DEL", ...keys)).toBe(keys.length);
-      await expect.poll(() => second.log, patiently).toContain("the datastore has room again");
+      await expect.poll(() => second.log, patiently).toContain("the datastore has free space again");
       await expect.poll(() => ask(second, "SET", "new", value), patiently).toBe("OK");
       expect(await ask(second, "INCR", "visits")).toBe(3);
     });
@@ -203,7 +203,7 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", small]);
       const [keys] = await fill(await connectionTo(own), roomMebibytes + 2);
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", large]);
-      const noRoom = new RegExp(`the data needs \\d+ MiB, and ${scheme}.* has room for ${roomMebibytes} MiB`, "i");
+      const noRoom = new RegExp(`the data needs \\d+ MiB, but ${scheme}.* has room for only ${roomMebibytes} MiB`, "i");
       const standby = await startServer("--standby-of", own.httpUrl, ...(await datastoreFlags(url)));
       const promotion = await runCli(["cluster", "promote-standby", "--force", "--endpoint", standby.httpUrl]);
       expect(promotion.stderr).toMatch(noRoom);
@@ -218,7 +218,7 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       if (scheme !== "zookeeper") return;
 
       // ZooKeeper has no quota to raise.
-      expect(stderr).toContain("Use PostgreSQL, or an own log");
+      expect(stderr).toContain("Use PostgreSQL or the built-in log");
       const dataDirectory = path.join(root, "restored");
       expect(await runCli(["restore", "--from", large, "--data", dataDirectory])).toMatchObject({ code: 0 });
       const restored = await ChildServer.start({ dataDirectory, startTimeoutMs: timeoutMs });

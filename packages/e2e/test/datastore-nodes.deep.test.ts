@@ -44,7 +44,7 @@ testInEach("either of two nodes may die, and a node that wakes after it was repl
   paused.signal("SIGCONT");
   expect(await price).not.toBe("1");
   await nodes.untilReady("n4", "n5", "n3");
-  expect(paused).toMatchObject({ pid, isRunning: true, log: expect.stringContaining("rejoins its cluster") });
+  expect(paused).toMatchObject({ pid, isRunning: true, log: expect.stringContaining("will rejoin its cluster") });
   expect((await nodes.status("n3")).node).not.toBe(node);
   for (const name of ["n4", "n5"]) expect(await nodes.server(name).stop("SIGTERM")).toMatchObject({ code: 0 });
   await books.check();

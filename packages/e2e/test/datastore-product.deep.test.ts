@@ -72,7 +72,7 @@ test.skipIf(missing !== undefined)("it is the whole product", { timeout: 4 * tim
 
   const cli = (...words: readonly string[]) => runCli([...words, "--endpoint", nodes.endpoint], admin);
   const { stdout } = await cli("status");
-  expect(stdout).toMatch(/^The cluster accepts changes, but shards 1, 2 have only one replica/);
+  expect(stdout).toMatch(/^The cluster is accepting writes, but shards 1, 2 have only one replica/);
   expect(stdout).toContain(url);
   expect(stdout + nodes.server("n1").log).not.toMatch(/hidden|vote|majority|\bterm\b/);
   expect((await cli("engine", "list")).stdout).toContain(`in the datastore ${url}`);

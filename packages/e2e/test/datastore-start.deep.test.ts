@@ -30,7 +30,7 @@ function start(flags: readonly string[], environment: Readonly<Record<string, st
 }
 
 async function expectRefusal(server: ServerProcess, message: RegExp): Promise<void> {
-  await expect(untilSaid(server, /is ready/)).rejects.toThrow("ended with code");
+  await expect(untilSaid(server, /is ready/)).rejects.toThrow("exited with code");
   const { code, stderr } = await server.exited;
   expect(stderr.trim().split("\n").at(-1)).toMatch(message);
   expect(code).toBeOneOf([1, 2]);
@@ -125,9 +125,9 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     onTestFinished(() => other.killNow());
     await expectRefusal(start(inSchema("kinds")), /is in use by another process.* --resp-port/);
     await other.stop("SIGTERM");
-    await expectRefusal(start([...inSchema("kinds"), "--data", own]), /Start it without --datastore/);
+    await expectRefusal(start([...inSchema("kinds"), "--data", own]), /Start the node without --datastore/);
     expect(await count(start([...inSchema("kinds"), "--data", cache]))).toBe(1);
-    await expectRefusal(start(["--data", cache]), /Start it with the --datastore of that cluster/);
+    await expectRefusal(start(["--data", cache]), /Start the node with that cluster's --datastore/);
     await expectRefusal(start([...inSchema("mistyped"), "--data", cache]), /has no cluster\. Check --datastore/);
     expect(await count(start([...inSchema("kinds"), "--data", cache]))).toBe(2);
   });
@@ -152,7 +152,10 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     const [flags, url] = [inSchema("tables"), postgres.endpoints[0] as string];
     expect(await count(start(flags))).toBe(1);
     await sql("ALTER TABLE tables.blobs SET SCHEMA public");
-    await expectRefusal(start(flags), /lacks blobs\. Put that back .* load a dump of the whole schema and adopt it/);
+    await expectRefusal(
+      start(flags),
+      /lacks blobs\. If it was only renamed or moved, put it back.* load a dump of the whole schema and adopt it/,
+    );
     await sql("ALTER TABLE public.blobs SET SCHEMA tables");
     expect(await count(start(flags))).toBe(2);
 
@@ -175,7 +178,7 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await sql("DROP SCHEMA deleted CASCADE");
     await expectRefusal(start(cached), /its data is gone: restore a backup/);
     expect(await runCli(["restore", "--from", backups, ...inSchema("deleted")])).toMatchObject({ code: 0 });
-    await expectRefusal(start(cached), /start the node with an empty data directory, or without --data/);
+    await expectRefusal(start(cached), /start the node with an empty data directory or without --data/);
     expect(await count(start(inSchema("deleted")))).toBe(2);
   });
 

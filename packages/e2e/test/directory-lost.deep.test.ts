@@ -46,7 +46,7 @@ test(
       const { code, stderr } = await server.stop("SIGTERM");
       expect(code).toBe(1);
       expect(stderr).toContain("DATA_DIRECTORY_LOST");
-      expect(stderr).not.toContain("everything acknowledged is on disk");
+      expect(stderr).not.toContain("all acknowledged writes are on disk");
     } finally {
       server.killNow();
     }

@@ -79,7 +79,7 @@ describe("on request", () => {
         });
         const local = await cli("switch", "local");
         expect(local.code).not.toBe(0);
-        expect(local.stderr).toContain("this cluster has 3 that vote");
+        expect(local.stderr).toContain("this cluster has 3 voters");
         const way = /etcd is a datastore, not an engine: .*--datastore etcd:.* standby/u;
         expect((await cli("switch", "etcd")).stderr).toMatch(way);
         expect((await runCli(["start", "--engine", "etcd", "--endpoints", "127.0.0.1:1"])).stderr).toMatch(way);

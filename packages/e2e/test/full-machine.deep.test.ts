@@ -69,7 +69,7 @@ async function startedOnFullDisk() {
 test.skipIf(!canMount)("on a full disk, a server starts, and deletions make room", { timeout: 120_000 }, async () => {
   const { ask } = await startedOnFullDisk();
   expect(await ask("GET", "s7")).toBe(value);
-  expect(await ask("INCR", "new")).toMatch(/^OVERLOADED the disk/);
+  expect(await ask("INCR", "new")).toMatch(/^OVERLOADED a node's disk/);
   expect(await ask("Q.ONCE", "first", "INCR", "c")).toBe(1);
   expect(await ask("INCR", "c")).toBe(2);
   for (let from = 0; from < 37_000; from += 500) expect(await ask("DEL", ...keys(500, from))).toBe(500);
@@ -124,7 +124,7 @@ test.skipIf(!canMount)(
     fillUp(disk);
     await expect
       .poll(step, patiently)
-      .toMatch(/^The cluster accepts changes.* n3 has dropped out because its disk is full/);
+      .toMatch(/^The cluster is accepting writes.* n3 dropped out because its disk is full/);
     expect((await fetch(`${full.server.httpUrl}/readyz`)).status).toBe(503);
     expect(await setAll(connection.ask.bind(connection), 5_000)).toBe("OK");
     // Frees what the status asks for. That grows once the checkpoints of the others have the new keys.
@@ -146,12 +146,12 @@ test(
   async () => {
     const { server, ask } = await start(path.join(root, "memory"), "--memory-mebibytes", "512");
     expect(await ask("INCR", "c")).toBe(1);
-    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED the memory/);
-    expect(await ask("INCR", "new")).toMatch(/^OVERLOADED the memory/);
+    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED a node is out of memory/);
+    expect(await ask("INCR", "new")).toMatch(/^OVERLOADED a node is out of memory/);
     expect(await ask("Q.ONCE", "first", "INCR", "c")).toBe(2);
     for (let from = 0; (await ask("DEL", ...keys(500, from))) !== 0;) from += 500;
     await expect.poll(() => ask("INCR", "new"), patiently).toBe(1);
-    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED the memory/);
+    expect(await setAll(ask, 1_000_000)).toMatch(/^OVERLOADED a node is out of memory/);
     const peakKibibytes = /VmHWM:\s*(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, "utf8"))?.[1];
     expect(Number(peakKibibytes) / 1024).toBeLessThan(512);
     await server.stop("SIGTERM");

@@ -459,7 +459,7 @@ test.each([1, 4])(
       ["Q.ONCE", "1", "EXEC"],
     ];
     for (let sent = 0; sent < 2; sent++)
-      expect(await lastReply(transaction)).toMatch(/^\[-ERR RENAME moves.*, -ERR RENAME moves.*, 1\]$/);
+      expect(await lastReply(transaction)).toMatch(/^\[-ERR RENAME can move.*, -ERR RENAME can move.*, 1\]$/);
     expect(await lastReply([["KEYS", "[abe]"]])).toBe('["a"]');
   },
 );
@@ -474,7 +474,7 @@ test.each([1, 4])("a script can catch the error for a member that is too long (%
   const lastReply = await startShards(shards);
   const source = "return {redis.pcall('SADD', KEYS[1], 'short', ARGV[1]), redis.call('SCARD', KEYS[1])}";
   expect(await lastReply([["EVAL", source, "2", "a", "b", "m".repeat(20_000)]])).toMatch(
-    /^\[-ERR a member has at most.*, 0\]$/,
+    /^\[-ERR a member can be at most.*, 0\]$/,
   );
 });
 

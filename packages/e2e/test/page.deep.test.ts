@@ -424,7 +424,7 @@ test("a dead node: the others say which command repairs it, and its own page lea
   for (const page of [watching, dying]) await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
   await nodeAt(2).server.stop("SIGKILL");
   const { name } = nodeAt(2);
-  await watching.getByRole("heading", { name: `but ${name} is not reachable` }).waitFor();
+  await watching.getByRole("heading", { name: `but ${name} is unreachable` }).waitFor();
   await watching.getByText(`quipu cluster replace ${name}`).waitFor();
   await dying.getByRole("alert").getByText("This node does not answer since").waitFor();
   const link = dying.getByRole("link", { name: nodeAt(0).name, exact: true });
@@ -451,7 +451,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   await page.getByRole("button", { name: "Drain n3" }).click();
   expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Drain", exact: true }).click();
-  await dialog.getByRole("status").getByText("Before you switch it off: quipu cluster remove n3").waitFor();
+  await dialog.getByRole("status").getByText("Before you shut it down, run: quipu cluster remove n3").waitFor();
   await dialog.getByRole("button", { name: "Close" }).click();
   await row(page, "Nodes", "n3").getByText("drained").waitFor();
   // On a phone, too, each button is whole.

@@ -282,7 +282,7 @@ async function replaceAll(site: Site, first?: () => Promise<void>): Promise<void
 
   const key = await load.stop();
   const logs = names.map((name, at) => site.server(name).log.slice(logged[at])).join("");
-  expect(logs.split("\n").filter((line) => /lost the link|cannot reach|did not connect again/.test(line))).toEqual([]);
+  expect(logs.split("\n").filter((line) => /lost the link|cannot reach|did not reconnect/.test(line))).toEqual([]);
   expect(await site.statusText("n3")).not.toContain("needs attention");
   const valueAt = async (name: string): Promise<unknown> =>
     ((await json(await site.send(name, `/v1/counters/${key}`))) as { value?: unknown }).value;

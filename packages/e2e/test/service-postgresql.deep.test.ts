@@ -42,7 +42,7 @@ describe.skipIf(postgresMissing() !== undefined)("the nodes of a cluster in Post
     const numbers = [(await statusOf(one)).node, (await statusOf(two)).node];
     expect(new Set(numbers)).toEqual(new Set([1, 2]));
     const { stdout } = await runCli(["status", "--endpoint", two.httpUrl]);
-    expect(stdout).toMatch(/no synchronous standby .*, each change is on one disk only/);
+    expect(stdout).toMatch(/no synchronous standby .*, each write is on only one disk/);
   });
 
   test("counts are exact after a node is killed under load, and after PostgreSQL is", async () => {

@@ -119,7 +119,9 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   const restored = await start("restored", login);
   expect(await (await connectTo(restored, token))("GET stock:1")).toBe('"5"');
   expect(restored.status().archive).toBeUndefined();
-  expect(sentenceOf(restored)).toMatch(/^The server accepts changes, but needs attention\. The setting archive was /);
+  expect(sentenceOf(restored)).toMatch(
+    /^The server is accepting writes, but needs attention\. The setting archive was /,
+  );
 }, 120_000);
 
 test("a change reaches a node that runs, and its open connections; at its next start it needs the secret", async () => {
@@ -149,7 +151,7 @@ test("a change reaches a node that runs, and its open connections; at its next s
   expect(sentenceOf(second)).toContain("this node has no --admin-secret-file");
   await expect
     .poll(() => sentenceOf(third), patience)
-    .toContain("The setting login of the cluster does not fit n1, n2");
+    .toContain("The cluster setting login conflicts with the configuration of n1, n2");
 
   await second.close();
   await expect(start("a2", ofSecond)).rejects.toThrow("no --admin-secret-file");

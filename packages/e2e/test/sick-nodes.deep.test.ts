@@ -52,11 +52,11 @@ test.for(["with an own log", "in a datastore"])("each advice helps %s", async (k
     cluster.proxyOf(one).set(other.name, { ...openLink, delayMs: 200 });
     cluster.proxyOf(other).set(one.name, { ...openLink, delayMs: 200 });
   }
-  await untilSaid(two, /the network of n1 .*Repair its network/);
+  await untilSaid(two, /the network of n1 .*Check its network/);
   await cluster.heal();
   await untilCured(one);
 
-  await untilSaid(one, /the process of n2 .*Give that process more processor time/).finally(starve(two));
+  await untilSaid(one, /the process of n2 .*Give that process more CPU/).finally(starve(two));
   await untilCured(two);
 
   await cluster.tell(three, { type: "disk", state: "hung" });

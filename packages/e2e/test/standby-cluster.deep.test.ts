@@ -85,19 +85,19 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
   expect(await again.counter("stock").get()).toBe(-7n);
   const promote = ["cluster", "promote-standby", "--endpoint", replica.httpUrl];
-  expect((await runCli(promote)).stderr).toContain("still serves");
+  expect((await runCli(promote)).stderr).toContain("is still serving");
   const status = async (): Promise<string> => (await runCli(["status", "--endpoint", replica.httpUrl])).stdout;
-  expect(await status()).toContain("it accepts reads, and no changes");
+  expect(await status()).toContain("It is read-only");
   // A node that does not answer could still complete a change, so a move does not begin.
   await cluster.nodes[2]?.server.stop("SIGKILL");
   const refused = await runCli([...promote, "--force"]);
-  expect(refused.stderr).toMatch(/nothing was changed, because a move without a loss needs every node/);
+  expect(refused.stderr).toMatch(/nothing was changed because a lossless switchover needs every node/);
   expect(await client.counter("stock").add(0n)).toBe(-7n);
   cluster.killNow();
 
   const promoted = await runCli(promote);
   expect(promoted.code, promoted.stderr).toBe(0);
-  await until(async () => (await status()).includes("accepts reads and changes"));
+  await until(async () => (await status()).includes("is accepting reads and writes"));
   // With the client that was connected before. A repeated request counts once.
   expect(await again.counter("stock").add(-3n, order)).toBe(-3n);
   expect(await again.counter("stock").add(-1n)).toBe(-8n);
@@ -159,8 +159,8 @@ test(
     const [one, other] = await Promise.all([runCli(promote), runCli(promote)]);
     const [moved, refused] = one.code === 0 ? [one, other] : [other, one];
     expect(moved.code, moved.stderr).toBe(0);
-    expect(refused.stdout).not.toContain("takes over");
-    expect(moved.stdout).toContain("every change until now");
+    expect(refused.stdout).not.toContain("is taking over");
+    expect(moved.stdout).toContain("every write up to now");
     const before = total();
     await until(() => Promise.resolve(total() > before + 500));
     isOver = true;
@@ -178,7 +178,9 @@ test(
     const { stderr } = await runCli(restore);
     const [, ...moment] = /to go back to it, add (--\w+) (\S+)/.exec(stderr) ?? expect.fail(stderr);
     expect(await runCli([...restore, ...moment])).toMatchObject({ code: 0 });
-    expect((await runCli(["status", "--endpoint", third.httpUrl])).stdout).toContain("This cluster cannot follow");
+    expect((await runCli(["status", "--endpoint", third.httpUrl])).stdout).toContain(
+      "This cluster currently cannot follow",
+    );
     const after = await clientOf(second.url);
     const values = await Promise.all(counted.map((_, key) => after.counter(`key:${key}`).get()));
     expect(values).toEqual(counted.map(BigInt));

@@ -112,7 +112,7 @@ function upgradeSeries(install: (node: string, version: Version) => void): reado
       await cluster.whenWhole();
     }),
     step("finish", async (cluster) => {
-      expect(await finish(cluster)).toContain(`The upgrade is finished: the cluster has feature level ${nextLevel}`);
+      expect(await finish(cluster)).toContain(`The upgrade is finished: the cluster is at feature level ${nextLevel}`);
       await expectStep(cluster, 2n);
     }),
     killAll,

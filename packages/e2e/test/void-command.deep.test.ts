@@ -28,7 +28,7 @@ async function advisedWords(server: ChildServer, kind = "add"): Promise<string[]
   await expect.poll(async () => (await quipu(server, "status")).stdout, patience).toContain("quipu shards void");
   const { code, stdout } = await quipu(server, "status");
   expect(code).toBe(1);
-  expect(stdout).toMatch(/^A bug has stopped shard 0.* at position \d+, in command \d+\/0 \(/);
+  expect(stdout).toMatch(/^A bug stopped shard 0.* at position \d+, in command \d+\/0 \(/);
   expect(stdout).toContain(`/0 (${kind})`);
   return /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
 }
@@ -41,7 +41,7 @@ test("a single server starts although its only shard stops in the replay, and go
   await server.stop("SIGTERM");
   const restarted = server.restart();
   const words = await advisedWords(server);
-  expect(await ask(server, "GET", "b")).toContain("a bug has stopped the replica");
+  expect(await ask(server, "GET", "b")).toContain("a bug stopped this shard's replica");
   const metrics = await (await fetch(`${server.httpUrl}/metrics`)).text();
   expect(metrics).toContain('quipu_shard_stopped{shard="0"} 1');
   const checked = await quipu(server, ...words);
@@ -70,7 +70,7 @@ test("a retry that finds a damaged file before the scrub does is voided, and doe
   writeFileSync(file, bytes.with(30, (bytes[30] as number) ^ 1), { flag: "r+" });
   await expect.poll(() => ask(server, ...request), patience).not.toBe("1");
   const { stdout } = await quipu(server, "status");
-  expect(stdout).toMatch(/^A damaged file has stopped shard 0.*Restore a backup/);
+  expect(stdout).toMatch(/^A damaged file stopped shard 0.*Restore a backup/);
   const words = /quipu (shards void .*)/.exec(stdout)?.[1]?.split(" ") ?? [];
   expect(await quipu(server, ...words, "--accept-data-loss")).toMatchObject({ code: 0 });
   await expect.poll(() => ask(server, "GET", "orders"), patience).toBe('"1"');
@@ -107,9 +107,9 @@ test("a cluster serves its other shard, and voids the command only when every no
   const words = [...(await advisedWords(second)), "--accept-data-loss"];
   expect(await ask(second, "INCR", "a")).toBe("1");
   await third.stop("SIGKILL");
-  await expect.poll(async () => (await quipu(first, ...words)).stderr, patience).toContain("no answer from n3");
+  await expect.poll(async () => (await quipu(first, ...words)).stderr, patience).toContain("no response from n3");
   await third.restart();
-  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
+  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("was voided");
   for (const server of [first, second, third]) {
     await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe('["1","5"]');
     expect(await ask(server, "KEYS", "*poison")).toBe("[]");
@@ -127,6 +127,6 @@ test("a node that is lost for good can be taken out while shard 0 is stopped, an
   const words = [...(await advisedWords(first)), "--accept-data-loss"];
   await third.stop("SIGKILL");
   await expect.poll(() => quipu(first, "cluster", "replace", "n3"), patience).toMatchObject({ code: 0 });
-  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("is voided");
+  await expect.poll(async () => (await quipu(first, ...words)).stdout, patience).toContain("was voided");
   await expect.poll(() => ask(first, "DBSIZE"), patience).toBe("0");
 });

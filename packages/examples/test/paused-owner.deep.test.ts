@@ -10,5 +10,5 @@ test("a paused owner of a plain lock destroys a payment, and one with a fence do
   let said = "";
   const result = await runPausedOwner({ write: (text) => (said += text) }, resources);
   expect(result).toEqual({ plain: 750, fenced: 350, expected: 350 });
-  expect(said).toMatch(/anna +writes 750, and is refused: FENCED token \d+ does not hold the lock account/);
+  expect(said).toMatch(/anna +writes 750, and is refused: FENCED token \d+ does not currently hold the lock account/);
 });

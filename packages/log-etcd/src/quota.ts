@@ -60,7 +60,7 @@ export class Quota {
     throw new QuipuError(
       "LOG_FULL",
       `etcd: its database has ${fileBytes} bytes, ${usedBytes} in use, of a quota of ${quotaBytes}; ` +
-        "compact and defragment it, or raise its quota and the setting etcd-quota-mebibytes",
+        "compact and defragment it, or raise its quota and the etcd-quota-mebibytes setting",
     );
   }
 

@@ -63,9 +63,9 @@ export class Transport {
       });
       const give = (what: string): void => void request.destroy(new Error(what));
       const endConnect = this.#settings.clock.setTimer(Math.min(this.#settings.connectTimeoutMs, timeoutMs), () => {
-        if (!isSent) give("no connection in time");
+        if (!isSent) give("timed out while connecting");
       });
-      const endWait = this.#settings.clock.setTimer(timeoutMs, () => give("no answer in time"));
+      const endWait = this.#settings.clock.setTimer(timeoutMs, () => give("no response in time"));
       const settle = (answer: Answer): void => {
         endConnect();
         endWait();
@@ -160,7 +160,7 @@ function collect(response: IncomingMessage, onError: (error: Error) => void, onT
   let bytes = 0;
   response.on("data", (chunk: Buffer) => {
     bytes += chunk.length;
-    if (bytes > answerBytesMax) response.destroy(new Error(`an answer of more than ${answerBytesMax} bytes`));
+    if (bytes > answerBytesMax) response.destroy(new Error(`a response of more than ${answerBytesMax} bytes`));
     else chunks.push(chunk);
   });
   response.on("error", onError);

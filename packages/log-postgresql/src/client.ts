@@ -380,7 +380,7 @@ function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, 
   const mode = url.searchParams.get("sslmode") ?? (tls === undefined ? "disable" : "verify-full");
   if (!isSslMode(mode)) throw invalid(endpoint, `has sslmode=${mode}; expected ${sslModes.join(", ")}`);
   const name = user?.name ?? decodeURIComponent(url.username);
-  if (name === "") throw invalid(endpoint, "names no user: write postgres://user@host/database");
+  if (name === "") throw invalid(endpoint, "has no user: use postgres://user@host/database");
   const base: ClientConfig = {
     host: decodeURIComponent(url.hostname),
     port: Number(url.port === "" ? 5432 : url.port),

@@ -41,19 +41,19 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
 /** What an operator can do about an error, by SQLSTATE or by the code of Node.js. */
 const advice: Readonly<Record<string, string>> = {
   ENOTFOUND: "check the host in the URL",
-  ECONNREFUSED: "check the host and port in the URL, and that the server runs",
+  ECONNREFUSED: "check the host and port in the URL, and that the server is running",
   "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD or --datastore-password-file",
   "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
   "3D000": "check the database in the URL, or create it",
   "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",
   "25006":
     "use the address of the primary, or turn default_transaction_read_only off; a full disk may have turned it on",
-  "53100": "give the database more disk space; writes then continue",
-  "55000": "let the restore of the dump finish; it ends with REFRESH MATERIALIZED VIEW",
+  "53100": "give the database more disk space; writes will then resume",
+  "55000": "wait for the dump to finish loading; its last step is REFRESH MATERIALIZED VIEW",
   "53300": "each node needs four connections: raise the limit, or use PgBouncer",
 };
 
-const noTlsAdvice = "turn on ssl in the server, or connect without encryption: sslmode=disable in the URL";
+const noTlsAdvice = "enable ssl on the server, or connect without encryption: sslmode=disable in the URL";
 
 /** The SQLSTATEs of a conflict with another transaction. The statement did nothing, and can be repeated at once. */
 export const conflicts: readonly string[] = ["40001", "40P01"];
@@ -138,7 +138,7 @@ function textOf(endpoint: string, error: unknown): string {
   // A host with several addresses fails with one error for each.
   const inner = error instanceof AggregateError ? (error.errors[0] as Error | undefined)?.message : undefined;
   if (/client password must be/.test(message))
-    return `postgresql ${endpoint}: the server asks for a password (set QUIPU_DATASTORE_PASSWORD)`;
+    return `postgresql ${endpoint}: the server requires a password (set QUIPU_DATASTORE_PASSWORD)`;
   const how = /does not support SSL/.test(message)
     ? noTlsAdvice
     : advice[message.startsWith("SASL: ") ? "28P01" : code];

@@ -75,7 +75,7 @@ export class LogMarks implements MarkStore {
     if (this.#hasFailed) return;
     this.#hasFailed = true;
     const what =
-      "the node cannot note how far the log in PostgreSQL is; after a restart it may not notice that the server lost data";
+      "the node cannot record its position in the PostgreSQL log; after a restart, it may not notice if the server has lost data";
     this.#log.warn({ error: (error as Error).message, directory: this.#directory }, what);
   }
 }

@@ -72,7 +72,7 @@ export class PostgresqlLog implements ExternalLog {
     const rows = await client.run<BatchRow>("read", this.#statements.read, [name, from, known.number, bytesMax]);
     // A missing batch may have been trimmed; the next read of the head shows that.
     const seen = rows[0]?.known?.toString("hex");
-    if (this.#known.isLost(known, seen, Infinity)) throw this.#lost(known, "has another one with this number");
+    if (this.#known.isLost(known, seen, Infinity)) throw this.#lost(known, "has a different batch with that number");
     const found: Uint8Array[] = [];
     let last: Mark | undefined;
     for (const { number, bytes, chain } of rows) {
@@ -114,7 +114,7 @@ export class PostgresqlLog implements ExternalLog {
     const firstBatch = Number(row.first_batch);
     const trimmedUpTo = Number(row.trimmed_up_to);
     if (this.#known.isLost(known, row.known?.toString("hex"), firstBatch)) {
-      throw this.#lost(known, row.known === null ? `has only ${row.number}` : "has another one with this number");
+      throw this.#lost(known, row.known === null ? `has only ${row.number}` : "has a different batch with that number");
     }
     onReplication(row.replicated);
     const chain = row.chain.toString("hex");
@@ -141,7 +141,7 @@ export class PostgresqlLog implements ExternalLog {
   #lost({ number }: Mark, what: string): QuipuError {
     const { client, name } = this.#options;
     const how =
-      "It was restored from a backup, or a standby took over that did not have everything. Bring back the server with all batches";
+      "It was restored from a backup, or a standby took over without all the data. Bring back the server that has all batches";
     const text = `the server has lost data: this node knows batch ${number} of log ${name}, and the server ${what}. ${how}`;
     return new LogRewound(
       `postgresql ${client.where}: ${text} (docs/operate/datastore.md#a-database-that-went-back-in-time).`,

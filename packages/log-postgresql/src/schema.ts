@@ -42,14 +42,13 @@ export async function claimSchema(client: PostgresqlClient, tables: Tables): Pro
 }
 
 export function replicationOf(hasStandby: boolean, provider: string | undefined): Replication {
-  if (hasStandby)
-    return { isWarning: false, text: "Each change is on the disks of PostgreSQL and of a synchronous standby." };
+  if (hasStandby) return { isWarning: false, text: "Each write is stored on PostgreSQL and on a synchronous standby." };
   if (provider !== undefined) {
-    const text = `PostgreSQL seems to run on ${provider}. Quipu cannot see whether the provider replicates its storage: check that high availability is on.`;
+    const text = `PostgreSQL appears to be running on ${provider}. Quipu cannot see whether the provider replicates its storage, so check that high availability is enabled.`;
     return { isWarning: false, text };
   }
   const text =
-    "PostgreSQL has no synchronous standby (synchronous_standby_names is empty): unless its storage is replicated, each change is on one disk only.";
+    "PostgreSQL has no synchronous standby (synchronous_standby_names is empty). Unless its storage is replicated, each write is on only one disk.";
   return { isWarning: true, text };
 }
 
@@ -81,7 +80,7 @@ async function checkSchema(client: PostgresqlClient, { schema, format }: Tables,
   if (missing.length === 0) return;
   // A schema that is loaded from a dump has another fingerprint, so no node starts on it.
   const next =
-    "Put that back if it was only renamed or moved. Otherwise drop the schema, and either restore a backup (quipu restore), " +
+    "If it was only renamed or moved, put it back. Otherwise, drop the schema and either restore a backup (quipu restore), " +
     "or load a dump of the whole schema and adopt it (quipu datastore adopt)";
   throw new QuipuError("LOG_CORRUPT", `${where} lacks ${missing.join(", ")}. ${next}`);
 }

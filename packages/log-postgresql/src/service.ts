@@ -43,7 +43,7 @@ class Service implements PostgresqlService {
     const { schema = schemaDefault, valueBytesMax = valueBytesMaxDefault } = options;
     // PostgreSQL cuts off longer names.
     if (!/^[A-Za-z_][A-Za-z0-9_-]{0,62}$/.test(schema) || schema.startsWith("pg_")) {
-      const what = `postgresql: "${schema}" is not a schema: use up to 63 letters, digits, "_" and "-"`;
+      const what = `postgresql: "${schema}" is not a valid schema name: use up to 63 letters, digits, "_" and "-"`;
       throw new QuipuError("INVALID_CONFIGURATION", what);
     }
     this.#options = options;
@@ -136,7 +136,7 @@ class Service implements PostgresqlService {
 
 function checkedName(log: string): string {
   if (/^[0-9A-Za-z-]+$/.test(log)) return log;
-  throw new QuipuError("INVALID_ARGUMENT", `invalid name of a log: ${log.slice(0, 100)}`);
+  throw new QuipuError("INVALID_ARGUMENT", `invalid log name: ${log.slice(0, 100)}`);
 }
 
 // Registers and blobs: named values, one row each.

@@ -159,7 +159,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql that fails", { time
     for (const text of ["x", "y", "z"]) await other.append([bytes(text)]);
     const refused = open(servers, { marks }).engine.open(parameters);
     await expect(refused).rejects.toMatchObject({ code: "LOG_CORRUPT" });
-    await expect(refused).rejects.toThrow(/has another one with this number/);
+    await expect(refused).rejects.toThrow(/has a different batch with that number/);
   });
 
   test("a commit whose wait for the standby was cancelled is not acknowledged", async () => {

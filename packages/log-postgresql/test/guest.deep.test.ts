@@ -78,7 +78,9 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     await ask(primary, `CREATE TABLE "${schema}".notes ()`);
     expect(await open({ schema }).listLogs()).toEqual(["a"]);
     await ask(primary, `DROP TABLE "${schema}".blobs`);
-    await expect(open({ schema }).listLogs()).rejects.toMatchObject(refusal("LOG_CORRUPT", /lacks blobs\. Put/));
+    await expect(open({ schema }).listLogs()).rejects.toMatchObject(
+      refusal("LOG_CORRUPT", /lacks blobs\. If it was only renamed or moved, put it back/),
+    );
   });
 
   test("a wrong port, a missing database and a missing right each name their way out", async () => {
@@ -131,7 +133,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     onTestFinished(async () => void (await ask(primary, "DROP ROLE rds_superuser")));
     await look();
     expect(seen).toEqual([
-      { isWarning: true, text: expect.stringMatching(/unless its storage is replicated/) },
+      { isWarning: true, text: expect.stringMatching(/Unless its storage is replicated/) },
       { isWarning: false, text: expect.stringMatching(/Amazon RDS or Aurora. Quipu cannot see/) },
     ]);
   });

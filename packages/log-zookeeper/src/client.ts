@@ -256,7 +256,7 @@ export class Client {
       case code.noAuth:
       case code.invalidAcl:
       case code.authFailed:
-        return this.error("INVALID_CONFIGURATION", `${what}: ${this.#whoWeAre()} may not`);
+        return this.error("INVALID_CONFIGURATION", `${what}: permission denied for ${this.#whoWeAre()}`);
       case code.unimplemented:
         return this.error("INVALID_CONFIGURATION", `${what}: ZooKeeper 3.6 or later is required`);
       case code.quotaExceeded:

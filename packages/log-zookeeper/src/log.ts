@@ -77,7 +77,7 @@ export class ZooKeeperLog implements ExternalLog {
       ...this.#headPaths(),
       batches,
     ]);
-    if (!isSame(this.#present(found, log).value, logValue)) throw this.#corrupt(log, "is not a log of Quipu");
+    if (!isSame(this.#present(found, log).value, logValue)) throw this.#corrupt(log, "is not a Quipu log");
     this.#present(foundBatches, batches);
     await this.head();
   }
@@ -181,7 +181,7 @@ export class ZooKeeperLog implements ExternalLog {
     for (let attempt = 1; ; attempt++) {
       const [found] = await this.#client.readLatest(this.#barrier, [log]);
       if (found === undefined) return;
-      if (!isSame(found.value, logValue)) throw this.#corrupt(log, "is not a log of Quipu");
+      if (!isSame(found.value, logValue)) throw this.#corrupt(log, "is not a Quipu log");
       try {
         return await this.#removeAll();
       } catch (error) {

@@ -181,7 +181,10 @@ class ZooKeeperService implements ExternalService {
       }
       await this.#found(foundPrefix !== undefined);
     }
-    throw this.#client.error("LOG_CORRUPT", `${prefix} keeps appearing and disappearing: another client changes it`);
+    throw this.#client.error(
+      "LOG_CORRUPT",
+      `${prefix} keeps appearing and disappearing: another client is changing it`,
+    );
   }
 
   /** Creates all nodes in one transaction, so that a prefix with any content also has its format. */
@@ -216,7 +219,7 @@ function parseEndpoint(endpoint: string): Endpoint {
 function checkPrefix(prefix: string): string {
   const isPath = /^(?:\/[A-Za-z0-9._-]+)+$/.test(prefix) && !/\/\.{1,2}(?:\/|$)/.test(prefix);
   if (!isPath) throw misconfigured(`prefix ${prefix} is not a path like /quipu of letters, digits and .-_`);
-  if (/^\/zookeeper(?:\/|$)/.test(prefix)) throw misconfigured(`prefix ${prefix} is ZooKeeper's own`);
+  if (/^\/zookeeper(?:\/|$)/.test(prefix)) throw misconfigured(`prefix ${prefix} is reserved by ZooKeeper`);
   return prefix;
 }
 
@@ -307,7 +310,7 @@ class ZooKeeperBlobs implements BlobStore {
         if (made === code.noNode) throw client.error("LOG_CORRUPT", `${this.#layout.blobs} is missing`);
       } else if ((await client.setWithRetry(path, bytes)) === code.ok) return;
     }
-    throw client.error("LOG_CORRUPT", `${path} keeps appearing and disappearing: another client changes it`);
+    throw client.error("LOG_CORRUPT", `${path} keeps appearing and disappearing: another client is changing it`);
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
@@ -333,7 +336,7 @@ class ZooKeeperBlobs implements BlobStore {
       (children ?? []).map((child) => {
         const name = unescapeName(child);
         if (name !== undefined) return name;
-        throw client.error("LOG_CORRUPT", `${buckets[index]}/${child} is not a blob of Quipu`);
+        throw client.error("LOG_CORRUPT", `${buckets[index]}/${child} is not a Quipu blob`);
       }),
     );
     return names.filter((name) => name.startsWith(prefix)).sort();

@@ -45,7 +45,7 @@ describe.skipIf(missing !== undefined)(`zookeeper, restarts${missing === undefin
     const epoch = readFileSync(epochFile(0), "utf8");
     writeFileSync(epochFile(0), "damaged");
     await expect(ensemble.restart(0)).rejects.toThrow(
-      /^ZooKeeper 1 ended with code 1\n[^]*Found damaged in .*currentEpoch/,
+      /^ZooKeeper 1 exited with code 1\n[^]*Found damaged in .*currentEpoch/,
     );
     expect(readFileSync(epochFile(0), "utf8")).toBe("damaged");
     writeFileSync(epochFile(0), epoch);

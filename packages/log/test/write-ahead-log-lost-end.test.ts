@@ -22,7 +22,7 @@ async function settled(): Promise<void> {
 const lengths = [100, 100, 3000, 700];
 
 test.each([
-  [512, /wal-000000000001 at offset \d+: .*lost acknowledged changes/u],
+  [512, /wal-000000000001 at offset \d+: .*lost acknowledged writes/u],
   // The first frames are lost too, which the later frames reveal.
   [4096, /wal-000000000001 at offset \d+: /u],
 ])("after an orderly end, %i bytes: refused, with file and offset", async (bytes, message) => {

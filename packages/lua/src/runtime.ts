@@ -106,7 +106,7 @@ export class Runtime {
   makeString(length: number): void {
     this.bytesLeft -= length;
     if (this.bytesLeft < 0) {
-      throw new LuaLimitError(`the script makes strings of more than ${this.limits.bytes} bytes`);
+      throw new LuaLimitError(`the script allocates more than ${this.limits.bytes} bytes of strings`);
     }
     this.spend(length >> 6);
   }

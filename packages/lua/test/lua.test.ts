@@ -186,7 +186,7 @@ describe("limits of Lua", () => {
   ];
   test.each(long)("%s: ends after a number of bytes", (source) => {
     expect(messageOf(source, { bytes: 2_000_000, steps: 10_000_000 })).toBe(
-      "the script makes strings of more than 2000000 bytes",
+      "the script allocates more than 2000000 bytes of strings",
     );
   });
 

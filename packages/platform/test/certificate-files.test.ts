@@ -66,7 +66,7 @@ for (const name of names) {
 
 test("the new key is of another type, and its certificate is not there yet", () => {
   const key = generateKeyPairSync("ed25519").privateKey.export({ type: "pkcs8", format: "pem" });
-  return expectOldFiles((directory) => writeFileSync(path.join(directory, "tls.key"), key), /is not the key of/);
+  return expectOldFiles((directory) => writeFileSync(path.join(directory, "tls.key"), key), /is not the key for/);
 });
 
 test("the new certificate has expired", () => {
@@ -81,7 +81,7 @@ test.each([
   const spoil = (directory: string): void => {
     for (const file of files) writeFileSync(path.join(directory, file), others.read("new", file));
   };
-  return expectOldFiles(spoil, /ca.crt lacks the authority/);
+  return expectOldFiles(spoil, /ca.crt lacks the CA/);
 });
 
 test("a server does not start with an empty file", () => {

@@ -109,7 +109,7 @@ test.each<[string, (directory: string) => void, RegExp]>([
   [
     "another process has opened the directory, because the lock does not work across machines",
     (directory) => writeFileSync(path.join(directory, "lock"), '{"pid":77,"host":"other","startedAt":"now"}\n'),
-    /process 77 \(on other, since now\) uses it too/,
+    /process 77 \(on other, since now\) is also using it/,
   ],
 ])("%s: found within a second", async (_name, damage, message) => {
   for (const isOld of [false, true]) await expectFound(damage, message, isOld);

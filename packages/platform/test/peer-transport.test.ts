@@ -104,7 +104,7 @@ describe("refused nodes get a reason", () => {
   test("a different cluster", async () => {
     const n1 = await startNode("n1", { self: { name: "n1", cluster: 1, node: 1 } });
     const n2 = await startNode("n2", { self: { name: "n2", cluster: 2, node: 2 } });
-    await refusal(n1, n2, /n2 is of cluster 000000000002, n1 of cluster 000000000001/);
+    await refusal(n1, n2, /n2 belongs to cluster 000000000002, n1 to cluster 000000000001/);
   });
 
   test("the same node number", async () => {
@@ -135,7 +135,7 @@ describe("refused nodes get a reason", () => {
   test("a second running process with the same name", async () => {
     const { n1, n2 } = await pair();
     const second = await startNode("n2");
-    await refusal(n1, second, /another process runs as n2/);
+    await refusal(n1, second, /another process is running as n2/);
     expect(n2.reachable.get("n1")).toBe(true);
   });
 });

@@ -99,7 +99,7 @@ test.each(["secret", "authority"])("a node that has only the old %s loses its op
   if (what === "secret") secrets.set(newSecret);
   else await dropOldAuthority(tls);
   await until(() => n1.reachable.get("n2") === false && n2.reachable.get("n1") === false);
-  await until(() => n1.lines.some(({ fields }) => String(fields["reason"]).startsWith("did not connect again")));
+  await until(() => n1.lines.some(({ fields }) => String(fields["reason"]).startsWith("did not reconnect")));
 });
 
 test("clients of a removed authority are disconnected, and cannot resume their sessions; others stay", async () => {

@@ -19,7 +19,7 @@ test("a program that is not installed is named, with what to do", () => {
 
 test("a process that ends instead of serving tells what it printed", async () => {
   const server = script(`console.error("port 1 is taken"); process.exitCode = 3;`);
-  await expect(server.untilReady(() => false, 60_000)).rejects.toThrow(/^script ended with code 3\nport 1 is taken/);
+  await expect(server.untilReady(() => false, 60_000)).rejects.toThrow(/^script exited with code 3\nport 1 is taken/);
 });
 
 test("a process that is not ready in time is killed", async () => {

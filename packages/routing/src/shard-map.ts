@@ -238,7 +238,7 @@ export class ShardMap implements ShardHistory {
     const refusal = this.#refusalOfChange(shard);
     if (refusal !== undefined) return refusal;
     if (this.shards.length + this.splits.length >= shardsMax)
-      return `a cluster has at most ${shardsMax} shards at a time`;
+      return `a cluster can have at most ${shardsMax} shards at a time`;
     const slots = this.slotsOf(shard);
     const [missing] = leaving.without(slots).ranges;
     if (missing !== undefined) {
@@ -247,7 +247,8 @@ export class ShardMap implements ShardHistory {
     // Shard 0 still has the system database then.
     if (shard === 0 && leaving.size > 0) return undefined;
     if (slots.size === 1) return `shard ${shard} has only one slot, so it cannot be split`;
-    if (leaving.size === 0 || leaving.size === slots.size) return `shard ${shard} would have no slots, or lose none`;
+    if (leaving.size === 0 || leaving.size === slots.size)
+      return `the split must move some, but not all, of the slots of shard ${shard}`;
     return undefined;
   }
 
@@ -255,14 +256,15 @@ export class ShardMap implements ShardHistory {
     const end = this.endOf(shard);
     if (end !== undefined) return `shard ${shard} was merged into shard ${end.target}`;
     if (!this.shards.includes(shard)) return `there is no shard ${shard}`;
-    if (this.splitOf(shard) !== undefined) return `shard ${shard} is being split already`;
-    return this.mergeOf(shard) === undefined ? undefined : `shard ${shard} is being merged already`;
+    if (this.splitOf(shard) !== undefined) return `shard ${shard} is already being split`;
+    return this.mergeOf(shard) === undefined ? undefined : `shard ${shard} is already being merged`;
   }
 
   /** Returns the reason why `source` cannot be merged into `target` now, or undefined if it can. */
   refusalOfMerge(source: number, target: number): string | undefined {
     if (source === target) return `shard ${source} cannot be merged into itself`;
-    if (source === 0) return `shard 0 has the system database and never ends: merge shard ${target} into it`;
+    if (source === 0)
+      return `shard 0 stores the system database and cannot be removed: merge shard ${target} into it instead`;
     return this.#refusalOfChange(source) ?? this.#refusalOfChange(target);
   }
 

@@ -86,8 +86,8 @@ describe("a split", () => {
       { shard: 2, first: 7, last: 7 },
       { shard: 0, first: 8, last: 8_191 },
     ]);
-    expect(map.refusalOfSplit(0, SlotSet.of([]))).toMatch(/no slots/);
-    expect(map.refusalOfSplit(1, map.slotsOf(1))).toMatch(/no slots/);
+    expect(map.refusalOfSplit(0, SlotSet.of([]))).toMatch(/some, but not all, of the slots/);
+    expect(map.refusalOfSplit(1, map.slotsOf(1))).toMatch(/some, but not all, of the slots/);
     expect(map.announce(0, map.slotsOf(0)).divide(2).shards).toEqual([0, 1, 2]);
     expect(map.refusalOfSplit(0, SlotSet.of([[8_000, 9_000]]))).toMatch(
       /does not have slot 8192, which belongs to shard 1/,

@@ -76,7 +76,7 @@ test("an encrypted part shows nothing of its content, and only its own key opens
 
 test("a sound part is not called damaged if it has no key, or a later format", async () => {
   const plain = Buffer.from(await partOf("a", undefined));
-  await expect(read("a", plain, key)).rejects.toThrow("a is not encrypted: leave out --key-file");
+  await expect(read("a", plain, key)).rejects.toThrow("a is not encrypted: if that is expected, omit --key-file");
   // A later format has other tags.
   plain.fill(2, 8);
   await expect(read("a", plain, undefined)).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });

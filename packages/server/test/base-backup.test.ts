@@ -101,7 +101,7 @@ test("a gap that was found before a restart still needs a new backup", async () 
 });
 
 test.each([
-  new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials have no permission"),
+  new QuipuError("BACKUP_LOCATION_UNUSABLE", "these credentials do not have permission"),
   new TypeError("a bug in the library of the store"),
 ])("a location that cannot be read ends no server, and counts as one without a backup: $message", async (error) => {
   const blobs = await locationWith("denied", "7", [[8, 40]]);
@@ -151,7 +151,7 @@ test.each([
       base.check();
       return warnings.length > 0;
     });
-    expect(warnings).toEqual([expect.stringContaining("a restore needs a backup of this cluster")]);
+    expect(warnings).toEqual([expect.stringContaining("could not create the backup of this cluster")]);
     expect(base.missingMs).toBeGreaterThanOrEqual(afterMs);
   },
 );

@@ -82,9 +82,9 @@ test("the first node, back with an empty disk, waits or rejoins", { timeout: 120
   expect(await first.nextInvoice()).toBe(2);
 });
 
-test.each(["no list", "a list of one"])("an empty node with %s waits for init", async (kind) => {
+test.each(["cannot list", "a list of one"])("an empty node with %s waits for init", async (kind) => {
   const one = await machine();
-  const list = kind === "no list" ? {} : { name: "n1", "cluster-peers": `n1=${one.address}` };
+  const list = kind === "cannot list" ? {} : { name: "n1", "cluster-peers": `n1=${one.address}` };
   const serving = one.start({ ...secret, ...list }).then(() => "it serves");
   expect(await Promise.race([serving, one.waitsFor("quipu cluster init")])).toBeUndefined();
 });
@@ -98,8 +98,8 @@ test("a single server is opened with the same flags, unless another one has data
   }
   const flags = { ...secret, join: `${one.address},${two.address}` };
   void one.start(flags);
-  await one.waitsFor("an answer from every node in --join");
-  await expect(two.start(flags)).rejects.toThrow("each have data of their own");
+  await one.waitsFor("a response from every node in --join");
+  await expect(two.start(flags)).rejects.toThrow("both contain data");
   await one.stop();
   rmSync(two.data, { recursive: true });
   await Promise.all([one.start(flags), two.start(flags)]);

@@ -65,7 +65,7 @@ test("a missing password names its variable, and leaves no connection that would
   // AuthenticationSASL and AuthenticationSASLContinue.
   const requests = ["R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0", "R\0\0\0\x09\0\0\0\x0br"];
   const { url, closed } = await postgresqlThatSays(...requests);
-  await expect(readFrom(url)).rejects.toThrow(/asks for a password \(set QUIPU_DATASTORE_PASSWORD\)/);
+  await expect(readFrom(url)).rejects.toThrow(/requires a password \(set QUIPU_DATASTORE_PASSWORD\)/);
   await closed;
 });
 

@@ -57,6 +57,6 @@ test("the directory of a server with a log of its own is refused", async () => {
   await (await start("alone", {})).close();
   const refused = start("alone", onEtcd);
   await expect(refused).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
-  await expect(refused).rejects.toThrow("with a log of its own");
+  await expect(refused).rejects.toThrow("uses the built-in log");
   await (await start("alone", {})).close();
 });

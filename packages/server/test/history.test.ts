@@ -118,7 +118,7 @@ test("without a backup, a history begins with the first record of the cluster", 
   const middle = await read(location, 2, 2);
   expect([steps(middle), middle.before, middle.value]).toEqual([["add 5 -> 6"], 5, 6]);
   expect(historyTable(historyDocument({ text: "stock:7", database: 0 }, middle)).split("\n")).toEqual([
-    "stock:7 is 6 (archived until 2026-12-24T18:02:00.000Z).",
+    "stock:7 is 6 (archived up to 2026-12-24T18:02:00.000Z).",
     "Before the first change, it was 5.",
     "",
     "time                      change  value  held  by",

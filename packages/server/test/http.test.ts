@@ -329,7 +329,7 @@ describe("limits", () => {
           ? (caller: { fail: (tag: number, error: Error) => void }) => caller.fail(0, overloaded)
           : Reflect.get(target, name, target),
     });
-    const overloaded = new QuipuError("OVERLOADED", "too much is waiting");
+    const overloaded = new QuipuError("OVERLOADED", "too many writes are waiting");
     const busy = await createHttpApplication({ ...options, replica: full, metrics: new Metrics() });
     const response = await busy.inject({ method: "POST", url: `${at(key)}:add`, payload: { delta: "1" } });
     expect(response.statusCode).toBe(503);

@@ -188,8 +188,8 @@ describe("a backup whose parts have the right tags", () => {
     files.map((file) => ({ ...file, ...change }));
 
   test.each<[string, (state: Checkpoint) => Partial<Checkpoint>, string]>([
-    ["another state hash", () => ({ stateHash: "0" }), "a state with hash"],
-    ["no base", ({ files }) => ({ files: files.slice(1) }), "a state with hash"],
+    ["another state hash", () => ({ stateHash: "0" }), "found state hash"],
+    ["no base", ({ files }) => ({ files: files.slice(1) }), "found state hash"],
     ["too few idempotency keys", ({ retained }) => ({ retained: retained.slice(1) }), "are missing"],
     ["a file without parts", ({ files }) => ({ files: changed(files, { name: "0".repeat(64) }) }), "it has 0 bytes"],
     [
@@ -211,7 +211,7 @@ describe("a backup whose parts have the right tags", () => {
   test.each<[string, "files" | "retained", (bytes: Uint8Array) => Uint8Array, string]>([
     ["a block of counters", "files", (bytes) => flipped(bytes, 20), "offset 0: the block"],
     ["a block of idempotency keys", "retained", (bytes) => flipped(bytes, 20), "offset 0: the block"],
-    ["an index", "retained", (bytes) => flipped(bytes, bytes.length - 1), "the hash that is its name"],
+    ["an index", "retained", (bytes) => flipped(bytes, bytes.length - 1), "the hash in its name"],
     ["the end of a file", "files", (bytes) => Buffer.concat([bytes, bytes]), "bytes instead of"],
   ])("is refused if %s is wrong", async (_name, kind, damage, message) => {
     const world = new World();
@@ -232,6 +232,6 @@ describe("a backup whose parts have the right tags", () => {
     const [base, changes] = shard.files as readonly [StateFile, StateFile];
     const description = { ...backup.description, shards: [{ ...shard, files: [{ ...base, name }, changes] }] };
     const verifying = verify({ description, read: (each) => backup.read(each.replace(name, base.name)) });
-    await expect(verifying).rejects.toThrow("the hash that is its name");
+    await expect(verifying).rejects.toThrow("the hash in its name");
   });
 });

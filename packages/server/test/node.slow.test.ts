@@ -63,7 +63,7 @@ test("a single server is a cluster of one node, and may have several shards with
     nodes: [{ node: 1, membership: "voter", isReady: true, address: null }],
   });
   expect(cluster?.shards.map(({ leader }) => leader)).toEqual(["n1", "n1", "n1", "n1"]);
-  expect(healthOf(first.status()).sentence).toBe("The server is healthy: it accepts reads and changes.");
+  expect(healthOf(first.status()).sentence).toBe("The server is healthy: it is accepting reads and writes.");
   await first.close();
 
   const second = await open("sharded");
@@ -142,7 +142,7 @@ test("a directory with a missing part is refused instead of being reinitialized"
   await expect(open(copy("no-wal", "wal"))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
   await expect(open(copy("store-only", "wal", "metadata"))).rejects.toMatchObject({
     code: "LOG_CORRUPT",
-    message: expect.stringContaining("Restore the data directory as a whole"),
+    message: expect.stringContaining("Restore the entire data directory"),
   });
   await expect(open(copy("no-metadata", "metadata"))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
   await expect(open(copy("wal-only", "metadata", "store"))).rejects.toMatchObject({ code: "LOG_CORRUPT" });

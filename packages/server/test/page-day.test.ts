@@ -241,21 +241,21 @@ function statusOf({ engine = "raft", away = [], names = ["n1", "n2", "n3"], lead
 
 test.each<[what: string, before: Cluster, after: Cluster, events: readonly string[]]>([
   ["nothing", {}, {}, []],
-  ["a leader dies", {}, { away: ["n1"], leaders: ["n2"] }, ["n1 is not reachable", "n2 leads now"]],
+  ["a leader dies", {}, { away: ["n1"], leaders: ["n2"] }, ["n1 is unreachable", "n2 now leads"]],
   [
     "an election is in progress",
     {},
     { away: ["n1"], leaders: [null] },
-    ["n1 is not reachable", "changes are not accepted"],
+    ["n1 is unreachable", "writes are not accepted"],
   ],
   ["a node comes back", { away: ["n3"] }, {}, ["n3 is back"]],
-  ["nodes join and leave", {}, { names: ["n1", "n2", "n4"] }, ["n4 has joined", "n3 has left"]],
-  ["a shard is split", { leaders: ["n1", "n2"] }, { leaders: ["n1", "n2", "n2"] }, ["shard 2 is new"]],
+  ["nodes join and leave", {}, { names: ["n1", "n2", "n4"] }, ["n4 joined", "n3 left"]],
+  ["a shard is split", { leaders: ["n1", "n2"] }, { leaders: ["n1", "n2", "n2"] }, ["shard 2 was created"]],
   [
     "shards get other leaders",
     { leaders: ["n1", "n1", "n2"] },
     { leaders: ["n3", "n3", "n2"] },
-    ["n3 leads 2 more shards now"],
+    ["n3 now leads 2 more shards"],
   ],
   ["the engine is switched", {}, { engine: "multi-paxos" }, ["the log moved from raft to multi-paxos"]],
 ])("events: %s", (_what, before, after, events) => {

@@ -192,7 +192,7 @@ test("a user gets three quarters of the places for pages, and gets them back whe
     User,
   ];
   const readers = Array.from({ length: 1_500 }, () => overviews.open(a));
-  expect(() => overviews.open(a)).toThrow("has room for no more of this user");
+  expect(() => overviews.open(a)).toThrow("this user cannot open another");
   overviews.open(b).close();
   readers[0]?.close();
   expect(() => overviews.open(a)).not.toThrow();

@@ -35,7 +35,7 @@ test.each([1, 4])("with %i shards, a replay after a crash keeps the budget of ea
     await ask("EVAL", adding, "2", "a", "b"),
     await ask("EVAL_RO", `${burn} return 7`, "1", "a"),
   ];
-  const refused = Array<unknown>(3).fill(expect.stringContaining("raise the setting request-steps"));
+  const refused = Array<unknown>(3).fill(expect.stringContaining("raise the request-steps setting"));
   expect(await runAll(await start(low, { shards }))).toEqual(refused);
 
   crash(low, high);
@@ -61,5 +61,5 @@ test("by default, a limiter can sum up and remove 20,000 permits that have ended
 
 test("the setting has a ceiling, also for an embedded node", async () => {
   await expect(start("above", { "request-steps": 4_000_001 })).rejects.toThrow("request-steps");
-  await expect(open({ memory: true, requestSteps: 4_000_001 })).rejects.toThrow("requestSteps is an integer from");
+  await expect(open({ memory: true, requestSteps: 4_000_001 })).rejects.toThrow("requestSteps must be an integer from");
 });

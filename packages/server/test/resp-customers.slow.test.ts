@@ -30,9 +30,11 @@ test("a batch refuses Q.ERASE, because it could run only its first step", async 
 test("a user is told to name another customer only if that can help", async () => {
   const server = await openSecured();
   const ask = await server.client(await server.add("shop", { write: ["use:"] }), "shop");
-  expect(await ask("Q.CUSTOMER", "{a}")).toMatch(/^-NOPERM .* read all keys, .*; write the customer with a prefix, /);
+  expect(await ask("Q.CUSTOMER", "{a}")).toMatch(
+    /^-NOPERM .* read all keys, .*; include a prefix in the customer name, /,
+  );
   expect(await ask("Q.ERASE", "use:{a}")).toMatch(
-    /^-NOPERM .* rule of all keys that begin with use:, .* needs; .* --rules$/,
+    /^-NOPERM .* rule of all keys that start with use:, .* needs; .* --rules$/,
   );
 });
 
@@ -52,7 +54,7 @@ test("the errors of holds say what to do, and name no outdated amount", async ()
   await ask("Q.SETTLE", "job", "PART", "ADD", "use:{a}", "400");
   expect(await ask("Q.ERASE", "{a}")).toMatch(/^-HELD .*; settle or release it first .*Q.HOLDS KEY.*; key=use:\{a\}$/);
   expect(await ask("Q.SETTLE", "job", "ADD", "use:{a}", "-450")).toBe(
-    "-ERR the hold adds to use:{a}, so its amounts are positive or 0; nothing was changed",
+    "-ERR the hold adds to use:{a}, so its amounts must be positive or 0; nothing was changed",
   );
 });
 
@@ -75,7 +77,7 @@ async function withLargeCustomer(flags: object = {}): Promise<[SecuredServer, Cl
 test.each([1, 2])("a customer that is too large for one request is erased once, on %d shards", async (shards) => {
   const [, ask] = await withLargeCustomer({ shards });
   for (const command of ["Q.CUSTOMER {a}", "Q.PERIOD {a} EVERY year", "Q.NEWPERIOD {a} second"])
-    expect(await ask(...command.split(" "))).toMatch(/^-ERR .* too many steps .* name the customer in parts/);
+    expect(await ask(...command.split(" "))).toMatch(/^-ERR .* too many steps .* split it up by using longer prefixes/);
   await ask("Q.HOLD", "job", "600000", "ADD", "use:{a}:7", "1");
   expect(await ask("Q.ERASE", "{a}")).toMatch(/^-HELD use:\{a\}:7 /);
   expect(await ask("DBSIZE")).toBe(largeKeys + 1);

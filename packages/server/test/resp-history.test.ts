@@ -84,8 +84,8 @@ test("later commands of the connection wait for it, and other clients do not", a
   expect(await other.ask("INCR a")).toBe(":2\r\n");
   expect(await other.ask("GET a")).toBe("$1\r\n2\r\n");
   expect(client.received).toBe("");
-  server.answer(new QuipuError("OVERLOADED", "the history takes longer than 60 s"));
-  const rest = "-OVERLOADED the history takes longer than 60 s\r\n:3\r\n$1\r\n3\r\n";
+  server.answer(new QuipuError("OVERLOADED", "reading the history took longer than 60 s"));
+  const rest = "-OVERLOADED reading the history took longer than 60 s\r\n:3\r\n$1\r\n3\r\n";
   expect(await client.take(rest)).toBe(rest);
 });
 
@@ -128,7 +128,7 @@ test("a hash has a history for each field, and the error says how to ask for it"
   await client.ask("HINCRBY cart:7 count 2");
   await client.ask("INCR a");
   expect(await client.ask("Q.HISTORY cart:7")).toMatch(/^-WRONGTYPE cart:7 is a hash, .*Q.HISTORY key FIELD name/);
-  expect(await client.ask("Q.HISTORY a FIELD count")).toMatch(/^-WRONGTYPE a is no hash/);
+  expect(await client.ask("Q.HISTORY a FIELD count")).toMatch(/^-WRONGTYPE a is not a hash/);
   expect(server.questions).toHaveLength(0);
   client.lines("Q.HISTORY cart:7 COUNT 3 FIELD count");
   await server.asked();
@@ -141,7 +141,7 @@ test("a hash has a history for each field, and the error says how to ask for it"
 test("a node without an archive says so", async () => {
   const client = await (await openTestServer()).client();
   expect(await client.ask("Q.HISTORY stock:7")).toBe(
-    "-ERR this node has no archive, so it knows no histories: start it with --archive\r\n",
+    "-ERR history requires an archive, and this node has none; start it with --archive\r\n",
   );
 });
 

@@ -100,7 +100,7 @@ describe.each(servers)("%s", (_, open) => {
       await caller.ask("Q.HOLD a 600000 ADD stock:7 -2");
       expect(await caller.ask("Q.HOLD a 600000 ADD stock:7 -2")).toBe("*1\r\n:-2\r\n");
       expect(await caller.ask("Q.HOLD a 600000 ADD stock:7 -3")).toBe(
-        "-IDEMPOTENCYMISMATCH the open hold a was made by a different request\r\n",
+        "-IDEMPOTENCYMISMATCH the open hold a was created by a different request\r\n",
       );
       expect(await caller.ask("Q.RELEASE a")).toBe(":1\r\n");
       for (const command of ["Q.HOLD a 600000 ADD stock:7 -2", "Q.RELEASE a", "Q.SETTLE a", "Q.EXTEND a 5"]) {
@@ -134,9 +134,9 @@ describe.each(servers)("%s", (_, open) => {
       await caller.ask("SET stock:7 9");
       expect(await caller.ask("Q.AVAILABLE stock:7")).toBe(":9\r\n");
       expect(await caller.ask("Q.HOLD a 600000 ADD stock:7 -2 ADD tickets -1")).toMatch(
-        /^-HOLDENDED a holds nothing of (stock:7|tickets) any more, which was deleted or has expired; /,
+        /^-HOLDENDED a no longer holds (stock:7|tickets), which was deleted or has expired; /,
       );
-      expect(await caller.ask("Q.SETTLE a")).toMatch(/^-GONE a holds nothing of .* nothing was booked/);
+      expect(await caller.ask("Q.SETTLE a")).toMatch(/^-GONE a no longer holds .* nothing was settled/);
       expect(await caller.ask("GET stock:7")).toBe("$1\r\n9\r\n");
     });
   });
@@ -151,10 +151,10 @@ describe.each(servers)("%s", (_, open) => {
   test.each([
     ["Q.HOLD a 1000", "wrong number of arguments"],
     ["Q.HOLD a 1000 OWNER x UPTO ADD", "ADD needs a key and an increment"],
-    ["Q.HOLD a 1000 ADD stock:7 0", "a hold of 0 holds nothing"],
+    ["Q.HOLD a 1000 ADD stock:7 0", "a hold amount cannot be 0"],
     ["Q.HOLD a 0 ADD stock:7 -1", "at least one millisecond"],
     ["Q.HOLD a 99999999999999 ADD stock:7 -1", "at most 366 days"],
-    ["Q.HOLD a 1000 ADD stock:7 -1 ADD stock:7 -1", "names each counter once"],
+    ["Q.HOLD a 1000 ADD stock:7 -1 ADD stock:7 -1", "can include each counter only once"],
     ["Q.HOLD a 1000 ADD stock:7 x", "not an integer"],
     ["Q.HOLDS KEY", "syntax error"],
   ])("%s is refused and changes nothing", async (command, text) => {

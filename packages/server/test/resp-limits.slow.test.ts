@@ -113,12 +113,12 @@ test("the key of a hash counts once for each field, alone and in a transaction",
   const key = "k".repeat(50_000);
   for (const command of ["HMGET", "HDEL", "HSET", "HMSET", "Q.ONCE id HDEL"]) {
     expect(await caller.ask(`${command} ${key}${" f".repeat(400)}`)).toMatch(
-      /^-ERR a request names at most 16384 fields/,
+      /^-ERR a request can include at most 16384 fields/,
     );
   }
   const words = ["Q.TRANSACTION", ...[1, 2].flatMap(() => ["*102", "HDEL", key, ...Array<string>(100).fill("f")])];
   caller.send(`*${words.length}\r\n${words.map((word) => `$${word.length}\r\n${word}\r\n`).join("")}PING\r\n`);
-  expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR a request names at most 16384 fields/);
+  expect(await caller.takeThrough("+PONG\r\n")).toMatch(/^-ERR a request can include at most 16384 fields/);
   const remove = `HDEL ${key}${" f".repeat(150)}\r\n`;
   const replies = await caller.ask(`MULTI\r\n${remove.repeat(3)}DISCARD`);
   expect(replies).toMatch(/^\+OK\r\n(\+QUEUED\r\n){2}-OVERLOADED a transaction holds at most/);

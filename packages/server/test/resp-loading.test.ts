@@ -10,10 +10,10 @@ import { createClient } from "redis";
 import { expect, test } from "vitest";
 
 async function loadingServer(): Promise<TestServer> {
-  return openTestServer({ loading: () => "its state: 7 entries are loaded" });
+  return openTestServer({ loading: () => "its state: 7 entries loaded" });
 }
 
-const refusal = "-LOADING Quipu is loading; it waits for its state: 7 entries are loaded\r\n";
+const refusal = "-LOADING Quipu is loading; it waits for its state: 7 entries loaded\r\n";
 
 test("commands get LOADING; commands that need no state are answered", async () => {
   const { client } = await loadingServer();

@@ -39,7 +39,7 @@ describe.each(servers)("%s", (_, open) => {
     expect(await caller.ask("Q.UNLOCK job:7 1")).toBe(":0\r\n");
     expect(await other.ask("Q.LOCK job:7 30000 OWNER web-2")).toBe(":2\r\n");
     expect(await caller.ask("Q.RENEW job:7 1 30000")).toBe(
-      "-FENCED token 1 does not hold the lock job:7, or not any more; nothing was changed\r\n",
+      "-FENCED token 1 does not currently hold the lock job:7; nothing was changed\r\n",
     );
     expect(await caller.ask("Q.LOCKS MATCH job:* OWNER web-2")).toMatch(
       /^\*1\r\n\*7\r\n\$5\r\njob:7\r\n:2\r\n\$4\r\nheld\r\n:1\r\n\$5\r\nweb-2\r\n:\d+\r\n:\d+\r\n$/,
@@ -99,7 +99,7 @@ describe.each(servers)("%s", (_, open) => {
     expect(await caller.ask("Q.FENCE job:7 1 Q.TRANSACTION ADD done 1 ADD other 1")).toBe("*2\r\n:7\r\n:2\r\n");
     await caller.ask("Q.UNLOCK job:7 1");
     await other.ask("Q.LOCK job:7 30000");
-    const refused = "-FENCED token 1 does not hold the lock job:7, or not any more; nothing was changed\r\n";
+    const refused = "-FENCED token 1 does not currently hold the lock job:7; nothing was changed\r\n";
     for (const command of [
       "Q.FENCE job:7 1 INCR done",
       "Q.FENCE job:7 1 MSET done 6 other 1",
@@ -186,12 +186,15 @@ describe.each(servers)("%s", (_, open) => {
 
   test("what makes no sense is refused with a reason", async () => {
     const refusals: readonly (readonly [string, string])[] = [
-      ["Q.LOCK job:7 0", "ERR the lease of a lock is at least 1 ms"],
-      ["Q.LOCK job:7 100000000", "ERR the lease of a lock is at most 86400000 ms, a day"],
-      ["Q.LOCK job:7 soon", "ERR the lease of a lock is a number of milliseconds, such as 30000"],
-      ["Q.LOCK job:7 9 PERMITS 0", "ERR a lock has 1 to 10000 permits"],
-      ["Q.LOCK job:7 9 SHARED PERMITS 2", "ERR expected WAIT, SHARED, PERMITS, OWNER or DELAY, each once, not PERMITS"],
-      ["Q.UNLOCK job:7 -1", "ERR a fencing token is the positive integer that Q.LOCK has returned"],
+      ["Q.LOCK job:7 0", "ERR the lock lease must be at least 1 ms"],
+      ["Q.LOCK job:7 100000000", "ERR the lock lease can be at most 86400000 ms (one day)"],
+      ["Q.LOCK job:7 soon", "ERR the lock lease must be a number of milliseconds, such as 30000"],
+      ["Q.LOCK job:7 9 PERMITS 0", "ERR a lock must have 1 to 10000 permits"],
+      [
+        "Q.LOCK job:7 9 SHARED PERMITS 2",
+        "ERR expected WAIT, SHARED, PERMITS, OWNER or DELAY, each at most once, not PERMITS",
+      ],
+      ["Q.UNLOCK job:7 -1", "ERR the fencing token must be the positive integer that Q.LOCK returned"],
       ["Q.FENCE job:7 1 PING", "ERR Q.FENCE cannot run 'ping'"],
       ["Q.FENCE job:7 1 Q.LOCK a 9", "ERR Q.FENCE cannot run 'q.lock'"],
       ["Q.TRANSACTION Q.UNLOCK job:7 1", "ERR Q.UNLOCK is not possible in a transaction; send it alone"],

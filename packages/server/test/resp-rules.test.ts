@@ -148,27 +148,27 @@ describe.each(Object.entries(servers))("%s", (_, open) => {
     await client.ask("Q.RULE SET a WARN NONE");
     expect(await client.ask("Q.RULE LIST")).toBe(list("MIN 0 WARN NONE"));
     expect(await client.ask("Q.RULE SET a WARN 10")).toBe(
-      "-ERR WARN takes BELOW or ABOVE and a limit, or NONE, and not 10\r\n",
+      "-ERR WARN takes BELOW or ABOVE and a limit, or NONE, not 10\r\n",
     );
-    const notALimit = /^-ERR ABOVE takes an integer, or 1% to 100% of the maximum, and not/;
+    const notALimit = /^-ERR ABOVE takes an integer, or 1% to 100% of the maximum, not/;
     for (const limit of ["x", "0%", "101%", "1.5%"]) {
       expect(await client.ask(`Q.RULE SET a WARN ABOVE ${limit}`)).toMatch(notALimit);
     }
-    expect(await client.ask("Q.RULE SET a WARN BELOW 1 WARN BELOW 2")).toBe("-ERR a limit of WARN comes twice\r\n");
+    expect(await client.ask("Q.RULE SET a WARN BELOW 1 WARN BELOW 2")).toBe("-ERR a WARN limit is given twice\r\n");
   });
 
   test("what cannot be a rule is refused", async () => {
     const { client } = await openClient(open);
     expect(await client.ask("Q.RULE SET a MIN 5 MAX 4")).toMatch(
-      /^-ERR MIN would be greater than MAX for keys that begin with a\r/,
+      /^-ERR MIN would be greater than MAX for keys that start with a\r/,
     );
     expect(await client.ask("Q.RULE SET a MIN x")).toMatch(/^-ERR value is not an integer/);
-    expect(await client.ask("Q.RULE SET a MIN 1 MIN 2")).toBe("-ERR MIN comes twice\r\n");
+    expect(await client.ask("Q.RULE SET a MIN 1 MIN 2")).toBe("-ERR MIN is given twice\r\n");
     expect(await client.ask("Q.RULE SET a FORCE force")).toMatch(/^-ERR FORCE is not a property of a rule/);
     expect(await client.ask("Q.RULE SET a MN 0")).toMatch(
       /^-ERR MN is not a property of a rule; expected \[MIN minimum\]/,
     );
-    expect(await client.ask("Q.RULE SET a ZONE UTC")).toMatch(/^-ERR ZONE stands behind EVERY/);
+    expect(await client.ask("Q.RULE SET a ZONE UTC")).toMatch(/^-ERR ZONE must come after EVERY/);
     expect(await client.ask("Q.RULE SET stock:* MIN 0")).toBe("-ERR stock:* is not a prefix: write it without *\r\n");
     expect(await client.ask("Q.RULE LIST")).toBe("*0\r\n");
   });

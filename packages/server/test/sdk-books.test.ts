@@ -248,7 +248,7 @@ test("a scan of a prefix that has never had KEEP is refused, and one whose rule 
   for (const isDeleted of [false, true]) {
     if (isDeleted) for (const prefix of ["use:", "api:"]) await client.deleteRule(prefix);
     for (const prefix of ["usage:", "credit:", "api:free:"])
-      await expect(keysUnder(prefix)).rejects.toThrow(`no rule with KEEP has covered keys that begin with ${prefix},`);
+      await expect(keysUnder(prefix)).rejects.toThrow(`no rule with KEEP has covered keys that start with ${prefix},`);
     for (const prefix of ["", "us", "use:", "use:{acme}"]) expect(await keysUnder(prefix)).toEqual(["use:{acme}"]);
     expect(await keysUnder("use:{idle}")).toEqual([]);
   }

@@ -82,7 +82,7 @@ test.each(["incr", "exists"])(title, { timeout: 60_000 }, async (command) => {
   await expect.poll(countAndAsk, { timeout: 30_000, interval: 100 }).toContain("use another node");
   expect(await events).toMatch(/event: end\n.*the disk of this node has not finished a sync/);
   // They end like those of a dead node, and not at their deadline.
-  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|in time/);
+  expect(JSON.stringify(await stuck)).not.toMatch(/no progress|no answer|no response|in time/);
   expect((await ask(sick, "/v1/cluster")).status).toBe(200);
 });
 
@@ -140,7 +140,7 @@ test("a server whose queues are full accepts changes again when its disk is cure
   const command = { type: "add", database: 0, key: new TextEncoder().encode("k"), delta: 1 } as const;
   for (let tag = 0; tag < 20; tag++) host.up.handler.submit(caller, tag, { type: "write", command });
   await cluster.run(100);
-  expect(sentenceOf(cluster)).toContain("Send fewer, or check its disk");
+  expect(sentenceOf(cluster)).toContain("Reduce the load, or check its disk");
   host.complete = complete;
   for (const action of held) action();
   await cluster.until(() => caller.replies.length === 20);

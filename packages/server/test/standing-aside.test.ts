@@ -5,7 +5,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { until } from "@quipu/testkit/fixtures/until";
 import { expect, test, vi } from "vitest";
 
-const full = new QuipuError("NOT_READY", "the disk of this node is full; use another node");
+const full = new QuipuError("NOT_READY", "this node's disk is full; use another node");
 
 test("over HTTP, it refuses operators until it is back", async () => {
   let refusal: QuipuError | undefined = full;

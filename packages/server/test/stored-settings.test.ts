@@ -80,7 +80,7 @@ test.each([
 ])("a node without the cluster's --%s is refused with that name", (flag, name, other) => {
   expect(refusalOf(full.values, own({ ...secrets, [flag]: undefined }))).toContain(`this node has no --${flag}`);
   const wrong = { ...everything, [flag]: secretFile(`other-${flag}`, other) };
-  expect(refusalOf(full.values, own(wrong))).toMatch(new RegExp(`another --${flag}.*--change-settings ${name}$`));
+  expect(refusalOf(full.values, own(wrong))).toMatch(new RegExp(`a different --${flag}.*--change-settings ${name}$`));
   const changed = after(full, { ...wrong, "change-settings": name });
   expect(refusalOf(changed.values, own(wrong))).toBeUndefined();
   expect(warned(changed, secrets)).toEqual([name]);

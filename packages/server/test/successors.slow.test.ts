@@ -98,7 +98,7 @@ test("after a failover, only a client that accepts a loss keeps using the standb
   await old.close();
   await askCluster(httpOf(next), { type: "promoteStandby", force: true }, {});
   expect(await willing.counter("a").add()).toBe(1n);
-  await expect(careful.counter("a").add()).rejects.toThrow("may lack changes");
+  await expect(careful.counter("a").add()).rejects.toThrow("may be missing writes");
 });
 
 test("gateways and tools do not use another cluster at the same address", async () => {

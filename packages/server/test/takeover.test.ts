@@ -52,11 +52,11 @@ test("a cluster that fails for seconds, and sends no changes, is lost", async ()
 });
 
 test("a cluster whose changes are still coming is not lost", async () => {
-  await expect(serves([noQuorum], (nowMs) => nowMs)).rejects.toThrow("changes are still coming");
+  await expect(serves([noQuorum], (nowMs) => nowMs)).rejects.toThrow("changes are still arriving");
 });
 
 test("a cluster that refuses the token is not lost", async () => {
-  await expect(serves([new QuipuError("UNAUTHENTICATED", "wrong token")])).rejects.toThrow("still runs");
+  await expect(serves([new QuipuError("UNAUTHENTICATED", "wrong token")])).rejects.toThrow("still running");
 });
 
 test("a new copy stays if what is older cannot be removed", async () => {

@@ -16,7 +16,7 @@ import { LimitController } from "../src/users/limit-controller.ts";
 import { Users } from "../src/users/users.ts";
 import { adminSecret, type Client, openSecured, type SecuredServer } from "@quipu/testkit/fixtures/secured-server";
 
-const overloaded: unknown = expect.stringMatching(/^-OVERLOADED the user has reached its limit of keys and locks/);
+const overloaded: unknown = expect.stringMatching(/^-OVERLOADED the user has reached its limit on keys and locks/);
 
 async function clientAs(server: SecuredServer, name: string, rights: object): Promise<Client> {
   return await server.client(await server.add(name, rights));
@@ -183,7 +183,7 @@ test("holds are not released if another user could have made them", async () => 
   const refusal = await server.ask(adminSecret, "POST", "/v1/users/a:kill", { holds: true });
   expect(refusal).toMatchObject([
     400,
-    { detail: expect.stringContaining("user b may also change keys that begin with cart:") },
+    { detail: expect.stringContaining("user b may also change keys that start with cart:") },
   ]);
   expect(await a("Q.SETTLE", "cart:1")).toEqual(["SETTLED", 1]);
   await server.add("b", { write: ["cart:b:"], isAdmin: true });
@@ -227,7 +227,7 @@ test("a user gets only its share of the connections, and an admin can close them
   ]);
   expect(await server.ask(a, "GET", "/v1/counters/a:1")).toMatchObject([
     503,
-    { detail: expect.stringContaining("user a has as many connections") },
+    { detail: expect.stringContaining("user a has reached its connection limit") },
   ]);
   expect((await logIn(server, b))[1]).toBe("+OK\r\n");
   await server.ask(adminSecret, "POST", "/v1/users/a:kill", { connections: true });
@@ -243,7 +243,7 @@ test("a user gets only its share of the readers of events", async () => {
     await clientAs(server, "b", { read: ["b:"] }),
   ];
   a.lines(...Array.from({ length: 1_000 }, (_, n) => `SUBSCRIBE __keyspace@0__:a:${n}`));
-  await a.takeThrough("user a has 750 readers of events");
+  await a.takeThrough("user a has reached its limit of 750 event readers");
   expect([(await usageOf(server, "a"))?.exhausted, (await usageOf(server, "b"))?.exhausted]).toEqual([["readers"], []]);
   expect(await b("Q.EVENTS", "b:1")).toEqual([expect.any(String), expect.any(Array)]);
   await server.ask(adminSecret, "DELETE", "/v1/users/a");

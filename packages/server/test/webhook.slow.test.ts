@@ -200,7 +200,7 @@ test("a request that gets no answer is given up, and the warning is sent again",
   expect(clock.runOut(15_000)).toBe(1);
   await until(() => webhook.delivered === 1);
   expect(webhook.failed).toBe(1);
-  const lastError = expect.stringContaining("did not take a warning: no answer within 15 s");
+  const lastError = expect.stringContaining("did not accept a warning: no response within 15 s");
   expect(monitor.status).toMatchObject([{ name: "webhook", failures: 1, lastError }]);
 });
 

@@ -72,7 +72,7 @@ test("a path that does not exist, or leads through a file", async () => {
   writeFileSync(file, "");
   await expect(open({ data: path.join(file, "data") })).rejects.toMatchObject({
     code: "DATA_DIRECTORY_UNUSABLE",
-    message: expect.stringMatching(/a part of the path is a file.*--data chooses another$/),
+    message: expect.stringMatching(/part of the path is a file.*--data to choose another$/),
   });
   expect(() => readSecretFile(`${file}.none`)).toThrow(/cannot read .*: it does not exist; check the path/);
 });

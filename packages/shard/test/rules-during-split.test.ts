@@ -134,7 +134,7 @@ test("a change that a new shard refuses for a time in doubt says so, without wai
   };
   const port = { replica: router, clock: { monotonicMs: () => nowMs, setTimer } };
   await expect(changeRules(port, { database: 0, change: () => list.rules, force: true })).rejects.toThrow(
-    /the rules are changed, but .*Error: .* does not trust its clock yet/,
+    /the rules were changed, but .*Error: .* does not trust its clock yet/,
   );
   expect(nowMs).toBe(3_000);
 });

@@ -4,7 +4,7 @@ import { PlacementChecker, type TrackedPlacement } from "../src/cluster/placemen
 import { Effects } from "../src/effects.ts";
 
 const copying = { phase: "copying", nodes: [1], leaving: [2, 3], reason: "an operator moved it" };
-const cancelled = { phase: "everywhere", nodes: [], reason: "an operator cancelled its move" };
+const cancelled = { phase: "everywhere", nodes: [], reason: "an operator canceled its move" };
 const settled = [5, 0] as const;
 
 function store(placements: readonly TrackedPlacement[]): void {

@@ -90,7 +90,7 @@ test("ordinary recursion goes 200 calls deep", () => {
 });
 
 test("a template of gsub cannot make a string that is too long for the host", () => {
-  expect(replyTo("return (('a'):rep(1e5):gsub('.+', ('%0'):rep(1e4)))")).toContain("makes strings of more than");
+  expect(replyTo("return (('a'):rep(1e5):gsub('.+', ('%0'):rep(1e4)))")).toContain("allocates more than");
 });
 
 test("names of JavaScript's objects are no operators", () => {

@@ -84,7 +84,7 @@ describe.each([
   test("that the manifest has lost stops the start", async () => {
     const disk = sound.clone();
     await replace(disk, manifestPath, twoCopiesOf(encodeManifest({ ...manifest, [kind]: [], shard: 0 })));
-    expect(await corruptionOf(StoredShard.load(disk))).toContain("do not hold what was written");
+    expect(await corruptionOf(StoredShard.load(disk))).toContain("do not contain what was written");
   });
 
   test("with a flipped bit in any byte is named with the offset, and no retry counts again", async () => {

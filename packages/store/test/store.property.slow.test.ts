@@ -210,5 +210,5 @@ test("compaction-drops-deletions is caught", async () => {
   const runMany = async (): Promise<void> => {
     for (let seed = 1; seed <= 30; seed++) await new World(seed, "compaction-drops-deletions").run();
   };
-  await expect(runMany()).rejects.toThrow(/expected|do not hold what was written|the state store/);
+  await expect(runMany()).rejects.toThrow(/expected|do not contain what was written|the state store/);
 });

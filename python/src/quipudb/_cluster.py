@@ -167,7 +167,7 @@ class Cluster:
         """Stays with the first cluster that it meets, and later follows only its successors. Returns the id."""
         match = LINEAGE.match(str(lineage))
         if match is None:
-            raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} does not name its cluster"))
+            raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} does not identify its cluster"))
         id, complete, partial = match[1], match[2].split(","), match[3].split(",")
         if match[4] == "1":
             problem = "whose standby has taken over: connect to the new cluster"
@@ -175,7 +175,7 @@ class Cluster:
             self.id = id
             return id
         elif self.id in partial:
-            problem = f"which may lack changes of cluster {self.id}: to use it anyway, add ?acceptDataLoss=true"
+            problem = f"which may be missing writes from cluster {self.id}: to use it anyway, add ?acceptDataLoss=true"
         else:
             problem = f"but this client uses cluster {self.id}: correct the address, or restart the client"
         raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} belongs to cluster {id}, {problem}"))

@@ -207,7 +207,7 @@ export class QuipuCluster implements Peer {
   /** Splits the slots off the shard. Resolves to the number of the new shard. */
   async splitShard(shard: number, slots: { readonly first: number; readonly last: number }): Promise<number> {
     const { text } = await this.#request({ type: "splitShard", shard, slots: [slots] }, this.names[0] ?? "");
-    return Number(/shard (\d+) is new/u.exec(text)?.[1]);
+    return Number(/shard (\d+) was created/u.exec(text)?.[1]);
   }
 
   /** Resolves when `shard` has ended, which may take longer than one request waits. */
@@ -263,7 +263,7 @@ export class QuipuCluster implements Peer {
       body: JSON.stringify(body),
     });
     const text = await response.text();
-    if (response.status === 503 || text.includes("is being split already")) {
+    if (response.status === 503 || text.includes("is already being split")) {
       // The previous step has not finished on all nodes yet.
       await pause(lookPauseMs);
       return await this.#request(body, through);

@@ -498,9 +498,9 @@ export class LogArchiver {
 function setBack(shard: number, position: number): QuipuError {
   return new QuipuError(
     "INVALID_CONFIGURATION",
-    `the data of this cluster was rolled back to an older copy: the archive has changes of shard ${shard}, up to position ${position}, that the cluster lacks. ` +
-      "Nothing is archived, because a restore would mix the two. To get these changes back, use quipu restore. " +
-      "To go on without them, restart a node with another location in --archive, and --change-settings archive",
+    `this cluster's data was rolled back to an older copy: the archive has changes to shard ${shard}, up to position ${position}, that the cluster lacks. ` +
+      "Archiving has stopped because a restore would mix the two histories. To get these changes back, use quipu restore. " +
+      "To continue without them, restart a node with a different --archive location and --change-settings archive",
   );
 }
 

@@ -138,7 +138,7 @@ async function* logAbove(old: Datastore, shard: number, after: number, clock: Cl
   const [chunk, voided] = [new ChunkBuilder(), new VoidedCommands(old.metadata)];
   for await (const delivery of storedRecords(old, shard, after, clock)) {
     if (delivery.type === "gap") {
-      const lacking = delivery.damage ?? `the positions ${after + 1} to ${delivery.trimmedUpTo}`;
+      const lacking = delivery.damage ?? `positions ${after + 1} to ${delivery.trimmedUpTo}`;
       throw damaged(old, `the log of shard ${shard} lacks ${lacking}`);
     }
     for (const [index, record] of delivery.records.entries()) {

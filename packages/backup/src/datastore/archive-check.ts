@@ -63,7 +63,8 @@ export class ArchiveCheck {
   async #confirmed(): Promise<void> {
     const { clock, intervalMs } = this.#options;
     for (await this.#check(); !this.isConfirmed; await this.#check()) {
-      if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", "the server is stopping; the next node archives them");
+      if (this.#isClosed)
+        throw new QuipuError("SHUTTING_DOWN", "the server is stopping; the next node will archive them");
       await sleep(clock, intervalMs / checksPerRound);
     }
   }
@@ -100,12 +101,12 @@ export class ArchiveCheck {
     const { datastore, clock } = this.#options;
     if (datastore.topology.map?.hasEnded(shard) === true) return undefined;
     const end = await storedEnd(datastore, shard);
-    if (end < position) return `the archive has shard ${shard} up to position ${position}, and its log ends at ${end}`;
+    if (end < position) return `the archive has shard ${shard} up to position ${position}, but its log ends at ${end}`;
     for await (const delivery of storedRecords(datastore, shard, position - 1, clock)) {
       // A log that is trimmed beyond the archive leaves a gap, which a new backup closes.
       const record = delivery.type === "gap" ? undefined : delivery.records[position - delivery.first];
       if (record === undefined || tagOf(position, record).tag === tag) break;
-      return `the archive has another change at position ${position} of shard ${shard}`;
+      return `the archive has a different change at position ${position} of shard ${shard}`;
     }
     return undefined;
   }

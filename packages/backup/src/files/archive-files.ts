@@ -153,7 +153,7 @@ export class ArchiveFiles {
       // Servers may have been given a key later. The archive up to that point is usable without the key, as it is
       // before a key change.
       const isKeyMissing = error.code === "INVALID_CONFIGURATION";
-      const unread = isKeyMissing ? new QuipuError("BACKUP_CORRUPT", `${name} is encrypted, and no key is set`) : error;
+      const unread = isKeyMissing ? new QuipuError("BACKUP_CORRUPT", `${name} is encrypted, but no key is set`) : error;
       if (unread.code === "BACKUP_CORRUPT") this.#damages.set(name, unread.message);
       throw unread;
     }
@@ -238,7 +238,7 @@ export class ArchiveFiles {
       const own = reaches.filter((reach) => reach.shard === shard);
       const { chain, end, ...found } = await followed(backup, shard, pieces.get(shard) ?? [], own);
       const isUnknown = own.length === 0 && (isArchived || chain.length > 0);
-      const unknown = `no node has stored up to when the changes of shard ${shard} are complete`;
+      const unknown = `no node has recorded how far the archive of shard ${shard} is complete`;
       const complete = own.filter((reach) => reach.position <= end);
       const merge = merged.get(shard);
       const epoch = Math.max(epochIn(description, shard), ...complete.map((reach) => reach.epoch ?? 0));
@@ -265,7 +265,7 @@ export class ArchiveFiles {
       cutMs = afterMs;
       endsMs.set(shard, afterMs);
       if (atMs < Infinity)
-        missing.push(`${lastChangesMissing(shard)}; moments from ${timeText(untilMs)} on do not need them`);
+        missing.push(`${lastChangesMissing(shard)}; restores to ${timeText(untilMs)} or later do not need them`);
     }
     // A node that leads no shard never rewrites its reach file, even after a key change.
     const isNeeded = (name: string): boolean => !areReachesEnough || !name.startsWith(`${this.#prefix}reach/`);
@@ -281,7 +281,7 @@ export class ArchiveFiles {
     const requireArchived = (shard: number, timeMs: number): void => {
       if (shards.has(shard) || timeMs >= cutMs) return;
       this.#unarchivedSplitsMs.add(timeMs);
-      throw new QuipuError("BACKUP_CORRUPT", `the archive has nothing of shard ${shard} yet`);
+      throw new QuipuError("BACKUP_CORRUPT", `the archive has no data for shard ${shard} yet`);
     };
     const later = { description: { ...description, cutMs }, files, read, beginsAfter, requireArchived };
     return { later, problems, shards };
@@ -397,7 +397,7 @@ function lastChangesMissing(shard: number): string {
 export function plainFileNotes(archives: readonly ArchiveFiles[]): readonly string[] {
   const plain = archives.reduce((sum, { plainCount }) => sum + plainCount, 0);
   if (plain === 0) return [];
-  const why = "A server had no --archive-key-file, or somebody without the key has written them";
+  const why = "A server had no --archive-key-file, or someone without the key wrote them";
   return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
 }
 
@@ -411,7 +411,7 @@ function behindOthers(endsMs: ReadonlyMap<number, number>, cutMs: number): reado
   const [shard] = [...endsMs].find(([, endMs]) => endMs === cutMs) ?? [];
   const which = shard === undefined ? "a new shard" : `shard ${shard}`;
   const [until, others] = [cutMs, latestMs].map(timeText);
-  return [`the changes of ${which} after ${until} are missing; others are archived until ${others}`];
+  return [`the changes of ${which} after ${until} are missing; others are archived up to ${others}`];
 }
 
 /** Lists the shards in the archive, by cluster id. */

@@ -171,10 +171,10 @@ export class BackupFiles {
     if (this.#location.key !== undefined) return;
     for (const id of await this.ids()) {
       if (!isEncrypted((await this.#location.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
-      const how = "add --key-file, or choose another location for backups without encryption";
+      const how = "add --key-file, or choose another location for unencrypted backups";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
-        `backup ${id} in this location is encrypted, so no plain one is added: ${how}`,
+        `backup ${id} in this location is encrypted, so an unencrypted backup cannot be added: ${how}`,
       );
     }
   }
@@ -186,7 +186,8 @@ export class BackupFiles {
   async manifest(id: string): Promise<BackupManifest> {
     const name = manifests + id;
     const bytes = idPattern.test(id) ? await this.#location.blobs.get(name) : undefined;
-    if (bytes === undefined) throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all`);
+    if (bytes === undefined)
+      throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all backups`);
     const chunks: Uint8Array[] = [];
     for (const chunk of chunksOfPart(name, bytes, this.#location.key)) chunks.push(chunk);
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
@@ -196,7 +197,7 @@ export class BackupFiles {
       (part) => partPattern.exec(part.name)?.[1] !== id && !statePartPattern.test(part.name),
     );
     if (foreign !== undefined)
-      throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is no part of this backup`);
+      throw damaged(name, `it names ${JSON.stringify(foreign.name)}, which is not part of this backup`);
     return manifest.data;
   }
 
@@ -407,7 +408,7 @@ export class BackupWriter implements BackupSink {
     if (lost === undefined) return;
     if (!this.#parts.includes(lost)) throw earlierRemoved();
     // If this machine's date is far behind, a backup schedule may have removed the parts as old leftovers.
-    const text = `${lost.name} was removed before the backup was complete; check the date of this machine, and start again`;
+    const text = `${lost.name} was removed before the backup was complete; check this machine's clock, and try again`;
     throw new QuipuError("BACKUP_CORRUPT", text);
   }
 }
@@ -415,6 +416,6 @@ export class BackupWriter implements BackupSink {
 function earlierRemoved(): QuipuError {
   return new QuipuError(
     "CONFLICT",
-    "the previous backup was removed while this one took over its files; make another one",
+    "the previous backup was removed while this one was reusing its files; create a new backup",
   );
 }

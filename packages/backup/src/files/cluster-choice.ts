@@ -44,8 +44,8 @@ export async function backupsOfCluster(
   const hint = "The latest cluster may be an empty server that was started after the disk was lost";
   const what =
     cluster === undefined
-      ? `${from} has data of several clusters, and only you know which one is meant`
-      : `${from} has no backup of cluster ${cluster} that can be read`;
+      ? `${from} contains data from several clusters, so you must choose one`
+      : `${from} has no readable backup of cluster ${cluster}`;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
     `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`,
@@ -62,15 +62,14 @@ function ofOneHistory(backups: readonly ListedBackup[], from: string, nowMs: num
   if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `cluster ${latest.description.cluster} was rolled back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Name one:\n` +
-      `  --backup ${furthest.id}: of ${momentOf(furthest, nowMs)}, before it was rolled back\n  --backup ${latest.id}: of ${momentOf(latest, nowMs)}, after that`,
+    `cluster ${latest.description.cluster} was rolled back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Choose one:\n` +
+      `  --backup ${furthest.id}: from ${momentOf(furthest, nowMs)}, before the rollback\n  --backup ${latest.id}: from ${momentOf(latest, nowMs)}, after the rollback`,
   );
 }
 
 async function describeCluster(location: BackupLocation, backups: readonly ListedBackup[]): Promise<string> {
   const [oldest, newest] = [backups[0], backups.at(-1)];
-  if (oldest === undefined || newest === undefined)
-    return "an archive, but no backup that can be read; check --key-file";
+  if (oldest === undefined || newest === undefined) return "an archive, but no readable backup; check --key-file";
   const { cluster, ancestors = [], shards } = newest.description;
   const backup = await new BackupFiles(location).open(newest.id);
   const { later } = await new ArchiveFiles({ ...location, cluster }).since(backup, Infinity);

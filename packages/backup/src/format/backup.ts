@@ -247,5 +247,5 @@ export function lastPositionOf(chunk: Uint8Array): number {
 
 function undecodable(cause: unknown): unknown {
   if (!(cause instanceof DecodeError)) return cause;
-  return new QuipuError("BACKUP_CORRUPT", `the backup does not decode: ${cause.message}`, { cause });
+  return new QuipuError("BACKUP_CORRUPT", `the backup cannot be decoded: ${cause.message}`, { cause });
 }

@@ -47,7 +47,7 @@ export async function* readFrames(pieces: AsyncIterable<Uint8Array>): AsyncGener
       if (wanted > frameBytesMax) throw broken(`a frame of ${wanted} bytes`);
     }
   }
-  throw broken("the connection ended");
+  throw broken("the connection closed");
 }
 
 function broken(what: string): QuipuError {

@@ -191,11 +191,11 @@ function* checkedChunks(
     const body = seal.open(index, chunk.head, chunk.bytes, chunk.tag);
     if (body === undefined || fullLength > chunkBytesMax) {
       const mayKeyBeWrong = key !== undefined && index === 0 && !isKeyRight;
-      throw damaged(name, mayKeyBeWrong ? "the key is not that of the backup, or the file was changed" : changed(at));
+      throw damaged(name, mayKeyBeWrong ? "the key is wrong for this backup, or the file was changed" : changed(at));
     }
     at = chunk.end;
     isLast = chunk.isLast;
-    if (isLast && at < file.length) throw damaged(name, `${file.length - at} bytes follow after its end`);
+    if (isLast && at < file.length) throw damaged(name, `it has ${file.length - at} extra bytes after its end`);
     if (!isOnlyChecked) yield { length: fullLength, body };
     onRead?.(name, at);
   }
@@ -217,7 +217,7 @@ function decompressed(name: string, chunk: Compressed): Uint8Array {
   try {
     return chunk.body.length === chunk.length ? chunk.body : brotliDecompressSync(chunk.body, optionsFor(chunk));
   } catch {
-    throw damaged(name, "it has its checksum, but cannot be decompressed");
+    throw damaged(name, "its checksum matches, but it cannot be decompressed");
   }
 }
 
@@ -274,39 +274,39 @@ function opensWith(name: string, file: Buffer, key: BackupKey | undefined): bool
  */
 function requireHead(name: string, file: Buffer, key: BackupKey | undefined, isKeyRight: boolean): void {
   if (file.length < headBytes || !file.subarray(0, magic.length).equals(magic)) {
-    throw damaged(name, "it does not begin like a file of a backup");
+    throw damaged(name, "it does not start like a backup file");
   }
   const version = file[magic.length];
   if (version === 0) throw damaged(name, "it has format 0, which does not exist");
   if (version !== formatVersion) {
     if (opensWith(name, file, key) || opensWith(name, file, undefined)) {
-      throw damaged(name, `its head says format ${version}, but its content has format ${formatVersion}`);
+      throw damaged(name, `its header says format ${version}, but its content has format ${formatVersion}`);
     }
     throw new QuipuError(
       "VERSION_TOO_OLD",
-      `${name} has format ${version}; this version of Quipu reads ${formatVersion}. A later version has written it, or it is damaged`,
+      `${name} has format ${version}; this version of Quipu reads ${formatVersion}. It was written by a later version, or it is damaged`,
     );
   }
   const flags = file[magic.length + 1] as number;
   if (flags > encryptedFlag) throw damaged(name, `it has unknown flags, ${flags}`);
   if (flags === encryptedFlag) {
-    if (opensWith(name, file, undefined)) throw damaged(name, "its head says that it is encrypted, but it is not");
+    if (opensWith(name, file, undefined)) throw damaged(name, "its header says that it is encrypted, but it is not");
     if (key !== undefined) return;
-    if (isKeyRight) throw damaged(name, "its head says that it is encrypted, but its manifest is not");
-    throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: set --key-file to the file with its key");
+    if (isKeyRight) throw damaged(name, "its header says that it is encrypted, but its manifest is not");
+    throw new QuipuError(
+      "INVALID_CONFIGURATION",
+      "the backup is encrypted: set --key-file to the file that contains its key",
+    );
   }
   if (key === undefined) return;
-  if (opensWith(name, file, key)) throw damaged(name, "its head says that it is not encrypted, but it is");
+  if (opensWith(name, file, key)) throw damaged(name, "its header says that it is not encrypted, but it is");
   if (!opensWith(name, file, undefined)) throw damaged(name, changed(headBytes));
   if (isKeyRight) throw damaged(name, "it is not encrypted, but its manifest is");
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
-    `${name} is not encrypted: leave out --key-file if that is as it should be`,
-  );
+  throw new QuipuError("INVALID_CONFIGURATION", `${name} is not encrypted: if that is expected, omit --key-file`);
 }
 
 function changed(offset: number): string {
-  return `the data at offset ${offset} do not have their checksum`;
+  return `checksum mismatch at offset ${offset}`;
 }
 
 export function damaged(name: string, what: string): QuipuError {

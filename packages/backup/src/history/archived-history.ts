@@ -35,7 +35,7 @@ export async function readHistory(location: HistoryLocation, query: HistoryQuery
   if (found !== undefined) return found;
   throw new QuipuError(
     "NOT_FOUND",
-    `${location.name} has no backup, so the values before its changes are not known: make one with quipu backup create --to ${location.name}`,
+    `${location.name} has no backup, so the values before the archived changes are unknown: create one with quipu backup create --to ${location.name}`,
   );
 }
 

@@ -121,10 +121,7 @@ export class BaseBackup {
       // The archiver already reports a store that does not answer.
       return;
     }
-    log.error(
-      { backup: base.id },
-      "files have disappeared from the location of the archive: a new backup is needed, and is made now",
-    );
+    log.error({ backup: base.id }, "files have disappeared from the archive location; creating a new backup");
     this.#neededSinceMs ??= base.wholeMs;
   }
 
@@ -161,8 +158,7 @@ export class BaseBackup {
     } catch (error) {
       const retryMs = this.#backOff();
       if (this.#isClosed) return;
-      const text =
-        "a restore needs a backup of this cluster, and it could not be made; this is tried again within a minute";
+      const text = "could not create the backup of this cluster that a restore needs; will retry within a minute";
       this.#options.log.warn({ error: errorText(error) }, text);
       this.#health?.failed(error instanceof Error ? error.message : String(error), retryMs);
     } finally {
@@ -218,8 +214,8 @@ export class BaseBackup {
     );
     if (found === undefined) return false;
     const text = hasKey
-      ? "a backup in the location of the archive has another key, or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier moments need it"
-      : "the backups in the location of the archive are encrypted, but the archive is not: set --archive-key-file";
+      ? "a backup in the archive location uses a different key or is damaged: if --archive-key-file has changed, keep the old key, because restores to earlier times need it"
+      : "the backups in the archive location are encrypted, but the archive is not: set --archive-key-file";
     if (!this.#isWarned) log.warn({ backup: found[0], error: found[1].message }, text);
     this.#isWarned = true;
     return !hasKey;
@@ -231,7 +227,7 @@ export class BaseBackup {
     try {
       await createBackup(source, this.#untilClosed(writer));
       this.#found(writer.id, location.version);
-      log.info({ backup: writer.id, bytes: writer.byteLength }, "made a backup, with which the archive begins");
+      log.info({ backup: writer.id, bytes: writer.byteLength }, "created the base backup for the archive");
     } catch (error) {
       await writer.discard().catch(() => undefined);
       throw error;

@@ -63,21 +63,21 @@ export class NodeArchive {
         ...sink,
         reaches: async (reaches) => {
           await sink.reaches(reaches.map((reach) => ({ ...reach, untilMs: Math.min(reach.untilMs, endMs()) })));
-          if (this.#problem !== undefined) log.info({ archive: name }, "changes are archived again");
+          if (this.#problem !== undefined) log.info({ archive: name }, "archiving has resumed");
           this.#problem = undefined;
           if (endMs() === Infinity) base.check();
         },
       },
       // An outage of the store is logged once when it begins, and once when it ends.
       onFailure: (error) => {
-        const text = "changes cannot be archived; this is tried again";
+        const text = "cannot archive changes; will retry";
         if (this.#problem === undefined) log.warn({ error: errorText(error) }, text);
         this.#problem = error instanceof Error ? error.message : String(error);
       },
       onGap: (shard) => {
         const text =
-          "changes were not archived in time, and are no longer in the log: a restore cannot go beyond this gap";
-        log.error({ shard }, `${text} until there is a new backup, which this server makes now`);
+          "changes were not archived in time and are no longer in the log: a restore cannot go beyond this gap";
+        log.error({ shard }, `${text} until there is a new backup, which this server is creating now`);
         base.needNew();
       },
       onLateBeginning: () => base.needNew(),

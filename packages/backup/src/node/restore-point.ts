@@ -113,7 +113,7 @@ export class RestorePointWatch {
     const backup = await this.#newestBackup();
     if (backup === undefined) {
       const problem =
-        "this node finds no backup of the cluster there; all nodes have to see the same files, with the same key";
+        "this node finds no backup of the cluster there; all nodes must see the same files and use the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
     const archive = new ArchiveFiles({ ...this.#location, cluster: this.#cluster.id });
@@ -125,7 +125,7 @@ export class RestorePointWatch {
       return { restorableMs: (later ?? backup).description.cutMs, lastBackupMs, problem: problems[0] };
     }
     const restorableMs = Math.max(this.point?.restorableMs ?? 0, backup.description.cutMs);
-    return { restorableMs, lastBackupMs, problem: `the archive has nothing of the new shard ${unarchived} yet` };
+    return { restorableMs, lastBackupMs, problem: `the archive has no data for the new shard ${unarchived} yet` };
   }
 
   async #newestBackup(): Promise<OwnBackup | undefined> {

@@ -77,14 +77,14 @@ export async function planRecovery(
 }
 
 const lostWithLog =
-  "Only its stored state is used. After a clean stop, that has all that the node had applied. Otherwise the changes since its last " +
-  "checkpoint are LOST, unless another node has them. Set --skip above what an ONLYUP counter can have given out since then.";
+  "Only its stored state is used. After a clean shutdown, that includes everything the node had applied. Otherwise, the writes since its last " +
+  "checkpoint are LOST, unless another node has them. Set --skip higher than the count of numbers that an ONLYUP counter could have issued since then.";
 
 function requirePeer({ identity: { cluster, node } }: StoppedNode, { identity: earlier }: StoppedNode): void {
   if (cluster === earlier.cluster && node !== earlier.node) return;
   const whose = `node ${node} of cluster ${cluster.toString(16)}`;
   const needed = `another node of cluster ${earlier.cluster.toString(16)}`;
-  throw new QuipuError("INVALID_CONFIGURATION", `the data directory is that of ${whose}, not of ${needed}`);
+  throw new QuipuError("INVALID_CONFIGURATION", `the data directory belongs to ${whose}, not to ${needed}`);
 }
 
 /** Returns the node with the latest topology. A newer registry is of no use if `first` has been removed from it. */

@@ -84,7 +84,7 @@ export async function copiesOn(
       return { shard, node, store, storedPosition, ...log, ...replayed, claim: claimIn(map, replay) };
     } catch (error) {
       if (!isDivergence(error)) throw error;
-      options.warn?.(`Its copy of shard ${shard} differs from a hash in its log, and is not used.`);
+      options.warn?.(`Its copy of shard ${shard} does not match a hash in its log and is not used.`);
       return { shard, end, error };
     }
   };
@@ -115,9 +115,11 @@ export async function copiesOn(
   if (detached.length > 0) return { map, merges, shards, elsewhere, detached };
   const isWhole = elsewhere.length === 0 && shards.every(({ lacksRest }) => !lacksRest);
   if (stopped.isOnlyVoter && isWhole && options.acceptsDivergence !== true)
-    throw nothingToRecover("is that of its cluster's only voter, which needs no other node: start it as usual");
+    throw nothingToRecover("belongs to its cluster's only voter, which needs no other node: start it as usual");
   if (shards.every(({ position }) => position === 0))
-    throw nothingToRecover("holds no record: recover from the directory of another node, and let this node join empty");
+    throw nothingToRecover(
+      "contains no records: recover from another node's directory, and let this node join with an empty one",
+    );
   return { map, merges, shards, elsewhere, detached };
 }
 
@@ -169,7 +171,7 @@ function claimIn(map: ShardMap, replay: Replay): SlotClaim {
   // The state and the map reach a node separately.
   const isBehind = map.past.some((split) => [split.shard, split.child].includes(shard) && split.epoch > claim.epoch);
   if (isBehind || (claim.slots.size === 0 && machine.slots === undefined))
-    throw lostData(`this node has only a part of a split of shard ${shard}`);
+    throw lostData(`this node has only part of a split of shard ${shard}`);
   return claim;
 }
 
@@ -200,8 +202,8 @@ export function bestCopies(ofNodes: readonly SurvivingCopies[], options: ReplayO
     return { ...all, map, elsewhere, shards: shards.filter(({ shard }) => map.shards.includes(shard)) };
   const changed = claims.find(({ shard, epoch }) => epoch !== all.map.epochOf(shard));
   const what = `a split${changed === undefined ? "" : ` of shard ${changed.shard}`}, or of a merge`;
-  const next = "Add the data directory of another node to --from, or recover another one instead";
-  throw new QuipuError("LOG_CORRUPT", `the data has only a part of ${what}, so some keys are missing. ${next}.`);
+  const next = "Add another node's data directory to --from, or recover another node instead";
+  throw new QuipuError("LOG_CORRUPT", `the data has only part of ${what}, so some keys are missing. ${next}.`);
 }
 
 /**
@@ -217,11 +219,11 @@ function withoutDisputed(ofNodes: readonly SurvivingCopies[], options: ReplayOpt
       const rivals = rivalsOf(copy);
       const rival = rivals.find((other) => rivalsOf(other).length <= rivals.length);
       if (rival === undefined) return true;
-      const what = `nodes ${copy.node} and ${rival.node} have different states of shard ${copy.shard} at one position`;
+      const what = `nodes ${copy.node} and ${rival.node} have different states of shard ${copy.shard} at the same position`;
       const isTie = rivalsOf(rival).length === rivals.length;
       if (isTie && options.acceptsDivergence === true) return (options.warn?.(`The copies of ${what}.`), true);
       options.warn?.(`The copy on node ${copy.node} is not used: ${what}.`);
-      const next = "Add a third node to --from, or name the one that you trust first and add --accept-divergence";
+      const next = "Add a third node to --from, or list the node you trust first and add --accept-divergence";
       detached.push({
         shard: copy.shard,
         end: copy.position,

@@ -57,7 +57,7 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     if (options.acceptsDivergence !== true) return;
     machine.check.onMismatch = ({ difference }) => {
       if (machine.check.checkedUpTo < Infinity)
-        options.warn?.(`Shard ${shard} replays to other numbers: ${difference}.`);
+        options.warn?.(`Shard ${shard} replays to different results: ${difference}.`);
       machine.check.checkedUpTo = Infinity;
     };
   }

@@ -90,7 +90,7 @@ export class RestoreChoice {
     if (id !== undefined) {
       const manifest = await this.#files.manifest(id);
       if (cluster === undefined || cluster === manifest.description.cluster) return [{ id, ...manifest }];
-      const text = `backup ${id} is of cluster ${manifest.description.cluster}, not of ${cluster}; leave out --cluster or --backup`;
+      const text = `backup ${id} belongs to cluster ${manifest.description.cluster}, not to ${cluster}; omit --cluster or --backup`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     // The operator has forgotten the key. The backups that are readable without it may belong to another cluster.
@@ -140,7 +140,7 @@ export class RestoreChoice {
     // If no moment or backup was named, these are reported as not used. The dates in ids have whole seconds.
     const hidden = [...unreadable].filter(([id]) => isNamed && timeOf(id) + 1_000 > backup.description.cutMs);
     return [...hidden, ...this.#unread].map(
-      ([id, { message }]) => `Numbers given out until backup ${id} are unknown: ${message}.`,
+      ([id, { message }]) => `Numbers issued up to backup ${id} are unknown: ${message}.`,
     );
   }
 
@@ -169,7 +169,7 @@ export class RestoreChoice {
     const what = given === undefined ? `there is no backup in ${from}` : `backup ${given} is not`;
     const earliest = timeText(Math.min(...backups.map(({ description }) => description.cutMs)));
     const key = catalog.unreadable.size === 0 ? "" : ". Some backups cannot be read; see quipu backup list";
-    const text = `${what} from before ${timeText(at ?? 0)}: the earliest moment is ${earliest}${key}`;
+    const text = `${what} from before ${timeText(at ?? 0)}: the earliest restore point is ${earliest}${key}`;
     throw new QuipuError("NOT_FOUND", text);
   }
 
@@ -190,7 +190,7 @@ export class RestoreChoice {
         : (latestMs ?? backup.description.cutMs) === at;
     const notes = [...this.#damaged].map(([each, { message }]) => `Backup ${each} was not used: ${message}.`);
     if (at === undefined && unreadable.size > 0) {
-      notes.push(`Not used, because they cannot be read: ${unreadable.size} of the backups; see quipu backup list.`);
+      notes.push(`Skipped ${unreadable.size} of the backups because they cannot be read; see quipu backup list.`);
     }
     if (isReached) {
       if (at !== undefined && problems.length > 0) notes.push(numbersUnknown(problems));
@@ -208,15 +208,15 @@ export class RestoreChoice {
     const damages = [...mayBeLater.map(([each, { message }]) => `backup ${each}: ${message}`), ...problems];
     const why = damages.length === 0 ? "" : `\n  ${damages.join("\n  ")}`;
     if (at !== undefined) {
-      const what = `${from} has nothing of ${timeText(at)}: the latest moment before is ${latest}`;
-      const alternative = latestMs === undefined ? `, of a backup: use --backup ${id} without --at` : "";
+      const what = `${from} has no data for ${timeText(at)}: the closest earlier restore point is ${latest}`;
+      const alternative = latestMs === undefined ? `, from a backup: use --backup ${id} without --at` : "";
       throw new QuipuError("NOT_FOUND", what + alternative + why);
     }
     const how = latestMs === undefined ? `--backup ${id}` : `--at ${latest}`;
     throw new QuipuError(
       "BACKUP_CORRUPT",
-      `${from} has later changes that cannot be restored, because files are missing or damaged:${why}\n` +
-        `Nothing was restored. The latest possible moment is ${latest}: to go back to it, add ${how}`,
+      `${from} has later changes that cannot be restored because files are missing or damaged:${why}\n` +
+        `Nothing was restored. The latest restore point is ${latest}: to go back to it, add ${how}`,
     );
   }
 
@@ -246,6 +246,6 @@ function isBackupDamage(error: unknown): error is QuipuError {
 
 function numbersUnknown(problems: readonly string[]): string {
   const advice =
-    "If counters with the rule ONLYUP gave out more than --skip numbers there, restore again with a higher --skip.";
+    "If ONLYUP counters issued more than --skip numbers in the missing part, restore again with a higher --skip.";
   return `The archive is incomplete: ${problems.join("; ")}. ${advice}`;
 }

@@ -109,7 +109,7 @@ async function restoreIn(
     restored.push(facts);
     if (plan.splits.length > 0 && machine.epoch !== before.epochOf(facts.shard)) {
       const text =
-        "the cluster has split or merged shards since the backup: restore without --shards, and split them when it runs";
+        "the cluster has split or merged shards since the backup: restore without --shards, and split them once it is running";
       throw new QuipuError("CONFLICT", text);
     }
     await divideShard(facts.shard, machine, writer, { plan, initialMember, clock, workspace, done });
@@ -138,7 +138,7 @@ interface MoreShards {
 function splitsFor(before: ShardMap, count: number): MoreShards {
   const { shards } = before;
   if (count < shards.length) {
-    const text = `the backup has ${shards.length} shards, and a restore only splits shards: leave out --shards, and use quipu shards merge when the cluster runs`;
+    const text = `the backup has ${shards.length} shards, and a restore can only split shards: omit --shards, and use quipu shards merge once the cluster is running`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   // The number of parts of each shard. Each extra part goes to the shard whose parts are largest.

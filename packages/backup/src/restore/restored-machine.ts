@@ -176,8 +176,7 @@ export function mapOfReplayed({ description }: StoredBackup, claims: readonly Sl
 async function numbersGiven(options: RestoredMachinesOptions): Promise<GivenNumbers> {
   const numbers = new Map(options.later?.numbers);
   // A difference after the cut must not keep an operator from going back to before it.
-  const advice =
-    "If counters with the rule ONLYUP gave out more numbers after that, restore again with a higher --skip.";
+  const advice = "If ONLYUP counters issued more numbers after that, restore again with a higher --skip.";
   await noteGivenOut(numbers, {
     ...options,
     acceptsDivergence: true,

@@ -91,7 +91,7 @@ async function* chunksOfFile(shard: number, { name, bytes }: StateFile, chunks: 
   }
   if (hash.digest("hex") === name) return;
   const next =
-    "Make the backup again in ten minutes. If the node cannot repair the file by then, quipu status says what to do";
+    "Retry the backup in ten minutes. If the node cannot repair the file by then, run quipu status for next steps";
   throw new QuipuError("STORE_CORRUPT", `store/${name} of shard ${shard} is damaged on the node that sent it. ${next}`);
 }
 
@@ -131,7 +131,7 @@ async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
 }
 
 function changedMeanwhile(): QuipuError {
-  return new QuipuError("CONFLICT", "a shard was split or merged while the backup was made; make another one");
+  return new QuipuError("CONFLICT", "a shard was split or merged during the backup; create a new backup");
 }
 
 async function atMost<Item>(max: number, items: readonly Item[], action: (item: Item) => Promise<void>): Promise<void> {

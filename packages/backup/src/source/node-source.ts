@@ -120,7 +120,7 @@ export class NodeBackupSource implements FollowedCluster {
     this.#replica(shard);
     this.#options.shards.expectAgain(shard, after);
     yield* this.#records(shard, after, (trimmedUpTo) => {
-      return new QuipuError("NOT_FOUND", `the log of shard ${shard} begins after position ${trimmedUpTo}`);
+      return new QuipuError("NOT_FOUND", `the log of shard ${shard} starts after position ${trimmedUpTo}`);
     });
   }
 
@@ -206,7 +206,10 @@ export class NodeBackupSource implements FollowedCluster {
     if (hasPassed) return;
     if (behindMs <= 0) throw stalled(shard);
     const what = `the log time of shard ${shard} is ${Math.ceil(behindMs / 1_000)} s behind that of another shard`;
-    throw new QuipuError("OVERLOADED", `${what}, after a start or a wrong clock. It catches up by itself; retry`);
+    throw new QuipuError(
+      "OVERLOADED",
+      `${what}, after a restart or a clock error. It will catch up automatically; retry`,
+    );
   }
 }
 
@@ -224,7 +227,7 @@ function unreadable(shard: number, cause: unknown): Error {
 }
 
 function stalled(shard: number): QuipuError {
-  return new QuipuError("OVERLOADED", `the log of shard ${shard} makes no progress; retry`);
+  return new QuipuError("OVERLOADED", `the log of shard ${shard} is making no progress; retry`);
 }
 
 /**

@@ -62,7 +62,7 @@ export class PrimaryCluster {
       const failure = await this.#within(leftMs, follower.finish());
       if (failure === undefined) return true;
       if (isRefusal(failure)) {
-        const text = `${name} still runs, and refuses this server: ${reasonOf(failure)}. Give both clusters the same admin secret, or stop that cluster`;
+        const text = `${name} is still running and rejects this server: ${reasonOf(failure)}. Give both clusters the same admin secret, or stop that cluster`;
         throw new QuipuError("CONFLICT", text);
       }
       await sleep(clock, retryMs);
@@ -75,7 +75,7 @@ export class PrimaryCluster {
     if (lastChanges() === before) return false;
     const next =
       "Run the command again when quipu status shows a small lag. If that cluster has lost some of its shards, stop its nodes first";
-    throw new QuipuError("CONFLICT", `changes are still coming from ${name}. ${next}`);
+    throw new QuipuError("CONFLICT", `changes are still arriving from ${name}. ${next}`);
   }
 
   /** True if any node of the primary cluster answers, even without a quorum. */
@@ -95,10 +95,10 @@ export class PrimaryCluster {
     const silent = await this.#atEach(nodes, answerMsMax, (address) => this.#link.ping(address));
     if (silent !== undefined) {
       const next =
-        "Run the command again when that node is back or has left its cluster. In a datastore it is evicted within seconds; with an own log, use quipu cluster remove";
+        "Run the command again when that node is back or has left its cluster. On a datastore, it is evicted within seconds; with the built-in log, use quipu cluster remove";
       throw new QuipuError(
         "CONFLICT",
-        `nothing was changed, because a move without a loss needs every node of ${name}: ${silent}. ${next}`,
+        `nothing was changed because a lossless switchover needs every node of ${name}: ${silent}. ${next}`,
       );
     }
     const retire = (address: string): Promise<unknown> => this.#link.retire(address, cluster, by);
@@ -108,7 +108,7 @@ export class PrimaryCluster {
     if (refusal instanceof QuipuError && refusal.code === "CONFLICT") {
       throw new QuipuError(
         "CONFLICT",
-        `this server cannot take over from ${name}: ${refusal.message}. Let it follow the new cluster, with an empty --data directory`,
+        `this server cannot take over from ${name}: ${refusal.message}. Start it with an empty --data directory to follow the new cluster`,
       );
     }
     // Nodes enter a datastore by themselves. One that is missing from this second list starts after the notice.
@@ -122,10 +122,11 @@ export class PrimaryCluster {
       (await retireNewcomers().catch((error: unknown) => (error as Error).message)) ??
       (await this.#within(stepMsMax, follower.finish()))?.message;
     if (problem === undefined) return;
-    const back = "quipu cluster promote-standby --force at one of its nodes lets it accept changes again";
+    const back =
+      "run quipu cluster promote-standby --force on one of that cluster's nodes to make it accept writes again";
     throw new QuipuError(
       "CONFLICT",
-      `${name} may refuse changes by now, but this server cannot be sure that it has all of them: ${problem.split(";")[0]}. Run the command again, or: ${back}`,
+      `${name} may already be rejecting writes, but this server cannot be sure that it has all of them: ${problem.split(";")[0]}. Run the command again, or ${back}`,
     );
   }
 
@@ -140,7 +141,7 @@ export class PrimaryCluster {
     } catch (cause) {
       const refusal = ((cause as AggregateError).errors as readonly Error[]).find((error) => !isSilence(error));
       if (refusal === undefined) return false;
-      const what = `${this.name} still runs, and has not confirmed that it accepts no changes any more: ${reasonOf(refusal)}`;
+      const what = `${this.name} is still running and has not confirmed that it has stopped accepting writes: ${reasonOf(refusal)}`;
       const next = `Stop that cluster${isRefusal(refusal) ? ", or give both clusters the same admin secret" : ""}`;
       throw new QuipuError("CONFLICT", `${what}. ${next}`, { cause });
     }
@@ -157,9 +158,7 @@ export class PrimaryCluster {
   ): Promise<string | undefined> {
     const problems = [...nodes].map(async ([name, address]) => {
       const failure =
-        address === undefined
-          ? new Error("the other nodes have no contact with it")
-          : await this.#within(ms, ask(address));
+        address === undefined ? new Error("the other nodes cannot reach it") : await this.#within(ms, ask(address));
       return failure === undefined ? undefined : `${name}: ${reasonOf(failure)}`;
     });
     return (await Promise.all(problems)).find((problem) => problem !== undefined);
@@ -172,7 +171,7 @@ export class PrimaryCluster {
       (error: unknown) => (error instanceof Error ? error : new Error(String(error))),
     );
     const result = await withTimeout(this.#clock, ms, done);
-    return result === "done" ? undefined : (result ?? new Error(`no answer within ${Math.round(ms / 1000)} s`));
+    return result === "done" ? undefined : (result ?? new Error(`no response within ${Math.round(ms / 1000)} s`));
   }
 }
 

@@ -123,7 +123,7 @@ export class PromotionWatch {
    */
   async retire(cluster: string, by: string | undefined): Promise<string> {
     const own = this.#options.node.backup?.clusterId ?? undefined;
-    if (own === undefined) throw new QuipuError("OVERLOADED", "this node does not serve at present");
+    if (own === undefined) throw new QuipuError("OVERLOADED", "this node is not currently serving");
     if (own !== cluster) throw new QuipuError("CONFLICT", `this node belongs to cluster ${own}, not to ${cluster}`);
     const first = (present: Successor): Successor => {
       if (present.cluster !== cluster || present.sinceMs === null)
@@ -137,9 +137,9 @@ export class PromotionWatch {
     const closedMs = this.#options.clock.monotonicMs();
     await this.#until(
       () => this.#options.gate.hasAnsweredUntil(closedMs),
-      "this node still works on changes that it had accepted",
+      "this node is still processing writes that it had accepted",
     );
-    return "this cluster accepts no changes any more, because another one has taken over";
+    return "this cluster no longer accepts writes because another cluster has taken over";
   }
 
   /** Waits until `holds` is true. Rejects with OVERLOADED and `text` after {@link drainMsMax}. */
@@ -157,12 +157,12 @@ export class PromotionWatch {
     const none = { cluster: this.#options.node.backup?.clusterId ?? "", sinceMs: null };
     await entry.change(this.#options.node.handler, () => none, none);
     this.#updateGate();
-    return "this cluster accepts changes again; make sure that the other one does not";
+    return "this cluster is accepting writes again; make sure that the other one is not";
   }
 }
 
 function replaced(sinceMs: number): QuipuError {
   const since = timeText(sinceMs);
-  const text = `another cluster has taken over from this one at ${since}: send requests there, or read old values with Q.READMODE stale`;
-  return new QuipuError("READ_ONLY", `${text}. If that was a mistake: quipu cluster promote-standby --force`);
+  const text = `another cluster took over from this one at ${since}: send requests there, or read old values with Q.READMODE stale`;
+  return new QuipuError("READ_ONLY", `${text}. If that was a mistake, run: quipu cluster promote-standby --force`);
 }

@@ -149,7 +149,7 @@ export class StandbyFiles {
 
   /** Advice for the operator in case a file is damaged. */
   get afterDamage(): string {
-    return `If the other cluster is lost, quipu restore --from ${this.#directory.path}/${standbyDirectory} --data NEW-DIRECTORY says up to when the files can be used`;
+    return `If the other cluster is lost, quipu restore --from ${this.#directory.path}/${standbyDirectory} --data NEW-DIRECTORY shows the latest time that the files can restore`;
   }
 
   /** Returns the id that distinguishes this standby from others of the same cluster. It is created on first use. */

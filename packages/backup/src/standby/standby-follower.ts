@@ -473,7 +473,7 @@ export class StandbyFollower implements ShardSet {
 
   #store(): Promise<void> {
     const { clock } = this.#options;
-    const text = "the disk does not finish storing the changes, and a promotion needs them: check that disk";
+    const text = "the disk has not finished storing the changes that a promotion needs: check that disk";
     const alarm = (): void => {
       this.#storing?.alarm(text);
       cancel = clock.setTimer(storeMs, alarm);
@@ -519,17 +519,17 @@ function missedChange(target: number): QuipuError {
 }
 
 function notOneMoment(): QuipuError {
-  const text = "a cluster that follows another one cannot read several keys as of one moment: read them one by one";
+  const text = "a standby cannot read several keys at a single point in time: read them one by one";
   return new QuipuError("READ_ONLY", `${text}, or with Q.READMODE session or stale`);
 }
 
 function notTheLatest(cause: QuipuError): QuipuError {
-  const text = "only the cluster that this one follows knows the latest value, and it does not answer";
-  return new QuipuError("NOT_READY", `${text}; Q.READMODE stale reads what is known here`, { cause });
+  const text = "only the primary cluster knows the latest value, and it is not responding";
+  return new QuipuError("NOT_READY", `${text}; use Q.READMODE stale to read this standby's copy`, { cause });
 }
 
 function stopped(): QuipuError {
-  return new QuipuError("NOT_READY", "the other cluster is not followed at present; retry");
+  return new QuipuError("NOT_READY", "this standby is not currently following the other cluster; retry");
 }
 
 /**

@@ -81,7 +81,7 @@ export async function notifyReplaced({
     if (!(error instanceof SyntaxError)) throw error;
     log.warn(
       {},
-      "the file took-over is damaged, so the former primary cluster is not notified: make sure that it is stopped",
+      "the took-over file is damaged, so the former primary cluster cannot be notified: make sure that it is stopped",
     );
     return { untold: null };
   });
@@ -89,12 +89,12 @@ export async function notifyReplaced({
   const reconcile = async (): Promise<void> => {
     const isConfirmed = await new PrimaryCluster(link, clock).notify(cluster, by);
     if (!isConfirmed || controller.isClosed) return;
-    log.info({ cluster }, "the cluster from which this one took over knows it, and accepts no changes any more");
+    log.info({ cluster }, "the former primary cluster has been notified and no longer accepts writes");
     // Stop first: an operator may lift the fence again, and a repeated notice would undo that.
     void controller.close();
     await files
       .markPrimaryNotified()
-      .catch((error: unknown) => log.warn({ error: String(error) }, "the notice is sent again at the next start"));
+      .catch((error: unknown) => log.warn({ error: String(error) }, "the notice will be sent again at the next start"));
   };
   const controller = new Controller(
     { clock, monitor },
@@ -278,8 +278,8 @@ export class Standby {
   async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
     const isDamage = error instanceof ApplyFailure && error.damage !== undefined;
     if (!isDamage && !(error instanceof QuipuError && error.code === "NOT_FOUND")) throw error;
-    const why = isDamage ? "a file of this server is damaged" : "this server was away for too long";
-    this.#options.log.warn({ error: error.message }, `${why}: it copies the whole state again`);
+    const why = isDamage ? "a file on this server is damaged" : "this server was disconnected for too long";
+    this.#options.log.warn({ error: error.message }, `${why}: copying the whole state again`);
     await this.#renewing?.close();
     await follower.stop();
     if ((await this.#copy(this.#options.link.ofCluster(cluster))) !== undefined) await this.#follow();
@@ -288,14 +288,14 @@ export class Standby {
   #reportUnreachable(error: QuipuError | undefined): void {
     const { log } = this.#options;
     if (error !== undefined && this.#problem === undefined) {
-      log.warn({ error: error.message }, "the other cluster cannot be followed at present; this is tried again");
-    } else if (error === undefined && this.#problem !== undefined) log.info({}, "the other cluster is followed again");
+      log.warn({ error: error.message }, "cannot follow the other cluster; will retry");
+    } else if (error === undefined && this.#problem !== undefined) log.info({}, "following the other cluster again");
     this.#problem = error && reasonOf(error);
   }
 
   /** Returns the error for clients that try to write. */
   readOnly(): QuipuError {
-    const text = `this cluster follows ${this.#primary.name}: send changes there, or promote this one (quipu cluster promote-standby)`;
+    const text = `this cluster follows ${this.#primary.name}: send writes there, or promote this one (quipu cluster promote-standby)`;
     return new QuipuError("READ_ONLY", text);
   }
 
@@ -311,7 +311,7 @@ export class Standby {
     if (this.#isPromoting || this.#isBecomingPrimary) {
       throw new QuipuError(
         "CONFLICT",
-        "this cluster is taking over already: quipu status says when it accepts changes",
+        "this cluster is already taking over: quipu status shows when it accepts writes",
       );
     }
     if (follower === undefined) throw this.#options.notReady();
@@ -334,9 +334,9 @@ export class Standby {
     this.#becomePrimary().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
     const what = isAnswering
-      ? "every change until now"
-      : `every change until ${timeText(untilMs)}; later ones may be missing`;
-    return `This cluster takes over. It has ${what}. quipu status says when it accepts changes.`;
+      ? "every write up to now"
+      : `every write up to ${timeText(untilMs)}; later ones may be missing`;
+    return `This cluster is taking over. It has ${what}. quipu status shows when it accepts writes.`;
   }
 
   /**
@@ -351,7 +351,7 @@ export class Standby {
       // Force a new copy. The cause may also be that a renewal removed a file while it was being read.
       this.#copiedAtBytes = -Infinity;
       const next =
-        "If the other cluster answers, this server copies its state again: run the command again in a minute";
+        "If the other cluster responds, this server will copy its state again: run the command again in a minute";
       throw new QuipuError("BACKUP_CORRUPT", `${error.message}. ${next}. ${this.#files.afterDamage}`, { cause: error });
     }
   }
@@ -364,7 +364,7 @@ export class Standby {
     const hasAllItCanGet = this.#copyingAgain === undefined || !(await this.#primary.answers());
     if (hasAllItCanGet && follower === this.#follower) return;
     const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
-    const text = `this server is far behind, and copies the state of ${this.#primary.name} again. ${next}`;
+    const text = `this server is far behind and is copying the state of ${this.#primary.name} again. ${next}`;
     throw new QuipuError("CONFLICT", text);
   }
 
@@ -375,8 +375,8 @@ export class Standby {
   async #moveHere(follower: StandbyFollower, force: boolean): Promise<void> {
     const cluster = this.#followed;
     if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
-    const next = "With --force, that cluster accepts no changes from then on, and this one has all of them";
-    throw new QuipuError("CONFLICT", `${this.#primary.name} still serves. ${next}`);
+    const next = "With --force, that cluster stops accepting writes, and this one takes over with all of its data";
+    throw new QuipuError("CONFLICT", `${this.#primary.name} is still serving. ${next}`);
   }
 
   /**
@@ -393,8 +393,8 @@ export class Standby {
       await follower.stop();
       const storedMs = (await this.#files.stored())?.description.cutMs ?? 0;
       if (storedMs < follower.completeMs) {
-        const has = `${this.#options.directory.path} has only what came until ${timeText(storedMs)}, and not until ${timeText(follower.completeMs)}`;
-        const text = `${has}: a file is damaged. The server gets the rest again if the other cluster answers. Run the command again`;
+        const has = `${this.#options.directory.path} has data only up to ${timeText(storedMs)}, not up to ${timeText(follower.completeMs)}`;
+        const text = `${has}: a file is damaged. The server will fetch the missing data if the other cluster responds. Run the command again`;
         throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
       }
       await this.#files.markPromotion(isComplete);
@@ -407,14 +407,14 @@ export class Standby {
 
   async #becomePrimary(): Promise<void> {
     const { log, openNode, serve } = this.#options;
-    log.warn({}, "this cluster takes over from the one that it followed");
+    log.warn({}, "this cluster is taking over from the one it followed");
     // The follower keeps answering reads until the new state serves.
     const { keys, skipped } = await this.#files.becomePrimary(skip);
     if (this.#isClosed) return;
     serve(await openNode());
     await this.#follower?.close(stopping());
     this.#follower = undefined;
-    log.info({ keys, skipped: skipped.length }, "this cluster has taken over, and accepts changes");
+    log.info({ keys, skipped: skipped.length }, "this cluster has taken over and is accepting writes");
     this.#notifying = await notifyReplaced(this.#options);
     if (this.#isClosed) void this.#notifying?.close();
   }

@@ -88,7 +88,7 @@ export class AdminContext {
     const view = group?.inspect();
     if (group !== undefined && view?.role === "leader") return { group, view };
     const isLeaderless = view !== undefined && view.leader === undefined;
-    throw new QuipuError(isLeaderless ? "NOQUORUM" : "OVERLOADED", "this node does not lead any more; retry");
+    throw new QuipuError(isLeaderless ? "NOQUORUM" : "OVERLOADED", "this node is no longer the leader; retry");
   }
 
   /** Throws like {@link requireLeader}, except in a datastore, where any node can serve a request. */
@@ -122,10 +122,7 @@ export class AdminContext {
     const startMs = this.clock.monotonicMs();
     while (this.#isChanging) {
       if (this.clock.monotonicMs() - startMs > turnMsMax) {
-        throw new QuipuError(
-          "OVERLOADED",
-          "another change of the cluster is still in progress; retry when it has ended",
-        );
+        throw new QuipuError("OVERLOADED", "another cluster change is still in progress; retry when it finishes");
       }
       await sleep(this.clock, pollMs);
     }
@@ -149,7 +146,7 @@ export class AdminContext {
       return reason === undefined;
     });
     if (reason !== undefined)
-      throw new QuipuError("INDOUBT", `${state}: ${reason}. Run the command again to go on waiting`);
+      throw new QuipuError("INDOUBT", `${state}: ${reason}. Run the command again to keep waiting`);
   }
 
   /** Makes a voter the leader of a group that this node leads. Rejects with OVERLOADED if that takes too long. */
@@ -166,6 +163,6 @@ export class AdminContext {
     const found = nodeNamed(nodeRegistry, name);
     if (found !== undefined) return found;
     if (nodeRegistry === undefined) throw noRegistry();
-    throw refuse(`${unknownNodeText(name)}; there are: ${nodeRegistry.nodes.map((each) => each.name).join(", ")}`);
+    throw refuse(`${unknownNodeText(name)}; known nodes: ${nodeRegistry.nodes.map((each) => each.name).join(", ")}`);
   }
 }

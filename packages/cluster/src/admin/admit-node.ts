@@ -63,7 +63,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     const isFirst = (each: { readonly node: number }): boolean =>
       each.node === node || each.node === nodeOf(view.member);
     const listed = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, joinReplyNodesMax);
-    return { text: `${name} joins as node ${node}`, admitted: { name, node, nodes: listed } };
+    return { text: `${name} is joining as node ${node}`, admitted: { name, node, nodes: listed } };
   },
 };
 
@@ -79,7 +79,7 @@ async function placeShardsOfFullNodes({ name, address, labels }: AdmitRequest, a
   const { state } = topology;
   const { registry } = writesOf(state, { type: "admitNode", name, address, labels, running: admin.nodes.running });
   if (registry?.nodes.length !== draft.nodes.length + 1) return;
-  const reason = "its nodes are nearly full, and another one joins";
+  const reason = "its nodes are nearly full, and a new node is joining";
   for (const planned of draft.shards) {
     const { shard, placement, nodes } = planned;
     if (shard === systemShard || placement !== undefined || !isSettled(draft, planned)) continue;
@@ -99,5 +99,5 @@ async function placeShardsOfFullNodes({ name, address, labels }: AdmitRequest, a
 export function requireSameShards({ shards }: AdmitRequest, { shards: present, epoch }: ShardMap): void {
   if (shards === null || shards === present.length || epoch > 1) return;
   const what = `the cluster has ${present.length === 1 ? "1 shard" : `${present.length} shards`}, not ${shards}`;
-  throw refuse(`${what}: --shards is only for a new cluster. Leave it out`);
+  throw refuse(`${what}: --shards applies only to a new cluster. Omit it`);
 }

@@ -17,13 +17,15 @@ export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
     if (topology.map?.remembered.has(shard) !== true) throw refuse(`there is no shard ${shard}`);
     const { phase, split } = topology.placementOf(shard);
     const merge = topology.map?.mergeOf(shard);
-    const planner = topology.planning.isPaused ? "" : ". The planner may begin it again, unless it is off";
-    const cancelled = (work: string) => ({ text: `the ${work} was cancelled${planner}` });
+    const planner = topology.planning.isPaused
+      ? ""
+      : ". The planner may start it again unless you turn the planner off";
+    const cancelled = (work: string) => ({ text: `the ${work} was canceled${planner}` });
     const tooLate = (work: string) => refuse(`it is too late to cancel the ${work}`);
     // A merge goes first, since its shards may be moving too.
     if (merge !== undefined && (merge.phase === "copying" || phase !== "copying")) {
       const work = `merge of shard ${merge.source} into shard ${merge.target}`;
-      const { map } = await topology.change({ type: "cancelMerge", id: merge.id, reason: "an operator cancelled it" });
+      const { map } = await topology.change({ type: "cancelMerge", id: merge.id, reason: "an operator canceled it" });
       if (map?.hasEnded(merge.source) === true || map?.mergeOf(shard)?.phase === "certain") throw tooLate(work);
       return cancelled(work);
     }

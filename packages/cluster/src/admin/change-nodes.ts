@@ -22,7 +22,7 @@ export const addNode: AdminOperation<AddRequest> = {
     const { registry } = await admin.topology.change({ type: "addNode", name, address });
     const node = nodeNamed(registry, name)?.node;
     return {
-      text: `${name} may join as node ${node}: start it with an empty data directory; it becomes a voter by itself`,
+      text: `${name} can join as node ${node}: start it with an empty data directory, and it becomes a voter automatically`,
     };
   },
 };
@@ -41,7 +41,7 @@ export const moveNode: AdminOperation<MoveRequest> = {
   async run({ name, address }, admin) {
     admin.requireLeader();
     await admin.topology.change({ type: "moveNode", name, address });
-    return { text: `${name} is now contacted at ${formatAddress(address)}; its data and its vote stay` };
+    return { text: `the address of ${name} is now ${formatAddress(address)}; it keeps its data and its vote` };
   },
 };
 
@@ -63,14 +63,16 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
       const { voters, learners } = view.configuration;
       const voter = voters.find((each) => nodeOf(each) === node);
       const member = voter ?? learners.find((each) => nodeOf(each) === node);
-      if (member === undefined) throw refuse(`${name} has not joined yet; start it, and see quipu status`);
+      if (member === undefined) throw refuse(`${name} has not joined yet; start it, then check quipu status`);
       const progress = view.progress.find((each) => each.member === member);
       if (voter === undefined && voters.length % 2 === 1) {
         const why = `${voters.length + 1} voters survive no more failures than ${voters.length}`;
-        throw refuse(`${name} follows the cluster, and votes as soon as there is one more node: ${why}`);
+        throw refuse(`${name} follows the cluster and will vote once another node joins: ${why}`);
       }
       if (voter === undefined && (progress?.state !== "replicate" || !progress.active)) {
-        throw refuse(`${name} is behind (${progress?.state ?? "unknown"}); as a voter now it would delay every write`);
+        throw refuse(
+          `${name} is behind (${progress?.state ?? "unknown"}); making it a voter now would delay every write`,
+        );
       }
       if (voter === undefined)
         await group.changeMembers(
@@ -78,7 +80,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
           learners.filter((each) => each !== member),
         );
       await admin.waitFor(untilMs, `${name} is a voter of the cluster`, () => whyFewerVoters(admin));
-      return { text: voter === undefined ? `${name} is a voter` : `${name} is a voter already` };
+      return { text: voter === undefined ? `${name} is a voter` : `${name} is already a voter` };
     }),
 };
 
@@ -88,5 +90,5 @@ function whyFewerVoters({ node, topology }: AdminContext): string | undefined {
     const log = topology.placementOf(shard).phase === "everywhere" ? node.logOf(shard).segmentMembers : undefined;
     return typeof log === "object" && log.voters.length < topology.members.voters.length;
   });
-  return behind === undefined ? undefined : `the log of shard ${behind} has fewer voters yet`;
+  return behind === undefined ? undefined : `the log of shard ${behind} does not have all its voters yet`;
 }

@@ -45,10 +45,10 @@ export const leaderRequestSchema: z.ZodType<LeaderRequest> = schemaOf<LeaderRequ
 
 /** The reason why a kind of node does not run an operation. */
 const refusals: Readonly<Record<NodeKind, string>> = {
-  cluster: "a cluster with an own log has no such request",
-  single: `this server was started alone, so no other node can join its cluster: ${howToFormCluster}`,
+  cluster: "a cluster with the built-in log does not support this request",
+  single: `this is a single server, so other nodes cannot join it: ${howToFormCluster}`,
   datastore:
-    "this cluster is in a datastore, which has its log and its members. To add or remove a node, start or stop its process. To move the data, use a standby or a restore",
+    "this cluster runs on a datastore, which manages its log and membership. To add or remove a node, start or stop its process. To move the data, use a standby or a restore",
 };
 
 /** The longest wait for a new leader. An election takes less time if there is a majority. */

@@ -45,11 +45,11 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     noteReason();
     const wait = { timeoutMs: untilMs - clock.monotonicMs(), pollMs };
     if (!(await waitUntil(clock, wait, isOver).finally(() => watch.close()))) {
-      throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; repeat the command to wait for the end`);
+      throw new QuipuError("INDOUBT", `shard ${shard} is still being merged; run the command again to keep waiting`);
     }
     if (node.shards.map.hasEnded(shard))
-      return { text: `shard ${into} has the slots of shard ${shard}, which has ended` };
-    throw new QuipuError("CONFLICT", `the merge was cancelled, and nothing has changed: ${reason ?? "try again"}`);
+      return { text: `shard ${into} now has the slots of shard ${shard}, which no longer exists` };
+    throw new QuipuError("CONFLICT", `the merge was canceled, and nothing was changed: ${reason ?? "try again"}`);
   },
 };
 
@@ -80,7 +80,10 @@ export async function requestMerge(
   // One more, because a jump must not look like the beginning of a log.
   const base = firstPositionAbove(Math.max(...positions)) + 1;
   if (base > baseMax)
-    throw new QuipuError("INVALID_ARGUMENT", "these shards were split and merged too often to be merged again");
+    throw new QuipuError(
+      "INVALID_ARGUMENT",
+      "these shards have been split and merged too many times to be merged again",
+    );
   const { map } = await topology.change({
     type: "announceMerge",
     source,

@@ -27,12 +27,13 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
     await topology.change({ type: "moveShard", shard, nodes, reason: "an operator moved it", nowMs: clock.wallMs() });
     await admin.waitFor(untilMs, `shard ${shard} is being moved`, () => whyMoving(admin, shard));
     const { nodes: reached, reason } = topology.state.placementOf(shard);
-    if (topology.map?.hasEnded(shard) === true) throw refuse(`shard ${shard} was merged into another one meanwhile`);
+    if (topology.map?.hasEnded(shard) === true)
+      throw refuse(`shard ${shard} was merged into another shard in the meantime`);
     // The planner may have added replicas since.
     if (!nodes.every((node) => reached.includes(node)) || (reason === cancelledMove && reached.length > nodes.length))
-      throw refuse(`shard ${shard} has other nodes by now: ${reason}`);
+      throw refuse(`shard ${shard} has since been assigned to other nodes: ${reason}`);
     const wanted = topology.replicas;
-    const fewer = `. Shards of this cluster are to have ${wanted}, so the planner adds the others, unless it is off`;
+    const fewer = `. The cluster's replica count is ${wanted}, so the planner will add the missing replicas unless it is off`;
     return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };
   },
 };
@@ -53,10 +54,10 @@ export function moveText(
   const names = (of: readonly number[]): string => of.map(nameOf).join(", ");
   const away = nodes.filter((node) => !isRunning(node));
   if (phase === "copying" && away.length > 0) {
-    return `${names(away)} cannot take it; start or repair ${away.length === 1 ? "it" : "them"} (see quipu status), or move the shard to other nodes`;
+    return `${names(away)} cannot receive it; start or repair ${away.length === 1 ? "it" : "them"} (see quipu status), or move the shard to other nodes`;
   }
-  if (phase === "copying") return `the data is copied to each of ${names(nodes)} that lacks it`;
+  if (phase === "copying") return `copying the data to any of ${names(nodes)} that lacks it`;
   return leaving.length > 0
-    ? `the requests in progress on ${names(leaving)} are being answered`
-    : "the old replicas are removed from the log";
+    ? `finishing the requests in progress on ${names(leaving)}`
+    : "removing the old replicas from the log";
 }

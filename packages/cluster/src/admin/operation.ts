@@ -40,12 +40,12 @@ function mayBeNode(host: string): boolean {
 
 export const nameField: z.ZodType<string, string> = z
   .string()
-  .regex(namePattern, "a name is letters, digits, dots, dashes and underscores");
+  .regex(namePattern, "a name may contain only letters, digits, dots, dashes and underscores");
 export const addressField: z.ZodType<PeerAddress, PeerAddress> = z.object({
   host: z
     .string()
-    .regex(/^[A-Za-z0-9.:_-]{1,253}$/, "a host is a name or an address")
-    .refine(mayBeNode, "no node can have this address"),
+    .regex(/^[A-Za-z0-9.:_-]{1,253}$/, "a host must be a name or an address")
+    .refine(mayBeNode, "this is not a valid node address"),
   port: z.number().int().min(1).max(65_535),
 });
 export const shardField: z.ZodType<number, number> = z.number().int().min(0).max(shardNumberMax);

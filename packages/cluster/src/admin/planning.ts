@@ -23,7 +23,7 @@ export const pausePlanner: AdminOperation<PlannerRequest> = {
   async run({ isPaused }, admin) {
     admin.requireInCharge();
     await admin.topology.changePlanning((present) => ({ ...present, isPaused }));
-    return { text: isPaused ? "the planner moves and splits nothing from now on" : "the planner is at work" };
+    return { text: isPaused ? "the planner is off and will not move, split or merge shards" : "the planner is on" };
   },
 };
 
@@ -42,12 +42,14 @@ export const setReplicas: AdminOperation<ReplicasRequest> = {
     const { autoscale, isPaused } = admin.topology.planning;
     if (autoscale !== null && autoscale.min < count) {
       const advice = `quipu cluster autoscale --min ${count} --max ${Math.max(count, autoscale.max)}`;
-      throw refuse(`the cluster may shrink to ${autoscale.min} nodes, too few for ${count} replicas. First: ${advice}`);
+      throw refuse(
+        `the cluster may shrink to ${autoscale.min} nodes, which is too few for ${count} replicas. First run: ${advice}`,
+      );
     }
     await admin.topology.setReplicas(count);
-    const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or as many as there are nodes`;
+    const what = `each shard gets ${count} ${count === 1 ? "replica" : "replicas"}, or one per node if there are fewer nodes`;
     return {
-      text: `${what}; ${isPaused ? "first: quipu cluster planner on" : "quipu shards shows what is in progress"}`,
+      text: `${what}; ${isPaused ? "to apply this, run: quipu cluster planner on" : "quipu shards shows the progress"}`,
     };
   },
 };
@@ -78,12 +80,12 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
     const { min, max, scaleDownSeconds } = limits;
     if (min > max) throw refuse(`--min ${min} is above --max ${max}`);
     const { replicas } = admin.topology;
-    if (min < replicas) throw refuse(`a shard has ${replicas} replicas, so --min has to be ${replicas} at least`);
+    if (min < replicas) throw refuse(`each shard has ${replicas} replicas, so --min must be at least ${replicas}`);
     await admin.topology.changePlanning((present) =>
       withLimits(present, { min, max, calmMs: scaleDownSeconds * 1_000 }),
     );
     return {
-      text: `the cluster says how many nodes it wants, from ${min} to ${max}: quipu cluster autoscale, quipu_nodes_wanted`,
+      text: `the cluster will recommend ${min} to ${max} nodes; see quipu cluster autoscale or the metric quipu_nodes_wanted`,
     };
   },
 };
@@ -102,7 +104,7 @@ export const recordMachine: AdminOperation<MachineRequest> = {
   async run({ machine, isOwed }, admin) {
     admin.requireInCharge();
     await admin.topology.changePlanning((present) => withMachine(present, machine, isOwed));
-    return { text: `the machine of ${machine.name} ${isOwed ? "is to be given back" : "was given back"}` };
+    return { text: `the machine of ${machine.name} ${isOwed ? "is due to be released" : "was released"}` };
   },
 };
 
@@ -138,7 +140,7 @@ export const orderMachine: AdminOperation<MachineOrder> = {
     admin.requireInCharge();
     const nodeRegistry = admin.topology.registry ?? { nodes: [], nextNode: 0 };
     await admin.topology.changePlanning((present) => withOrder(present, request, nodeRegistry, admin.clock.wallMs()));
-    return { text: request.isOver ? "no machine is expected" : "a machine may be asked for" };
+    return { text: request.isOver ? "no machine is expected" : "a machine may be requested" };
   },
 };
 
@@ -149,7 +151,7 @@ function withLimits(present: Planning, order: Omit<NonNullable<Planning["autosca
 function withMachine(present: Planning, machine: ReleasedMachine, isOwed: boolean): Planning {
   const others = (present.machines ?? []).filter(({ name }) => name !== machine.name);
   if (isOwed && others.length >= clusterNodesMax) {
-    throw refuse(`the provider has not taken back ${others.length} machines, and the cluster remembers no more`);
+    throw refuse(`the provider has yet to release ${others.length} machines, and the cluster cannot track any more`);
   }
   return { ...present, machines: isOwed ? [...others, machine] : others };
 }
@@ -174,7 +176,7 @@ export function withOrder(
   if (isOver) return order?.id === id ? { ...present, order: undefined } : present;
   const last = nodes.at(-1)?.node;
   if (last !== undefined && isNumberFrom(last, nodeNumberAt(newest + 1))) {
-    throw new QuipuError("PRECONDITION_FAILED", "a node has just joined the cluster, which may need no other one");
+    throw new QuipuError("PRECONDITION_FAILED", "a node has just joined the cluster, so another may not be needed");
   }
   const waitMs = waitSeconds * 1_000;
   // An expiry far in the future is ignored: it means that an earlier leader's clock was wrong.
@@ -182,7 +184,7 @@ export function withOrder(
   if (isAwaited && order.id !== id && order.nextNode === nextNode) {
     // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
     const until = new Date(order.untilMs).toISOString();
-    const text = `another run of quipu cluster autoscale has asked for a machine, whose node has not joined yet. If none joins, the next one is asked for at ${until}`;
+    const text = `another run of quipu cluster autoscale requested a machine whose node has not joined yet. If none joins, the next machine will be requested at ${until}`;
     throw new QuipuError("PRECONDITION_FAILED", text);
   }
   return { ...present, order: { id, nextNode, untilMs: nowMs + waitMs } };

@@ -47,13 +47,13 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
     await admin.waitFor(untilMs, `shard ${shard} is being recovered`, () =>
       topology.placementOf(shard).recovery === undefined || topology.map?.hasEnded(shard) === true
         ? undefined
-        : `${name} is storing its state; if that fails, quipu status says why. To use another copy, stop ${name} and repeat this command`,
+        : `${name} is saving its state; if that fails, quipu status shows why. To use another copy, stop ${name} and run this command again`,
     );
     const next = topology.planning.isPaused
       ? `The planner is off, so add the other replicas yourself: quipu shards move ${shard} --to ${name},…`
-      : "The planner adds the other replicas";
-    const lost = "Then take each lost node out: quipu cluster drain NAME, and quipu cluster remove NAME";
-    return { text: `shard ${shard} was recovered, and has one replica, on ${name}. ${next}. ${lost}` };
+      : "The planner will add the other replicas";
+    const lost = "Then remove each lost node: quipu cluster drain NAME, followed by quipu cluster remove NAME";
+    return { text: `shard ${shard} was recovered and has one replica, on ${name}. ${next}. ${lost}` };
   },
 };
 
@@ -71,10 +71,10 @@ export const shardCopy: AdminOperation<CopyRequest> = {
 };
 
 const inDatastore =
-  "this cluster is in a datastore, which has every change, so its shards need no majority and no recovery. " +
-  "The running nodes take over those of lost nodes by themselves; if none has room for a shard, start one that has. " +
-  "If a log is damaged, quipu status says what to do";
-const restoreAdvice = "or else restore a backup (quipu restore), which takes the whole cluster back to one moment";
+  "this cluster runs on a datastore, which stores every write, so its shards need no majority and no recovery. " +
+  "Running nodes automatically take over the shards of lost nodes. If none has room for a shard, start a node that does. " +
+  "If a log is damaged, run quipu status for next steps";
+const restoreAdvice = "or restore a backup (quipu restore), which rolls the whole cluster back to one point in time";
 
 interface MemberCopy extends ShardCopy {
   readonly member: MemberId;
@@ -93,7 +93,7 @@ function copiesOf(admin: AdminContext, shard: number): Promise<readonly MemberCo
     const answer = member === node.member ? undefined : await peers.ask(member, question)?.catch(() => undefined);
     const copy = member === node.member ? await node.copyOf(shard) : answer?.copy;
     if (copy !== undefined) return { ...copy, member };
-    throw busy(`${admin.nameOf(nodeOf(member))} runs, and may have the best copy, but does not answer; retry`);
+    throw busy(`${admin.nameOf(nodeOf(member))} is running and may have the best copy, but is not responding; retry`);
   };
   const placement = topology.placementOf(shard);
   return Promise.all(
@@ -126,7 +126,7 @@ async function chooseCopy(admin: AdminContext, map: ShardMap, shard: number): Pr
   const start = `Start ${absentNames(admin, shard)} if any of them still has its data`;
   if (shard === 0)
     throw refuse(
-      `shard 0 has the users and settings of all nodes. ${start}, or else stop the cluster, and use quipu cluster recover`,
+      `shard 0 stores the users and settings of all nodes. ${start}, or stop the cluster and run quipu cluster recover`,
     );
   const [best] = copies.filter(({ position }) => position > 0).sort(latestFirst);
   if (best === undefined) {
@@ -162,12 +162,12 @@ async function withChildren(admin: AdminContext, map: ShardMap, shard: number, s
 function majorityText({ node, nameOf }: AdminContext, shard: number, copies: readonly MemberCopy[]): string {
   const sick = copies.filter(({ member }) => node.isSick(member));
   if (sick.length === 0 || hasMajority(copies.filter((copy) => !sick.includes(copy))))
-    return `shard ${shard} has a majority, so it needs no recovery. If it does not serve, quipu status says why`;
+    return `shard ${shard} has a majority, so it needs no recovery. If it is not serving, quipu status shows why`;
   const names = sick.map(({ member }) => nameOf(nodeOf(member))).join(", ");
   return (
-    `shard ${shard} has a majority only with ${names}, which quipu status shows as full or sick. ` +
-    "Give such a node more memory or disk space, or fix its fault: nothing is lost then. " +
-    "To go on without its copy, switch it off, and repeat this command"
+    `shard ${shard} has a majority only with ${names}, which quipu status shows as full or unhealthy. ` +
+    "To avoid losing data, give each such node more memory or disk space, or fix its fault. " +
+    "To continue without its copy, shut it down and run this command again"
   );
 }
 
@@ -190,20 +190,21 @@ function lossText(
   const [merge, { split }] = [map?.mergeOf(shard), state.placementOf(shard)];
   // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
   const time = timeMs === 0 ? "" : `, at ${new Date(timeMs).toISOString()}`;
-  const open = transactions === undefined ? "" : ` The copy has ${transactions} open ones, which will be ended.`;
+  const open =
+    transactions === undefined ? "" : ` The copy has ${transactions} open transactions, which will be resolved.`;
   const ofMerge = merge && `the merge of shard ${merge.source} into shard ${merge.target}`;
   const lines = [
-    `shard ${shard} has no majority. Its best copy is on ${name}, and ends at position ${position}${time}. If it goes on from there:`,
-    `- Lost: every later change that was acknowledged without ${name}, with its idempotency key.`,
-    `- Half applied: transactions and holds over several shards from that time on, which the other shards keep.${open}`,
-    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and so do ONLYUP counters, by ${skip} (--skip).`,
-    ...shards.slice(1).map((child) => `- The same goes for shard ${child}, which is split from it.`),
-    ...(split === undefined ? [] : ["- Its split is cancelled."]),
+    `shard ${shard} has no majority. Its best copy is on ${name} and ends at position ${position}${time}. If you recover from that copy:`,
+    `- Lost: every later write that was acknowledged without ${name}, along with its idempotency key.`,
+    `- Partly applied: later cross-shard transactions and holds, which the other shards keep.${open}`,
+    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip).`,
+    ...shards.slice(1).map((child) => `- The same applies to shard ${child}, which is split from it.`),
+    ...(split === undefined ? [] : ["- Its split is canceled."]),
     ...(merge?.phase === "copying" ? [`- It cancels ${ofMerge}.`] : []),
-    ...(merge?.phase === "certain" ? [`- It completes ${ofMerge}. The latest changes of both may be lost.`] : []),
-    `- The other copies are deleted, also those of nodes that return.`,
-    `Nothing was changed. If you can start ${absent} with their data, do that instead: nothing is lost then.`,
-    `Otherwise make sure that they are off, because what they still acknowledge is lost too, and repeat with --accept-data-loss`,
+    ...(merge?.phase === "certain" ? [`- It completes ${ofMerge}. The latest writes to both shards may be lost.`] : []),
+    `- All other copies are deleted, including those on nodes that come back later.`,
+    `Nothing was changed. If you can start ${absent} with their data, do that instead, and nothing will be lost.`,
+    `Otherwise, make sure they are shut down, because any writes they still acknowledge will also be lost. Then run this command again with --accept-data-loss`,
   ];
   return lines.join("\n");
 }

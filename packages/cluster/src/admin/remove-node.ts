@@ -38,7 +38,7 @@ export const drainNode: AdminOperation<DrainRequest> = {
     const { node } = registered;
     if (isCancelled) {
       await topology.change({ type: "cancelDrain", node });
-      return { text: `${name} may have replicas and leaders again; what was moved away stays where it is` };
+      return { text: `${name} can receive replicas and leaders again; anything already moved stays where it is` };
     }
     // Scripts repeat the drain before they repeat a removal.
     if (isDeparting(registered) && registered.replacedAt === undefined) {
@@ -51,13 +51,13 @@ export const drainNode: AdminOperation<DrainRequest> = {
     if (registered.state !== "draining" || whyNeeded(admin, registered) === undefined)
       await topology.change({ type: "drainNode", node });
     await admin.waitFor(untilMs, `${name} is being drained`, () => {
-      if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was cancelled`);
+      if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was canceled`);
       return whyNeeded(admin, registered) ?? whyInCharge(admin, registered);
     });
     const how = `quipu cluster remove ${name}`;
     const text = hasVote(admin, node)
-      ? `${name} has no shard of its own any more, but it still votes, since no other node can take its place. Before you switch it off: ${how}`
-      : `${name} is empty: the cluster does not need it any more. You can switch it off. To remove it for good: ${how}`;
+      ? `${name} is drained, but it still votes because no other node can take its place. Before you shut it down, run: ${how}`
+      : `${name} is drained, and the cluster no longer needs it. You can shut it down. To remove it permanently, run: ${how}`;
     return { text };
   },
 };
@@ -96,16 +96,16 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   async run({ name, address, force }, admin) {
     const { node, address: former, replacements = 0 } = await current(admin, name);
     if (nodeOf(admin.requireLeader().view.member) === node)
-      throw refuse(`${name} leads, so it is alive; it need not be replaced`);
+      throw refuse(`${name} is the leader, so it is alive and does not need to be replaced`);
     const isAlive = admin.nodes.running.includes(node);
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
     const [replacedAt, running] = [address ?? former, isAlive || !force ? admin.nodes.running : undefined];
     await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, running });
     const after = nodeNumbered(admin.topology.registry, node);
     if (after === undefined || (after.replacements ?? 0) <= replacements || !isSameAddress(after.address, replacedAt))
-      throw refuse(`the replacement of ${name} was cancelled`);
+      throw refuse(`the replacement of ${name} was canceled`);
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
-    return { text: `start ${name}${where} with an empty data directory; it takes the place of the old one by itself` };
+    return { text: `start ${name}${where} with an empty data directory; it will replace the old node automatically` };
   },
 };
 
@@ -142,8 +142,8 @@ function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type
 
 /** Returns the answer for a removal that has ended. Throws INVALID_ARGUMENT if it was cancelled. */
 function removalAnswer({ topology }: AdminContext, { name, node }: RegisteredNode): ClusterAnswer {
-  if (nodeNumbered(topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was cancelled`);
-  return { text: `${name} is out of the cluster; its process can be stopped and its data directory removed` };
+  if (nodeNumbered(topology.registry, node) !== undefined) throw refuse(`the removal of ${name} was canceled`);
+  return { text: `${name} was removed from the cluster; you can stop its process and delete its data directory` };
 }
 
 function requireOthers(admin: AdminContext, node: number): void {
@@ -157,7 +157,7 @@ function requireTargets({ topology, nodes: { running }, nameOf }: AdminContext, 
   const others = running.filter((each) => each !== node);
   if (others.length === 0 || others.some((each) => !topology.draining.includes(each))) return;
   const what = `${others.map(nameOf).join(" and ")} ${others.length === 1 ? "is" : "are"} drained, so no node is left to lead`;
-  throw refuse(`${what}. Remove drained nodes, or give one back: quipu cluster drain NAME --cancel`);
+  throw refuse(`${what}. Remove the drained nodes, or cancel a drain: quipu cluster drain NAME --cancel`);
 }
 
 /** Describes a shard that has not given up the node yet. Undefined if there is none. */
@@ -166,7 +166,7 @@ function whyNeeded(admin: AdminContext, node: RegisteredNode): string | undefine
   if (shard === undefined) return undefined;
   if (admin.topology.placementOf(shard).phase !== "everywhere")
     return `shard ${shard}: ${whyMoving(admin, shard) ?? `it still has a replica on ${node.name}`}`;
-  const until = "until a majority of its other voters run and have all its data";
+  const until = "until a majority of its other voters are running and have all its data";
   return `the log of shard ${shard} needs ${node.name}, ${until}`;
 }
 

@@ -32,7 +32,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
       .array(
         z
           .object({ first: slot, last: slot })
-          .refine(({ first, last }) => first <= last, "a range begins with its lower slot"),
+          .refine(({ first, last }) => first <= last, "a range must start with its lower slot"),
       )
       .min(1)
       .max(slotCount / 2)
@@ -60,15 +60,15 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     };
     if (!(await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isOver))) {
       const isLeaderless = node.shards.isLeaderless?.(shard) === true;
-      const why = isLeaderless ? "it has no leader at present" : "its replicas do not have the new shard yet";
+      const why = isLeaderless ? "it currently has no leader" : "its replicas do not have the new shard yet";
       throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
     }
     const split = node.shards.map.past.find(isIt);
-    if (split === undefined) throw new QuipuError("CONFLICT", "the split was cancelled, and nothing has changed");
+    if (split === undefined) throw new QuipuError("CONFLICT", "the split was canceled, and nothing was changed");
     // In a datastore, the next request for either shard would be refused until the new one is published.
     const isFree = (): boolean => tiedTo(topology.state, shard) === undefined;
     await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isFree);
-    return { text: `shard ${split.child} is new: it has the slots ${namesOf(spans)} of shard ${shard}` };
+    return { text: `shard ${split.child} was created with slots ${namesOf(spans)} of shard ${shard}` };
   },
 };
 
@@ -84,7 +84,7 @@ function requireRoom(admin: AdminContext, shard: number, wanted: readonly SlotSp
       "OVERLOADED",
       `the nodes of shard ${shard} need their memory for other shards; retry in a moment`,
     );
-  const advice = slots.length > 0 ? `split off the slots ${namesOf(slots)} first` : "give that node more memory";
+  const advice = slots.length > 0 ? `split off slots ${namesOf(slots)} first` : "give that node more memory";
   throw new QuipuError("INVALID_ARGUMENT", `${lack}: ${advice}`);
 }
 

@@ -7,7 +7,7 @@ import { refuse } from "../topology/state.ts";
 import type { AdminOperation } from "./operation.ts";
 
 function refuseAsPrimary(): never {
-  throw refuse("this cluster follows no other one: it accepts changes already");
+  throw refuse("this cluster is not a standby: it already accepts writes");
 }
 
 /** Promotes a standby. With `force`, it is promoted even if the primary cluster still answers. */

@@ -27,7 +27,7 @@ export const switchEngine: AdminOperation<SwitchRequest> = {
     const { engine } = request;
     if (admin.kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
       throw refuse(
-        `${engine} needs several nodes, and this one is alone: ${howToFormCluster}; its log follows by itself`,
+        `${engine} needs several nodes, but this is a single server: ${howToFormCluster}; the log then switches automatically`,
       );
     }
     return admin.inTurn(() => switchCluster(request, admin));
@@ -120,10 +120,10 @@ async function switchShards(
     const why = failed === undefined ? "" : ` (${String(failed.reason)})`;
     throw new QuipuError(
       "INDOUBT",
-      `${switched} of ${shards.length} shards use ${engine} now${why}; repeat the command to switch the rest`,
+      `${switched} of ${shards.length} shards now use ${engine}${why}; run the command again to switch the remaining shards`,
     );
   }
-  const gap = `longest time without a successful write in any: ${Math.round(longestGapMs)} ms`;
+  const gap = `longest time without a successful write on any shard: ${Math.round(longestGapMs)} ms`;
   return { text: `${count} ${count === 1 ? "shard" : "shards"} of ${shards.length} switched to ${engine}; ${gap}` };
 }
 
@@ -153,7 +153,7 @@ async function switchLog({ log, handler, clock }: SwitchParts, request: SwitchRe
 async function untilComplete(log: VirtualLog, clock: Clock): Promise<void> {
   if (await waitUntil(clock, { timeoutMs: completeMsMax, pollMs: probeMs }, () => log.chain().next === undefined))
     return;
-  throw new QuipuError("INDOUBT", "the switch was begun, and the nodes that keep the log have not completed it yet");
+  throw new QuipuError("INDOUBT", "the switch has started, but the nodes that store the log have not completed it yet");
 }
 
 /** Writes to its own key, one write at a time, and records the longest time between two successes. */

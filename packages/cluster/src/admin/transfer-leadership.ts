@@ -22,12 +22,12 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
     const isOneLog = admin.node.shards.map.shards.length === 1;
     const group = (isOneLog ? admin.node.logGroup : undefined) ?? cluster;
     const { configuration, role, member: self } = group.inspect();
-    if (role !== "leader") throw new QuipuError("OVERLOADED", "the log has just got another leader; retry");
+    if (role !== "leader") throw new QuipuError("OVERLOADED", "the log's leader has just changed; retry");
     const target = configuration.voters.find((member) => nodeOf(member) === node);
     if (target === undefined) throw refuse(`${name} is not a voter`);
-    if (target === self) return { text: `${name} leads already` };
+    if (target === self) return { text: `${name} is already the leader` };
     const startMs = admin.clock.monotonicMs();
     await admin.transferLeadership(group, target);
-    return { text: `${name} leads (after ${Math.round(admin.clock.monotonicMs() - startMs)} ms)` };
+    return { text: `${name} is now the leader (after ${Math.round(admin.clock.monotonicMs() - startMs)} ms)` };
   },
 };

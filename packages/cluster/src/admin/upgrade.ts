@@ -44,21 +44,23 @@ export const upgrade: AdminOperation<UpgradeRequest> = {
     const obstacle = obstacleTo(level, nodes, admin);
     if (level === current) {
       if (isFinish) await untilInForce(level, admin, untilMs);
-      const which = obstacle === undefined ? "its nodes support" : "the nodes that answer support";
+      const which = obstacle === undefined ? "its nodes support" : "the responding nodes support";
       return {
-        text: `There is no upgrade to finish: the cluster has feature level ${level}, the highest that ${which}.`,
+        text: `There is no upgrade to finish: the cluster is at feature level ${level}, the highest that ${which}.`,
       };
     }
     if (!isFinish) {
-      const next = obstacle ?? "All nodes are ready. To finish it, run: quipu cluster upgrade --finish";
+      const next = obstacle ?? "All nodes are ready. To finish the upgrade, run: quipu cluster upgrade --finish";
       return {
-        text: `An upgrade from feature level ${current} to ${level} is in progress, and can still be rolled back. ${next}`,
+        text: `An upgrade from feature level ${current} to ${level} is in progress and can still be rolled back. ${next}`,
       };
     }
     if (obstacle !== undefined) throw refuse(`the upgrade cannot be finished yet. ${obstacle}`);
     await admin.topology.change({ type: "raiseFeatureLevel", level });
     await untilInForce(level, admin, untilMs);
-    return { text: `The upgrade is finished: the cluster has feature level ${level}. Older versions no longer start.` };
+    return {
+      text: `The upgrade is finished: the cluster is at feature level ${level}. Older versions can no longer start.`,
+    };
   },
 };
 
@@ -95,7 +97,7 @@ function obstacleTo(level: number, nodes: readonly NodeAnswer[], { kind }: Admin
   if (silent.length === 0) return undefined;
   const advice =
     kind === "datastore" ? "Retry in a moment" : "Start it with the new version, or remove it from the cluster";
-  return `No answer from ${names(silent)}. ${advice}`;
+  return `No response from ${names(silent)}. ${advice}`;
 }
 
 /** Waits until the level is in force on the nodes that answer. The others catch up when they return. */
@@ -104,7 +106,7 @@ async function untilInForce(level: number, admin: AdminContext, untilMs: number)
     const behind = (await levelsOfNodes(admin)).find(({ inForce = level }) => inForce < level);
     if (behind === undefined) return;
     if (admin.clock.monotonicMs() < untilMs) continue;
-    const state = `the cluster has feature level ${level}, but it is not in force on ${behind.name} yet (quipu status there says why)`;
-    throw new QuipuError("INDOUBT", `${state}. Run the command again to go on waiting`);
+    const state = `the cluster is at feature level ${level}, but that level is not in effect on ${behind.name} yet (run quipu status there for details)`;
+    throw new QuipuError("INDOUBT", `${state}. Run the command again to keep waiting`);
   }
 }

@@ -27,7 +27,7 @@ export const voidCommand: AdminOperation<VoidRequest> = {
   type: "voidCommand",
   fields: {
     shard: shardField,
-    command: z.string().regex(/^\d{1,16}\/\d{1,10}$/, "a command is named as quipu status does it, such as 1204/3"),
+    command: z.string().regex(/^\d{1,16}\/\d{1,10}$/, "name the command as quipu status shows it, such as 1204/3"),
     acceptDataLoss: z.boolean(),
   },
   runsOn: ["cluster", "datastore", "single"],
@@ -87,7 +87,7 @@ export async function voidCommandInCluster(
   if (metadata === undefined || view === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
   const isInDatastore = node.topology?.isInDatastore === true;
   const answers = await answersOf(
-    isInDatastore ? "wait until it is evicted" : "take it out (quipu cluster replace)",
+    isInDatastore ? "wait until it is evicted" : "replace it (quipu cluster replace)",
     membersOf(view.configuration).map((member) => ({
       name: members.nameOf(member) ?? `node ${nodeOf(member)}`,
       progress:
@@ -104,7 +104,7 @@ export async function voidCommandInCluster(
   if (published !== undefined && published.position >= failed.position)
     throw new QuipuError(
       "CONFLICT",
-      "a node has applied the command, so it cannot be voided: the others load its checkpoint",
+      "a node has applied the command, so it cannot be voided: the other nodes will load that node's checkpoint",
     );
   return await decide(metadata, request, { ...failed, stopped: failed.stopped });
 }
@@ -118,15 +118,17 @@ async function decide(
   const what = `${stopped.what} of shard ${shard}${key === undefined ? "" : `, on the key ${JSON.stringify(key)}`}`;
   if (!acceptDataLoss) {
     const risk = stopped.what.includes("of a transaction")
-      ? "This shard gives up that transaction, so it may take effect on some shards only, and a retry may repeat it"
-      : "A replica may have acknowledged it before a crash, and then its change is lost";
+      ? "This shard will abandon that transaction, so it may take effect on only some shards, and a retry may apply it twice"
+      : "If a replica acknowledged it before a crash, that write will be lost";
     throw refuse(
-      `no replica can apply ${what}. ${risk}. Nothing was changed; to void it, repeat with --accept-data-loss`,
+      `no replica can apply ${what}. ${risk}. Nothing was changed; to void it, run this command again with --accept-data-loss`,
     );
   }
   const [record = 0, index = 0] = command.split("/").map(Number);
   await storeVoided(metadata, { shard, position, commandId: { lsn: lsn(record), command: index } });
-  return { text: `${what} is voided. The replicas go on without it; quipu status shows when they serve again` };
+  return {
+    text: `${what} was voided. The replicas will continue without it; quipu status shows when they are serving again`,
+  };
 }
 
 interface Asked {
@@ -145,15 +147,18 @@ async function answersOf(adviceIfLost: string, asked: readonly Asked[]): Promise
     else silent.push(name);
   }
   if (silent.length === 0) return answers;
-  const todo = `Start it, or, if it is lost for good, ${adviceIfLost}; nothing was changed`;
-  throw new QuipuError("CONFLICT", `no answer from ${silent.join(", ")}, which may have applied the command. ${todo}`);
+  const todo = `Start it or, if it is permanently lost, ${adviceIfLost}; nothing was changed`;
+  throw new QuipuError(
+    "CONFLICT",
+    `no response from ${silent.join(", ")}, which may have applied the command. ${todo}`,
+  );
 }
 
 function notStoppedAt(shard: number, command: string, answers: readonly ReplicaProgress[]): QuipuError {
   const other = answers.find(({ stopped }) => stopped !== undefined)?.stopped;
   if (other === undefined) return refuse(`no replica of shard ${shard} is stopped`);
   if (other.command !== null) return refuse(`shard ${shard} has stopped at ${other.what}, not at command ${command}`);
-  const why = "Voiding cannot get past that, because other data relies on it";
+  const why = "It cannot be voided because other data depends on it";
   const todo = other.damage === undefined ? "install a version of Quipu that fixes the bug" : "restore a backup";
   return refuse(`shard ${shard} has stopped at ${other.what}. ${why}: ${todo}`);
 }
@@ -166,9 +171,9 @@ function requireNotApplied({ name, phase, position, stopped }: Answer, failed: A
   const isSame = position === failed.position && stopped?.command === failed.stopped?.command;
   if (phase === "none" || isSame) return;
   if (position >= failed.position) {
-    const next = stopped === undefined ? "the other replicas copy its state" : `it has stopped at ${stopped.what}`;
+    const next = stopped === undefined ? "the other replicas will copy its state" : `it has stopped at ${stopped.what}`;
     throw new QuipuError("CONFLICT", `${name} may have applied the command, so it cannot be voided: ${next}`);
   }
   if (phase === "failed" || phase === "fetching") return;
-  throw new QuipuError("CONFLICT", `${name} has not come to the command yet, and may be able to apply it; retry`);
+  throw new QuipuError("CONFLICT", `${name} has not reached the command yet and may be able to apply it; retry`);
 }

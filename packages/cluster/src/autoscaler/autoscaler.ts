@@ -122,7 +122,7 @@ export function recommend(
   const leftMs = settings.calmMs - (nowMs - sinceMs);
   if (leftMs <= 0) return { ...known, wanted: fewer.nodes, fewer: null };
   const left = leftMs > 60_000 ? `${Math.ceil(leftMs / 60_000)} min` : `${Math.ceil(leftMs / 1_000)} s`;
-  return { ...known, wanted: present, fewer, reason: `${fewer.nodes} would do; waits for ${left} more` };
+  return { ...known, wanted: present, fewer, reason: `${fewer.nodes} would be enough; scaling down in ${left}` };
 }
 
 /** Smooths the demand exponentially, so that a peak of a few seconds adds no node. */
@@ -142,15 +142,15 @@ function needOf(
   const full = nodes.reduce((sum, { memoryShare }) => sum + memoryShare, 0) / memoryShareAim;
   const expected = usesForecast ? expectedUntil(shape, nowMs, nowMs + aheadMs) : undefined;
   const present = expected === undefined ? busy : busy * (1 - surpriseMin);
-  const percent = (share: number): string => `${Math.round(100 * share)} %`;
+  const percent = (share: number): string => `${Math.round(100 * share)}%`;
   const average = nodes.length === 0 ? 0 : (busy * busyShareAim) / nodes.length;
   const share =
     average > busyShareAim && percent(average) === percent(busyShareAim)
       ? `over ${percent(average)}`
       : percent(average);
-  const byLoad = `the nodes are busy for ${share} of their time, and ${percent(busyShareAim)} is the aim`;
+  const byLoad = `the nodes are busy ${share} of the time, and the target is ${percent(busyShareAim)}`;
   if (full > Math.max(present, expected ?? 0)) {
-    return { nodes: full, reason: `the nodes are to fill ${percent(memoryShareAim)} of their memory at most` };
+    return { nodes: full, reason: `the nodes should use at most ${percent(memoryShareAim)} of their memory` };
   }
   if (expected === undefined || present > expected) return { nodes: present, reason: byLoad };
   const isRising = expected > busy * (1 + surpriseMin);
@@ -167,8 +167,8 @@ function limited({ nodes, reason }: Need, limits: AutoscaleLimits): string {
   const count = Math.ceil(nodes);
   const useful = usefulWithin(limits);
   if (count > useful && useful < max) {
-    return `${reason}; that takes ${count} nodes, but the cluster has too few shards to give more than ${useful} anything to do`;
+    return `${reason}; that needs ${count} nodes, but the cluster has too few shards to use more than ${useful}`;
   }
-  if (count > max) return `${reason}; that takes ${count} nodes, but ${max} are the most allowed`;
-  return count < min ? `${reason}; ${min} are the fewest allowed` : reason;
+  if (count > max) return `${reason}; that needs ${count} nodes, but the maximum is ${max}`;
+  return count < min ? `${reason}; the minimum is ${min}` : reason;
 }

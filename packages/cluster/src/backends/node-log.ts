@@ -242,11 +242,11 @@ async function identify(
   const found = await identity.load(options.featureLevelMax);
   if (found !== undefined) {
     if (found.cluster === cluster && found.node === node) return undefined;
-    const text = `the data directory is that of node ${found.node} of cluster ${found.cluster}, not of node ${node} of ${cluster}`;
+    const text = `the data directory belongs to node ${found.node} of cluster ${found.cluster}, not to node ${node} of ${cluster}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   const hasLog = await isUsed(options.disk, clusterWalDirectory);
-  const damage = metadataDamage ?? (hasLog ? "there is a log, but no identity of its node" : undefined);
+  const damage = metadataDamage ?? (hasLog ? "there is a log, but the node identity is missing" : undefined);
   const initialMembers = bootstrap.type === "create" ? bootstrap.initialMembers : [];
   const isInitialMember = bootstrap.type === "create" && damage === undefined;
   invariant(

@@ -47,15 +47,15 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
       // A cluster that was opened to other nodes is still a single node if none has joined.
       const isAlone = (opened?.names.length ?? 1) === 1 && (known?.nodes.length ?? 1) === 1;
       if (!isAlone || !isBootstrappedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
-        throw ofOthers(`is that of node ${present.node} of cluster ${present.cluster}`);
+        throw ofOthers(`belongs to node ${present.node} of cluster ${present.cluster}`);
       }
       return membershipOf(present, "member", undefined);
     }
     if (opened !== undefined) {
-      throw ofOthers(`has agreed to become part of cluster ${opened.cluster}, which may exist by now`);
+      throw ofOthers(`is committed to joining cluster ${opened.cluster}, which may already exist`);
     }
     const kind = await kindOfDirectory(disk, store, metadata, undefined);
-    if (kind !== "empty") throw withoutIdentity("the data directory holds a log");
+    if (kind !== "empty") throw withoutIdentity("the data directory contains a log");
     const fresh = { generation: 0, incarnation: 0, state: "new", startsAfter: 0 } as const;
     await identity.store({ cluster: drawCluster(random), node, ...fresh, initialMembers: [node] });
     return membershipOf(identity.present, "bootstrapped", undefined);
@@ -73,6 +73,6 @@ export function isBootstrappedAlone({ initialMembers }: ClusterIdentity): boolea
 }
 
 function ofOthers(what: string): QuipuError {
-  const text = `the data directory ${what}. Start it with the --cluster-secret-file of that cluster, or use another --data.`;
+  const text = `the data directory ${what}. Start the node with that cluster's --cluster-secret-file, or use a different --data.`;
   return new QuipuError("INVALID_CONFIGURATION", text);
 }

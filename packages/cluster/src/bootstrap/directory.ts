@@ -20,10 +20,10 @@ export async function kindOfDirectory(
   metadataDamage: string | undefined,
 ): Promise<DirectoryKind> {
   if ((await new CacheRegister(metadata).load()) !== undefined) {
-    const how = "Start it with the --datastore of that cluster, or use another --data";
+    const how = "Start the node with that cluster's --datastore, or use a different --data";
     throw new QuipuError(
       "INVALID_CONFIGURATION",
-      `the data directory is the cache of a cluster in a datastore. ${how}`,
+      `the data directory is the cache of a cluster that runs on a datastore. ${how}`,
     );
   }
   const hasState = await store.has(0);
@@ -32,7 +32,7 @@ export async function kindOfDirectory(
   // A cluster's state records where its log continues. A state without that record would be mistaken for data of
   // whichever cluster the node joins.
   if (manifest !== undefined && manifest.position > 0 && manifest.logStart === undefined)
-    throw withoutIdentity("the state store holds counts");
+    throw withoutIdentity("the state store contains counters");
   const hasLog = await isUsed(disk, clusterWalDirectory);
   return hasState || hasLog || metadataDamage !== undefined ? "damaged" : "empty";
 }
@@ -42,6 +42,6 @@ export async function kindOfDirectory(
  * another.
  */
 export function withoutIdentity(what: string): QuipuError {
-  const text = `${what}, but ${clusterMetadataDirectory}/ has no identity of the node: was it removed?`;
-  return new QuipuError("LOG_CORRUPT", `${text} Restore the data directory as a whole.`);
+  const text = `${what}, but the node identity is missing from ${clusterMetadataDirectory}/: was it removed?`;
+  return new QuipuError("LOG_CORRUPT", `${text} Restore the entire data directory.`);
 }

@@ -117,7 +117,7 @@ export class Joining {
     this.#wait = onChange(options.onWaiting);
     this.#incarnation = options.random.uint32();
     if (options.link.seeds.length <= seedsMax) return;
-    throw refused(`--join has ${options.link.seeds.length} addresses, at most ${seedsMax}`);
+    throw refused(`--join has ${options.link.seeds.length} addresses, but the maximum is ${seedsMax}`);
   }
 
   /** "init" means that this node creates the cluster. */
@@ -208,7 +208,7 @@ export class Joining {
   /** Describes what shows that a cluster exists, or is being created by another node. */
   #evidenceOfCluster(): string | undefined {
     const { link, isEmpty } = this.#options;
-    const used = "has belonged to a cluster. Let it rejoin with --join, or empty its data directory";
+    const used = "previously belonged to a cluster. Rejoin with --join, or empty its data directory";
     if (!isEmpty) return `this node ${used}`;
     for (const [seed, { name, status, round }] of this.#heard) {
       if (this.#round - round >= freshRounds) continue;
@@ -230,9 +230,9 @@ export class Joining {
       return heard?.status.state !== "empty" || heard.askedRound <= round;
     });
     if (silent.length > 0)
-      return `${silent.join(", ")} did not answer, and may belong to a cluster. Start every node in --join, and try again`;
+      return `${silent.join(", ")} did not respond and may belong to a cluster. Start every node in --join, and try again`;
     if (seeds.length === 0 || this.#followers.size > 0) return undefined;
-    return `the other nodes would not find this one, because it is not in their --join. Run the command on ${seeds[0]}`;
+    return `the other nodes would not find this one because it is not in their --join. Run the command on ${seeds[0]}`;
   }
 
   /** Restarts the numbering of questions, which runs out after a few hours of waiting. */
@@ -264,11 +264,12 @@ export class Joining {
       if (answered.includes(seed)) return `${seed} (it is not in a cluster yet)`;
       const problem = link.problemOf(seed);
       this.#countRefusal(seed, problem);
-      return problem === undefined ? `${seed} (no answer yet)` : `${seed} (${problem.text})`;
+      return problem === undefined ? `${seed} (no response yet)` : `${seed} (${problem.text})`;
     });
     const asked = reasons.length === 0 ? "this node has no --join" : reasons.join(", ");
     const evidence = this.#evidenceOfCluster();
-    const next = evidence === undefined ? ". To create a new cluster, run once: quipu cluster init" : `; ${evidence}`;
+    const next =
+      evidence === undefined ? ". To create a new cluster, run this once: quipu cluster init" : `; ${evidence}`;
     this.#wait(`a cluster to join: ${asked}${next}`);
   }
 
@@ -283,7 +284,7 @@ export class Joining {
     const other = members.find(({ cluster }) => cluster !== first?.cluster);
     if (first !== undefined && other !== undefined) {
       const [one, two] = [first.seed, other.seed].sort();
-      throw refused(`${one} and ${two} belong to different clusters. Give --join the nodes of one cluster.`);
+      throw refused(`${one} and ${two} belong to different clusters. List the nodes of only one cluster in --join.`);
     }
     const through = this.#through;
     const isOver = through === undefined || this.#round - through.sinceRound >= timeoutRounds;
@@ -291,7 +292,7 @@ export class Joining {
       const next = members.findIndex(({ seed }) => seed === through?.seed) + 1;
       const { seed } = members[next % members.length] as { readonly seed: string };
       this.#through = { seed, sinceRound: this.#round };
-      this.#wait(`${seed} to let this node into its cluster`);
+      this.#wait(`${seed} to admit this node to its cluster`);
     }
     const { seed, sinceRound } = this.#through as { readonly seed: string; readonly sinceRound: number };
     if ((this.#round - sinceRound) % repeatRounds !== 0) return;

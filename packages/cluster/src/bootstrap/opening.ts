@@ -56,6 +56,6 @@ export class PeerCheck {
 }
 
 function twoClusters(name: string, other: string): QuipuError {
-  const text = `${name} and ${other} each have data of their own, and a cluster can begin with those of one node only`;
+  const text = `${name} and ${other} both contain data, but a new cluster can start with the data of only one node`;
   return new QuipuError("INVALID_CONFIGURATION", `${text}. Start one of them with an empty --data.`);
 }

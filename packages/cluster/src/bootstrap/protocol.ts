@@ -193,7 +193,7 @@ export class BootstrapProtocol {
     if (first === undefined) return;
     if (other !== undefined) {
       const clusters = `${first.name} belongs to cluster ${first.cluster}, ${other.name} to cluster ${other.cluster}`;
-      throw refused(`${clusters}: no node can join both. List the nodes of one cluster.`);
+      throw refused(`${clusters}: a node cannot join both. List the nodes of only one cluster.`);
     }
     const { cluster } = first;
     const accepted = this.#accepted;
@@ -207,11 +207,11 @@ export class BootstrapProtocol {
       this.#result = { type: "joiner", cluster, node: listed, ...(featureLevel > 0 && { featureLevel }) };
       return;
     }
-    this.#wait(`${first.name} to let this node into its cluster`);
+    this.#wait(`${first.name} to admit this node to its cluster`);
     if (!isTick || members.some(({ number }) => number === "unknown")) return;
     if (++this.#refusedRounds < refusedRoundsMax) return;
     throw refused(
-      `cluster ${cluster} exists, and has no node named ${this.#me}. To join it, start this node with --join`,
+      `cluster ${cluster} exists and has no node named ${this.#me}. To join it, start this node with --join`,
     );
   }
 
@@ -229,16 +229,16 @@ export class BootstrapProtocol {
       (name === this.#me ? kind : fresh.get(name)?.status.state) === "damaged";
     const damaged = names.filter(isDamaged);
     if (damaged.length > 0) {
-      const lost = `the data directory of ${damaged.join(", ")} has lost the identity of its node`;
+      const lost = `the data directory of ${damaged.join(", ")} has lost its node identity`;
       return this.#wait(
-        `${lost}: its cluster takes it back, but none can be bootstrapped with it. Empty it to bootstrap a new cluster.`,
+        `${lost}: it can rejoin its cluster, but cannot bootstrap a new one. To bootstrap a new cluster, empty it.`,
       );
     }
     const absent = this.#others.filter((name) => !fresh.has(name));
     if (absent.length > 0)
-      return this.#wait(`an answer from ${absent.join(", ")}: a cluster is bootstrapped by all of its nodes`);
+      return this.#wait(`a response from ${absent.join(", ")}: bootstrapping a cluster requires all of its nodes`);
     const [coordinator] = names;
-    if (coordinator !== this.#me) return this.#wait(`${coordinator}, which creates the cluster`);
+    if (coordinator !== this.#me) return this.#wait(`${coordinator}, which is creating the cluster`);
     await this.#propose(fresh, isTick);
   }
 

@@ -57,12 +57,12 @@ const lastMemoryShare = 0.07;
 
 const advice = {
   memory:
-    "the memory is full, so new keys and holds are refused: delete keys, add nodes, or give the node more memory (many strings also need a larger --max-old-space-size in NODE_OPTIONS)",
-  disk: "the disk is nearly full, so new keys, holds and idempotency keys are refused: free some space, or enlarge the volume",
+    "memory is full, so new keys and holds are rejected: delete keys, add nodes, or give the node more memory (if you store many strings, also raise --max-old-space-size in NODE_OPTIONS)",
+  disk: "the disk is nearly full, so new keys, holds and idempotency keys are rejected: free up disk space, or expand the volume",
   datastore:
-    "the datastore is nearly full, so new keys, holds and idempotency keys are refused: delete keys, or with etcd raise its quota and the setting etcd-quota-mebibytes",
+    "the datastore is nearly full, so new keys, holds and idempotency keys are rejected: delete keys or, with etcd, raise its quota and the etcd-quota-mebibytes setting",
   filters:
-    "the memory is used up, so new idempotency keys are refused too: give the node more memory, or delete keys and restart it",
+    "memory is exhausted, so new idempotency keys are also rejected: give the node more memory, or delete keys and restart it",
 } as const;
 
 export class CapacityWatch {
@@ -136,7 +136,7 @@ export class CapacityWatch {
     for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
       const [isFull, wasFull] = [this.#short.includes(resource), before.includes(resource)];
       if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
-      if (wasFull && fullInSeconds !== 0) log.info({ usedBytes, limitBytes }, `the ${resource} has room again`);
+      if (wasFull && fullInSeconds !== 0) log.info({ usedBytes, limitBytes }, `the ${resource} has free space again`);
       if (!isFull) continue;
       shortages |= resource === "memory" ? shortageBits.memory : shortageBits.disk;
       this.#controller.alarm(advice[resource]);

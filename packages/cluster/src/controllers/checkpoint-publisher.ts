@@ -162,7 +162,7 @@ export class CheckpointPublisher {
     const { topology } = this.#options;
     const change = { type: "reportLogDamage", shard, upTo } as const;
     if (reportLogDamage(topology.state, change) !== noWrites) await topology.change(change);
-    const next = "A replica that is past it publishes its state: keep the nodes running until then";
+    const next = "A replica that is past the damage will publish its state: keep the nodes running until then";
     const isCured = (): boolean => !needsRepair(publishedOf(topology.state, shard));
     this.#loop.alarm(`shard ${shard}: its log is damaged (${text}). ${next}`, isCured);
   }
@@ -172,7 +172,7 @@ export class CheckpointPublisher {
     const { topology, shards, scrubber, clock } = this.#options;
     const upload = checkpoints.at(-1)?.upload;
     if (upload !== undefined && upload === tracked.damagedUpload) {
-      const next = "This node publishes its own state in its place: keep it running until then";
+      const next = "This node will replace it with its own state: keep the node running until then";
       return this.#loop.alarm(`shard ${shard}: checkpoint ${upload} in the datastore is damaged. ${next}`);
     }
     if (scrubber.isBusy || clock.monotonicMs() - tracked.scrubbedMs < this.#scrubIntervalMs) return;

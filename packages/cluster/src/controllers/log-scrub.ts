@@ -49,7 +49,7 @@ export class LogScrub {
     scrubber.otherDamaged = damage.length;
     for (let left = before; left > damage.length; left--) scrubber.countRepair();
     const next =
-      "The file is deleted as soon as a majority has its records in checkpoints, and no archive, backup or standby needs them: start the nodes that are down";
+      "The file will be deleted once a majority has checkpointed its records and no archive, backup or standby needs them: start the nodes that are down";
     if (damage.length > 0) this.#report(`${damage[0]}. ${next}, and keep this one running`);
   }
 
@@ -59,7 +59,7 @@ export class LogScrub {
       wal.scrub((bytes) => pace(bytes).then(() => this.#closed.signal.throwIfAborted())),
     );
     for (const damage of [...ofLog, (await metadata.scrub?.()) ?? []].flat()) {
-      this.#report(`${damage}. It is written again from memory`);
+      this.#report(`${damage}. Rewriting it from memory`);
       scrubber.countRepair();
     }
   }

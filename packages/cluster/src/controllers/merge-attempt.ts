@@ -122,7 +122,7 @@ export class MergeAttempt {
 
   #refuseIfOverrun({ isOverrun }: MergeExport): void {
     if (!isOverrun) return;
-    const what = `shard ${this.#options.merge.source} got too many ended holds or idempotency keys during the copy`;
+    const what = `shard ${this.#options.merge.source} accumulated too many ended holds or idempotency keys during the copy`;
     throw new MergeRefused(`${what}; try again when it is less busy`);
   }
 
@@ -176,8 +176,8 @@ export class MergeAttempt {
       if (outcome === undefined) await sleep(this.#options.clock, tries * repeatMs);
       else if (outcome.type !== "error") return outcome.type === "ok";
       else if (outcome.code === "OVERLOADED")
-        throw new MergeRefused(`shard ${merge.target} is short of memory or disk; see quipu status`);
-      else throw ended(`its step "${step.type}" got ${outcome.code}`);
+        throw new MergeRefused(`shard ${merge.target} is low on memory or disk space; see quipu status`);
+      else throw ended(`its step "${step.type}" failed with ${outcome.code}`);
     }
   }
 
@@ -193,5 +193,5 @@ export class MergeAttempt {
 }
 
 function ended(why: string): QuipuError {
-  return new QuipuError("CONFLICT", `an attempt to merge it has ended: ${why}`);
+  return new QuipuError("CONFLICT", `a merge attempt failed: ${why}`);
 }

@@ -93,8 +93,8 @@ export function runningMembers({ member, progress }: CoreView, { isSick }: Healt
 /** Describes why the metadata group would have no running majority without the node. Undefined if it would have one. */
 export function lackOfVoters(view: CoreView, node: number, health: Health): string | undefined {
   const voters = view.configuration.voters.filter((member) => nodeOf(member) !== node);
-  if (voters.length === 0) return "it is the last voter of the cluster. Let another node join first";
+  if (voters.length === 0) return "it is the last voter in the cluster. Add another node first";
   const running = runningMembers(view, health).filter((member) => voters.includes(member));
   if (running.length * 2 > voters.length) return undefined;
-  return `only ${running.length} of the ${voters.length} voters that would remain are running and well. Start the others first, or follow the advice of quipu status`;
+  return `only ${running.length} of the ${voters.length} remaining voters would be running and healthy. Start the others first, or follow the advice in quipu status`;
 }

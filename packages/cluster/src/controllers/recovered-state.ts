@@ -66,7 +66,8 @@ class RecoveredState {
   constructor(shard: number, own: readonly number[], options: RecoveredStateOptions) {
     const [{ map }, { recovery }] = [options.topology, options.topology.placementOf(shard)];
     invariant(map !== undefined, "a cluster without shards recovers one");
-    if (recovery?.survivor !== options.member) throw new QuipuError("CONFLICT", "another copy was chosen meanwhile");
+    if (recovery?.survivor !== options.member)
+      throw new QuipuError("CONFLICT", "another copy was chosen in the meantime");
     this.#shard = shard;
     this.#own = own;
     this.#options = options;
@@ -142,7 +143,7 @@ class RecoveredState {
       const [staying, base] = [slots.without(leaving), lsn(machine.appliedLsn + 2)];
       recoveryWriter(machine).write([{ type: "split", child, epoch, base, leaving, staying }]);
       if (machine.epoch !== epoch)
-        throw new QuipuError("CONFLICT", "its copy ends in a transaction on a hold, and cannot be split");
+        throw new QuipuError("CONFLICT", "its copy ends during a transaction on a hold and cannot be split");
       await this.#divide(machine, false);
     }
   }
@@ -177,5 +178,5 @@ class RecoveredState {
 }
 
 export function lacksMergeText(shard: number): string {
-  return `the copy of shard ${shard} ends before another shard was merged into it, and lacks the keys of that one`;
+  return `the copy of shard ${shard} ends before another shard was merged into it, so it lacks that shard's keys`;
 }

@@ -78,8 +78,10 @@ export class SplitController {
     if (shards.map.forgotten.merges === register.forgotten.merges) return register;
     // The node's own map follows change by change, and one of them is no longer known.
     this.close();
-    const what = "this node has missed more merges of shards than the cluster remembers";
-    this.#options.onFatal(new QuipuError("CONFLICT", `${what}. This process ends; at its next start it catches up.`));
+    const what = "this node has missed more shard merges than the cluster remembers";
+    this.#options.onFatal(
+      new QuipuError("CONFLICT", `${what}. This process will exit and catch up at its next start.`),
+    );
     return undefined;
   }
 

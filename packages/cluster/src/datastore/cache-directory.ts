@@ -39,9 +39,9 @@ export async function openCacheDirectory(
     const [cached, identity] = [await register.load(), await new IdentityRegister(file).load()];
     const hasData = (await store.shards()).length > 0 || (await isUsed(disk, clusterWalDirectory));
     if (identity !== undefined || (hasData && cached === undefined)) {
-      const what = identity === undefined ? "has data" : `belongs to cluster ${clusterText(identity.cluster)}`;
-      const how = "Start it without --datastore. To move its data into a datastore, restore a backup there";
-      throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${what}, with a log of its own. ${how}`);
+      const what = identity === undefined ? "contains data" : `belongs to cluster ${clusterText(identity.cluster)}`;
+      const how = "Start the node without --datastore. To move its data into a datastore, restore a backup there";
+      throw new QuipuError("INVALID_CONFIGURATION", `the data directory ${what} and uses the built-in log. ${how}`);
     }
     const claim = async (cluster: number): Promise<void> => {
       await register.store({ cluster });

@@ -136,9 +136,9 @@ export class DatastoreMetadata extends MetadataLog {
       return this.onApplied();
     }
     if (damage === undefined)
-      throw damaged(service, `its log begins after ${trimmedUpTo}, and no checkpoint reaches there`);
+      throw damaged(service, `its log starts after ${trimmedUpTo}, and no checkpoint reaches that position`);
     if (onAwaitingRepair === undefined) throw damaged(service, damage);
-    this.#damage = damaged(service, `${damage}. A running node that is past it repairs that, if there is one`);
+    this.#damage = damaged(service, `${damage}. If a running node is past the damage, it will repair it`);
     onAwaitingRepair(this.#damage);
     if (trimmedUpTo > this.#requestedUpTo) await this.#requestCheckpoint(trimmedUpTo);
     await sleep(clock, damagePollMs);
@@ -172,7 +172,7 @@ async function load(options: DatastoreMetadataOptions): Promise<AppliedRegisters
     const { position, chunks, checksum } = checkpoint;
     // If another node has replaced the checkpoint meanwhile, its chunks may be gone.
     if (position === failedAt)
-      throw damaged(service, `the blobs ${chunkName(prefix, position, 0)} and following are missing or changed`);
+      throw damaged(service, `the blobs from ${chunkName(prefix, position, 0)} onward are missing or changed`);
     const names = Array.from({ length: chunks }, (_, chunk) => chunkName(prefix, position, chunk));
     const found = await Promise.all(names.map((name) => service.blobs.get(name)));
     const bytes = Buffer.concat(found.filter((chunk) => chunk !== undefined));
@@ -183,6 +183,6 @@ async function load(options: DatastoreMetadataOptions): Promise<AppliedRegisters
 }
 
 function damaged({ description }: ExternalService, what: string): QuipuError {
-  const advice = "Put the deleted or changed data back, or restore a backup into an empty datastore";
+  const advice = "Undo the deletion or change, or restore a backup into an empty datastore";
   return new QuipuError("LOG_CORRUPT", `the cluster's metadata in ${description} is damaged: ${what}. ${advice}`);
 }

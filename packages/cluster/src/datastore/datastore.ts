@@ -107,7 +107,7 @@ export class Datastore {
     const logs = await this.service.listLogs();
     await this.topology.sync();
     if (this.topology.state.map !== undefined || logs.length <= 1) return;
-    const what = `${this.service.description} has logs of shards, but the log of its metadata names none`;
+    const what = `${this.service.description} contains shard logs, but its metadata log lists no shards`;
     throw new QuipuError("LOG_CORRUPT", `${what}: were its batches deleted?`);
   }
 

@@ -79,7 +79,7 @@ function requireVacant(service: ExternalService, found: Root | undefined): void 
   const { cluster } = found.phase === "importing" ? (found.imported?.adopts ?? found) : found;
   const place = service.engine === "postgresql" ? "schema (?schema=NAME in the URL)" : "prefix (the path of the URL)";
   throw refuse(
-    `${service.description} already has cluster ${clusterText(cluster)}, and nothing was changed. Choose an empty ${place}`,
+    `${service.description} already contains cluster ${clusterText(cluster)}, so nothing was changed. Choose an empty ${place}`,
   );
 }
 
@@ -133,7 +133,7 @@ export async function replaceCluster<States extends ShardStates>(
     await old.untilAnswered(() => requireRoom(service, bytes, true));
     const claimed = await claim(options, found.secret === undefined, (present) => {
       if (present?.cluster === found.cluster) return { adopts };
-      throw refuse(`another command is changing ${service.description}. Wait for it to end`);
+      throw refuse(`another command is changing ${service.description}. Wait for it to finish`);
     });
     await old.untilAnswered(() => old.seal());
     return [claimed, await restore(old)] as const;
@@ -162,9 +162,11 @@ async function requireStopped(old: Datastore, { clock }: ImportOptions): Promise
   await topology.sync();
   const running = topology.registry?.nodes.filter(({ process }) => process?.isSuspected === false) ?? [];
   if (running.length === 0) return;
-  const what = `cluster ${clusterText(old.root.cluster)} is running on ${service.description}, and nothing was changed`;
+  const what = `cluster ${clusterText(old.root.cluster)} is running on ${service.description}, so nothing was changed`;
   const names = running.map(({ name }) => name).join(", ");
-  throw refuse(`${what}. Check --datastore. If it is right, stop these nodes, and run ${adoptCommand} again: ${names}`);
+  throw refuse(
+    `${what}. Check --datastore. If it is correct, stop these nodes and run ${adoptCommand} again: ${names}`,
+  );
 }
 
 /** Writes the root of a new attempt, and removes what an earlier one has written. `importedAfter` may throw. */
@@ -234,9 +236,9 @@ export async function requireRoom(service: ExternalService, bytes: number, isAdo
   const [needed, free] = [Math.ceil(bytes / 2 ** 20), Math.floor(freeBytes / 2 ** 20)];
   const next =
     service.engine === "etcd"
-      ? "Compact and defragment it, or raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES to that"
-      : "Use PostgreSQL, or an own log";
-  throw refuse(`the data needs ${needed} MiB, and ${service.description} has room for ${free} MiB. ${next}`);
+      ? "Compact and defragment it, or raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES to match"
+      : "Use PostgreSQL or the built-in log";
+  throw refuse(`the data needs ${needed} MiB, but ${service.description} has room for only ${free} MiB. ${next}`);
 }
 
 /** Publishes a shard's state as its first checkpoint, and lets its log begin above that. Idempotent. */

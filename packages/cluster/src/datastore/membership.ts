@@ -65,7 +65,7 @@ export interface MembershipOptions extends Omit<ControllerContext, "random"> {
 /** The node cannot go on as it is. No data is lost: its owner stops it, and starts a new node in its place. */
 export class MustRejoin extends QuipuError {
   constructor(why: string, cause?: unknown) {
-    super("NOT_READY", `${why}; it rejoins its cluster as a new node`, { cause });
+    super("NOT_READY", `${why}; it will rejoin its cluster as a new node`, { cause });
   }
 }
 
@@ -187,7 +187,7 @@ export class Membership {
     if (own === undefined) {
       for (const loop of this.#loops) void loop.close();
       onEvicted();
-      return onFatal(new Evicted(`${self.name} did not answer for a while, and was evicted`));
+      return onFatal(new Evicted(`${self.name} stopped responding and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
     const [isAside, memoryBytes] = [this.#options.isAside(), this.#options.loadableBytes()];
@@ -225,11 +225,11 @@ export class Membership {
   #logOutage(problem: string | undefined): void {
     const [{ log }, causes] = [this.#options, this.#causes];
     if (problem === undefined) {
-      if (causes.size > 0) log.info({}, "the datastore is back");
+      if (causes.size > 0) log.info({}, "the datastore is available again");
       causes.clear();
     } else if (!causes.has(problem) && causes.size < causesMax) {
       causes.add(problem);
-      log.warn({ error: problem }, "the datastore is away");
+      log.warn({ error: problem }, "the datastore is unavailable");
     }
   }
 
@@ -253,7 +253,10 @@ export class Membership {
     const member = memberOfNode(node);
     const { registry } = await this.#timed(datastore.topology.change({ type: "evictNode", member, suspicion }));
     if (registeredAs(registry, member) === undefined)
-      log.info({ node: node.name }, `${node.name} does not answer, and was evicted; other nodes take over its shards`);
+      log.info(
+        { node: node.name },
+        `${node.name} is not responding and was evicted; other nodes are taking over its shards`,
+      );
   }
 
   async #timed<Result>(request: Promise<Result>): Promise<Result> {
@@ -314,8 +317,8 @@ export async function enterCluster(
       await sleep(clock, settings.refuteMs);
       const { registry } = await topology.change({ type: "evictNode", member, suspicion });
       if (namesake !== undefined && registeredAs(registry, member) !== undefined) {
-        const advice = "Start this one with another --name, or without --name";
-        throw new QuipuError("INVALID_CONFIGURATION", `a node named ${namesake.name} is running. ${advice}`);
+        const advice = "Start this node with a different --name, or without --name";
+        throw new QuipuError("INVALID_CONFIGURATION", `a node named ${namesake.name} is already running. ${advice}`);
       }
     }
     const entered = enteredBy((await topology.change(request)).registry, request);

@@ -47,7 +47,7 @@ export class RootWatch {
     const markIfRewound = async (): Promise<QuipuError> => {
       try {
         await check();
-        return new MustRejoin("the datastore lacked acknowledged changes for a moment");
+        return new MustRejoin("the datastore was briefly missing acknowledged writes");
       } catch (error) {
         if (!(error instanceof LogRewound)) throw error;
         return await this.#mark(error.message);
@@ -79,7 +79,7 @@ export class RootWatch {
     if (found.cluster !== this.#root.cluster) {
       const [own, other] = [this.#root.cluster, found.cluster].map(clusterText);
       const what = `this node belongs to cluster ${own}, but ${service.description} now has cluster ${other}`;
-      return this.#end(refuse(`${what}. To join that, start the node again, without its data directory`));
+      return this.#end(refuse(`${what}. To join that cluster, restart the node without its data directory`));
     }
     const refusal = refusalOf(service, found);
     if (refusal !== undefined) this.#end(refusal);

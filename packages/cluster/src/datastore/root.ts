@@ -94,12 +94,12 @@ export async function openRoot(options: RootOptions): Promise<Root> {
   if (cachedCluster !== undefined && found?.cluster !== cachedCluster) {
     const has = found === undefined ? "no cluster" : `cluster ${clusterText(found.cluster)}`;
     const what = `this node belongs to cluster ${clusterText(cachedCluster)}, but ${description} has ${has}`;
-    const anew = "with an empty data directory, or without --data";
+    const anew = "with an empty data directory or without --data";
     const next =
       found === undefined
-        ? `the cluster was deleted, and its data is gone: restore a backup. A start ${anew}, creates an empty cluster`
+        ? `the cluster was deleted and its data is gone: restore a backup. Starting ${anew} creates an empty cluster`
         : `join that cluster: start the node ${anew}`;
-    throw refuse(`${what}. Check --datastore. If it is right, ${next}`);
+    throw refuse(`${what}. Check --datastore. If it is correct, ${next}`);
   }
   const root = found ?? (await createRoot(options));
   requireFormat(service, root);
@@ -110,7 +110,7 @@ export async function openRoot(options: RootOptions): Promise<Root> {
     throw refuse(`${what}. To run the copy as a new cluster: ${adoptCommand}`);
   }
   if (root.secret === undefined && !hasSecret)
-    throw refuse(`the nodes of the cluster in ${description} have their own secret: set --cluster-secret-file`);
+    throw refuse(`the cluster in ${description} uses its own secret: set --cluster-secret-file`);
   const ready = root.phase === "ready" ? root : await completeRoot(service, root);
   const { secret } = ready;
   if (secret === undefined || options.secrets?.includes(secret) !== true) return ready;
@@ -138,9 +138,9 @@ export function unfinished({ description }: ExternalService, root: Root): QuipuE
 }
 
 export function wentBack(description: string, evidence: string): QuipuError {
-  const what = `${description} went back in time, or is a copy of a cluster that has gone on (${evidence})`;
-  const ways = `Bring back the server that has all changes, or restore the archive into an empty datastore`;
-  const adopt = `To go on without the later changes, stop all nodes and run ${adoptCommand}`;
+  const what = `${description} went back in time, or is an outdated copy of a cluster (${evidence})`;
+  const ways = `Bring back the server that has all the writes, or restore the archive into an empty datastore`;
+  const adopt = `To continue without the later writes, stop all nodes and run ${adoptCommand}`;
   return new QuipuError("LOG_CORRUPT", `${what}. ${ways}. ${adopt}`);
 }
 
@@ -157,8 +157,8 @@ export async function findRoot(service: ExternalService): Promise<Root | undefin
   const isUsed = (await service.listLogs()).length > 0 || (await service.blobs.list("")).length > 0;
   const found = await rootRegister(service).get();
   if (found !== undefined || !isUsed) return found;
-  const what = `${service.description} has logs or checkpoints of Quipu, but no register "cluster": was it deleted?`;
-  throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty place for a new cluster`);
+  const what = `${service.description} contains Quipu logs or checkpoints, but no "cluster" register: was it deleted?`;
+  throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty location for a new cluster`);
 }
 
 /** Writes the root into an empty datastore. Resolves to the root that is there afterwards, whoever has written it. */

@@ -127,7 +127,7 @@ export class ServiceAppends {
     const again: Append[] = [];
     for (const append of this.#refused.splice(0).sort((left, right) => left.order - right.order)) {
       // If a later append is already in the log, a retry would break the order.
-      if (append.order < this.#appended) append.reject(new QuipuError("OVERLOADED", "the leader refused the append"));
+      if (append.order < this.#appended) append.reject(new QuipuError("OVERLOADED", "the leader rejected the append"));
       else again.push({ ...append, isRefused: true });
     }
     this.#waiting = [...again, ...this.#waiting];

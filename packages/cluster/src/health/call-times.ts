@@ -40,7 +40,7 @@ export class CallTimes {
     const runningMs = nowMs - (this.#running[0] ?? nowMs);
     const delayMs = Math.round(Math.max(isRecent ? this.#lastMs : 0, runningMs));
     if (runningMs >= laggingMs) {
-      const lag = `has not finished ${this.#call} for ${Math.floor(runningMs / 1000)} s`;
+      const lag = `has not finished ${this.#call} in ${Math.floor(runningMs / 1000)} s`;
       return { delayMs, lag, isHung: runningMs >= patienceMs };
     }
     const slowForMs = this.#endedMs - (this.#slowSinceMs ?? this.#endedMs);

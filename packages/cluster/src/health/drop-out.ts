@@ -143,7 +143,7 @@ export class DropOut {
     this.#returnedMs = -Infinity;
     this.#enter({ type: "leaving", resource, sinceMs: nowMs });
     this.shortage = droppedOut(resource, missing(full, Math.max(0, this.#needs(node)[resource]), 1 / 2));
-    const text = `the ${resource} is full: this node drops out, and the others go on without it`;
+    const text = `the ${resource} is full: this node is dropping out, and the others will continue without it`;
     this.#options.log.warn({ usedBytes, limitBytes }, text);
     this.#options.onAside?.();
     this.#handOver(node);
@@ -171,7 +171,7 @@ export class DropOut {
     const exceeded = uses.filter(({ resource, usedBytes }) => usedBytes + needs[resource] > ceilings[resource]);
     if (lacking === undefined && awayMs >= this.#absenceMs) {
       this.#returnedMs = this.#nowMs;
-      return this.#return(node, state, "it has room again");
+      return this.#return(node, state, "it has free space again");
     }
     // A full disk refuses writes, but a process without memory is killed.
     if (!exceeded.some(({ resource }) => resource === "memory") && !canGoOn(node, others, canStandIn))
@@ -205,7 +205,7 @@ export class DropOut {
     this.#hasCheckedStart = true;
     this.#enter({ type: "returning", resource, sinceMs: this.#nowMs });
     this.shortage = droppedOut(resource, 0);
-    this.#options.log.info({}, `this node returns to its shards: ${why}`);
+    this.#options.log.info({}, `this node is rejoining its shards: ${why}`);
     const tails = new Map(shardsOf(node).map((shard) => [shard, Infinity]));
     this.#tails = tails;
     for (const shard of tails.keys())
@@ -235,7 +235,7 @@ export class DropOut {
     gate.full =
       state.type === "serving"
         ? undefined
-        : new QuipuError("NOT_READY", `the ${state.resource} of this node is full; use another node`);
+        : new QuipuError("NOT_READY", `this node's ${state.resource} is full; use another node`);
   }
 
   /** Returns the bytes that it would take to catch up. They are negative if the shards have shrunk. */

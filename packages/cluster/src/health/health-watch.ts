@@ -60,7 +60,7 @@ interface Lag extends Sickness {
   readonly seenMs: number;
 }
 
-const eviction = { part: "process", text: "was evicted, and has only just rejoined", delayMs: 1_000 } as const;
+const eviction = { part: "process", text: "was evicted and has only just rejoined", delayMs: 1_000 } as const;
 
 export class HealthWatch {
   readonly syncs: CallTimes;
@@ -178,7 +178,7 @@ export class HealthWatch {
     const reading = this.#beyondPauses(this.#isInDatastore ? this.#ofProbes : this.syncs.reading, 1);
     // All replicas make the same reads, so that the others show what is usual.
     if (delayMs > (reading?.delayMs ?? 0) && reading?.lag === undefined) {
-      const lag = `has not finished a read for ${Math.floor(delayMs / 1000)} s`;
+      const lag = `has not finished a read in ${Math.floor(delayMs / 1000)} s`;
       return { delayMs, lag: delayMs >= laggingMs ? lag : undefined };
     }
     return reading;
@@ -226,10 +226,10 @@ export class HealthWatch {
     if (wasAside === (aside !== undefined)) return;
     if (aside === undefined) {
       this.#returnedMs = nowMs;
-      return log.info({}, "this node serves clients again");
+      return log.info({}, "this node is serving clients again");
     }
     this.#calmMs = nowMs - this.#returnedMs < backoffResetMs ? Math.min(3 * this.#calmMs, calmMsMax) : calmMsMin;
-    log.warn({}, `${text}: it leaves its leaderships and its clients to the others`);
+    log.warn({}, `${text}: handing its leaderships and clients over to other nodes`);
     onAside?.();
   }
 }

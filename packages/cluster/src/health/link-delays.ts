@@ -48,6 +48,6 @@ export class LinkDelays {
     const slow = samples.filter(({ ofNetworkMs }) => ofNetworkMs >= slowMs);
     const hasLasted = slow.at(-1) === last && last.atMs - (slow[0] as Sample).atMs >= patienceMs - 100;
     const isBad = hasLasted && slow.length >= 3 && meanOf("ofNetworkMs") >= slowMs;
-    return { delayMs, lag: isBad ? `delays a round trip by ${delayMs} ms on average` : undefined };
+    return { delayMs, lag: isBad ? `adds ${delayMs} ms to a round trip on average` : undefined };
   }
 }

@@ -71,7 +71,7 @@ export class ProcessPauses {
     const share = pausedMs / Math.max(windowMs, windowMsMin);
     const isPattern = share >= pausedShareMin && windowMs >= windowMsMin && this.#pauses.length >= pausesMin;
     const isStarved = isPattern && cpuMs < busyShareMin * pausedMs;
-    const lag = isStarved ? `is kept from running for ${Math.round(100 * share)} % of the time` : undefined;
+    const lag = isStarved ? `is stalled ${Math.round(100 * share)}% of the time` : undefined;
     return { delayMs: Math.round(1_000 * share), lag };
   }
 

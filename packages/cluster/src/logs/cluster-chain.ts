@@ -184,8 +184,8 @@ function initialMembersOf({ initialMembers, node, generation }: ClusterIdentity)
 function firstMap({ shards, startsAfter }: ClusterIdentity, count: number | undefined): ShardMap {
   const map = shards === undefined ? ShardMap.even(startsAfter > 0 ? 1 : (count ?? 1)) : fromStoredMap(shards.map);
   if (fits(map, count)) return map;
-  const text = `the existing data is that of a cluster of ${shardsText(map)}, not of ${count}`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or leave --shards out`);
+  const text = `the existing data belongs to a cluster of ${shardsText(map)}, not ${count}`;
+  throw new QuipuError("INVALID_CONFIGURATION", `${text}: bootstrap an empty cluster, or omit --shards`);
 }
 
 /** True if the map has the configured number of shards. After a split, it no longer has to. */
@@ -351,7 +351,7 @@ class ClusterChain {
     const level = present.featureLevel ?? this.#options.featureLevelMax ?? featureLevelMax;
     const map = await this.#untilAnswered(() => topology.openMap(create, level));
     if (!fits(map, shards)) {
-      const text = `the cluster has ${shardsText(map)}, and this node is configured for ${shards}`;
+      const text = `the cluster has ${shardsText(map)}, but this node is configured for ${shards}`;
       throw new QuipuError("INVALID_CONFIGURATION", `${text}: the number is fixed when a cluster is bootstrapped`);
     }
     const opening = map.shards.map(async (shard) => {
@@ -488,7 +488,7 @@ function localInCluster(
     async prepare(request): Promise<string> {
       const { group, members } = await plan(request);
       if (members.length !== 1 || members[0] !== member) {
-        const what = `the engine local keeps the log on one node; this cluster has ${members.length} that vote`;
+        const what = `the local engine keeps the log on one node, but this cluster has ${members.length} voters`;
         throw new QuipuError("INVALID_ARGUMENT", `${what}: choose raft or multi-paxos, or remove nodes first`);
       }
       // The group is created when it is in the chain, and cannot be refused then. Leave room for concurrent switches.

@@ -55,7 +55,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
     });
     if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });
     await wal.close();
-    return `${clusterWalDirectory}/ holds no group`;
+    return `${clusterWalDirectory}/ contains no group`;
   } catch (error) {
     if (isNew || !isLogDamage(error)) throw error;
     return error.message;

@@ -77,14 +77,14 @@ export class OnlyVoterRegister extends OwnRegister<StoredVoter> {
 export function onlyVoterDamage(damage: string): QuipuError {
   const what = "No other node has everything that was in this log, so nothing was moved or deleted";
   const advice =
-    "Restore a backup (quipu restore). A single server can also start from a copy of its whole data directory, made while it was not in use";
+    "Restore a backup (quipu restore). A single server can also start from a copy of its entire data directory, taken while the directory was not in use";
   return new QuipuError("LOG_CORRUPT", `${damage}. ${what}. ${advice}.`);
 }
 
 /** Returns the error for a rolled-back disk whose missing data no other node has. */
 export function onlyVoterRolledBack(text: string): QuipuError {
   const what =
-    "It was its cluster's only voter, or alone kept a part of its log, so no other node can give back what is missing";
+    "It was its cluster's only voter, or had the only copy of part of the log, so no other node can supply the missing data";
   const advice =
     "Put the newer disk back. If it is gone, create a new cluster from the node with the most data (quipu cluster recover)";
   return new QuipuError("LOG_CORRUPT", `${text}. ${what}. ${advice}`);

@@ -207,10 +207,10 @@ const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", 
 export function checkNames({ name, names }: Pick<BootstrapLink, "name" | "names">): void {
   const listed = names.join(", ");
   if (!names.includes(name)) {
-    throw new QuipuError("INVALID_CONFIGURATION", `the node's own name, ${name}, is not among the listed: ${listed}`);
+    throw new QuipuError("INVALID_CONFIGURATION", `this node's name, ${name}, is not in the list: ${listed}`);
   }
   if (namesSchema.safeParse(names).success) return;
-  const wanted = `1 to ${listedNodesMax} names, ascending, without repeats, each at most ${nameCharactersMax} characters`;
+  const wanted = `1 to ${listedNodesMax} unique names in ascending order, each at most ${nameCharactersMax} characters`;
   throw new QuipuError("INVALID_CONFIGURATION", `a cluster is bootstrapped by ${wanted}; listed: ${listed}`);
 }
 

@@ -77,7 +77,7 @@ export class ClusterMetadata extends MetadataLog {
   }
 
   protected override onGap({ trimmedUpTo }: LogGap): void {
-    const what = `the metadata log begins after ${trimmedUpTo}, but the registers are at ${this.applied}`;
+    const what = `the metadata log starts after ${trimmedUpTo}, but the registers are at ${this.applied}`;
     throw new QuipuError("LOG_CORRUPT", `${what}: was ${this.#options.key} removed?`);
   }
 

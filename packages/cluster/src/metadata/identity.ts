@@ -111,7 +111,7 @@ export class IdentityRegister extends OwnRegister<ClusterIdentity> {
     if (incarnation > incarnationMax) {
       throw new QuipuError(
         "DATA_DIRECTORY_UNUSABLE",
-        `${incarnationMax} replicas were started; no incarnation number is left`,
+        `${incarnationMax} replicas were started; no incarnation numbers are left`,
       );
     }
     await this.update(() => ({ ...this.present, incarnation }));

@@ -30,10 +30,10 @@ export class OwnRegister<Value> {
     try {
       value = JSON.parse(new TextDecoder("utf8", { fatal: true }).decode(stored.value));
     } catch (cause) {
-      throw new QuipuError("STORE_CORRUPT", `the register ${this.#key} of this node does not decode`, { cause });
+      throw new QuipuError("STORE_CORRUPT", `this node's register ${this.#key} cannot be decoded`, { cause });
     }
     if (typeof value === "object" && value !== null && this.#isValid(value)) return (this.value = value as Value);
-    throw new QuipuError("STORE_CORRUPT", `the register ${this.#key} of this node is invalid`);
+    throw new QuipuError("STORE_CORRUPT", `this node's register ${this.#key} is invalid`);
   }
 
   /** Stores the value. It is durable when the promise resolves. Rejects with DISK_FULL if there is no room. */

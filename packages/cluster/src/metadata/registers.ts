@@ -147,6 +147,6 @@ function decoded<Result>(where: string, bytes: Uint8Array, read: (reader: ByteRe
     return result;
   } catch (cause) {
     if (!(cause instanceof DecodeError || cause instanceof TypeError)) throw cause;
-    throw new QuipuError("LOG_CORRUPT", `${where} does not decode: ${cause.message}`, { cause });
+    throw new QuipuError("LOG_CORRUPT", `${where} cannot be decoded: ${cause.message}`, { cause });
   }
 }

@@ -49,7 +49,10 @@ export class SharedRegister<Value> {
       const value = encodeRegister(this.#key, next, this.#format);
       if (isSame(value, stored?.value) || (await this.#metadata.compareAndSet(this.#key, version, value))) return next;
     }
-    throw new QuipuError("OVERLOADED", `the register ${this.#key} was not changed: too many nodes change it; retry`);
+    throw new QuipuError(
+      "OVERLOADED",
+      `the register ${this.#key} was not changed: too many nodes are changing it; retry`,
+    );
   }
 
   /** Stores `value` unless the register has one. It needs no quorum if this node knows that it has. */
@@ -75,7 +78,7 @@ export function decodeRegister<Value>(
     decoded.set(stored, value);
     return value;
   } catch (cause) {
-    throw new QuipuError("LOG_CORRUPT", `the register ${key} does not decode`, { cause });
+    throw new QuipuError("LOG_CORRUPT", `the register ${key} cannot be decoded`, { cause });
   }
 }
 

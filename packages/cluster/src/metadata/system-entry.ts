@@ -46,8 +46,7 @@ export class SystemEntry<T> {
       const { outcome } = await readNow(handler, { type: "describe", ...at });
       const isPresent = outcome.type === "array";
       const present = isPresent ? this.#decode(outcome.items[0]) : initial;
-      if (present === undefined)
-        throw new QuipuError("STORE_CORRUPT", `the ${this.#name} of the cluster does not decode`);
+      if (present === undefined) throw new QuipuError("STORE_CORRUPT", `the cluster's ${this.#name} cannot be decoded`);
       const next = change(present);
       const { outcome: answer } = await submit(handler, {
         type: "transaction",
@@ -60,12 +59,13 @@ export class SystemEntry<T> {
       if (result?.type === "error") this.#throwIfNoRoom(result.code);
       else if (answer.type === "array") return next;
     }
-    throw new QuipuError("OVERLOADED", `others are changing the ${this.#name} at the same time; retry`);
+    throw new QuipuError("OVERLOADED", `other requests are changing the ${this.#name} at the same time; retry`);
   }
 
   #throwIfNoRoom(code: ErrorCode): void {
     const start = `the cluster cannot store its ${this.#name}, so nothing was changed`;
-    if (code === "VALUE_TOO_LARGE") throw new QuipuError(code, `${start}: together they may have 1 MiB; remove some`);
+    if (code === "VALUE_TOO_LARGE")
+      throw new QuipuError(code, `${start}: their total size is limited to 1 MiB; remove some`);
     if (code === "OVERLOADED")
       throw new QuipuError(code, `${start}: the first shard is full; delete keys, or split it`);
   }

@@ -57,7 +57,7 @@ export async function transact<Result>(
     if (hasVersions(store.registers, versions)) throw metadataFull();
     if (!isSmall) await store.commit({ versions: new Map(), values: new Map([[barrierKey, Uint8Array.of(1)]]) });
   }
-  throw new QuipuError("OVERLOADED", "nothing was changed: too many nodes change the cluster at once; retry");
+  throw new QuipuError("OVERLOADED", "nothing was changed: too many nodes are changing the cluster at once; retry");
 }
 
 export function metadataFull(): QuipuError {

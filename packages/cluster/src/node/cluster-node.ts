@@ -735,6 +735,6 @@ export class ClusterNode {
 function rolledBackWhileServing(text: string): QuipuError {
   return new QuipuError(
     "LOG_CORRUPT",
-    `${text}. This process ends; at its next start the node rejoins its cluster as a new member.`,
+    `${text}. This process will exit, and the node will rejoin its cluster as a new member at its next start.`,
   );
 }

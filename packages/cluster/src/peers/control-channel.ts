@@ -152,10 +152,10 @@ export class ControlChannel {
    */
   request(to: string, request: unknown): Promise<unknown> {
     if (this.#open.size >= requestsOpenMax) {
-      return Promise.reject(new QuipuError("OVERLOADED", `${this.#open.size} requests to other nodes are open`));
+      return Promise.reject(new QuipuError("OVERLOADED", `${this.#open.size} requests to other nodes are pending`));
     }
     if (!fits(request))
-      return Promise.reject(new QuipuError("VALUE_TOO_LARGE", `the request is too large to pass on to ${to}`));
+      return Promise.reject(new QuipuError("VALUE_TOO_LARGE", `the request is too large to forward to ${to}`));
     const id = this.#nextRequest++;
     return new Promise((resolve, reject) => {
       const client = new RpcClient<number, unknown, Answer>({
@@ -166,7 +166,7 @@ export class ControlChannel {
         onReply: (_, answer) => (answer.kind === "result" ? resolve(answer.result) : reject(errorOf(answer))),
         onLost: (_, why) => {
           if (this.#isClosed) reject(new QuipuError("SHUTTING_DOWN", "the node is stopping", { outcome: "unknown" }));
-          else reject(new QuipuError("INDOUBT", `${to} ${why}; look at quipu status`));
+          else reject(new QuipuError("INDOUBT", `${to} ${why}; see quipu status`));
         },
       });
       const open = { to, client };
@@ -184,7 +184,7 @@ export class ControlChannel {
       const isGone = this.#peer(open.to)?.reachable !== true;
       this.#tickLater(open, isGone);
       // Any link may be down for a moment, so give up only after two failed checks in a row.
-      if (isGone && wasGone) open.client.end("went away before it answered");
+      if (isGone && wasGone) open.client.end("disconnected before it responded");
       else open.client.tick();
     });
   }
@@ -201,7 +201,7 @@ export class ControlChannel {
 
   close(): void {
     this.#isClosed = true;
-    for (const { client } of this.#open.values()) client.end("has not answered yet");
+    for (const { client } of this.#open.values()) client.end("has not responded yet");
   }
 
   #take(from: string, message: ControlMessage): void {
@@ -233,10 +233,10 @@ export class ControlChannel {
   async #execute(from: string, request: unknown): Promise<Answer> {
     this.#executing++;
     try {
-      if (this.#executing > requestsOpenMax) throw new QuipuError("OVERLOADED", "too many requests at the same time");
+      if (this.#executing > requestsOpenMax) throw new QuipuError("OVERLOADED", "too many concurrent requests");
       const result = await this.onRequest(from, request);
       if (fits(result)) return { kind: "result", result };
-      throw new QuipuError("INDOUBT", `the answer is too large to pass on; ask ${this.#name}`);
+      throw new QuipuError("INDOUBT", `the response is too large to forward; send the request to ${this.#name}`);
     } catch (error) {
       const { code, message, outcome } = asQuipuError(error);
       return { kind: "error", code, text: message.slice(0, errorLengthMax), outcome };

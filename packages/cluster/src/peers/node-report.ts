@@ -22,24 +22,29 @@ const address = z.object({ host: z.string(), port: count.min(0).max(65_535) });
 
 export const stoppedReplicaSchema = z.object({
   shard: count,
-  position: z.string().describe("Of the record"),
+  position: z.string().describe("The position of the record"),
   /** Such as "12/3", which `quipu shards void` takes too. */
-  command: z.string().nullable().describe("As the request voidCommand takes it; null: it cannot be voided"),
+  command: z
+    .string()
+    .nullable()
+    .describe("The command, as the voidCommand request takes it; null if it cannot be voided"),
   what: z.string().describe("What the replica was applying"),
-  damage: z.string().optional().describe("The file and the offset, if damage has stopped it"),
+  damage: z.string().optional().describe("The file and offset, if damage stopped the replica"),
 });
 
 export const sicknessSchema = z.object({
   part: z.enum(nodeParts).describe("datastore: the node's connection to it"),
-  text: z.string().max(remarkLengthMax).describe("Such as: takes 150 ms for a sync"),
+  text: z.string().max(remarkLengthMax).describe("For example: takes 150 ms for a sync"),
 });
 
 export const shortageSchema = z.object({
   resource: z.enum(["memory", "disk", "datastore"]),
   effect: z
     .enum(["none", "refusesKeys", "droppedOut"])
-    .describe("none: it is nearly full; refusesKeys: its shards do; droppedOut: the others go on without it"),
-  missingMebibytes: amount.optional().describe("What a node that has dropped out lacks to return"),
+    .describe(
+      "none: it is nearly full; refusesKeys: its shards reject new keys; droppedOut: the other nodes continue without it",
+    ),
+  missingMebibytes: amount.optional().describe("How much space a node that dropped out needs to rejoin"),
 });
 
 /** A full node has room to copy at least three times the memory that one of these slots stands for. */

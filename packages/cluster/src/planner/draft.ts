@@ -220,7 +220,7 @@ export class Draft {
     if (without.length === 0 || zones.size === 0) return zones;
     const names = without.length > 3 ? `${without.length} nodes` : without.join(", ");
     this.remarks.push(
-      `zones are not considered, because ${names} ${without.length === 1 ? "has" : "have"} no label zone=…; quipu status shows the labels`,
+      `zones are ignored because ${names} ${without.length === 1 ? "has" : "have"} no zone=… label; quipu status shows the labels`,
     );
     return new Map();
   }

@@ -63,7 +63,7 @@ function evenOut(draft: Draft): boolean {
       if (share(source) > (1 + unevenMin) * average && passOn(draft, source, most)) return true;
       continue;
     }
-    const percent = (node: DraftNode): string => `${Math.round((100 * share(node)) / average)} %`;
+    const percent = (node: DraftNode): string => `${Math.round((100 * share(node)) / average)}%`;
     const why = `${source.name} leads ${percent(source)} of the average load, ${best.target.name} ${percent(best.target)}`;
     handOver(draft, best.shard, best.target, why);
     return true;
@@ -128,5 +128,5 @@ function leaderCandidates(draft: Draft, shard: DraftShard): readonly DraftNode[]
 
 function handOver(draft: Draft, shard: DraftShard, { node, name }: DraftNode, why: string): void {
   draft.lead(shard, node);
-  draft.add(shard, { type: "lead", shard: shard.shard, node, reason: `${why}; ${name} leads it next` });
+  draft.add(shard, { type: "lead", shard: shard.shard, node, reason: `${why}; ${name} becomes its leader` });
 }

@@ -134,7 +134,7 @@ export function pieceThatFits(draft: Draft, shard: DraftShard, wanted: readonly 
   if (isSmall && nodes.some(isChanging)) return { slots: [] };
   const slots = fitting(Math.min(free, pieceBytes));
   if (slots.length === 0 && free < room) return { slots };
-  const why = `${nodes[rooms.indexOf(room)]?.name} has no memory for a copy of the keys that would leave it`;
-  const lack = `shard ${shard.shard} is not split, because ${why}`;
+  const why = `${nodes[rooms.indexOf(room)]?.name} does not have enough memory for a copy of the keys that would move`;
+  const lack = `shard ${shard.shard} cannot be split because ${why}`;
   return { slots, lack };
 }

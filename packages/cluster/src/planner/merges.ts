@@ -61,6 +61,6 @@ export function lackOfRoomToMerge(draft: Draft, source: DraftShard, target: Draf
       node.isAlive && target.nodes.includes(node.node) && !hasRoomFor(node, source, draft.settings.memoryShareMax),
   );
   if (full === undefined) return undefined;
-  const why = `${full.name} has no room for a copy: give that node more memory or disk`;
-  return `shard ${source.shard} is not merged into shard ${target.shard}, because ${why}`;
+  const why = `${full.name} has no room for a copy: give that node more memory or disk space`;
+  return `shard ${source.shard} cannot be merged into shard ${target.shard} because ${why}`;
 }

@@ -25,7 +25,7 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
   const reachable = input.nodes.filter(({ isAlive, isReachable = isAlive }) => isReachable).length;
   if (reachable * 2 <= input.nodes.length) {
     const text = `only ${reachable} of ${input.nodes.length} nodes can be reached`;
-    return { steps: [], remarks: [`nothing is moved, because ${text}: the others may have lost their network only`] };
+    return { steps: [], remarks: [`moves are paused because ${text}: the others may only have lost their network`] };
   }
   const draft = new Draft(input, settings);
   remarkUnmetSettings(draft, input.replicas);
@@ -44,13 +44,13 @@ function remarkUnmetSettings(draft: Draft, replicas: number): void {
   const { nodes, remarks } = draft;
   if (replicas > nodes.length && nodes.length > 1) {
     remarks.push(
-      `${replicas} replicas are wanted, but the cluster has ${nodes.length} nodes: each shard is on all of them`,
+      `the replica count is ${replicas}, but the cluster has ${nodes.length} nodes: each shard is on all of them`,
     );
   }
   for (const node of nodes) {
     const { size } = node.labels;
     if (size === undefined || sizeLabel(node) !== undefined) continue;
-    remarks.push(`the size of ${node.name} is no number from 0 to 1000: ${JSON.stringify(size)}; it counts as 1`);
+    remarks.push(`the size of ${node.name} is not a number from 0 to 1000: ${JSON.stringify(size)}; using 1`);
   }
   remarkSingleNodeZones(draft);
 }

@@ -48,11 +48,13 @@ export function repairReplicas(draft: Draft): void {
     if (shard.placement === undefined) placeOnFew(draft, shard);
     else if (shard.nodes.length === 0)
       draft.remarks.push(
-        `shard ${shard.shard} is not served, because no node has enough memory for it; add a node, or raise the memory limit of one`,
+        `shard ${shard.shard} is not being served because no node has enough memory for it; add a node, or raise a node's memory limit`,
       );
     else if (hasMajority(draft, shard)) repair(draft, shard);
     else
-      draft.remarks.push(`shard ${shard.shard}: nothing can be moved, because half of its replicas or more are away`);
+      draft.remarks.push(
+        `shard ${shard.shard}: nothing can be moved because at least half of its replicas are unavailable`,
+      );
   }
 }
 
@@ -65,7 +67,7 @@ export function spreadReplicas(draft: Draft): void {
   if (away !== undefined) {
     // A node that is only joining or restarting needs no remark.
     if (away.sinceMs < remarkMs) return;
-    draft.remarks.push(`nothing is moved for balance while ${away.name} is away`);
+    draft.remarks.push(`rebalancing is paused while ${away.name} is unavailable`);
     return;
   }
   for (const shard of placed(draft))
@@ -129,12 +131,7 @@ function splitForRoom(draft: Draft, source: DraftNode, moves: readonly Move[]): 
   const { shard, target } = best;
   const slots = upperBytes(shard, shard.slots, evenBytes(best));
   if (bytesIn(shard, slots) >= 1.25 * reliefMin * sourceBytes)
-    splitOff(
-      draft,
-      shard,
-      slots,
-      `${source.name} is nearly full, and ${target.name} has room for a part of this shard`,
-    );
+    splitOff(draft, shard, slots, `${source.name} is nearly full, and ${target.name} has room for part of this shard`);
 }
 
 function keepsZones(draft: Draft, { nodes }: DraftShard, source: DraftNode, target: DraftNode): boolean {
@@ -192,7 +189,7 @@ function repair(draft: Draft, shard: DraftShard): void {
   const staying = leaving === undefined ? nodes : without(nodes, leaving);
   const why =
     leaving === undefined
-      ? `it has ${nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`} and is to have ${draft.replicas}`
+      ? `it has ${nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`} and should have ${draft.replicas}`
       : `${draft.nameOf(leaving)} is ${isFull(leaving) ? "full" : lost === undefined ? "drained" : "lost"}`;
   if (staying.length < draft.replicas) addReplica(draft, shard, staying, why);
   else if (nodes.length > draft.replicas) place(draft, shard, onlyNeeded(draft, staying), why);
@@ -222,7 +219,7 @@ function remarkNoTarget(draft: Draft, { shard, nodes }: DraftShard, text: string
   const drained = draft.nodes.find(({ node, isDraining }) => isDraining && !nodes.includes(node));
   const ofNone =
     drained === undefined
-      ? "all that run have one; add a node"
+      ? "all running nodes already have one; add a node"
       : `add a node, or run quipu cluster drain ${drained.name} --cancel`;
   const why = others.length === 0 ? ofNone : "the others are full; add a node";
   draft.remarks.push(`shard ${shard}: ${text}, but no node can take another replica: ${why}`);
@@ -277,7 +274,7 @@ function spreadOverZones(draft: Draft, shard: DraftShard): void {
   const next = onlyNeeded(draft, [...shard.nodes, target.node]);
   if (draft.zoneConflicts(next) >= present) return;
   draft.copy(shard, target);
-  place(draft, shard, next, `${target.name} gets a replica: it is in zone ${target.zone}, where no other one is`);
+  place(draft, shard, next, `${target.name} gets a replica: it is in zone ${target.zone}, which has none yet`);
 }
 
 /** Plans one move from a busy node to a less busy one. Returns false if no move is worthwhile. */
@@ -292,8 +289,8 @@ function evenOut(draft: Draft): boolean {
     const found = bestMove(draft, source, targets, relativeLoad(source) - gainMin * average);
     if (found === undefined) continue;
     const { shard, target } = found;
-    const percent = (node: DraftNode): string => `${Math.round((100 * relativeLoad(node)) / average)} %`;
-    const why = `${source.name} has ${percent(source)} of the average work, ${target.name} ${percent(target)}`;
+    const percent = (node: DraftNode): string => `${Math.round((100 * relativeLoad(node)) / average)}%`;
+    const why = `${source.name} has ${percent(source)} of the average load, ${target.name} ${percent(target)}`;
     draft.copy(shard, target);
     place(draft, shard, [...without(shard.nodes, source.node), target.node], `${why}; the replica moves there`, true);
     return true;

@@ -113,7 +113,7 @@ export function planSplit(draft: Draft): void {
 
 function splitOverloaded(draft: Draft, shard: DraftShard): boolean {
   const share = sharesOf(draft)(shard);
-  const figures = `${Math.round(shard.commandsPerSecond)} commands/s and keys of ${Math.round(shard.bytes / 1024 ** 2)} MiB`;
+  const figures = `${Math.round(shard.commandsPerSecond)} commands/s and ${Math.round(shard.bytes / 1024 ** 2)} MiB of keys`;
   const why = share > shareMax ? `enough for ${share.toFixed(1)} nodes to lead` : "too much to copy quickly";
   return split(draft, shard, Math.max(2, Math.round(share)), `it has ${figures}, ${why}`);
 }
@@ -122,7 +122,7 @@ function splitOverloaded(draft: Draft, shard: DraftShard): boolean {
 export function splitOff(draft: Draft, shard: DraftShard, wanted: readonly SlotSpan[], why: string): boolean {
   if (draft.steps.some(({ type }) => type === "split")) return false;
   const { slots, lack } = pieceThatFits(draft, shard, wanted);
-  const reason = lack === undefined ? why : `${why}, in pieces that fit into the memory`;
+  const reason = lack === undefined ? why : `${why}, in pieces that fit in memory`;
   if (slots.length > 0) draft.add(shard, { type: "split", shard: shard.shard, slots, reason });
   else if (lack !== undefined) draft.remarks.push(`${lack}: give that node more memory`);
   return slots.length > 0;
@@ -155,7 +155,7 @@ export function planSplitForBalance(draft: Draft): void {
     (each) => [-replicaWork(each)],
   );
   if (shard !== undefined)
-    split(draft, shard, 2, `${busiest.name} has the most work, and no whole shard can go elsewhere`);
+    split(draft, shard, 2, `${busiest.name} has the highest load, and no whole shard can move elsewhere`);
 }
 
 /** Plans the first of the splits that cut a shard into equal `parts`. */
@@ -166,17 +166,17 @@ function split(draft: Draft, shard: DraftShard, parts: number, why: string): boo
   const slots = hottest === undefined ? upperPart(shard, of, leaving) : [{ first: hottest, last: hottest }];
   const how =
     hottest === undefined
-      ? `${Math.round(100 * leaving)} % leave it`
-      : `most commands are for slot ${hottest}, which leaves it`;
+      ? `${Math.round(100 * leaving)}% of it moves to the new shard`
+      : `most commands are for slot ${hottest}, which moves to the new shard`;
   return splitOff(draft, shard, slots, `${why}; ${how}`);
 }
 
 function spareFirstShard(draft: Draft, first: DraftShard): boolean {
   const { nodes, replicas } = draft;
   const why = expectsNodes(draft)
-    ? "the memory is nearly full, and every new node would have to copy its keys"
+    ? "memory is nearly full, and every new node would have to copy its keys"
     : `all ${nodes.length} nodes have its keys, and ${replicas} are enough`;
-  return splitOff(draft, first, first.slots, `${why}; all its slots leave it`);
+  return splitOff(draft, first, first.slots, `${why}; all its slots move to the new shard`);
 }
 
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {

@@ -79,7 +79,7 @@ export class ClusterPlanning {
       observe: () => this.#watch.observe(clock.monotonicMs(), this.#observation),
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
-        log.warn({ shard, error: error.message }, `the planner tries this later: ${reason}`),
+        log.warn({ shard, error: error.message }, `the planner will retry this later: ${reason}`),
       ...{ clock, random, onFatal, monitor: node.monitor },
       ...pacesOf(options),
       ...options.paces?.planner,

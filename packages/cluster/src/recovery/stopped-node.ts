@@ -110,7 +110,7 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
     async logOf(shard, after) {
       if (wal === undefined) return { records: [], leader: { base: 0, term: 0 }, lacksRest: false, gap: undefined };
       const chain = topology.chainOf(shard);
-      if (chain === undefined) throw lostData(`${clusterMetadataDirectory}/ has no chain of shard ${shard} yet`);
+      if (chain === undefined) throw lostData(`${clusterMetadataDirectory}/ has no chain for shard ${shard} yet`);
       const log = await readChain(chain.segments, after, (segment) => readSegment(wal, self, segment));
       return { ...log, records: log.records.map(([at, record]) => [at, voided.mark(shard, at, record)]) };
     },
@@ -118,7 +118,7 @@ export async function readStoppedNode(disk: Disk, acceptsLogLoss: boolean = fals
 }
 
 const withoutLog =
-  "If none has an intact log, add --accept-log-loss: that keeps the stored state, and loses the changes since its checkpoint";
+  "If none has an intact log, add --accept-log-loss, which keeps the stored state and loses the writes since its checkpoint";
 
 /** The write-ahead log and the metadata group in it, or the reason why it is lost. */
 interface NodeLog extends Pick<RestoredGroup, "start" | "entries"> {
@@ -146,13 +146,13 @@ function configurationOf({ start, entries }: NodeLog): Configuration {
 async function readMetadata(
   disk: Disk,
 ): Promise<Pick<StoppedNode, "identity" | "known"> & { readonly state: MetadataState; readonly isOwn: boolean }> {
-  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("is empty, or lacks its metadata/");
+  if (!(await isUsed(disk, clusterMetadataDirectory))) throw nothingToRecover("is empty or has no metadata/");
   const metadata = await fileMetadataStore(disk, clusterMetadataDirectory);
   const identity = await new IdentityRegister(metadata).load();
-  if (identity === undefined) throw nothingToRecover("belongs to no cluster");
+  if (identity === undefined) throw nothingToRecover("does not belong to a cluster");
   if (identity.state === "new" && identity.formerGeneration === undefined) {
     const whose = `node ${identity.node} of cluster ${identity.cluster.toString(16)}`;
-    throw nothingToRecover(`is that of ${whose}, which it has never been a part of`);
+    throw nothingToRecover(`belongs to ${whose}, but never joined that cluster`);
   }
   const key = metadataKey({ generation: await newestWithMetadata(metadata, identity) });
   const stored = await metadata.get(key);
@@ -186,7 +186,7 @@ function readGroup(wal: StoredLog, group: number): Promise<RestoredGroup> {
 }
 
 export function lostData(what: string): QuipuError {
-  return new QuipuError("LOG_CORRUPT", `${what}: this node may have lost data. Recover another one instead.`);
+  return new QuipuError("LOG_CORRUPT", `${what}: this node may have lost data. Recover another node instead.`);
 }
 
 /**
@@ -194,9 +194,9 @@ export function lostData(what: string): QuipuError {
  * acknowledged.
  */
 function notAMember(voters: readonly MemberId[]): QuipuError {
-  const who = voters.length === 0 ? "knows no voter" : "is no member of the configuration that its log has";
-  const what = `this node ${who}: its former log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
-  return new QuipuError("INVALID_CONFIGURATION", `${what} taken it back since`);
+  const who = voters.length === 0 ? "knows of no voters" : "is not a member of the configuration in its log";
+  const what = `this node ${who}: its previous log was lost or damaged (see ${clusterWalDirectory}.damaged-*), and the cluster has not`;
+  return new QuipuError("INVALID_CONFIGURATION", `${what} readmitted it since`);
 }
 
 /** `what` completes the sentence "the data directory ...". */

@@ -48,10 +48,10 @@ export class AbandonedJoins {
     try {
       await operate({ type: "drain", name, isCancelled: false });
       await operate({ type: "remove", name });
-      const advice = "to let it join again, start it with an empty data directory";
-      log.warn({ node: name }, `${name} joined and never served; it was removed from the cluster; ${advice}`);
+      const advice = "to rejoin, start it with an empty data directory";
+      log.warn({ node: name }, `${name} joined but never became ready, so it was removed from the cluster; ${advice}`);
     } catch (error) {
-      log.info({ node: name, error: String(error) }, `${name} joined and never served; it is removed later`);
+      log.info({ node: name, error: String(error) }, `${name} joined but never became ready; it will be removed later`);
       throw error;
     } finally {
       // Restart the wait, since the local copy of the node registry may still list the node.

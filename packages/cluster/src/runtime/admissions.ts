@@ -58,7 +58,7 @@ export class Admissions {
       const problem = await this.#unreachable(from, address);
       if (problem !== undefined) {
         const advice =
-          "Open that port, or start the node with --advertise HOST:PORT, the address at which others reach it";
+          "Open that port, or start the node with --advertise HOST:PORT, using an address that the other nodes can reach";
         const isFinal = isWrong.test(problem);
         const verb = isFinal ? "cannot" : "to";
         const text = `${nodeRegistry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
@@ -74,7 +74,8 @@ export class Admissions {
         featureLevelMax,
         shards,
       });
-      if (admitted === undefined) throw new QuipuError("OVERLOADED", "the leader's answer names no admitted node");
+      if (admitted === undefined)
+        throw new QuipuError("OVERLOADED", "the leader's response does not name an admitted node");
       return { type: "joined", cluster, ...admitted };
     } catch (error) {
       const code = error instanceof QuipuError ? error.code : undefined;
@@ -83,7 +84,7 @@ export class Admissions {
       const text = error instanceof Error ? error.message : String(error);
       return {
         type: "notJoined",
-        text: isFinal ? text : `the cluster to let this node in: ${text}`,
+        text: isFinal ? text : `the cluster to admit this node: ${text}`,
         isFinal,
         ...(version && { version }),
       };
@@ -97,7 +98,7 @@ export class Admissions {
   #addressOf(from: string, { host, port }: JoinRequest): PeerAddress {
     const { nodeRegistry, transport } = this.#options;
     const seen = host ?? transport.hostOf(from);
-    if (seen === undefined) throw new QuipuError("OVERLOADED", "the connection to the new node is gone");
+    if (seen === undefined) throw new QuipuError("OVERLOADED", "the connection to the new node was lost");
     return { host: host === null && isLoopback(seen) ? nodeRegistry.address.host : seen, port };
   }
 
@@ -108,7 +109,7 @@ export class Admissions {
     nodeRegistry.probe(name, address, transport);
     try {
       if (await waitUntil(clock, { timeoutMs: reachMsMax, pollMs }, () => peer()?.reachable === true)) return undefined;
-      return (peer()?.problem ?? "no answer").replaceAll(name, "this node");
+      return (peer()?.problem ?? "no response").replaceAll(name, "this node");
     } finally {
       nodeRegistry.probe(name, undefined, transport);
     }

@@ -155,7 +155,7 @@ export class ControlPlane {
     const membership = await this.#startMode.enter(disk, store);
     if (this.#signal.isStopped) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
     const { cluster, node, origin, bootstrap } = membership;
-    this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "in the cluster");
+    this.#options.log.info({ cluster: cluster.toString(16), node, origin }, "this node is in the cluster");
     const own = { disk: timedDisk(disk, this.#health.syncs), cluster, node, bootstrap };
     if (this.peers === undefined) return own;
     this.peers.belongTo(membership);
@@ -187,7 +187,10 @@ export class ControlPlane {
     };
     const { clock, monitor, onFatal } = this.#options;
     this.#controllers = [...this.#controllers, new Controller({ clock, monitor, onFatal }, probes)];
-    this.#options.log.info({ cluster: clusterText(member.cluster), node: member.node, name }, "in the cluster");
+    this.#options.log.info(
+      { cluster: clusterText(member.cluster), node: member.node, name },
+      "this node is in the cluster",
+    );
     this.#options.onWaiting("its shards, or the eviction of the nodes that had them");
     return { ...member, isSick: this.#isSick };
   }
@@ -318,7 +321,7 @@ export class ControlPlane {
   async #init(): Promise<ClusterAnswer> {
     const cluster = clusterText(await this.#startMode.init());
     await waitUntil(this.#options.clock, firstStart, () => this.#isReady || this.#signal.isStopped);
-    return { text: `Cluster ${cluster} was created. The other nodes join it now; quipu status shows them.` };
+    return { text: `Cluster ${cluster} was created. The other nodes are joining it; run quipu status to see them.` };
   }
 
   async #askLeader(request: LeaderRequest): Promise<ClusterAnswer> {
@@ -328,10 +331,10 @@ export class ControlPlane {
     if (removal !== undefined) {
       // A joining node gives up after INVALID_ARGUMENT. After any other error, it tries its other addresses.
       const code = request.type === "admit" ? "NOT_READY" : "INVALID_ARGUMENT";
-      throw new QuipuError(code, `${removal}. Ask another node of the cluster`);
+      throw new QuipuError(code, `${removal}. Use another node in the cluster`);
     }
     if (view.clusterLeader === undefined)
-      throw new QuipuError("NOQUORUM", "the cluster has no leader at present; retry");
+      throw new QuipuError("NOQUORUM", "the cluster currently has no leader; retry");
     // In a datastore, any node can change the topology.
     const isCutOff = this.#startMode.datastore && this.#options.node()?.reachable.includes(view.clusterLeader) !== true;
     if (this.peers === undefined || view.clusterLeader === view.member || isCutOff === true)
@@ -344,7 +347,7 @@ export class ControlPlane {
     const node = this.#options.node();
     // A node may lead the metadata group before its shards are open.
     if (node?.openShards === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
-    log.info({ request }, "an operator asks");
+    log.info({ request }, "received an operator request");
     this.#options.monitor?.activity.alert();
     const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
@@ -363,7 +366,7 @@ export class ControlPlane {
     } catch (error) {
       // The node that has forwarded the request gets only the message, so the stack has to be logged here.
       if (error instanceof Error && !(error instanceof QuipuError)) {
-        log.error({ request, error: error.stack }, "a bug has ended an operator's request. Please report it");
+        log.error({ request, error: error.stack }, "an operator request failed because of a bug; please report it");
       }
       throw error;
     }

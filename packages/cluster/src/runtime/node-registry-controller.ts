@@ -211,12 +211,12 @@ export class NodeRegistryController {
       if (registered !== undefined && memberOfNode(registered) === process) return undefined;
       // It may have entered just now, and tries again in a moment.
       datastore.sync().catch(() => undefined);
-      return `${name} is not in this cluster, or not yet`;
+      return `${name} is not in this cluster, or has not joined yet`;
     }
     if (cluster === 0 && node === 0 && isJoiningName(name)) return undefined;
     if (cluster !== 0 && cluster === this.cluster && this.#isNewer(node)) return undefined;
     if (this.nodeRegistry === undefined) {
-      return this.#own.peers.has(name) ? undefined : `${name} is not among --cluster-peers`;
+      return this.#own.peers.has(name) ? undefined : `${name} is not in --cluster-peers`;
     }
     const known = nodeNamed(this.nodeRegistry, name);
     if (known === undefined) return notInCluster(name);
@@ -267,7 +267,7 @@ export class NodeRegistryController {
       const hasServed = hasNeverServed(known) && this.#served.has(known.name);
       const isSame = isSameAddress(address, known.address) && labels.join() === (known.labels ?? []).join();
       if (isSame && !hasServed) continue;
-      const what = isSame ? "a new node serves" : "a node has another address or other labels";
+      const what = isSame ? "a new node is serving" : "a node's address or labels changed";
       this.#context.log.info({ peer: known.name, address: formatAddress(address), labels }, what);
       this.#write(
         topology.change({ type: "updateNode", node: known.node, from: known.address, address, labels, hasServed }),

@@ -56,8 +56,8 @@ export class RemovalWatch {
     if (view === undefined || this.#gate === undefined) return;
     const isDrained = node.topology?.draining.includes(nodeOf(view.member)) === true;
     this.#hasLeft = (isDrained || this.#hasLeft) && !view.isMember;
-    const text = this.#hasLeft ? `${name} was taken out of the cluster` : this.text;
-    this.#gate.removed = text === undefined ? undefined : new QuipuError("NOT_READY", `${text}; ask another node`);
+    const text = this.#hasLeft ? `${name} was removed from the cluster` : this.text;
+    this.#gate.removed = text === undefined ? undefined : new QuipuError("NOT_READY", `${text}; use another node`);
     if (!isDrained || this.#hasLeft) return this.close();
     const reconcile = (): void => this.#closeGate(name, node);
     this.#whileDrained ??= new Controller(this.#context, {
@@ -77,7 +77,7 @@ function removalText(name: string, node: ClusterNode | undefined, reports: reado
   if (view === undefined) return undefined;
   if (!view.isMember) {
     const isOut = node?.isServing === true && node.logProblem === undefined;
-    return isOut ? `${name} was taken out of the cluster` : undefined;
+    return isOut ? `${name} was removed from the cluster` : undefined;
   }
   const others = reports.filter(({ leader, members }) => leader !== null && members.length > 0);
   const isKnown = others.length === 0 || others.some(({ members }) => members.includes(view.member));

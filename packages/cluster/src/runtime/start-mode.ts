@@ -129,7 +129,7 @@ export class StartMode {
     const present = this.#cluster ?? this.#directory.identity?.cluster;
     if (present !== undefined) throw belongs(present);
     if (this.bootstrapsWithOthers)
-      throw notCreated("the nodes in --cluster-peers create it as soon as all of them run");
+      throw notCreated("the nodes in --cluster-peers create it as soon as they are all running");
     if (this.#init === undefined || this.#entering === undefined)
       throw new QuipuError("OVERLOADED", "the node is starting; retry");
     await Promise.race([this.#init(), this.#entering]);
@@ -200,7 +200,7 @@ export class StartMode {
     if (identity === undefined || cluster.join.length === 0 || isKnown) return;
     // Opening a single server to others creates a cluster. Like `init`, it has to rule out that the seeds have one.
     const isOpening = name === undefined && isBootstrappedAlone(identity) && cluster.peers.size === 0;
-    if (isOpening) this.#options.onWaiting("an answer from every node in --join: start them, or leave out --join");
+    if (isOpening) this.#options.onWaiting("a response from every node in --join: start them, or omit --join");
     // The seeds may include this node, and others that are making the same check.
     void new BootstrapResponder({ link, cluster: identity.cluster, numberOf: () => "unknown" });
     // Listen on a temporary port, since the peer port is in use for the connections to the known nodes.
@@ -221,8 +221,8 @@ export class StartMode {
     // A list of one is no agreement.
     if (identity === undefined && cluster.peers.size <= 1) return undefined;
     if (name !== undefined && cluster.name !== undefined && name !== cluster.name) {
-      const text = `the data directory is that of ${name}, not of ${cluster.name}`;
-      throw refuse(`${text}: start it with --name ${name}, or use another --data`);
+      const text = `the data directory belongs to ${name}, not to ${cluster.name}`;
+      throw refuse(`${text}: start the node with --name ${name}, or use a different --data`);
     }
     return this.#settingsOf(cluster, name ?? cluster.name ?? firstName, known);
   }

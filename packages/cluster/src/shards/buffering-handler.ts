@@ -117,7 +117,7 @@ export class BufferingHandler implements ShardHandler {
       this.#cancelWatch = undefined;
       const lateMs = this.#clock.monotonicMs() - requestDeadlineMs;
       const inTime = this.#held.findIndex(({ sinceMs }) => sinceMs > lateMs);
-      const text = `the split or merge of the shard is not complete after ${requestDeadlineMs} ms`;
+      const text = `the shard's split or merge did not complete within ${requestDeadlineMs} ms`;
       const error = new QuipuError("OVERLOADED", `${text}; nothing was changed, retry`);
       this.#refuse(inTime < 0 ? this.#held.length : inTime, error);
       if (this.#held.length > 0) this.#watchDeadlines();

@@ -225,7 +225,7 @@ export class NodeShards implements ShardSet {
   async end(shard: number): Promise<void> {
     const { remoteShards } = this.#options;
     const remoteShard = this.map.hasEnded(shard) ? remoteShards.find(shard) : remoteShards.of(shard);
-    remoteShard?.close(new QuipuError("OVERLOADED", `shard ${shard} was merged into another one; retry`));
+    remoteShard?.close(new QuipuError("OVERLOADED", `shard ${shard} was merged into another shard; retry`));
     await this.close(shard);
   }
 

@@ -14,195 +14,220 @@ const position = z.string();
 
 const secretsSchema = z
   .record(z.string(), z.string())
-  .describe("Fingerprints of the secrets and certificates that the node uses, by name; only for admins");
+  .describe("Fingerprints of the secrets and certificates that the node uses, by name; visible only to admins");
 
 const chainSchema = z.array(
   z.object({
     base: position.describe("The first position of the segment"),
     engine: z.string(),
-    end: position.nullable().describe("The first position after it; null: it is open"),
+    end: position.nullable().describe("The first position after the segment; null if it is still open"),
   }),
 );
-const slotsSchema = z.array(z.object({ first: count, last: count })).describe("Ranges of hash slots, with both ends");
+const slotsSchema = z.array(z.object({ first: count, last: count })).describe("Inclusive ranges of hash slots");
 
 const shardSchema = z
   .object({
     shard: count,
-    chain: chainSchema.describe("Segments of its log"),
-    appliedPosition: position.describe("The last record in the state"),
+    chain: chainSchema.describe("The segments of the shard's log"),
+    appliedPosition: position.describe("The last record applied to the state"),
     tailPosition: position.describe("The first unwritten position of the log"),
-    checkpointedPosition: position.describe("The last record in the state store; a restart replays the later ones"),
+    checkpointedPosition: position.describe(
+      "The last record in the state store; later records are replayed after a restart",
+    ),
     logTimeMs: z.string().describe("Milliseconds since the Unix epoch"),
     clockAheadMs: count.describe(
-      "How far this machine's clock is ahead of the time by which keys expire; 0: they go together",
+      "How far this machine's clock is ahead of the time used to expire keys; 0 if they are in step",
     ),
     clockBelievedInMs: count
       .nullable()
-      .describe("After a start: when this clock is trusted, if it runs evenly; null: it was set while the node ran"),
-    clockOffsetMs: count.describe("This machine's clock less the time by which keys expire; negative: behind"),
+      .describe(
+        "After a start, when this clock will be trusted if it runs steadily; null if it was set while the node was running",
+      ),
+    clockOffsetMs: count.describe(
+      "This machine's clock minus the time used to expire keys; negative if the clock is behind",
+    ),
     keys: count,
     keysWithExpiry: count,
     sessions: count,
     idempotencyEntries: count,
     expiredKeys: count,
     openHolds: count,
-    locks: count.describe("Locks that clients hold or wait for"),
-    stateHash: z.string().nullable().describe("null: not requested, or the state is still being hashed after a start"),
+    locks: count.describe("Locks that clients hold or are waiting for"),
+    stateHash: z
+      .string()
+      .nullable()
+      .describe("null if not requested, or if the state is still being hashed after a start"),
     dirtyEntries: count,
     queuedCommands: count,
     queuedBytes: count,
     recordsApplied: count,
     checkpoints: count,
     longestCheckpointSliceMs: z.number(),
-    checkpointedAtMs: count.nullable().describe("When the last checkpoint ended; null: there was none since the start"),
-    engineSwitches: count.describe("Times that the log moved to another engine since the start"),
-    isStopped: z.boolean().describe("A bug or a damaged file has stopped this replica"),
-    applyFailures: count.describe("Times that this has happened since the start"),
+    checkpointedAtMs: count
+      .nullable()
+      .describe("When the last checkpoint finished; null if there has been none since startup"),
+    engineSwitches: count.describe("How many times the log has switched engines since startup"),
+    isStopped: z.boolean().describe("A bug or a damaged file stopped this replica"),
+    applyFailures: count.describe("How many times this has happened since startup"),
   })
   .meta({ id: "ShardStatus" });
 
 const planningSchema = z.object({
-  isPaused: z.boolean().describe("An operator has paused the planner: it moves, splits and merges nothing"),
+  isPaused: z.boolean().describe("An operator has paused the planner, so it does not move, split or merge shards"),
   replicas: count.exactOptional().describe("The number of replicas that each shard should have"),
-  remarks: z.array(z.string()).describe("What the planner cannot do now, or not as well as asked for, and why"),
-  draining: z.array(z.string()).describe("Nodes that are drained, because they are to be switched off"),
+  remarks: z.array(z.string()).describe("What the planner currently cannot do, or can do only in part, and why"),
+  draining: z.array(z.string()).describe("Nodes that are drained so that they can be shut down"),
   machines: z
     .array(z.object({ name: z.string(), node: z.number() }))
-    .describe("Machines of nodes that have left the cluster, which the provider has yet to take back"),
+    .describe("Machines whose nodes have left the cluster and that the provider has yet to release"),
   autoscale: z
     .object({
       min: count,
       max: count,
-      wanted: count.nullable().describe("null for the first seconds"),
+      wanted: count.nullable().describe("null for the first few seconds"),
       reason: z.string().nullable(),
     })
     .nullable()
-    .describe("How many nodes the cluster wants; null: no operator has asked for it"),
+    .describe("The recommended number of nodes; null if autoscaling is off"),
 });
 
 const clusterSchema = z
   .object({
     id: z.string().nullable().describe("Hexadecimal; null while the cluster is being formed"),
     name: z.string(),
-    datastore: z.string().exactOptional().describe("Its URL, without a password; absent: the cluster has an own log"),
-    waitingFor: z.string().nullable().describe("What this node waits for before it can serve"),
-    removal: z.string().exactOptional().describe("Why the node belongs to the cluster no more; absent: it does"),
+    datastore: z
+      .string()
+      .exactOptional()
+      .describe("The datastore's URL, without the password; absent if the cluster uses the built-in log"),
+    waitingFor: z.string().nullable().describe("What this node is waiting for before it can serve"),
+    removal: z.string().exactOptional().describe("Why the node no longer belongs to the cluster; absent while it does"),
     role: z.string(),
     term: count,
     leader: z.string().nullable(),
     committedPosition: position,
     featureLevel: count
       .nullable()
-      .describe("Of the cluster, which only a finished upgrade raises; null: not known yet"),
+      .describe("The cluster's feature level, which rises only when an upgrade is finished; null if not known yet"),
     featureLevelMax: count.describe("The highest level that this node supports"),
     comparedPosition: position.describe("The latest position at which a majority had the same state as this node"),
-    divergences: count.describe("How often the state of this node differed from that of a majority"),
+    divergences: count.describe("How many times this node's state has differed from the majority's"),
     nodes: z.array(
       z.object({
         name: z.string(),
-        node: count.nullable().describe("Its number; null: it has none yet"),
-        member: count.nullable().describe("The member id of its current disk; null: it has not joined"),
-        address: z.string().nullable().describe("For other nodes; null: the node is alone, and listens for none"),
+        node: count.nullable().describe("The node number; null if it has none yet"),
+        member: count.nullable().describe("The member id of the node's current disk; null if it has not joined"),
+        address: z
+          .string()
+          .nullable()
+          .describe("The address for other nodes; null for a single server, which does not listen for them"),
         membership: z
           .enum(["voter", "learner", "member", "none"])
-          .describe("A learner receives the log, but does not vote. In a datastore, each node is a member"),
+          .describe("A learner receives the log but does not vote. On a datastore, every node is a member"),
         state: z
           .enum(["joining", "draining", "decommissioning", "leaving", "stopping"])
           .exactOptional()
-          .describe("Absent: active"),
-        isSuspected: z.literal(true).exactOptional().describe("In a datastore: it is evicted unless it answers"),
+          .describe("Absent if the node is active"),
+        isSuspected: z
+          .literal(true)
+          .exactOptional()
+          .describe("On a datastore: the node will be evicted unless it responds"),
         isLeader: z.boolean(),
-        isReachable: z.boolean().describe("False: it has not been heard for some seconds"),
+        isReachable: z.boolean().describe("False if the node has not been heard from for several seconds"),
         through: z
           .string()
           .nullable()
           .describe("The node through which this one reaches it, if there is no direct connection"),
         isReady: z.boolean(),
-        phase: z.string().nullable().describe("Of its shard: loading, replaying, serving, fetching, failed or stopped"),
+        phase: z
+          .string()
+          .nullable()
+          .describe("The phase of its shard: loading, replaying, serving, fetching, failed or stopped"),
         version: z.string().nullable(),
         appliedPosition: position.nullable(),
-        lag: count.nullable().describe("Log positions behind the latest commit that this node knows"),
-        labels: z.array(z.string()).readonly().exactOptional().describe("Each key=value"),
+        lag: count.nullable().describe("How many log positions it is behind the latest commit known to this node"),
+        labels: z.array(z.string()).readonly().exactOptional().describe("Each label has the form key=value"),
         usage: z
           .object({
             memoryMebibytes: count,
             memoryMebibytesMax: count,
-            diskRoomMebibytes: count.optional().describe("What its disk takes before new keys are refused"),
+            diskRoomMebibytes: count.optional().describe("The disk space left before new keys are rejected"),
           })
           .exactOptional()
-          .describe("Absent unless it is reachable and serves"),
-        sickness: sicknessSchema.exactOptional().describe("What keeps it from serving; absent: it is well"),
-        shortage: shortageSchema.exactOptional().describe("Absent: it has room"),
-        refusingShards: z.array(count).readonly().exactOptional().describe("Shards that refuse new keys there"),
+          .describe("Absent unless the node is reachable and serving"),
+        sickness: sicknessSchema.exactOptional().describe("What keeps the node from serving; absent if it is healthy"),
+        shortage: shortageSchema.exactOptional().describe("Absent if the node has enough space"),
+        refusingShards: z.array(count).readonly().exactOptional().describe("Shards that reject new keys on that node"),
         stalledShards: z
           .array(count)
           .readonly()
           .exactOptional()
-          .describe("Shards for which a change has been waiting there for 3 s or more"),
+          .describe("Shards for which a write has been waiting on that node for 3 s or more"),
         failingControllers: z
           .array(z.string())
           .readonly()
           .exactOptional()
-          .describe("Background work that keeps failing there"),
+          .describe("Background tasks that keep failing on that node"),
         differingSettings: z
           .array(z.string())
           .readonly()
           .exactOptional()
-          .describe("Settings in which it differs from the cluster"),
+          .describe("Settings in which the node differs from the cluster"),
         secrets: secretsSchema.exactOptional(),
         roundTripMs: z.number().nullable(),
         resp: address.nullable(),
         http: address.nullable(),
-        problem: z.string().nullable().describe("Why it is unreachable, or was refused"),
+        problem: z.string().nullable().describe("Why the node is unreachable or was rejected"),
       }),
     ),
     shards: z.array(
       z.object({
         shard: count,
         slots: slotsSchema,
-        leader: z.string().nullable().describe("null: its log has none at the moment"),
+        leader: z.string().nullable().describe("null if the shard's log currently has no leader"),
         term: count,
-        replicas: z.array(z.string()).describe("The nodes that have it; in a datastore, none while no node has room"),
+        replicas: z
+          .array(z.string())
+          .describe("The nodes that have a replica; on a datastore, empty while no node has room"),
         move: z
           .object({
-            phase: z.enum(["copying", "releasing"]).describe("While it is copying, it can be cancelled"),
+            phase: z.enum(["copying", "releasing"]).describe("It can be canceled while it is copying"),
             to: z.array(z.string()).describe("The nodes that should have a replica"),
-            from: z.array(z.string()).describe("The nodes that give up their replica"),
-            state: z.string().describe("What it waits for"),
+            from: z.array(z.string()).describe("The nodes that are giving up their replica"),
+            state: z.string().describe("What it is waiting for"),
             reason: z.string(),
-            sinceMs: count.describe("When it began, in ms since 1970"),
+            sinceMs: count.describe("When it started, in Unix milliseconds"),
           })
           .nullable()
-          .describe("Its replicas are being moved to other nodes; null: they are not"),
+          .describe("The move of the shard's replicas to other nodes; null if none is in progress"),
         split: z
           .object({
-            phase: z.enum(["preparing", "announced"]).describe("While it is preparing, it can be cancelled"),
-            shard: count.nullable().describe("The new shard; null: it has no number yet"),
+            phase: z.enum(["preparing", "announced"]).describe("It can be canceled while it is preparing"),
+            shard: count.nullable().describe("The new shard; null if it has no number yet"),
             slots: slotsSchema,
           })
           .nullable()
-          .describe("These slots are leaving for a new shard; null: none are"),
+          .describe("The split that is moving slots to a new shard; null if none is in progress"),
         merge: z
           .object({
-            phase: z.enum(["copying", "certain", "cancelled"]).describe("While it is copying, it can be cancelled"),
+            phase: z.enum(["copying", "certain", "cancelled"]).describe("It can be canceled while it is copying"),
             into: count,
           })
           .nullable()
-          .describe("It is being merged into another shard; null: it is not"),
+          .describe("The merge of this shard into another; null if none is in progress"),
         isMajorityLost: z
           .literal(true)
           .exactOptional()
-          .describe("Too many of its nodes have returned without their data, so only a recovery helps"),
+          .describe("Too many of its nodes came back without their data, so the shard must be recovered"),
         isLogDamaged: z
           .literal(true)
           .exactOptional()
           .describe("Its log in the datastore is damaged, and no replica is past the damage"),
         recoversFrom: z.string().exactOptional().describe("The node from whose copy it is being recovered"),
-        commandsPerSecond: count.describe("Over the last few seconds, at all nodes that can be reached"),
+        commandsPerSecond: count.describe("Over the last few seconds, across all reachable nodes"),
         followers: z
           .array(z.object({ name: z.string(), lag: count }))
           .describe("If this node is the leader: how many records each other node has not confirmed yet"),
-        divergences: count.describe("How often the state of this node differed from that of a majority"),
+        divergences: count.describe("How many times this node's state has differed from the majority's"),
         disputed: z
           .boolean()
           .describe("Two replicas have different states, and there is no majority to decide which is right"),
@@ -213,9 +238,9 @@ const clusterSchema = z
   .meta({ id: "ClusterStatus" });
 
 const lineageSchema: z.ZodType<Lineage> = z.object({
-  id: z.string().describe("On a standby, the id of the cluster that it follows"),
-  complete: z.array(z.string()).readonly().describe("Predecessors of which it has every change"),
-  partial: z.array(z.string()).readonly().describe("Predecessors of which it may lack changes"),
+  id: z.string().describe("On a standby, the id of the cluster it follows"),
+  complete: z.array(z.string()).readonly().describe("Predecessors whose writes it has in full"),
+  partial: z.array(z.string()).readonly().describe("Predecessors whose writes it may partly lack"),
   isReplaced: z.boolean(),
 });
 
@@ -224,15 +249,17 @@ const stoppedSchema = z.object({ node: z.string(), ...stoppedReplicaSchema.shape
 const capacitySchema: z.ZodType<Capacity> = z.object({
   resource: z.enum(["memory", "disk", "datastore"]),
   usedBytes: z.number(),
-  limitBytes: z.number().describe("At this size, new keys are refused"),
-  fullInSeconds: z.number().nullable().describe("0 if it is full; null if it does not grow"),
+  limitBytes: z.number().describe("The size at which new keys are rejected"),
+  fullInSeconds: z.number().nullable().describe("0 if it is full; null if it is not growing"),
 });
 
 const controllerSchema: z.ZodType<ControllerStatus> = z.object({
   name: z.string(),
   failures: count.describe("Since the process started"),
-  lastError: z.string().nullable().describe("Also if it works again; null: it has never failed"),
-  failingMs: z.number().describe("From the first to the last failure of the current series; 0 if it works"),
+  lastError: z.string().nullable().describe("Kept after the task recovers; null if it has never failed"),
+  failingMs: z
+    .number()
+    .describe("Time from the first to the last failure in the current streak; 0 if the task is working"),
   needsAttention: z.boolean().describe("It has been failing for a minute or more, or has found damage"),
 });
 
@@ -243,64 +270,73 @@ export const nodeStatusSchema = z
     incarnation: count.describe("How many times this node has started on this data directory"),
     uptimeSeconds: z.number(),
     ready: z.boolean(),
-    overloaded: z.boolean().describe("True while a limit is reached and changes are refused"),
-    stopping: z.boolean().exactOptional().describe("The node is stopping, and completes requests in progress"),
+    overloaded: z.boolean().describe("True while a limit is reached and writes are rejected"),
+    stopping: z.boolean().exactOptional().describe("The node is stopping and finishing the requests in progress"),
     endpoints: z.object({
       resp: address,
       http: address,
-      cluster: address.describe("RESP for clients that know clusters"),
+      cluster: address.describe("RESP for cluster-aware clients"),
     }),
-    engine: z.string().describe("Of the first shard"),
-    chain: chainSchema.describe("Of the first shard"),
+    engine: z.string().describe("For the first shard"),
+    chain: chainSchema.describe("For the first shard"),
     shards: z.array(shardSchema),
     cluster: clusterSchema.nullable().describe("null on a standby"),
-    waitingFor: z.string().nullable().exactOptional().describe("On a standby: what it waits for before it can serve"),
+    waitingFor: z
+      .string()
+      .nullable()
+      .exactOptional()
+      .describe("On a standby, what it is waiting for before it can serve"),
     lineage: lineageSchema.optional().describe("The cluster whose data the node serves"),
     replacedAt: z.string().exactOptional().describe("When a standby of this cluster was promoted"),
     stoppedReplicas: z
       .array(stoppedSchema)
       .readonly()
       .exactOptional()
-      .describe("Replicas that a bug or a damaged file has stopped while they applied a record"),
+      .describe("Replicas that a bug or a damaged file stopped while they were applying a record"),
     scrub: z
       .object({
-        bytesRead: count.describe("Since the start"),
-        damagedFiles: count.describe("Files, and checkpoints in a datastore, that are damaged and not repaired yet"),
-        filesRepaired: count.describe("Since the start"),
+        bytesRead: count.describe("Since startup"),
+        damagedFiles: count.describe("Files and datastore checkpoints that are damaged and not yet repaired"),
+        filesRepaired: count.describe("Since startup"),
       })
       .exactOptional()
-      .describe("The search for damage in the files of this node"),
+      .describe("The background scan of this node's files for damage"),
     capacity: z.array(capacitySchema).readonly().exactOptional(),
-    controllers: z.array(controllerSchema).readonly().exactOptional().describe("The background work of this node"),
-    notice: z.string().exactOptional().describe("Why changes are less safe than they could be"),
+    controllers: z.array(controllerSchema).readonly().exactOptional().describe("This node's background tasks"),
+    notice: z.string().exactOptional().describe("Why writes are less durable than they could be"),
     secrets: secretsSchema.exactOptional(),
     settings: z
       .object({
-        values: z.record(z.string(), z.string()).describe("Without those that are off or have their default"),
-        warnings: z.array(z.string()).readonly().describe("Where this node and the settings disagree"),
+        values: z.record(z.string(), z.string()).describe("Excludes settings that are off or at their default"),
+        warnings: z
+          .array(z.string())
+          .readonly()
+          .describe("Conflicts between this node's configuration and the settings"),
       })
       .exactOptional()
-      .describe("The settings that all nodes share; absent: the node does not know them yet"),
+      .describe("The settings that all nodes share; absent if the node does not know them yet"),
     archive: z
       .object({
-        lagMs: count.describe("The changes of so much time cannot be restored"),
-        restorableUntilMs: count.nullable().describe("The last moment that can be restored, as read from the archive"),
-        lastBackupMs: count.nullable().describe("When the newest backup of the cluster in the same location began"),
-        readAgoMs: count.nullable().describe("How long ago both were read; null: they were not yet"),
-        problem: z.string().nullable().describe("What is missing in the archive, or why it could not be read"),
+        lagMs: count.describe("The span of recent writes that cannot be restored yet"),
+        restorableUntilMs: count
+          .nullable()
+          .describe("The latest point in time that can be restored, as read from the archive"),
+        lastBackupMs: count.nullable().describe("When the cluster's newest backup in the same location started"),
+        readAgoMs: count.nullable().describe("How long ago both were read; null if they have not been read yet"),
+        problem: z.string().nullable().describe("What is missing from the archive, or why it could not be read"),
       })
       .exactOptional()
-      .describe("Absent: this node archives nothing"),
+      .describe("Absent if this node is not archiving"),
     limits: z.record(z.string(), z.number()),
     follows: z
       .object({
         endpoint: z.string().describe("HTTP address of the other cluster"),
-        lagMs: count.nullable().describe("How old the state may be; null: there is none yet"),
-        problem: z.string().nullable().describe("Why the other cluster cannot be followed at present"),
-        isPromoting: z.boolean().describe("It accepts changes soon"),
+        lagMs: count.nullable().describe("How old the state may be; null if there is none yet"),
+        problem: z.string().nullable().describe("Why the other cluster currently cannot be followed"),
+        isPromoting: z.boolean().describe("The standby is being promoted and will accept writes shortly"),
       })
       .exactOptional()
-      .describe("The server follows another cluster, and accepts no changes"),
+      .describe("The server follows another cluster and does not accept writes"),
   })
   .meta({ id: "NodeStatus" });
 

@@ -35,13 +35,13 @@ export function newestBaseOf(chain: Chain | undefined): number {
 /** Returns the writes of a change of a shard's chain. Throws CONFLICT if the chain has to be computed again. */
 export function changeChain(state: TopologyState, change: ChainChange): TopologyWrites {
   const { shard } = change;
-  if (state.map?.isForgotten(shard) === true) throw conflict(shard, "the shard has ended");
+  if (state.map?.isForgotten(shard) === true) throw conflict(shard, "the shard no longer exists");
   const { from, to } = state.groupsOf(shard);
   const reserve = (groups: ReservedGroups): TopologyWrites => ({ groups: new Map([[shard, groups]]) });
   switch (change.type) {
     case "reserveGroup":
       if (to < lastGroupOf(shard)) return reserve({ from, to: to + 1 });
-      throw new QuipuError("LOG_CORRUPT", `shard ${shard} has used all numbers for the groups of its log`);
+      throw new QuipuError("LOG_CORRUPT", `shard ${shard} has run out of group numbers for its log`);
     case "abandonGroups":
       return change.upTo < from ? noWrites : reserve({ from: Math.min(change.upTo, to) + 1, to });
     case "retireGroups": {
@@ -69,7 +69,7 @@ function enteringGroup(
   if (placement.recovery !== undefined) throw conflict(shard, "the shard is being recovered");
   // A segment is dropped when the nodes of the placement have its content.
   if (chain.segments.length < (present?.segments.length ?? 0) && revision !== placement.revision)
-    throw conflict(shard, "the shard has other nodes now");
+    throw conflict(shard, "the shard is now on other nodes");
   // A late jump for a cancelled merge would overtake the target of a later merge of this shard.
   const jumpsTo = present?.next === undefined ? chain.next?.jumpsTo : undefined;
   if (

@@ -29,7 +29,7 @@ export type TopologyChange =
 /** The error for a change that the rules allow although it would break an invariant. It is always a bug. */
 export class TopologyViolation extends QuipuError {
   constructor(change: TopologyChange, violation: string) {
-    const what = `the change ${change.type} was refused, because it would break an invariant of the cluster`;
+    const what = `the change ${change.type} was rejected because it would break a cluster invariant`;
     super("INTERNAL", `${what} (${violation}). Nothing was changed. This is a bug; please report it`);
   }
 }
@@ -56,7 +56,7 @@ export function writesOf(
     ("address" in change || "registry" in change) &&
     Buffer.byteLength(JSON.stringify(writes.registry ?? "")) > registryBytesMax
   ) {
-    const what = `the names, addresses and labels of all nodes may have ${registryBytesMax / 1024} KiB together`;
+    const what = `the names, addresses and labels of all nodes are limited to ${registryBytesMax / 1024} KiB in total`;
     throw refuse(`${what}. Use fewer or shorter labels`);
   }
   const after = withWrites(state, writes);
@@ -100,7 +100,7 @@ export function applyRules(state: TopologyState, change: TopologyChange): Topolo
       return map === undefined ? noWrites : changeRecovery(state, map, change);
     default:
       if (!("shard" in change || "id" in change || "source" in change)) return changeNode(state, change);
-      if (map === undefined) throw busy("the cluster is new, and has no shards yet; retry in a moment");
+      if (map === undefined) throw busy("the cluster is new and has no shards yet; retry in a moment");
       return "shard" in change ? changeShard(state, map, change) : { map: changeMerge(state, map, change) };
   }
 }

@@ -139,7 +139,7 @@ function withoutNode(placement: Placement, { node, name }: RegisteredNode): Plac
     nodes: keeper === undefined ? [] : [keeper],
     leaving: rest.leaving.filter(isOther),
     drained: rest.drained.filter(isOther),
-    reason: `${name} has left`,
+    reason: `${name} left`,
   });
 }
 

@@ -99,7 +99,7 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
       return become({ address, labels, ...(hasServed && served) });
     }
     case "drainNode":
-      if (isDeparting(node)) throw refuse(`${node.name} is being ${departureOf(node)} already`);
+      if (isDeparting(node)) throw refuse(`${node.name} is already being ${departureOf(node)}`);
       return { ...become({ state: "draining", wasJoining }), ...askLogs(state, node.node, true) };
     case "cancelDrain":
       if (node.state === "leaving")
@@ -177,7 +177,7 @@ function mayDepart(state: TopologyState, registry: NodeRegistry, name: string, c
     const cancel = other.state === "leaving" ? "" : `, or cancel that: quipu cluster drain ${other.name} --cancel`;
     throw busy(`${other.name} is being ${departureOf(other)}; retry when it is done${cancel}`);
   }
-  if (registry.nodes.length === 1) throw refuse(`${name} is the last node of the cluster. Let another node join first`);
+  if (registry.nodes.length === 1) throw refuse(`${name} is the last node in the cluster. Add another node first`);
   if (replacedAt !== undefined) requireFree(registry, name, replacedAt);
   const shards = liveShards(state).filter((shard) => {
     const { nodes, recovery } = state.placementOf(shard);
@@ -185,7 +185,7 @@ function mayDepart(state: TopologyState, registry: NodeRegistry, name: string, c
   });
   if (shards.length === 0 || replacedAt !== undefined) return true;
   const which = shards.length === 1 ? `shard ${shards[0]}` : `${shards.length} shards`;
-  throw refuse(`${name} has a replica of ${which}; first: quipu cluster drain ${name}`);
+  throw refuse(`${name} has a replica of ${which}; first run: quipu cluster drain ${name}`);
 }
 
 /**
@@ -202,7 +202,7 @@ function requireCopies(state: TopologyState, { node, name }: RegisteredNode, run
     return isAlive ? phase !== "placed" || 2 * others.length <= nodes.length : others.length === 0;
   });
   if (shard === undefined) return;
-  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is lost for good";
+  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is permanently lost";
   throw refuse(`shard ${shard} needs ${name} for its majority or its only copy; ${advice}`);
 }
 
@@ -229,7 +229,7 @@ function enter(registry: NodeRegistry, { type, name, address }: Extract<NodeChan
   if (type === "moveNode" && known === undefined) throw refuse(unknownNodeText(name));
   if (type === "addNode" && known !== undefined && !isSameAddress(known.address, address)) {
     const where = formatAddress(known.address);
-    throw refuse(`${name} is in the cluster already, at ${where}; to move it: quipu cluster set-address`);
+    throw refuse(`${name} is already in the cluster at ${where}; to move it, run: quipu cluster set-address`);
   }
   requireFree(registry, name, address);
   if (known !== undefined) return withNode(registry, { ...known, address });
@@ -244,12 +244,12 @@ function admit(registry: NodeRegistry, { name, address, labels, running }: Admit
   const there = registry.nodes.find((node) => isSameAddress(node.address, address));
   const former = name === null ? there : nodeNamed(registry, name);
   if (there !== undefined && former !== there) {
-    const removal = `If ${there.name} is gone for good, run: quipu cluster remove ${there.name}`;
+    const removal = `If ${there.name} is permanently gone, run: quipu cluster remove ${there.name}`;
     throw refuse(`${formatAddress(address)} is the address of ${there.name}, not of a node named ${name}. ${removal}`);
   }
   if (former !== undefined && former !== there && running.includes(former.node)) {
-    const advice = "Start the new node with another --name, or without --name";
-    throw refuse(`a node named ${former.name} is running at ${formatAddress(former.address)}. ${advice}`);
+    const advice = "Start the new node with a different --name, or without --name";
+    throw refuse(`a node named ${former.name} is already running at ${formatAddress(former.address)}. ${advice}`);
   }
   // A machine that joined now would be taken out in place of the old one.
   if (former !== undefined && isDeparting(former))
@@ -297,6 +297,6 @@ function requireSameReach(registry: NodeRegistry, address: PeerAddress): void {
   if (different === undefined) return;
   const isOwn = isLoopback(address.host);
   const [wrong, who] = isOwn ? [address, "this node"] : [different.address, different.name];
-  const advice = `Start ${who} with --advertise HOST, the address at which the other machines reach it`;
-  throw refuse(`${who} is known as ${formatAddress(wrong)}, which only its own machine reaches. ${advice}`);
+  const advice = `Start ${who} with --advertise HOST, using an address that the other machines can reach`;
+  throw refuse(`${who} is known as ${formatAddress(wrong)}, which is reachable only from its own machine. ${advice}`);
 }

@@ -122,10 +122,10 @@ export function isDraining(node: RegisteredNode): boolean {
 
 /** Returns the error for a request that needs the registry before the leader has written it. */
 export function noRegistry(): QuipuError {
-  return new QuipuError("OVERLOADED", "the cluster is new, and has no node registry yet; retry in a moment");
+  return new QuipuError("OVERLOADED", "the cluster is new and has no node registry yet; retry in a moment");
 }
 
 /** Returns the start of the error message for an unknown node name. The provisioner matches on it. */
 export function unknownNodeText(name: string): string {
-  return `no node of the cluster is named ${name}`;
+  return `no node in the cluster is named ${name}`;
 }

@@ -71,7 +71,7 @@ function canStayOn(state: TopologyState, shard: number, nodes: readonly number[]
 
 function released(placement: Placement, node: number, orphan: number): Placement {
   const nodes = placement.nodes.filter((each) => each !== node);
-  const reason = `shard ${orphan} had no node, and needs the memory of a replica`;
+  const reason = `shard ${orphan} had no node and needs the memory of a replica`;
   return copied({ ...placement, nodes, leaving: [node], revision: placement.revision + 1, reason });
 }
 

@@ -99,7 +99,7 @@ export type MergeChange =
   | { readonly type: "commitMerge" | "finishMerge" | "dropMerge"; readonly id: number };
 
 /** The reason in a placement whose last move was cancelled. */
-export const cancelledMove = "an operator cancelled its move";
+export const cancelledMove = "an operator canceled its move";
 const reasonLengthMax = 120;
 /** No split or merge begins in a larger map, so that it cannot fill the metadata. The planner uses half of it. */
 const mapBytesMax = 512 * 1024;
@@ -149,9 +149,11 @@ function placed(shard: number, placement: Placement): TopologyWrites {
 function move(state: TopologyState, map: ShardMap, change: MoveShard): TopologyWrites {
   const { shard, nodes, expected, reason, nowMs } = change;
   if (!map.shards.includes(shard)) throw refuse(`the cluster has no shard ${shard}; quipu shards lists them`);
-  if (shard === 0) throw refuse("shard 0 has the system database, and so a replica on every node");
+  if (shard === 0) throw refuse("shard 0 stores the system database, so it has a replica on every node");
   if (nodes.length < 1 || nodes.length > replicasMax || new Set(nodes).size < nodes.length)
-    throw refuse(`a shard has 1 to ${replicasMax} replicas, each on another node; asked for nodes ${nodes.join(", ")}`);
+    throw refuse(
+      `a shard must have 1 to ${replicasMax} replicas, each on a different node; requested nodes: ${nodes.join(", ")}`,
+    );
   const present = state.placementOf(shard);
   if (expected !== undefined && expected.join() !== present.nodes.join()) return noWrites;
   // A controller may leave a replica on a draining node, until that has its turn.
@@ -162,9 +164,9 @@ function move(state: TopologyState, map: ShardMap, change: MoveShard): TopologyW
   if (present.nodes.join() === nodes.join()) return noWrites;
   const replaced = state.registry?.nodes.find(({ replacedAt }) => replacedAt !== undefined);
   if (replaced !== undefined && nodes.every((node) => node === replaced.node))
-    throw busy(`${replaced.name} is being replaced, and would lose the only copy of shard ${shard}; retry afterwards`);
+    throw busy(`${replaced.name} is being replaced and would lose the only copy of shard ${shard}; retry afterward`);
   if (present.split !== undefined || map.splitOf(shard) !== undefined)
-    throw busy(`shard ${shard} is being split, and cannot move before that is done; retry in a moment`);
+    throw busy(`shard ${shard} is being split and cannot move until that is done; retry in a moment`);
   requireUntied(state, shard);
   // A node that is registered may be about to join the log of a shard on all nodes, even if it is no member yet.
   const before = present.phase === "everywhere" ? state.nodes : [...present.nodes, ...present.leaving];
@@ -187,7 +189,7 @@ function requireTargets({ registry, nodes: all }: TopologyState, nodes: readonly
   const draining = (registry?.nodes ?? []).filter((each) => nodes.includes(each.node) && isDraining(each));
   if (draining.length === 0) return;
   const what = `${draining.map(({ name }) => name).join(" and ")} ${draining.length === 1 ? "is" : "are"} being drained`;
-  throw refuse(`${what}. Choose other nodes, or first: quipu cluster drain NAME --cancel`);
+  throw refuse(`${what}. Choose other nodes, or first run: quipu cluster drain NAME --cancel`);
 }
 
 /** No replica is given up before the copy is complete, so the old nodes still have the shard. */
@@ -243,7 +245,7 @@ function takeStep(state: TopologyState, step: ShardStep): TopologyWrites {
 function requestSplit(state: TopologyState, map: ShardMap, shard: number, split: SplitRequest): TopologyWrites {
   const placement = state.placementOf(shard);
   if ((placement.split ?? map.splitOf(shard))?.leaving.equals(split.leaving) === true) return noWrites;
-  if (isMoving(placement)) throw busy(`shard ${shard} is being moved; it can be split afterwards`);
+  if (isMoving(placement)) throw busy(`shard ${shard} is being moved; you can split it afterward`);
   const refusal = map.refusalOfSplit(shard, split.leaving) ?? refusalWhileSplitting(shard, placement);
   if (refusal !== undefined) throw refuse(refusal);
   requireUntied(state, shard);
@@ -265,12 +267,12 @@ function announceSplit(state: TopologyState, map: ShardMap, shard: number): Topo
 }
 
 function refusalWhileSplitting(shard: number, { split }: Placement): string | undefined {
-  return split && `shard ${shard} is being split already`;
+  return split && `shard ${shard} is already being split`;
 }
 
 function requireRoom(map: ShardMap): ShardMap {
   if (JSON.stringify(toStoredMap(map)).length <= mapBytesMax) return map;
-  throw refuse("the shard map and its history have too many ranges of slots, so shards are no longer split or merged");
+  throw refuse("the shard map and its history have too many slot ranges, so shards can no longer be split or merged");
 }
 
 // Merges
@@ -290,7 +292,7 @@ export function changeMerge(state: TopologyState, map: ShardMap, change: MergeCh
     }
     // Another merge may have let one of the logs jump since `base` was computed.
     if (map.lastMergeId !== change.lastMergeId || newestBaseOf(state.chainOf(source)) >= base)
-      throw busy("another merge has just begun; retry");
+      throw busy("another merge has just started; retry");
     return requireRoom(map.announceMerge(source, target, base));
   }
   const merge = map.merges.find(({ id }) => id === change.id);

@@ -52,7 +52,7 @@ export function changeRecovery(state: TopologyState, map: ShardMap, change: Reco
   if (node === undefined) throw refuse(`node ${nodeOf(change.survivor)} is not in the cluster`);
   if (isDeparting(node)) {
     const cancel = `quipu cluster drain ${node.name} --cancel`;
-    throw refuse(`${node.name} has the copy of the shard, but is being taken out of the cluster. First: ${cancel}`);
+    throw refuse(`${node.name} has the copy of the shard, but is being removed from the cluster. First run: ${cancel}`);
   }
   return change.type === "recoverShards" ? begin(state, map, change) : finish(state, map, change);
 }
@@ -67,7 +67,7 @@ function begin(state: TopologyState, before: ShardMap, change: RecoverShards): T
     return isHere && shards.includes(child) && !before.hasEnded(shard);
   });
   if (!hasAll || state.placementOf(first).revision !== revision)
-    throw busy(`shard ${first} has changed meanwhile; run the command again`);
+    throw busy(`shard ${first} changed in the meantime; run the command again`);
   let map = before;
   const placements = new Map<number, Placement>();
   for (const shard of shards) {

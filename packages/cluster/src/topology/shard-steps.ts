@@ -105,8 +105,8 @@ export function drainMoves(state: TopologyState, request: DrainRequest): readonl
     if (target === undefined) {
       const needed = nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`;
       const others = targets.length === 1 ? "1 other node" : `${targets.length} other nodes`;
-      const what = `shard ${shard} has ${needed}, and only ${others} than ${name} can have one`;
-      throw refuse(`${what}. Start or add another node first, or lower the number: quipu cluster replicas`);
+      const what = `shard ${shard} has ${needed}, and only ${others} besides ${name} can have one`;
+      throw refuse(`${what}. Start or add another node first, or lower the replica count: quipu cluster replicas`);
     }
     count(target);
     // The new node goes last, because the first node is the preferred leader.

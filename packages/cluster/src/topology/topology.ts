@@ -247,7 +247,10 @@ export class Topology {
   /** Sets {@link replicas}; the planner then adjusts the shards. Rejects with INVALID_ARGUMENT unless it is 1, 3, 5 or 7, or in a datastore 1 to 7. */
   async setReplicas(replicas: number): Promise<void> {
     if (this.isInDatastore ? replicas > replicasMax : !replicaCounts.includes(replicas)) {
-      throw new QuipuError("INVALID_ARGUMENT", `a shard has ${replicaCounts.join(", ")} replicas, not ${replicas}`);
+      throw new QuipuError(
+        "INVALID_ARGUMENT",
+        `the replica count must be one of ${replicaCounts.join(", ")}, not ${replicas}`,
+      );
     }
     await this.#replicas.change(() => replicas);
   }

@@ -31,21 +31,21 @@ describe("more nodes", () => {
   test("are wanted at once if the present ones are too busy", () => {
     expect(recommend(undefined, 0, nodes(3, 0.9), limits)).toMatchObject({
       wanted: 5,
-      reason: "the nodes are busy for 90 % of their time, and 60 % is the aim",
+      reason: "the nodes are busy 90% of the time, and the target is 60%",
     });
   });
 
   test("are wanted if the memory fills up", () => {
     expect(recommend(undefined, 0, nodes(3, 0.1, 0.9), limits)).toMatchObject({
       wanted: 4,
-      reason: "the nodes are to fill 70 % of their memory at most",
+      reason: "the nodes should use at most 70% of their memory",
     });
   });
 
   test("are not wanted beyond the limit, and it says so", () => {
     const { wanted, reason } = recommend(undefined, 0, nodes(9, 0.9), limits);
     expect(wanted).toBe(9);
-    expect(reason).toMatch(/; that takes 14 nodes, but 9 are the most allowed$/);
+    expect(reason).toMatch(/; that needs 14 nodes, but the maximum is 9$/);
   });
 
   test.each([
@@ -66,7 +66,7 @@ describe("more nodes", () => {
       );
     }
     expect(last?.wanted).toBe(most);
-    if (most < limits.max) expect(last?.reason).toContain(`too few shards to give more than ${most} anything to do`);
+    if (most < limits.max) expect(last?.reason).toContain(`too few shards to use more than ${most}`);
   });
 
   test("that have nothing to do are given back after some time, but not below the limit", () => {
@@ -88,7 +88,7 @@ describe("fewer nodes", () => {
 
   test("are wanted only after fewer would have done for some time", () => {
     const early = after(20, busy, nodes(6, 0.3));
-    expect(early).toMatchObject({ wanted: 6, reason: "5 would do; waits for 60 s more" });
+    expect(early).toMatchObject({ wanted: 6, reason: "5 would be enough; scaling down in 60 s" });
     expect(after(1, early, nodes(6, 0.3), 20 * minuteMs).wanted).toBe(5);
   });
 
@@ -101,7 +101,7 @@ describe("fewer nodes", () => {
   test("are never below the limit", () => {
     const idle = after(30, busy, nodes(6, 0.01));
     expect(idle.wanted).toBe(3);
-    expect(idle.reason).toMatch(/; 3 are the fewest allowed$/);
+    expect(idle.reason).toMatch(/; the minimum is 3$/);
   });
 });
 

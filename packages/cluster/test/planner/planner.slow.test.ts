@@ -44,7 +44,7 @@ test("a hand-over counts before it is reported, so that no second leader follows
   const cluster = new ToyCluster(3, 3);
   pin(cluster, 1, 2, 3);
   for (const shard of cluster.shards) shard.leader = shard.shard === 0 ? 3 : 1;
-  expect(reasons(cluster)).toEqual([expect.stringContaining("n2 leads it next")]);
+  expect(reasons(cluster)).toEqual([expect.stringContaining("n2 becomes its leader")]);
   Object.assign(cluster.shards[1] ?? {}, { placement: [2, 1, 3], ledAtMs: cluster.nowMs });
   expect(reasons(cluster)).toEqual([]);
 });
@@ -108,7 +108,7 @@ describe("growth", () => {
       { type: "split", shard: 0, slots: [{ first: 0, last: 16_383 }] },
     ]);
     expect(reasons(cluster)).toEqual([
-      "it has 50000 commands/s and keys of 100 MiB, enough for 5.0 nodes to lead; 40 % leave it",
+      "it has 50000 commands/s and 100 MiB of keys, enough for 5.0 nodes to lead; 40% of it moves to the new shard",
     ]);
     cluster.settle(100);
     expect(cluster.shards).toHaveLength(6);
@@ -175,7 +175,7 @@ describe("growth", () => {
     cluster.fill(20_000 * mebibyte, 0);
     cluster.advance(1_000);
     expect(reasons(cluster)[0]).toBe(
-      "it has 0 commands/s and keys of 5000 MiB, too much to copy quickly; 50 % leave it",
+      "it has 0 commands/s and 5000 MiB of keys, too much to copy quickly; 50% of it moves to the new shard",
     );
   });
 });
@@ -192,7 +192,7 @@ describe("a node that is away", () => {
     cluster.lose(3, defaultPlannerSettings.lostMs - 1);
     const plan = planCluster(cluster.picture);
     expect(plan.steps).toEqual([]);
-    expect(plan.remarks).toEqual(["nothing is moved for balance while n3 is away"]);
+    expect(plan.remarks).toEqual(["rebalancing is paused while n3 is unavailable"]);
   });
 
   test("is replaced also if it was to get the second replica of a shard, and never got it", () => {
@@ -230,7 +230,7 @@ describe("a node that is away", () => {
     const { steps, remarks } = planCluster(cluster.picture);
     expect(steps).toEqual([]);
     expect(remarks).toEqual([
-      "shard 1: n4 is lost, but no node can take another replica: all that run have one; add a node",
+      "shard 1: n4 is lost, but no node can take another replica: all running nodes already have one; add a node",
     ]);
     cluster.join();
     cluster.settle(10);
@@ -272,10 +272,10 @@ describe("a node that is away", () => {
     cluster.lose(1, 20 * minuteMs);
     cluster.lose(2, 20 * minuteMs);
     expect(planCluster(cluster.picture).steps).toEqual([]);
-    expect(planCluster(cluster.picture).remarks[0]).toMatch(/^shard 1: nothing can be moved, because half/);
+    expect(planCluster(cluster.picture).remarks[0]).toMatch(/^shard 1: nothing can be moved because at least half/);
     cluster.lose(4, 20 * minuteMs);
     expect(planCluster(cluster.picture).remarks[0]).toMatch(
-      /^nothing is moved, because only 2 of 5 nodes can be reached/,
+      /^moves are paused because only 2 of 5 nodes can be reached/,
     );
   });
 });
@@ -300,7 +300,7 @@ describe("a node that is drained", () => {
     const { steps, remarks } = planCluster(cluster.picture);
     expect(steps.filter(({ type }) => type === "place")).toEqual([]);
     expect(remarks).toEqual([
-      "shard 1: n2 is drained, but no node can take another replica: all that run have one; add a node",
+      "shard 1: n2 is drained, but no node can take another replica: all running nodes already have one; add a node",
     ]);
     cluster.join();
     cluster.settle(10);
@@ -325,7 +325,7 @@ describe("zones", () => {
     for (const [index, zone] of ["a", "a", "b", "b", "c"].entries()) cluster.node(index + 1).labels = { zone };
     pin(cluster, 1, 2, 3);
     expect(planCluster(cluster.picture).steps.find(({ type }) => type === "place")?.reason).toBe(
-      "n5 gets a replica: it is in zone c, where no other one is",
+      "n5 gets a replica: it is in zone c, which has none yet",
     );
     cluster.settle(40);
     for (const { placement } of cluster.shards.slice(1)) {
@@ -338,7 +338,7 @@ describe("zones", () => {
     pin(cluster, 1, 2, 3);
     cluster.node(4).labels = { zone: "a" };
     expect(planCluster(cluster.picture).remarks).toEqual([
-      "zones are not considered, because n1, n2, n3 have no label zone=…; quipu status shows the labels",
+      "zones are ignored because n1, n2, n3 have no zone=… label; quipu status shows the labels",
     ]);
   });
 
@@ -356,7 +356,7 @@ test("more replicas than nodes: all have one, and the plan says so", () => {
   cluster.replicas = 5;
   expect(planCluster(cluster.picture)).toEqual({
     steps: [],
-    remarks: ["5 replicas are wanted, but the cluster has 3 nodes: each shard is on all of them"],
+    remarks: ["5, but the cluster has 3 nodes: each shard is on all of them"],
   });
 });
 
@@ -369,7 +369,7 @@ test("a node of size 2 gets twice as much; a size that is no number counts as 1"
   const counts = cluster.nodes.map(({ node }) => cluster.shards.filter(({ replicas }) => replicas.has(node)).length);
   expect((counts[4] as number) / (counts[0] as number)).toBeGreaterThan(1.6);
   expect(planCluster(cluster.picture).remarks).toEqual([
-    'the size of n4 is no number from 0 to 1000: "big"; it counts as 1',
+    'the size of n4 is not a number from 0 to 1000: "big"; using 1',
   ]);
 });
 
@@ -618,7 +618,7 @@ describe("full nodes", () => {
     limit(cluster);
     expect(cluster.advance(1_000)).toEqual({
       steps: [],
-      remarks: [expect.stringContaining("n1 has no memory for a copy")],
+      remarks: [expect.stringContaining("n1 does not have enough memory for a copy")],
     });
     for (const node of cluster.nodes) Object.assign(node, { splitBytesMax: 160 * mebibyte });
     expect(cluster.advance(1_000).steps).toMatchObject([{ type: "split", shard: 0 }]);

@@ -342,7 +342,7 @@ const hashes = about("Hashes", [
   {
     text: "`RENAME` copies a hash, set or sorted set, so it refuses one of more than 1 MiB: about 10,000 short fields or members.",
     changesState: true,
-    matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME moves/),
+    matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME can move/),
   },
   {
     text: "`HRANDFIELD` makes other random choices. In a hash of more than 1,024 fields, those of one reply are not independent. A negative count costs [steps](resp.md#steps).",
@@ -390,7 +390,7 @@ const sets = about("Sets and sorted sets", [
   {
     text: "A member has at most 16 KiB, and a set 10,000,000 members. Commands on many members cost [steps](resp.md#sets-and-sorted-sets).",
     changesState: true,
-    matches: ({ reply }) => fails(reply, /^ERR a member has at most/),
+    matches: ({ reply }) => fails(reply, /^ERR a member can be at most/),
   },
   {
     text: "`SMEMBERS` and `SSCAN` have another order, unless all members are integers below 2^52.",
@@ -486,7 +486,7 @@ const channels = about("Channels", [
     text: "A message has at most 64 KiB, and its channel 4 KiB. Clients cannot publish keyspace notifications.",
     example: commands("PUBLISH __keyspace@0__:a del"),
     changesState: true,
-    matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server publishes/),
+    matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server can publish/),
   },
 ]);
 

@@ -90,13 +90,13 @@ export class Connection {
     this.#socket.once("close", () =>
       // A server without a quorum, or one that is behind the session, accepts a connection and then closes it.
       this.end(
-        this.#isOpen ? "the connection ended" : "the server closed the connection before a session was established",
+        this.#isOpen ? "the connection closed" : "the server closed the connection before a session was established",
       ),
     );
   }
 
   send<T>({ operation, frame, decode }: Request<T>): Promise<Reply<T>> {
-    if (this.#ended) return Promise.reject(new Unanswered("the connection ended", false));
+    if (this.#ended) return Promise.reject(new Unanswered("the connection closed", false));
     const id = this.#nextId;
     this.#nextId = id === requestIdMax ? 1 : id + 1;
     const sentAtMs = this.#write(operation, id, frame);
@@ -151,7 +151,7 @@ export class Connection {
     this.#needed = 4;
     while (!this.#ended && bytes.length - at >= 4) {
       const size = bytes.readInt32BE(at);
-      if (size < 0 || size > frameBytesMax) return this.end(`an answer of ${size} bytes; is this ZooKeeper?`);
+      if (size < 0 || size > frameBytesMax) return this.end(`a response of ${size} bytes; is this ZooKeeper?`);
       this.#needed = 4 + size;
       if (bytes.length - at < this.#needed) break;
       this.#takeFrame(bytes.subarray(at + 4, at + this.#needed));
@@ -198,11 +198,11 @@ export class Connection {
     if (id === requestId.ping) return;
     if (id === requestId.event) return this.#takeEvent(reader);
     if (id === requestId.authentication) {
-      if (replyCode !== code.ok) this.end("the server refuses the user or password");
+      if (replyCode !== code.ok) this.end("the server rejected the user or password");
       return;
     }
     const pending = this.#pending.get(id);
-    if (pending === undefined) return this.end(`an answer to request ${id}, which was not sent`);
+    if (pending === undefined) return this.end(`a response to request ${id}, which was not sent`);
     const isExpired = replyCode === code.sessionExpired;
     if (isExpired || replyCode === code.sessionMoved) {
       // The server refused this request, and will process no later one on this connection.
@@ -227,9 +227,9 @@ export class Connection {
     const nowMs = performance.now();
     const oldest = this.#pending.values().next().value;
     if (nowMs - this.#heardAtMs > (timeoutMs * 2) / 3) {
-      this.end(`not a byte in ${Math.round(nowMs - this.#heardAtMs)} ms`);
+      this.end(`no data received in ${Math.round(nowMs - this.#heardAtMs)} ms`);
     } else if (oldest !== undefined && nowMs - oldest.sentAtMs > this.#options.answerTimeoutMs) {
-      this.end(`no answer in ${Math.round(nowMs - oldest.sentAtMs)} ms`);
+      this.end(`no response in ${Math.round(nowMs - oldest.sentAtMs)} ms`);
     } else if (nowMs - this.#sentAtMs > timeoutMs / 3 - timeoutMs / 12 || nowMs - this.#heardAtMs > timeoutMs / 3) {
       const { operation, frame } = ping();
       this.#write(operation, requestId.ping, frame);

@@ -51,7 +51,7 @@ export class Session {
   /** Number of consecutive failed connections. */
   #failures = 0;
   #retry: NodeJS.Timeout | undefined;
-  #lastCause = "no server has answered yet";
+  #lastCause = "no server has responded yet";
 
   constructor(options: SessionOptions) {
     this.#options = options;

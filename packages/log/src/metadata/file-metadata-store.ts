@@ -132,7 +132,7 @@ class FileMetadataStore implements MetadataStore {
       await this.#disk.syncDirectory(this.#directory);
     } catch (error) {
       if (isDiskFull(error))
-        throw new QuipuError("DISK_FULL", `the disk is full: no room to replace ${this.#path}. Free space`, {
+        throw new QuipuError("DISK_FULL", `the disk is full: no room to replace ${this.#path}. Free up disk space`, {
           cause: error,
         });
       // It is unknown whether the new file is in place; the next start reads what is there.

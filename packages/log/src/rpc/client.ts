@@ -128,8 +128,8 @@ export class RpcClient<Call, Request, Reply> {
     const firstLate = (): number => this.#pending.findIndex(({ deadlineMs }) => deadlineMs <= nowMs);
     for (let at = firstLate(); at >= 0; at = firstLate()) {
       // A stream cannot continue, because the server may wait for this call forever.
-      if (mode.type === "stream") return this.end("did not answer in time");
-      for (const call of this.#take(at, 1)) onLost(call, "did not answer in time");
+      if (mode.type === "stream") return this.end("did not respond in time");
+      for (const call of this.#take(at, 1)) onLost(call, "did not respond in time");
     }
     if (this.#ticket !== undefined) this.#resend(this.#ticket, nowMs);
     else if (this.#pending.length > 0) this.#open();

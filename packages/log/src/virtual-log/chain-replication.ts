@@ -43,7 +43,8 @@ export class ChainReplication implements LogReplication {
 
   async installed(start: Uint8Array, isOwn?: boolean): Promise<void> {
     const decoded = decodeSegmentStart(start);
-    if (decoded === undefined) throw new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode");
+    if (decoded === undefined)
+      throw new QuipuError("LOG_CORRUPT", "the log position in the snapshot cannot be decoded");
     let segment = this.#options.segments().find((each) => each.is(decoded));
     if (segment === undefined) {
       // The state may come from a node that has a newer chain.

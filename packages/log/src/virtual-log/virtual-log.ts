@@ -222,7 +222,7 @@ class ChainedLog implements VirtualLog {
       const isMissing =
         this.#options.members !== undefined && cause instanceof QuipuError && cause.code === "LOG_CORRUPT";
       if (!isMissing || (await load(this.#options))?.version === chain.version) throw cause;
-      throw new QuipuError("OVERLOADED", "another node has switched the log meanwhile; retry", { cause });
+      throw new QuipuError("OVERLOADED", "another node switched the log in the meantime; retry", { cause });
     }
   }
 
@@ -411,7 +411,8 @@ class ChainedLog implements VirtualLog {
   async #completeNewest(): Promise<void> {
     await this.#refresh();
     await this.#complete();
-    if (this.#chain.next !== undefined) throw new QuipuError("OVERLOADED", "another node completes a switch; retry");
+    if (this.#chain.next !== undefined)
+      throw new QuipuError("OVERLOADED", "another node is completing a switch; retry");
   }
 
   /**

@@ -173,7 +173,7 @@ class Recovery {
     segment.endPosition = end.position;
     if (end.position === 0) {
       this.#segments.pop();
-      if (oldest && number > 1) throw corrupt(path, 0, "the oldest segment has no head");
+      if (oldest && number > 1) throw corrupt(path, 0, "the oldest segment has no header");
       if (end.tornBytes > 0) this.#checkNotTornBefore();
       this.#unusedIsZero = end.tornBytes === 0;
     } else {
@@ -221,7 +221,7 @@ class Recovery {
         throw corrupt(segment.path, position, `frame ${header.number} does not follow frame ${this.#lastNumber}`);
       }
       if (header.salt !== segment.salt || (header.kind === frameKind.head) !== (position === 0)) {
-        throw corrupt(segment.path, position, `frame ${header.number} belongs to another place`);
+        throw corrupt(segment.path, position, `frame ${header.number} belongs elsewhere`);
       }
       if (header.kind === frameKind.torn || !openFrameBody(bytes, view, position, header)) {
         return this.#tornOrCorrupt(segment, bytes, view, position, header);
@@ -233,7 +233,7 @@ class Recovery {
         else this.#take(segment, frameAt, entry);
       });
       if (head !== undefined) this.#takeHead(segment, head, oldest);
-      if (!whole) throw corrupt(segment.path, position, `frame ${header.number} holds a truncated entry`);
+      if (!whole) throw corrupt(segment.path, position, `frame ${header.number} contains a truncated entry`);
       this.#lastNumber = header.number;
       this.#lastChecksum = header.checksum;
       this.#lastFrameAt = frameAt;
@@ -386,7 +386,7 @@ class Recovery {
     throw corrupt(
       path,
       last?.endPosition ?? 0,
-      `the log ends here, but ${lost}: the disk has lost acknowledged changes`,
+      `the log ends here, but ${lost}: the disk has lost acknowledged writes`,
     );
   }
 

@@ -33,7 +33,7 @@ export function isUnreadable(error: unknown): boolean {
 export function diskFull(directory: string): QuipuError {
   return new QuipuError(
     "DISK_FULL",
-    `the disk is full: no room for another log segment in ${directory}/; reads still work. Free disk space`,
+    `the disk is full: no room for another log segment in ${directory}/; reads still work. Free up disk space`,
   );
 }
 

@@ -209,7 +209,7 @@ export class WriteQueue {
     for (const record of write.records) payloadBytes += record.length;
     if (this.#frame.sizeBytesWith(entryCount(write), payloadBytes) <= this.#limits.frameBytesMax) return;
     if (!this.#frame.empty) throw new QuipuError("OVERLOADED", "the write-ahead log's queue is full");
-    throw new QuipuError("VALUE_TOO_LARGE", `${payloadBytes} bytes do not fit one frame of the log`);
+    throw new QuipuError("VALUE_TOO_LARGE", `${payloadBytes} bytes do not fit in one log frame`);
   }
 }
 

@@ -22,7 +22,7 @@ export class DirectoryStore implements BlobStore {
   /** Returns the path of a blob. Rejects names that leave the directory, since names may come from untrusted files. */
   #fileOf(name: string): string {
     if (!name.split(/[/\\]/).includes("..")) return path.join(this.#root, name);
-    throw new QuipuError("BACKUP_CORRUPT", `${JSON.stringify(name)} would lead out of ${this.#root}`);
+    throw new QuipuError("BACKUP_CORRUPT", `${JSON.stringify(name)} points outside ${this.#root}`);
   }
 
   async put(name: string, bytes: Uint8Array): Promise<void> {

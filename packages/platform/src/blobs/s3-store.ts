@@ -93,7 +93,7 @@ export class S3Store implements BlobStore {
   /** Reads the body of an answer. Rejects if the connection breaks or stays idle for too long. */
   async #download(body: Readable): Promise<Uint8Array> {
     const { silenceMsMax = silenceMsDefault } = this.#location;
-    const timer = setTimeout(() => body.destroy(new Error(`nothing came for ${silenceMsMax} ms`)), silenceMsMax);
+    const timer = setTimeout(() => body.destroy(new Error(`no data received for ${silenceMsMax} ms`)), silenceMsMax);
     try {
       const pieces: Uint8Array[] = [];
       for await (const piece of body) {
@@ -163,8 +163,8 @@ const advice: Readonly<Record<string, string>> = {
   CredentialsProviderError:
     "no credentials were found: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE",
   NoSuchBucket: "the bucket does not exist",
-  AccessDenied: "these credentials have no permission",
-  InvalidAccessKeyId: "the store does not know the access key",
+  AccessDenied: "these credentials do not have permission",
+  InvalidAccessKeyId: "the access key is not recognized",
   SignatureDoesNotMatch: "the secret access key is wrong",
 };
 
@@ -172,7 +172,7 @@ function problem(what: string, bucket: string, error: Partial<S3ServiceException
   const { name = "", message = "" } = error;
   const isRegionMissing = message === "Region is missing";
   const reason = isRegionMissing
-    ? "set AWS_REGION to the region of the bucket"
+    ? "set AWS_REGION to the bucket's region"
     : (advice[name] ?? (name === "" || name === "Error" ? message : `${message} (${name})`));
   const isSetting = isRegionMissing || name in advice;
   const text = `s3://${bucket}: cannot ${what}: ${reason}`;

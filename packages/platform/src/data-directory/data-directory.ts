@@ -73,7 +73,7 @@ export async function takeDataDirectory(
     throw unusable(absolute, error);
   }
   if (!restoresAgain && existsSync(path.join(absolute, restoringFile))) {
-    const text = `${absolute} is incomplete: a restore or a recovery into it was interrupted. Delete the directory, and repeat that command`;
+    const text = `${absolute} is incomplete: a restore or recovery into it was interrupted. Delete the directory, and run that command again`;
     throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
   }
   const spare = new SpareFile(absolute);
@@ -150,7 +150,7 @@ export function withAdvice(error: unknown): unknown {
   if (!(error instanceof QuipuError) || (error.code !== "LOG_CORRUPT" && error.code !== "STORE_CORRUPT")) return error;
   if (error.message.includes("Restore")) return error;
   const advice =
-    "This is the only copy of the data. Restore a backup into a new data directory (quipu restore), or the whole directory from a copy made while the server was stopped";
+    "This is the only copy of the data. Restore a backup into a new data directory (quipu restore), or restore the entire directory from a copy taken while the server was stopped";
   return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
@@ -164,7 +164,7 @@ export async function lockDataDirectory(directory: string): Promise<DirectoryLoc
     const who = holder === undefined ? "another process" : describeHolder(holder);
     throw new QuipuError(
       "DATA_DIRECTORY_IN_USE",
-      `the data directory ${directory} is in use by ${who}. Stop that process first, or choose another --data.`,
+      `the data directory ${directory} is in use by ${who}. Stop that process first, or use a different --data.`,
       { cause: error },
     );
   }
@@ -192,7 +192,7 @@ async function otherHolder(directory: string, ownContent: string): Promise<strin
   // Ignore a missing file, because it is not the lock, and an empty file, which is being written.
   if (content === undefined || content === "" || content === ownContent) return undefined;
   const holder = readHolder(directory);
-  return `${holder === undefined ? "another process" : describeHolder(holder)} uses it too`;
+  return `${holder === undefined ? "another process" : describeHolder(holder)} is also using it`;
 }
 
 /**
@@ -210,7 +210,7 @@ function readHolder(directory: string): Holder | undefined {
 }
 
 function unusable(directory: string, error: unknown): QuipuError {
-  const text = `cannot use the data directory ${directory}: ${fileProblem(error)}; --data chooses another`;
+  const text = `cannot use the data directory ${directory}: ${fileProblem(error)}; use --data to choose another`;
   return new QuipuError("DATA_DIRECTORY_UNUSABLE", text, {
     cause: error,
   });
@@ -245,7 +245,7 @@ function narrow(file: string): void {
     try {
       chmodSync(file, stats.mode & 0o700);
     } catch (cause) {
-      const what = `other users may read ${file}, and this process is not allowed to change its mode`;
+      const what = `other users can read ${file}, and this process is not allowed to change its mode`;
       throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${what}: make the user that runs quipu its owner (chown -R)`, {
         cause,
       });

@@ -66,7 +66,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   } catch (cause) {
     await close();
     if (cause instanceof QuipuError) throw cause;
-    const text = `cannot take the lock, a Unix socket in ${guard}: ${fileProblem(cause)}`;
+    const text = `cannot acquire the lock, a Unix socket in ${guard}: ${fileProblem(cause)}`;
     throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text, { cause });
   }
 }

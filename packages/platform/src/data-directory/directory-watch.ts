@@ -75,7 +75,7 @@ export class DirectoryWatch {
 }
 
 function directoryLost(directory: string, what: string): QuipuError {
-  const when = `the data directory ${directory} was removed, moved or replaced while the server ran`;
+  const when = `the data directory ${directory} was removed, moved or replaced while the server was running`;
   return new QuipuError("DATA_DIRECTORY_LOST", `${when}: ${what}`);
 }
 

@@ -62,9 +62,9 @@ export function versionProblem(own: LinkHello, other: LinkHello): string | undef
 export function mismatchOf(own: LinkHello, other: LinkHello): string | undefined {
   // All nodes may have the same --join, so a joining node also asks itself.
   if (own.process === other.process) return isJoiningName(own.name) ? undefined : `${own.name} has connected to itself`;
-  if (own.name === other.name) return `another process runs as ${own.name}`;
+  if (own.name === other.name) return `another process is running as ${own.name}`;
   if (own.cluster !== 0 && other.cluster !== 0 && own.cluster !== other.cluster) {
-    return `${other.name} is of cluster ${clusterText(other.cluster)}, ${own.name} of cluster ${clusterText(own.cluster)}`;
+    return `${other.name} belongs to cluster ${clusterText(other.cluster)}, ${own.name} to cluster ${clusterText(own.cluster)}`;
   }
   if (own.node !== 0 && own.node === other.node && own.cluster === other.cluster) {
     return `${other.name} has node number ${other.node}, which is the number of ${own.name}`;

@@ -43,8 +43,8 @@ export class IncomingLinks {
     for (const link of this.#byName.values()) link.connection.beat(nowMs);
     for (const [link, untilMs] of this.#retiring) {
       if (nowMs <= untilMs) continue;
-      if (this.#byName.get(link.hello?.name ?? "") !== link) link.connection.end("the same node has connected again");
-      else link.refuse("did not connect again after a secret or certificate was replaced");
+      if (this.#byName.get(link.hello?.name ?? "") !== link) link.connection.end("the same node reconnected");
+      else link.refuse("did not reconnect after a secret or certificate was replaced");
     }
   }
 
@@ -82,14 +82,14 @@ export class IncomingLinks {
     if (present !== undefined && present.hello?.process !== hello.process) {
       const silentMs = clock.monotonicMs() - present.connection.heardMs;
       if (silentMs < settings.aliveMs) {
-        return `another process runs as ${hello.name}: ${present.hello?.process ?? 0}, from ${present.address}`;
+        return `another process is running as ${hello.name}: ${present.hello?.process ?? 0}, from ${present.address}`;
       }
     }
     this.#byName.set(hello.name, link);
     this.#unauthenticated.delete(link);
     // A node that replaces its connection closes the old one itself, after the last frames on it.
     if (present?.hello?.process === hello.process) this.#retire(present);
-    else present?.connection.end("the same node has connected again");
+    else present?.connection.end("the same node reconnected");
     this.#onAdmitted(hello.name, link.connection.socket);
     return undefined;
   }
@@ -136,7 +136,7 @@ class IncomingLink {
   /** Closes the connection, logs the reason, and sends it to the other side. */
   refuse(reason: string): void {
     const refusal = { address: this.address, name: this.hello?.name, reason: printable(reason) };
-    this.#owner.refusals[this.#isProven ? "warnIfUnexpected" : "warn"]("refused a node", refusal);
+    this.#owner.refusals[this.#isProven ? "warnIfUnexpected" : "warn"]("rejected a node", refusal);
     this.connection.refuse(reason);
   }
 

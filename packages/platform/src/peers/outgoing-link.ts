@@ -102,7 +102,7 @@ export class OutgoingLink {
     const { handshakeMs } = this.#owner.settings;
     if (connection.isOpen) connection.beat(nowMs);
     else if (nowMs - connection.startedMs > handshakeMs)
-      connection.destroy(`no welcome within ${handshakeMs} ms: the node hangs, or this is not its --peer-port`);
+      connection.destroy(`no welcome within ${handshakeMs} ms: the node is hung, or this is not its --peer-port`);
   }
 
   #drop(reason: string): void {
@@ -164,7 +164,7 @@ export class OutgoingLink {
         return fault === undefined ? undefined : attempt.connection.refuse(`sent ${fault}`);
       }
       default:
-        return attempt.connection.refuse(`sent a frame of kind ${kind} that only a dialler sends`);
+        return attempt.connection.refuse(`sent a frame of kind ${kind} that only a dialer sends`);
     }
   }
 

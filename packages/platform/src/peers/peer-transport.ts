@@ -115,7 +115,7 @@ export class PeerTransport implements PeerLinks {
         // The other side ended the connection: it has restarted, or is reconnecting.
         if ((error as NodeJS.ErrnoException).code === "ECONNRESET") return;
         const reason = `TLS: ${describeFailure(error)}`;
-        this.#context.refusals.warn("refused a node", { address, name: undefined, reason });
+        this.#context.refusals.warn("rejected a node", { address, name: undefined, reason });
       },
     });
     this.#server.on("connection", (socket) => this.#accept(socket));

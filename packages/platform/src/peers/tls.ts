@@ -77,8 +77,8 @@ export function beginsTls(bytes: Uint8Array): boolean {
   return (bytes[0] === 0x16 || bytes[0] === 0x15) && bytes[1] === 0x03;
 }
 
-export const onlyOtherUsesTls = "the other node uses TLS, and this one does not: give both --tls, or neither";
-const onlyThisUsesTls = "this node uses TLS, and the other one does not: give both --tls, or neither";
+export const onlyOtherUsesTls = "the other node uses TLS, but this one does not: set --tls on both or neither";
+const onlyThisUsesTls = "this node uses TLS, but the other one does not: set --tls on both or neither";
 
 /** Returns a readable reason for a failed connection. */
 export function describeFailure(error: Error): string {

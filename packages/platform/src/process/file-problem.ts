@@ -4,10 +4,10 @@ import { QuipuError } from "@quipu/core";
 
 const reasons: Readonly<Record<string, string>> = {
   ENOENT: "it does not exist; check the path",
-  ENOTDIR: "a part of the path is a file, not a directory",
+  ENOTDIR: "part of the path is a file, not a directory",
   EISDIR: "it is a directory, not a file",
-  EACCES: "this user has no permission; check owner and permissions",
-  EPERM: "this user has no permission; check owner and permissions",
+  EACCES: "permission denied; check its owner and permissions",
+  EPERM: "permission denied; check its owner and permissions",
   EROFS: "its file system is read-only",
   ENOSPC: "the disk is full",
 };

@@ -25,10 +25,10 @@ export function listenFailure(error: unknown, setting: string, bind: string, por
     );
   }
   if (code === "EADDRNOTAVAIL" || code === "ENOTFOUND" || code === "EAI_AGAIN") {
-    const what = code === "EADDRNOTAVAIL" ? "is not an address of this machine" : "has no address (yet)";
+    const what = code === "EADDRNOTAVAIL" ? "is not an address of this machine" : "does not resolve (yet)";
     return new QuipuError(
       "INVALID_CONFIGURATION",
-      `cannot listen on ${bind}, because it ${what}; correct --bind, or use 0.0.0.0 for every address of this machine`,
+      `cannot listen on ${bind} because it ${what}; correct --bind, or use 0.0.0.0 to listen on all addresses`,
       { cause: error },
     );
   }

@@ -25,7 +25,7 @@ export function createLog(level: LogLevel, output: LineOutput = standardLines(2)
   output.onRecovered = (lost) =>
     logger[warningLevel](
       { lost, lostSinceStart: output.linesLost },
-      "log lines were lost here, because they could not be written",
+      "log lines were lost here because they could not be written",
     );
   return {
     linesLost: () => output.linesLost,

@@ -130,7 +130,7 @@ export class ServerProcess {
     }
     const isLate = this.isRunning;
     const { code, signal, stdout, stderr } = await this.stop("SIGKILL");
-    const reason = isLate ? `was not ready after ${timeoutMs} ms` : `ended with ${signal ?? `code ${code}`}`;
+    const reason = isLate ? `was not ready after ${timeoutMs} ms` : `exited with ${signal ?? `code ${code}`}`;
     throw new Error(`${this.name} ${reason}\n${stdout}${stderr}`);
   }
 
@@ -149,7 +149,7 @@ export class ServerProcess {
   async tell(message: object): Promise<void> {
     if (!this.isRunning) throw new Error(`${this.name} is not running`);
     const answered = once(this.#child, "message");
-    const ended = this.exited.then(({ code }) => Promise.reject(new Error(`${this.name} ended with code ${code}`)));
+    const ended = this.exited.then(({ code }) => Promise.reject(new Error(`${this.name} exited with code ${code}`)));
     // The promise that loses the race must not become an unhandled rejection.
     ended.catch(() => undefined);
     answered.catch(() => undefined);

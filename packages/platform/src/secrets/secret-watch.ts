@@ -109,10 +109,10 @@ class Watch {
     try {
       await change.accept();
       this.problem = undefined;
-      log.info({ setting }, "the new secret or certificate is in use");
+      log.info({ setting }, "now using the new secret or certificate");
     } catch (error) {
       const { message } = error as Error;
-      if (message !== this.problem) log.error({ error: message }, "the old secret or certificate stays in use");
+      if (message !== this.problem) log.error({ error: message }, "still using the old secret or certificate");
       this.problem = message;
       if (change.logsIn !== true) return;
       const ms = this.#pause === undefined ? loginPauseMsMin : Math.min(2 * this.#pause.ms, loginPauseMsMax);

@@ -97,14 +97,14 @@ export class CertificateFiles extends SecretFiles {
     const { certificate, ca } = this.#pems;
     this.#check(pems);
     if (isValidAt(certificate, nowMs) && !isValidAt(pems.certificate, nowMs)) {
-      throw this.#refuse(`${path.join(this.directory, certificateName)} has expired, or is not valid yet`, undefined);
+      throw this.#refuse(`${path.join(this.directory, certificateName)} has expired or is not valid yet`, undefined);
     }
     // Other nodes may still have a certificate like the old one, and this node would lose its links to them.
     const isKept = isSigned(certificate, pems.ca) && isSigned(pems.certificate, pems.ca);
     if (this.isForNodes && !isKept && isSigned(certificate, ca)) {
       const file = path.join(this.directory, authorityName);
-      const todo = "keep both authorities in it until all nodes use certificates of the new one";
-      throw this.#refuse(`${file} lacks the authority of the old or the new certificate: ${todo}`, undefined);
+      const todo = "keep both CAs in it until all nodes use certificates from the new one";
+      throw this.#refuse(`${file} lacks the CA of the old or the new certificate: ${todo}`, undefined);
     }
     this.#pems = pems;
     this.#facts = factsOf(pems);
@@ -126,7 +126,7 @@ export class CertificateFiles extends SecretFiles {
     for (const [name, text] of files) {
       if (text === undefined || isComplete(text, name === keyName ? "PRIVATE KEY" : "CERTIFICATE")) continue;
       const file = path.join(this.directory, name);
-      throw this.#refuse(`${file} is empty, cut off, or not in PEM format: write it again`, undefined);
+      throw this.#refuse(`${file} is empty, truncated, or not in PEM format: write it again`, undefined);
     }
     try {
       createSecureContext({ cert: certificate, key, ca });
@@ -137,9 +137,9 @@ export class CertificateFiles extends SecretFiles {
         key !== undefined &&
         !new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
       )
-        throw new Error(`${keyName} is not the key of ${certificateName}`);
+        throw new Error(`${keyName} is not the key for ${certificateName}`);
     } catch (error) {
-      throw this.#refuse(`the files in ${this.directory} do not work: ${(error as Error).message}`, error);
+      throw this.#refuse(`the files in ${this.directory} are not usable: ${(error as Error).message}`, error);
     }
   }
 

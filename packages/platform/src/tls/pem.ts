@@ -17,7 +17,7 @@ const fingerprintsMax = 4;
 /** Returns the start of each certificate's SHA-256 fingerprint, as one text. Many certificates get one together. */
 export function fingerprintsOf(certificates: readonly X509Certificate[]): string {
   const text = certificates.map(({ raw }) => fingerprintOf(raw)).join(" ");
-  return certificates.length <= fingerprintsMax ? text : `${fingerprintOf(text)} (${certificates.length} together)`;
+  return certificates.length <= fingerprintsMax ? text : `${fingerprintOf(text)} (${certificates.length} in total)`;
 }
 
 /**

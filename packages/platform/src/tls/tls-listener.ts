@@ -22,7 +22,7 @@ export interface ClientTls {
 
 /** The warning for a server that listens on a network without TLS. */
 export const clientsWithoutTls =
-  "clients connect without TLS: others on the network can read tokens and counters (--tls)";
+  "clients connect without TLS, so others on the network can read tokens and counters (see --tls)";
 
 /** A client that has not finished its TLS handshake within this time is disconnected. */
 const handshakeTimeoutMsDefault = 10_000;

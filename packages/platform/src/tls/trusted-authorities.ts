@@ -49,7 +49,7 @@ export class TrustedAuthorities extends SecretFiles {
 
   #take(text: string): void {
     if (!isComplete(text, "CERTIFICATE"))
-      throw this.#refuse(`${this.#file} is empty, cut off, or not in PEM format: write it again`);
+      throw this.#refuse(`${this.#file} is empty, truncated, or not in PEM format: write it again`);
     this.#text = text;
     this.#fingerprints = fingerprintsOf(certificatesIn(text));
   }

@@ -66,7 +66,7 @@ export async function requestDocument(
     const text = await response.text();
     return text === "" ? undefined : (JSON.parse(text) as unknown);
   } catch (cause) {
-    const text = `the answer of ${endpoint} is incomplete, or no JSON`;
+    const text = `the response from ${endpoint} is incomplete or is not JSON`;
     if (method === "GET") throw new QuipuError("CONNECTION_LOST", `${text}; try again`, { outcome: "definite", cause });
     throw new QuipuError("INDOUBT", `${text}; the change may have been made: check with quipu status`, { cause });
   }
@@ -84,7 +84,7 @@ export async function openStream(
 ): Promise<AsyncIterable<Uint8Array>> {
   const controller = new AbortController();
   const watched: Watched = async (coming) => {
-    const giveUp = (): void => controller.abort(new DOMException("nothing came", "TimeoutError"));
+    const giveUp = (): void => controller.abort(new DOMException("no data received", "TimeoutError"));
     const watch = setTimeout(giveUp, silenceMsMax);
     try {
       return await coming;
@@ -111,7 +111,7 @@ async function* piecesOf(body: AsyncIterable<Uint8Array>, watched: Watched): Asy
       yield next.value;
     }
   } catch (cause) {
-    throw new QuipuError("CONNECTION_LOST", `the connection ended: ${String(cause)}`, { outcome: "definite", cause });
+    throw new QuipuError("CONNECTION_LOST", `the connection closed: ${String(cause)}`, { outcome: "definite", cause });
   } finally {
     if (!isOver) await pieces.return?.();
   }
@@ -168,15 +168,15 @@ function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuErro
   const untrusted = certificateProblem(origin, cause);
   if (untrusted !== undefined) return new QuipuError("INVALID_CONFIGURATION", untrusted, { cause });
   if (isChange && !isNobodyThere(cause)) {
-    const text = `${origin} did not answer; the change may have been made: check with quipu status`;
+    const text = `${origin} did not respond; the change may have been made: check with quipu status`;
     return new QuipuError("INDOUBT", text, { cause });
   }
   const text = isUnresolved(cause)
-    ? `the host name in ${origin} has no address; correct --endpoint, or try again when the name is in DNS`
+    ? `the host name in ${origin} does not resolve; correct --endpoint, or try again once the name is in DNS`
     : isNobodyThere(cause)
-      ? `no server listens at ${origin}; start one (quipu start --data DIR), or set --endpoint`
+      ? `no server is listening at ${origin}; start one (quipu start --data DIR), or set --endpoint`
       : isTimeout(cause)
-        ? `${origin} accepts connections, but does not answer: the server hangs, or is not an HTTP server; check its log`
+        ? `${origin} accepts connections but does not respond: the server is hung, or is not an HTTP server; check its log`
         : `the server at ${origin} does not speak HTTP; --endpoint needs the HTTP port, by default 7380`;
   return new QuipuError("CONNECTION_LOST", text, { outcome: "definite", cause });
 }
@@ -186,7 +186,7 @@ function certificateProblem(origin: string, error: unknown): string | undefined 
   const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
   if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
   if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
-  return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of its authority (${message})`;
+  return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of the CA that signed it (${message})`;
 }
 
 function isTimeout(error: unknown): boolean {
@@ -197,7 +197,7 @@ function refusal(status: number, document: unknown): QuipuError {
   const problem = (document ?? {}) as { readonly code?: string; readonly detail?: string };
   const code = problem.code !== undefined && problem.code in errorCatalogue ? problem.code : "INVALID_ARGUMENT";
   const hint = status === 401 ? " (set QUIPU_TOKEN)" : "";
-  return new QuipuError(code as ErrorCode, `${problem.detail ?? `the server answered ${status}`}${hint}`);
+  return new QuipuError(code as ErrorCode, `${problem.detail ?? `the server returned status ${status}`}${hint}`);
 }
 
 /** Returns an SDK client for an HTTP or a quipu:// address. */

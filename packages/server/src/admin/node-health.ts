@@ -22,7 +22,7 @@ export interface NodeHealth {
 const archiveLagMsMax = 60_000;
 
 const overloadedText =
-  "The server refuses changes, because they arrive faster than it can write them. Send fewer, or check its disk.";
+  "The server is rejecting writes because they arrive faster than it can store them. Reduce the load, or check its disk.";
 
 /** True if the cluster should have an archive, but its recent changes could not be restored from it. */
 export function isArchiveBehind({ archive, settings, follows, replacedAt, ready }: NodeStatus): boolean {
@@ -37,7 +37,7 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
     (node) => node.name !== cluster?.name && node.differingSettings !== undefined,
   );
   const differing = [...new Set(others.flatMap(({ differingSettings = [] }) => differingSettings))].join(", ");
-  const ofOthers = `The setting ${differing} of the cluster does not fit ${names(others)}: quipu status there says why.`;
+  const ofOthers = `The cluster setting ${differing} conflicts with the configuration of ${names(others)}. Run quipu status there for details.`;
   return [
     ...(isArchiveBehind(status) || hasArchiveProblem(status) ? [archiveText(status)] : []),
     ...(settings?.warnings ?? []),
@@ -56,7 +56,7 @@ function controllerWarnings({ controllers = [], cluster }: NodeStatus): readonly
   const others = (cluster?.nodes ?? []).flatMap(({ name, isReachable, failingControllers: failing = [] }) =>
     name === cluster?.name || !isReachable
       ? []
-      : failing.map((each) => `The controller "${each}" keeps failing on ${name}: quipu status there says why.`),
+      : failing.map((each) => `The controller "${each}" keeps failing on ${name}. Run quipu status there for details.`),
   );
   return [...own, ...others];
 }
@@ -68,14 +68,14 @@ function hasArchiveProblem({ archive }: NodeStatus): boolean {
 }
 
 function archiveText({ archive }: NodeStatus): string {
-  if (archive === undefined) return "This node archives nothing.";
+  if (archive === undefined) return "This node is not archiving.";
   const { restorableUntilMs, lagMs, readAgoMs, problem } = archive;
-  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its location does not answer"}.`;
+  if (readAgoMs === null) return `This node cannot read the archive: ${problem ?? "its location is not responding"}.`;
   const what =
     restorableUntilMs === null
       ? "Nothing can be restored from the archive"
-      : `The archive is ${Math.round(lagMs / 1000)} s behind, and a restore would end at ${new Date(restorableUntilMs).toISOString()}`;
-  return `${what}: ${problem ?? "the logs of the nodes say why"}.`;
+      : `The archive is ${Math.round(lagMs / 1000)} s behind, so a restore would only reach ${new Date(restorableUntilMs).toISOString()}`;
+  return `${what}: ${problem ?? "see the node logs for the cause"}.`;
 }
 
 export function healthOf(status: NodeStatus): NodeHealth {
@@ -88,7 +88,7 @@ export function healthOf(status: NodeStatus): NodeHealth {
 
 function upgradeTexts({ ready, cluster }: NodeStatus): readonly string[] {
   const isUnfinished = ready && cluster !== null && (cluster.featureLevel ?? Infinity) < cluster.featureLevelMax;
-  return isUnfinished ? ["An upgrade is in progress; for the next step, run: quipu cluster upgrade"] : [];
+  return isUnfinished ? ["An upgrade is in progress. To see the next step, run: quipu cluster upgrade"] : [];
 }
 
 /** Returns the health without warnings. `isWell` is true if there are none, so that the sentence may say "healthy". */
@@ -96,7 +96,7 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   const { cluster, ready, overloaded, notice } = status;
   const lost = cluster === null ? undefined : majorityLost(cluster, isKeptByNodes(status));
   if (status.stopping === true)
-    return refusing("SHUTTING_DOWN", "The server is stopping: send new requests to another one.");
+    return refusing("SHUTTING_DOWN", "The server is stopping. Send new requests to another node.");
   // A removed node cannot reach the others, but that does not mean that they have a problem.
   if (!ready && cluster?.removal !== undefined) return refusing("NOT_READY", removedText(cluster.removal));
   if (lost !== undefined) return ready ? { acceptsChanges: false, sentence: lost } : refusing("NOQUORUM", lost);
@@ -122,7 +122,7 @@ function healthOfService(status: NodeStatus, isWell: boolean): NodeHealth {
   if (status.follows !== undefined) return { acceptsChanges: false, sentence: followingText(status.follows) };
   if (status.replacedAt !== undefined) return { acceptsChanges: false, sentence: replacedText(status.replacedAt) };
   if (status.controllers?.some(({ name, needsAttention }) => name === writeWatchName && needsAttention) === true)
-    return { acceptsChanges: false, sentence: "The datastore has just refused changes." };
+    return { acceptsChanges: false, sentence: "The datastore rejected recent writes." };
   const stuck =
     cluster === null
       ? undefined
@@ -168,49 +168,49 @@ function stoppedHealth({ stoppedReplicas: all = [], shards, cluster }: NodeStatu
     isReachable && replicas.includes(name) && !stopped.includes(name);
   const left = cluster?.nodes.filter(isLeft) ?? [];
   const others = new Set(all.map((each) => each.shard).filter((each) => each !== shard));
-  const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have stopped too.`;
+  const more = others.size === 0 ? "" : ` Replicas of ${shardNames([...others])} have also stopped.`;
   const where = cluster === null || cluster.nodes.length === 1 ? "" : ` on ${stopped.join(", ")}`;
-  const stop = `has stopped shard ${shard}${where} at position ${position}, in ${what}`;
+  const stop = `stopped shard ${shard}${where} at position ${position}, in ${what}`;
   const problem = damage === undefined ? `A bug ${stop}.` : `A damaged file ${stop}: ${damage}.`;
   if (left.length > 0) {
     const acceptsChanges = !shards.some(({ isStopped }) => isStopped);
-    return { acceptsChanges, sentence: `${problem} It waits for a copy of the state from ${names(left)}.${more}` };
+    return { acceptsChanges, sentence: `${problem} It is waiting for a copy of the state from ${names(left)}.${more}` };
   }
   const cure = damage === undefined ? "Install a version that fixes the bug" : "Restore a backup (quipu restore)";
   const todo =
     command === null
       ? `This cannot be voided. ${cure}.`
-      : `${cure}, or go on without the command: quipu shards void ${shard} ${command}`;
+      : `${cure}, or skip the command: quipu shards void ${shard} ${command}`;
   return { acceptsChanges: false, sentence: `${problem}${more} ${todo}` };
 }
 
 function growingText({ nodes }: ClusterStatus, only: string): string {
   const others = nodes.filter(({ name }) => name !== only);
   const unreachable = others.filter(({ isReachable }) => !isReachable);
-  const todo = unreachable.length === 0 ? "" : ` Start ${names(unreachable)}, or repair the network.`;
-  return `The cluster accepts changes, but until ${names(others)} ${is(others)} ready, only ${only} has all data on disk.${todo}`;
+  const todo = unreachable.length === 0 ? "" : ` Start ${names(unreachable)}, or check the network.`;
+  return `The cluster is accepting writes, but until ${names(others)} ${is(others)} ready, only ${only} has all the data on disk.${todo}`;
 }
 
 function followingText({ endpoint, lagMs, problem, isPromoting }: StandbyStatus): string {
-  if (isPromoting) return "This standby is being promoted, and accepts changes soon.";
+  if (isPromoting) return "This standby is being promoted and will accept writes shortly.";
   const lag = lagMs === null ? "" : `, ${(lagMs / 1000).toFixed(1)} s behind`;
-  if (problem === null) return `This cluster follows ${endpoint}${lag}: it accepts reads, and no changes.`;
-  const todo = "If that cluster is lost for good, promote this one: quipu cluster promote-standby";
-  return `This cluster cannot follow ${endpoint} at present${lag}: ${problem}. ${todo}`;
+  if (problem === null) return `This cluster follows ${endpoint}${lag}. It is read-only.`;
+  const todo = "If that cluster is permanently lost, promote this one: quipu cluster promote-standby";
+  return `This cluster currently cannot follow ${endpoint}${lag}: ${problem}. ${todo}`;
 }
 
 function replacedText(since: string): string {
-  return `The standby of this cluster was promoted at ${since}. This cluster refuses changes, watches and all but stale reads: send clients to the other cluster.`;
+  return `This cluster's standby was promoted at ${since}. This cluster rejects writes, watches and all reads except stale reads. Send clients to the other cluster.`;
 }
 
 function removedText(removal: string): string {
-  return `This server serves no clients: ${removal}. Stop it; to let it join again, start it with an empty data directory.`;
+  return `This server is not serving clients: ${removal}. Stop it. To rejoin, start it with an empty data directory.`;
 }
 
 function readyText(nodes: number, isWell: boolean): string {
-  if (!isWell) return `The ${nodes === 1 ? "server" : "cluster"} accepts changes, but needs attention.`;
+  if (!isWell) return `The ${nodes === 1 ? "server" : "cluster"} is accepting writes, but needs attention.`;
   return nodes === 1
-    ? "The server is healthy: it accepts reads and changes."
+    ? "The server is healthy: it is accepting reads and writes."
     : `The cluster is healthy: all ${nodes} nodes are ready.`;
 }
 
@@ -231,7 +231,7 @@ function majorityOf(count: number): number {
   return Math.floor(count / 2) + 1;
 }
 
-const recoverText = "stop all nodes, and run quipu cluster recover --from DIR";
+const recoverText = "stop all nodes and run quipu cluster recover --from DIR";
 
 /** Returns an error text if the majority is lost and needed, otherwise undefined. */
 function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undefined {
@@ -241,16 +241,16 @@ function majorityLost(cluster: ClusterStatus, isNeeded: boolean): string | undef
   const reached = voters.length - away.length;
   if (!isNeeded || voters.length === 0 || reached >= needed) return undefined;
   return (
-    `The cluster cannot accept changes: ${cluster.name} reaches ${reached} of ${voters.length} voters, but needs ${needed}. ` +
-    `Start ${names(away)}, or repair the network. If the data is lost for good: ${recoverText}`
+    `The cluster cannot accept writes: ${cluster.name} can reach ${reached} of ${voters.length} voters, but needs ${needed}. ` +
+    `Start ${names(away)}, or check the network. If the data is permanently lost: ${recoverText}`
   );
 }
 
 const adviceByPart: Readonly<Record<NodePart, string>> = {
   disk: "Check that disk",
-  process: "Give that process more processor time or memory",
-  network: "Repair its network",
-  datastore: "Repair its network",
+  process: "Give that process more CPU or memory",
+  network: "Check its network",
+  datastore: "Check its network",
 };
 
 /** Returns the cures for the sick ones among `nodes`. A replacement needs a datastore, or a majority that is well. */
@@ -290,22 +290,22 @@ function shardLost(cluster: ClusterStatus, isKeptHere: boolean): string | undefi
   const command = first === 0 ? recoverText : `quipu shards recover ${first}`;
   const [out, down] = [away.filter(isOut), away.filter((node) => !isOut(node))];
   const cures = [
-    ...(down.length === 0 ? [] : [`Start ${names(down)}, or repair the network.`]),
-    ...(out.length === 0 ? [] : [`Make room on ${names(out)}.`]),
+    ...(down.length === 0 ? [] : [`Start ${names(down)}, or check the network.`]),
+    ...(out.length === 0 ? [] : [`Free up space on ${names(out)}.`]),
   ];
   const todo =
     away.length === 0
-      ? "Too many nodes have returned without their data. Go on with what is left"
-      : `${cures.join(" ")} If the data is lost for good`;
-  return `Some changes are refused, because ${which} no majority. ${todo}: ${command}`;
+      ? "Too many nodes came back without their data. To continue with the remaining data"
+      : `${cures.join(" ")} If the data is permanently lost`;
+  return `Some writes are being rejected because ${which} no majority. ${todo}: ${command}`;
 }
 
 function damagedLogText({ shards }: ClusterStatus): string | undefined {
   const damaged = shards.filter(({ isLogDamaged }) => isLogDamaged).map(({ shard }) => shard);
   if (damaged.length === 0) return undefined;
   const what = `${shardNames(damaged)} ${have(damaged)} a damaged log in the datastore, and no reachable replica is past the damage`;
-  const todo = "Put the deleted or changed data back, or restore a backup into an empty datastore (quipu restore)";
-  return `Some changes are refused, because ${what}. ${todo}.`;
+  const todo = "Undo the deletion or change, or restore a backup into an empty datastore (quipu restore)";
+  return `Some writes are being rejected because ${what}. ${todo}.`;
 }
 
 function isOut({ shortage }: ClusterPeerStatus): boolean {
@@ -314,8 +314,8 @@ function isOut({ shortage }: ClusterPeerStatus): boolean {
 
 function recoveringText({ nodes }: ClusterStatus, { shard, recoversFrom }: ClusterShardStatus): string {
   const isAway = !nodes.some(({ name, isReachable }) => name === recoversFrom && isReachable);
-  const todo = `, which is not reachable. Start it, or use another copy: quipu shards recover ${shard}`;
-  return `Some changes are refused, because shard ${shard} is being recovered from the copy on ${recoversFrom}${isAway ? todo : "."}`;
+  const todo = `, which is unreachable. Start it, or use another copy: quipu shards recover ${shard}`;
+  return `Some writes are being rejected because shard ${shard} is being recovered from the copy on ${recoversFrom}${isAway ? todo : "."}`;
 }
 
 /** Describes the shards for which changes have been waiting on nodes that are well themselves, and the known causes. */
@@ -325,10 +325,10 @@ function stalledText(cluster: ClusterStatus): string | undefined {
   if (stalled.length === 0) return undefined;
   const replicas = cluster.nodes.filter((node) => stalled.some((each) => replicasOf(cluster, each).includes(node)));
   const away = replicas.filter(({ isReachable }) => !isReachable);
-  const causes = [...sicknesses(replicas), ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} not reachable`])];
-  const unknown = cluster.datastore === undefined ? "the logs of the nodes may say why" : "check the datastore";
-  const which = `${shardNames(stalled.map(({ shard }) => shard))} ${stalled.length === 1 ? "makes" : "make"}`;
-  const problem = `Some changes are waiting on ${names(waiting)}, because ${which} no progress`;
+  const causes = [...sicknesses(replicas), ...(away.length === 0 ? [] : [`${names(away)} ${is(away)} unreachable`])];
+  const unknown = cluster.datastore === undefined ? "check the node logs" : "check the datastore";
+  const which = `${shardNames(stalled.map(({ shard }) => shard))} ${is(stalled)}`;
+  const problem = `Some writes are waiting on ${names(waiting)} because ${which} making no progress`;
   return `${problem}: ${causes.join("; ") || unknown}. ${adviceFor(cluster, replicas)}`.trimEnd();
 }
 
@@ -356,12 +356,12 @@ function healthInDatastore(cluster: ClusterStatus, isWell: boolean): NodeHealth 
   const { name, nodes, shards, planning } = cluster;
   const waiting = (why: string): NodeHealth => ({
     acceptsChanges: false,
-    sentence: `Some changes are waiting, because ${why}`,
+    sentence: `Some writes are waiting because ${why}`,
   });
   const orphans = shards.filter(({ replicas }) => replicas.length === 0).map(({ shard }) => shard);
   if (orphans.length > 0)
     return waiting(
-      `no node has enough free memory for ${shardNames(orphans)}. Nothing is lost: start a node that has.`,
+      `no node has enough free memory for ${shardNames(orphans)}. No data is lost. Start a node with enough memory.`,
     );
   const away = nodes.filter(({ isReachable }) => !isReachable);
   const suspected = nodes.filter(({ isSuspected }) => isSuspected);
@@ -370,8 +370,8 @@ function healthInDatastore(cluster: ClusterStatus, isWell: boolean): NodeHealth 
   const unlinked = inState(undefined).filter((node) => away.includes(node));
   const unready = inState(undefined).filter((node) => !away.includes(node) && !node.isReady);
   const told: readonly (readonly [readonly ClusterPeerStatus[], string])[] = [
-    [suspected, "suspected of having failed, and about to be evicted"],
-    [unlinked, `not reachable from ${name}: check the network, --peer-port and --advertise`],
+    [suspected, "suspected to be down and about to be evicted"],
+    [unlinked, `unreachable from ${name}: check the network, --peer-port and --advertise`],
     [unready, "not ready"],
     [inState("joining"), "starting"],
     [inState("stopping"), "stopping"],
@@ -379,16 +379,17 @@ function healthInDatastore(cluster: ClusterStatus, isWell: boolean): NodeHealth 
   const remarks = told.flatMap(([some, text]) => (some.length === 0 ? [] : `${names(some)} ${is(some)} ${text}`));
   const isAway = (replica: string): boolean => away.some((node) => node.name === replica);
   const far = shards.filter(({ replicas }) => replicas.every(isAway)).map(({ shard }) => shard);
-  if (far.length > 0) return waiting(`${name} reaches no node with ${shardNames(far)}: ${remarks.join("; ")}.`);
+  if (far.length > 0)
+    return waiting(`${name} cannot reach any node that has ${shardNames(far)}: ${remarks.join("; ")}.`);
   const single = shards.filter(({ replicas }) => replicas.length === 1).map(({ shard }) => shard);
   if (single.length > 0 && Math.min(planning.replicas ?? 1, nodes.length) > 1)
     remarks.push(
-      `${shardNames(single)} ${have(single)} only one replica, so a failure would pause changes for some seconds`,
+      `${shardNames(single)} ${have(single)} only one replica, so a failure would pause writes for several seconds`,
     );
   if (remarks.length > 0)
     return {
       acceptsChanges: true,
-      sentence: `The cluster accepts changes, but ${remarks.join("; ")}${whySick(cluster, nodes)}`,
+      sentence: `The cluster is accepting writes, but ${remarks.join("; ")}${whySick(cluster, nodes)}`,
     };
   return { acceptsChanges: true, sentence: relayOf({ name, nodes }) ?? readyText(nodes.length, isWell) };
 }
@@ -400,7 +401,7 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
     const which = cluster.shards.length === 1 ? "the cluster has" : `${shardNames(leaderless)} ${have(leaderless)}`;
     return {
       acceptsChanges: false,
-      sentence: `Some changes are waiting, because ${which} no leader; an election is in progress.`,
+      sentence: `Some writes are waiting because ${which} no leader. An election is in progress.`,
     };
   }
   const voters = votersOf(cluster);
@@ -415,12 +416,12 @@ function healthOfCluster(cluster: ClusterStatus, isKeptHere: boolean, isWell: bo
   const who = serving <= majorityOf(voters.length) ? "the cluster cannot" : "some shards may not";
   const left =
     isKeptHere && (serving <= majorityOf(voters.length) || nodesToSpare(cluster) <= 0)
-      ? ` If one more node fails, ${who} accept changes.`
+      ? ` If one more node fails, ${who} accept writes.`
       : "";
-  const state = away.every(({ isReachable }) => !isReachable) ? "not reachable" : "not ready";
+  const state = away.every(({ isReachable }) => !isReachable) ? "unreachable" : "not ready";
   return {
     acceptsChanges: true,
-    sentence: `The cluster accepts changes, but ${names(away)} ${is(away)} ${state}${whySick(cluster, away)}${left}`,
+    sentence: `The cluster is accepting writes, but ${names(away)} ${is(away)} ${state}${whySick(cluster, away)}${left}`,
   };
 }
 
@@ -432,15 +433,15 @@ function thirdNodeAdvice({ nodes, planning }: ClusterStatus, voters: readonly Cl
     const drained = followers.find(({ name }) => planning.draining.includes(name));
     const next =
       drained === undefined
-        ? "The others vote when they have caught up"
+        ? "The other nodes will vote once they catch up"
         : `Drained nodes do not vote: add a node, or run quipu cluster drain ${drained.name} --cancel`;
-    return ` But only ${names(voters)} ${voters.length === 1 ? "votes" : "vote"}, so it does not survive every failure. ${next}.`;
+    return ` However, only ${names(voters)} ${voters.length === 1 ? "votes" : "vote"}, so a single failure can stop the cluster. ${next}.`;
   }
   const copies =
     followers.length === 0
-      ? "Both copies vote, so the cluster needs both"
-      : `One copy votes, and ${names(followers)} follows`;
-  return ` ${copies}; add a third node to survive a failure.`;
+      ? "Both nodes vote, so the cluster needs both"
+      : `One node votes, and ${names(followers)} follows it`;
+  return ` ${copies}. Add a third node to survive a failure.`;
 }
 
 /** Describes the nodes that are reachable only through a relay. Returns undefined if there are none. */
@@ -448,7 +449,7 @@ function relayOf({ name, nodes }: Pick<ClusterStatus, "name" | "nodes">): string
   const far = nodes.filter(({ through }) => through !== null);
   const [first] = far;
   if (first === undefined) return undefined;
-  return `The cluster accepts changes, but ${name} reaches ${names(far)} only through ${first.through}. Repair the network between them.`;
+  return `The cluster is accepting writes, but ${name} can reach ${names(far)} only through ${first.through}. Check the network between them.`;
 }
 
 /** The maximum number of shards that a text names. A cluster may have thousands. */

@@ -3,8 +3,8 @@ import type { ClusterPeerStatus, ClusterStatus } from "@quipu/cluster";
 
 const adviceByResource = {
   memory:
-    "Delete keys, add nodes, or give nodes more memory (many strings also need a larger --max-old-space-size in NODE_OPTIONS).",
-  disk: "Free some space, or enlarge the volume.",
+    "Delete keys, add nodes, or give the nodes more memory (if you store many strings, also raise --max-old-space-size in NODE_OPTIONS).",
+  disk: "Free up disk space, or expand the volume.",
   datastore:
     "Delete keys. With etcd, you can also raise its quota, and then restart a node with --etcd-quota-mebibytes N --change-settings etcd-quota-mebibytes.",
 } as const;
@@ -21,20 +21,20 @@ export function refusedKeysText({ nodes }: ClusterStatus): string | undefined {
   });
   if (resources.length > 0) {
     const [causes, advice] = [resources.map((each) => each.cause), resources.map((each) => each.advice)];
-    return `New keys are refused, because ${causes.join(", and ")}. ${advice.join(" ")}`;
+    return `New keys are being rejected because ${causes.join(", and ")}. ${advice.join(" ")}`;
   }
   if (nodes.every(({ refusingShards }) => refusingShards === undefined)) return undefined;
-  return "New keys are refused for a few more seconds, because a node was nearly full.";
+  return "New keys will be rejected for a few more seconds because a node was nearly full.";
 }
 
 /** Describes a node that has dropped out, and calls it `who`. Returns undefined for any other node. */
 export function droppedOutText({ shortage }: ClusterPeerStatus, who: string): string | undefined {
   if (shortage?.effect !== "droppedOut") return undefined;
   const { resource, missingMebibytes = 0 } = shortage;
-  if (missingMebibytes === 0) return `${who} has dropped out because its ${resource} was full, and returns shortly.`;
+  if (missingMebibytes === 0) return `${who} dropped out because its ${resource} was full, and will rejoin shortly.`;
   const advice =
     resource === "disk"
-      ? `Free ${missingMebibytes} MiB there, or enlarge the volume`
+      ? `Free up ${missingMebibytes} MiB on it, or expand the volume`
       : `Give it ${missingMebibytes} MiB more, or delete keys`;
-  return `${who} has dropped out because its ${resource} is full. ${advice}; it then returns by itself.`;
+  return `${who} dropped out because its ${resource} is full. ${advice}. It will then rejoin automatically.`;
 }

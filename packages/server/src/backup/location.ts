@@ -46,7 +46,7 @@ async function openStore(location: string): Promise<BlobStore> {
   if (!isAddress(location)) return new DirectoryStore(location);
   const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(location);
   if (match === null) {
-    const text = `${location}: backups go to a directory, or to s3://BUCKET/PREFIX`;
+    const text = `${location}: a backup location must be a directory or s3://BUCKET/PREFIX`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   const [, bucket = "", prefix = ""] = match;
@@ -63,6 +63,6 @@ export function readKey(file: string | undefined): BackupKey | undefined {
   const how = "create one with: (umask 077; openssl rand -hex 32 > backup-key)";
   throw new QuipuError(
     "INVALID_CONFIGURATION",
-    `--key-file ${file} has less than ${keyCharactersMin} characters; ${how}`,
+    `--key-file ${file} has fewer than ${keyCharactersMin} characters; ${how}`,
   );
 }

@@ -69,7 +69,7 @@ export class RemoteSource implements FollowedCluster {
   async openState(shard: number, known: readonly string[]): Promise<OpenedState> {
     const frames = this.#frames(shard, `state?known=${known.join()}`);
     const { value: head } = await frames.next();
-    if (head === undefined) throw new QuipuError("CONNECTION_LOST", `nothing of shard ${shard} was sent`);
+    if (head === undefined) throw new QuipuError("CONNECTION_LOST", `no data was received for shard ${shard}`);
     const { keptLog, ...state } = JSON.parse(Buffer.from(head).toString()) as StateHead;
     let keeper = this.#nodes.get(shard);
     const releaseLog = (): void => {
@@ -155,7 +155,7 @@ function nodeFor(
     .map((node) => addressOf(node, cluster, endpoint))
     .find((each) => each !== undefined);
   if (address !== undefined) return address;
-  throw new QuipuError("OVERLOADED", `no node that can be reached has shard ${shard} at present; see quipu status`);
+  throw new QuipuError("OVERLOADED", `no reachable node currently has shard ${shard}; see quipu status`);
 }
 
 function addressOf({ name, http }: Cluster["nodes"][number], cluster: Cluster, endpoint: string): string | undefined {

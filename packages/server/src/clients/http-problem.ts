@@ -15,15 +15,18 @@ export const problemMediaType = "application/problem+json";
 export type Problem = Frozen<z.infer<typeof problemSchema>>;
 
 const refusalSchema = z.object({
-  key: z.string().describe("The counter or hash that has refused; for a hold that has ended, its id"),
+  key: z.string().describe("The counter or hash that rejected the request, or the id of a hold that has ended"),
   field: z.string().optional(),
-  isTruncated: z.boolean().optional().describe("Only the first 1,024 bytes of the key or field are given"),
+  isTruncated: z.boolean().optional().describe("The key or field is truncated to its first 1,024 bytes"),
   bound: z.enum(["min", "max"]).optional().describe("The bound that the change would cross"),
-  available: z.string().optional().describe("What is left until that bound, without what other holds have reserved"),
-  windowEndMs: z.string().optional().describe("The end of the present window, in ms since 1970"),
-  holdEndMs: z.string().optional().describe("The earliest end of a hold on the counter, in ms since 1970"),
-  state: z.enum(["settled", "released", "expired", "gone"]).optional().describe("How the hold has ended"),
-  operation: z.number().int().optional().describe("The index of the operation of a transaction, from 0"),
+  available: z
+    .string()
+    .optional()
+    .describe("The amount left before that bound, excluding what other holds have reserved"),
+  windowEndMs: z.string().optional().describe("When the current window ends, in Unix milliseconds"),
+  holdEndMs: z.string().optional().describe("When the first hold on the counter expires, in Unix milliseconds"),
+  state: z.enum(["settled", "released", "expired", "gone"]).optional().describe("How the hold ended"),
+  operation: z.number().int().optional().describe("The zero-based index of the operation in its transaction"),
 });
 
 function refusalOf({ available, windowEndMs, holdEndMs, ...others }: RefusalFields): z.infer<typeof refusalSchema> {
@@ -33,21 +36,21 @@ function refusalOf({ available, windowEndMs, holdEndMs, ...others }: RefusalFiel
 
 export const problemSchema = z
   .object({
-    type: z.string().describe("Where docs/reference/errors.md describes the code"),
+    type: z.string().describe("The section of docs/reference/errors.md that describes the code"),
     title: z.string(),
     status: z.number().int(),
     detail: z.string(),
     code: z.enum(Object.keys(errorCatalogue) as [ErrorCode, ...ErrorCode[]]),
     outcome: z
       .enum(["definite", "unknown"])
-      .describe("definite: the change was certainly not made; unknown: it may have been made"),
+      .describe("definite: the change was not made; unknown: it may have been made"),
     refusal: refusalSchema.optional(),
   })
   .meta({ id: "Problem" });
 
 /** The schema of a reply that is always an error. */
 export const problemReply = {
-  description: "The code says what is wrong, and the outcome whether anything was changed",
+  description: "The code identifies the error, and the outcome says whether anything changed",
   content: { "application/problem+json": { schema: problemSchema } },
 };
 

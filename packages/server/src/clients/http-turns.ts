@@ -125,7 +125,7 @@ function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string 
     return "-ERR this port speaks HTTP; the Redis protocol is on port 7379, or --resp-port\r\n";
   }
   if (code === "HPE_CB_HEADERS_COMPLETE") {
-    const text = "too many requests were pipelined, so this one and later ones were not executed";
+    const text = "too many pipelined requests; this request and later ones were not executed";
     return wholeResponse(problemOf(new QuipuError("OVERLOADED", text)));
   }
   return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));

@@ -21,7 +21,7 @@ export function possibleClients(wanted: number, { cluster }: Configuration, log:
   if (clientsMax < wanted) {
     log.warn(
       { clientsMax, wanted, descriptors },
-      "the limit on open files allows fewer clients than --max-clients: raise it (ulimit -n)",
+      "the open file limit allows fewer clients than --max-clients; raise it with ulimit -n",
     );
   }
   return clientsMax;
@@ -37,7 +37,8 @@ export function shareClients(
   const { maxClients, clientMemoryMebibytes } = configuration;
   const clientsMax = possibleClients(maxClients, configuration, log);
   const memory = new ClientMemory(clientMemoryMebibytes && clientMemoryMebibytes * 1024 * 1024);
-  const text = "clients used too much memory (--client-memory-mebibytes): disconnected one of the user who held most";
+  const text =
+    "clients used too much memory (--client-memory-mebibytes); disconnected a client of the user that used the most";
   const eviction = new RareWarning(log, clock, text);
   memory.onEviction = (heldBytes) =>
     eviction.warn({ heldBytes, bytesMax: memory.bytesMax, evictions: memory.evictions });

@@ -158,10 +158,10 @@ class ClusterRuntime implements NodeRuntime {
     const taken = await takeDataDirectory(configuration.dataDirectory, { memoryBytes: memoryBytesOf(configuration) });
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
-    closers.add("the watch over the data directory", () => watch.stop());
+    closers.add("the data directory watcher", () => watch.stop());
     if (configuration.datastore === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
     // A node leaves its datastore when it closes its links.
-    closers.add("the connections to the datastore", async () => await this.#service?.close());
+    closers.add("the datastore connections", async () => await this.#service?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
@@ -180,22 +180,21 @@ class ClusterRuntime implements NodeRuntime {
     if (lost !== undefined) return `its files: ${lost.message}`;
     const { sickness } = this.#control;
     if (sickness !== undefined) return `its ${sickness.part}, which ${sickness.text}`;
-    if (this.#node?.isFull === true) return `its return, after its ${this.dropOut.shortage?.resource} was full`;
+    if (this.#node?.isFull === true) return `its turn to rejoin after its ${this.dropOut.shortage?.resource} was full`;
     const view = this.#node?.view;
     const away = this.#node?.isServing === true ? this.#node.logProblem : undefined;
     if (view === undefined) return away === undefined ? this.#loadingOrWaiting : `the datastore: ${away}`;
     const removal = this.#control.removal;
-    if (removal !== undefined)
-      return `nothing any more: ${removal}. To join again start it with an empty data directory`;
+    if (removal !== undefined) return `an operator: ${removal}. To rejoin, start it with an empty data directory`;
     const problem = this.#node?.logProblem;
     if (problem !== undefined) return `the datastore: ${problem}`;
     if (this.#node?.isServing !== true) return this.#loadingOrWaiting;
-    return "a leader: no majority can be reached";
+    return "a leader: a majority of the voters is unreachable";
   }
 
   get #loadingOrWaiting(): string {
     const all = this.#node?.openShards?.all().map((shard) => shard.status) ?? [];
-    if (all.some(({ phase }) => phase === "failed")) return "a way past a record that it cannot apply";
+    if (all.some(({ phase }) => phase === "failed")) return "a way to get past a record that it cannot apply";
     if (!all.some(({ phase }) => phase === "loading")) return this.#start.waitingFor ?? "its state";
     return loadingText(all.reduce((sum, { entriesLoaded }) => sum + entriesLoaded, 0));
   }
@@ -511,7 +510,7 @@ class ClusterRuntime implements NodeRuntime {
     if (this.#isPrivate) return withAdvice(error);
     const isDamaged = error instanceof QuipuError && error.code === "LOG_CORRUPT";
     if (!isDamaged || this.#options.configuration.datastore === undefined) return error;
-    const advice = "For the ways out, see docs/operate/datastore.md#when-a-node-does-not-start";
+    const advice = "For your options, see docs/operate/datastore.md#when-a-node-does-not-start";
     return new QuipuError("LOG_CORRUPT", `${error.message.replace(/\.$/, "")}. ${advice}`, { cause: error });
   }
 
@@ -527,13 +526,13 @@ class ClusterRuntime implements NodeRuntime {
     const isMoved = node?.openShard !== undefined && presentEngine(node.log) !== "local";
     const isLogElsewhere = !(node?.isAlone ?? this.#isPrivate) || isMoved;
     if (lost === undefined) {
-      log.warn({}, "the data directory is back in its place: changes are taken again");
+      log.warn({}, "the data directory is back; accepting writes again");
     } else if (isLogElsewhere) {
       // No data is lost, but only this directory records where the log is.
       onFatal(lost);
     } else {
-      const advice = "put the directory back, or read out the values before you stop this process";
-      log.error({ error: lost.message }, `changes are refused and reads go on, from memory: ${advice}`);
+      const advice = "put the directory back, or export the values before you stop this process";
+      log.error({ error: lost.message }, `rejecting writes and serving reads from memory; ${advice}`);
     }
     node?.suspend(lost);
   }
@@ -558,11 +557,11 @@ class ClusterRuntime implements NodeRuntime {
 
   /** Reports a damaged log. This happens before the wait for a quorum, so that an operator who is waiting knows why. */
   #tellDamage(damage: string): void {
-    const text = "the log of this node was damaged or is too old, and was put aside: it comes back as a new member";
+    const text = "this node's log was damaged or too old and was moved aside; the node will rejoin as a new member";
     this.#options.log.warn({ damage }, text);
     const next =
-      "If a majority of the voters says so, stop all nodes, and use quipu cluster recover on another one, or on all with --accept-log-loss";
-    this.#wait(`its cluster to let it in anew: its log was put aside (wal.damaged-*), because ${damage}. ${next}`);
+      "If a majority of the voters report this, stop all nodes and run quipu cluster recover on a node that does not, or on all nodes with --accept-log-loss";
+    this.#wait(`its cluster to readmit it: its log was moved aside (wal.damaged-*) because ${damage}. ${next}`);
   }
 }
 

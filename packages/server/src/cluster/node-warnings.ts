@@ -26,20 +26,22 @@ export function nodeWarnings({ log, monitor, configuration }: RuntimeOptions, st
         return files?.failed(error.message, 0, true, isRepaired);
       }
       checkpoints?.failed(error.message, configuration.checkpointSeconds * 1000);
-      log.warn({ error: error.message }, "no room for a checkpoint or a compaction; it is tried again");
+      log.warn({ error: error.message }, "not enough disk space for a checkpoint or compaction; will retry");
     },
     onTornTail: (torn) => warnOfTornTail(log, torn),
     onLogRestored: (damage) =>
-      log.warn({ damage }, "the log was damaged, and the copy from the last stop has replaced it: nothing is lost"),
+      log.warn(
+        { damage },
+        "the log was damaged and was replaced with the copy from the last shutdown; no data was lost",
+      ),
     onApplyFailure: (shard, { position, what, key, cause, damage }) =>
       log.error(
         { shard, position, what, key: keyTextOf(key), error: cause instanceof Error ? cause.stack : String(cause) },
         damage === undefined
-          ? "a bug has stopped the replica of this shard; quipu status says what to do. Please report it"
-          : "a damaged file has stopped the replica of this shard; quipu status says what to do",
+          ? "a bug stopped this shard's replica; run quipu status for next steps, and please report the bug"
+          : "a damaged file stopped this shard's replica; run quipu status for next steps",
       ),
-    onDivergence: ({ whose, ...report }) =>
-      log.error(report, `replicas differ in their state: ${divergenceText[whose]}`),
+    onDivergence: ({ whose, ...report }) => log.error(report, `replicas have diverged: ${divergenceText[whose]}`),
   };
 }
 
@@ -49,13 +51,13 @@ export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, repli
   if (topology === undefined) return;
   const present = node.shards.map.shards.length;
   if (shards !== undefined && shards !== present) {
-    log.info({ shards: present }, `--shards ${shards} has no effect: it is only for a new cluster`);
+    log.info({ shards: present }, `--shards ${shards} is ignored: it applies only to a new cluster`);
   }
   if (replicas !== undefined && replicas !== topology.replicas) {
-    const advice = `to change the number: quipu cluster replicas ${replicas}`;
+    const advice = `to change the number, run: quipu cluster replicas ${replicas}`;
     log.warn(
       { replicas: topology.replicas },
-      `--replicas ${replicas} has no effect: it is only for a new cluster; ${advice}`,
+      `--replicas ${replicas} is ignored: it applies only to a new cluster; ${advice}`,
     );
   }
 }
@@ -63,14 +65,14 @@ export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, repli
 /** Returns a monitor that logs when a controller has been failing for long, and when it works again. */
 export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log): ControllerMonitor {
   return new ControllerMonitor(clock, ({ name: controller, needsAttention, lastError: error }) => {
-    if (!needsAttention) log.info({ controller }, "background work succeeds again");
-    else log.warn({ controller, error }, "background work keeps failing; it is tried again");
+    if (!needsAttention) log.info({ controller }, "background task recovered");
+    else log.warn({ controller, error }, "background task keeps failing; will retry");
   });
 }
 
 /** Describes which side has the wrong state when replicas have diverged. */
 const divergenceText: Readonly<Record<DivergenceReport["whose"], string>> = {
-  ours: "a majority has another one than this node, which fetches theirs",
-  "another's": "a majority has that of this node",
+  ours: "this node differs from the majority and is fetching the majority's state",
+  "another's": "this node agrees with the majority",
   undecided: "no majority has reported its hash yet",
 };

@@ -42,6 +42,6 @@ export async function eraseInSteps<Reply extends Pick<Answer, "outcome">>(
 function interrupted({ code }: QuipuError): QuipuError {
   return new QuipuError(
     "INDOUBT",
-    `erasing was interrupted by ${code}, and a part of the customer may be gone; repeat it`,
+    `the erase was interrupted by ${code}, so the customer may be partly erased; retry it`,
   );
 }

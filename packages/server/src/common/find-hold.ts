@@ -42,7 +42,7 @@ export async function findHold(
     )
     .sort((left, right) => Buffer.compare(left.key, right.key));
   if (!amounts.every(({ key }) => user.mayRead(key))) {
-    throw new QuipuError("NOT_PERMITTED", "the hold has counters that this user may not read");
+    throw new QuipuError("NOT_PERMITTED", "the hold includes counters that this user may not read");
   }
   return {
     state: textOf(head.state) as HoldStatus["state"],

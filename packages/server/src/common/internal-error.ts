@@ -6,5 +6,5 @@ import type { Log } from "@quipu/platform/process/log";
 export function logInternalError(log: Log, error: unknown, fields: Readonly<Record<string, unknown>>): void {
   const cause = error instanceof InternalError ? error.cause : error;
   const stack = cause instanceof Error ? cause.stack : undefined;
-  log.error({ ...fields, error: stack ?? String(cause) }, "a request failed on an internal error; please report it");
+  log.error({ ...fields, error: stack ?? String(cause) }, "a request failed with an internal error; please report it");
 }

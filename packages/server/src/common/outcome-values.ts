@@ -108,57 +108,57 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `${shown(detail.key)} has ${detail.count} open ${holds}; settle or release ${them} first (Q.HOLDS KEY lists ${them})`;
     }
     case "largeHash":
-      return `the hash ${shown(detail.key)} has more than ${detail.max} fields, too many for one reply; read it with HSCAN`;
+      return `the hash ${shown(detail.key)} has more than ${detail.max} fields, which is too many for one reply; read it with HSCAN`;
     case "collection":
       return collectionTexts[detail.problem];
     case "holdParts":
-      return `the holds of a transaction have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
+      return `the holds in a transaction can have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
     case "timeInDoubt":
-      return "the result depends on the time, and the server does not trust its clock yet; nothing was done. Retry within a minute; quipu status shows the wait";
+      return "the result depends on the time, and the server does not trust its clock yet; nothing was changed. Retry within a minute (quipu status shows the remaining wait)";
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
-        return "the disk of a node is nearly full, or the datastore, or the memory is used up, so new keys, holds and idempotency keys are refused; nothing was done. See quipu status";
+        return "a node's disk or the datastore is nearly full, or memory is exhausted, so new keys, holds and idempotency keys are rejected; nothing was changed. See quipu status";
       }
       if ((detail.resources & shortageBits.memory) !== 0) {
-        return "the memory of a node is full, so new keys and holds are refused; nothing was done. Existing counters still count. See quipu status";
+        return "a node is out of memory, so new keys and holds are rejected; nothing was changed. Existing counters still work. See quipu status";
       }
       const names = stateResources.filter((each) => (detail.resources & resourceBits[each]) !== 0).map(wordOf);
-      return `the user has reached its limit of ${names.join(" and ")}, so nothing was done; an admin sees it with quipu user usage`;
+      return `the user has reached its limit on ${names.join(" and ")}, so nothing was changed; an admin can check with quipu user usage`;
     }
     case "hold":
       return code === "NO_HOLD"
         ? `there is no hold ${shown(detail.id)}, or it ended more than an hour ago`
-        : `the open hold ${shown(detail.id)} was made by a different request`;
+        : `the open hold ${shown(detail.id)} was created by a different request`;
     case "goneCounter":
-      return `${shown(detail.id)} holds nothing of ${shown(detail.key)} any more, which was deleted or has expired; ${code === "GONE" ? "nothing was booked. Settle it without this counter, or release it" : "release it, and use a new id"}`;
+      return `${shown(detail.id)} no longer holds ${shown(detail.key)}, which was deleted or has expired; ${code === "GONE" ? "nothing was settled. Settle it without this counter, or release it" : "release it and use a new id"}`;
     case "oppositeSign": {
       const [does, sign] = detail.held < 0 ? ["takes from", "negative"] : ["adds to", "positive"];
-      return `the hold ${does} ${shown(detail.key)}, so its amounts are ${sign} or 0; nothing was changed`;
+      return `the hold ${does} ${shown(detail.key)}, so its amounts must be ${sign} or 0; nothing was changed`;
     }
     case "lowerTotal":
-      return `the hold has booked ${detail.booked} of ${shown(detail.key)} already, so its last total cannot be less; nothing was booked`;
+      return `the hold has already settled ${detail.booked} of ${shown(detail.key)}, so its final total cannot be lower; nothing was settled`;
     case "unheldCounter":
-      return `${shown(detail.id)} holds nothing of ${shown(detail.key)}; only its last settlement may name other counters`;
+      return `${shown(detail.id)} does not hold ${shown(detail.key)}; only its final settlement may name other counters`;
     case "overgrown":
-      return `${shown(detail.id)} has grown in too many windows of ${shown(detail.key)}; settle a part first`;
+      return `${shown(detail.id)} has grown in too many windows of ${shown(detail.key)}; settle part of it first`;
     case "customer":
       return customerText(detail);
     case "neverKept": {
-      const keys = detail.prefix.length === 0 ? "any key" : `keys that begin with ${shown(detail.prefix)}`;
-      return `no rule with KEEP has covered ${keys}, so no usage was kept; check the prefix and the database, or set a rule as in Q.RULE SET use: EVERY month KEEP 13`;
+      const keys = detail.prefix.length === 0 ? "any key" : `keys that start with ${shown(detail.prefix)}`;
+      return `no rule with KEEP has covered ${keys}, so no usage was kept; check the prefix and the database, or set a rule such as Q.RULE SET use: EVERY month KEEP 13`;
     }
     case "grant":
       return grantText(detail);
     case "usedGrant":
-      return `the grant ${shown(detail.id)} was made already, with the amount ${detail.granted}; use a new id for a new payment`;
+      return `the grant ${shown(detail.id)} was already added with the amount ${detail.granted}; use a new id for a new payment`;
     case "crossedBounds":
       return `the minimum ${detail.minimum} would be above the maximum ${detail.maximum}; see Q.RULE SHOW`;
     case "forbiddenHold":
       return `${shown(detail.id)} holds counters that this user may not change`;
     case "spreadHold":
-      return `${shown(detail.id)} has counters on several shards; settle or release it alone, not in a transaction`;
+      return `${shown(detail.id)} holds counters on several shards; settle or release it on its own, outside a transaction`;
     case "lock":
-      return `token ${detail.token} does not hold the lock ${shown(detail.name)}, or not any more; nothing was changed`;
+      return `token ${detail.token} does not currently hold the lock ${shown(detail.name)}; nothing was changed`;
     case "endedHold": {
       const how = detail.how === "expired" ? `expired at ${timeText(detail.atMs, nowMs)}` : `was ${detail.how}`;
       return `${shown(detail.id)} ${how}`;
@@ -168,27 +168,27 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
 
 function grantText({ key, problem }: Extract<ErrorDetail, { readonly type: "grant" }>): string {
   return {
-    ended: `the grant for ${shown(key)} would end in the past, so nothing was granted; its end is a point in time, not a duration`,
-    startsLate: `the grant for ${shown(key)} would not start before its end; nothing was granted`,
-    tooLong: `a grant for ${shown(key)} starts and ends within ten years; leave out the end for credit that never expires`,
-    rule: `${shown(key)} takes no grants, because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
-    expires: `${shown(key)} expires, and the credit would go with it; call PERSIST first`,
-    tooMany: `${shown(key)} has ${grantLimits.perCounterMax} grants already; wait until one is used up or has ended`,
-    tooMuch: `the grants of ${shown(key)} may have at most ${Number.MAX_SAFE_INTEGER} left together`,
+    ended: `the grant for ${shown(key)} would expire in the past, so nothing was granted; the expiry is a point in time, not a duration`,
+    startsLate: `the grant for ${shown(key)} must start before it expires; nothing was granted`,
+    tooLong: `a grant for ${shown(key)} must start and expire within ten years; omit the expiry for credit that never expires`,
+    rule: `${shown(key)} cannot have grants because its rule has EVERY, ONLYUP or a minimum above 0; see Q.RULE SHOW`,
+    expires: `${shown(key)} has an expiry, so the credit would expire with it; call PERSIST first`,
+    tooMany: `${shown(key)} already has ${grantLimits.perCounterMax} grants; wait until one is used up or expires`,
+    tooMuch: `the grants of ${shown(key)} can have at most ${Number.MAX_SAFE_INTEGER} remaining in total`,
     rename: `${shown(key)} has grants, so it cannot be renamed or replaced`,
   }[problem];
 }
 
 function customerText({ key, problem }: Extract<ErrorDetail, { readonly type: "customer" }>): string {
   return {
-    noWindows: `no key of ${shown(key)} has windows; give its prefix a rule first, as in Q.RULE SET use: EVERY month`,
-    tooShort: `with so short a period, a key of ${shown(key)} would keep more than ${bookLimits.keepMax} windows; give its prefix a shorter EVERY, or a lower KEEP`,
-    tooManyWindows: `${shown(key)} has too many closed windows; end its old holds, or wait until some windows are dropped`,
-    onlyUp: `${shown(key)} is under a rule with ONLYUP, whose numbers would start again, so nothing was changed; name a customer whose prefix leaves that rule out`,
+    noWindows: `no key of ${shown(key)} has windows; first set a rule for its prefix, such as Q.RULE SET use: EVERY month`,
+    tooShort: `with a period this short, a key of ${shown(key)} would keep more than ${bookLimits.keepMax} windows; give its prefix a shorter EVERY or a lower KEEP`,
+    tooManyWindows: `${shown(key)} has too many closed windows; settle or release its old holds, or wait until some windows are dropped`,
+    onlyUp: `${shown(key)} has an ONLYUP rule, and its numbers would restart, so nothing was changed; use a customer prefix that excludes that rule`,
     longerName: `the period belongs to ${shown(key)}, so nothing was changed; start the new period for that name`,
-    busy: `a transaction over shards is changing a key of ${shown(key)}; nothing was changed, retry`,
-    justClosed: `a window of ${shown(key)} has ended in this millisecond, and no two may have the same end; nothing was changed. Retry, or in a test advance the clock`,
-    tooLarge: `the request takes too many steps for all keys of ${shown(key)}, so nothing was changed; name the customer in parts with longer prefixes, or raise the setting request-steps. Q.WINDOWSCAN reads the windows of any number of keys`,
+    busy: `a cross-shard transaction is changing a key of ${shown(key)}; nothing was changed, retry`,
+    justClosed: `a window of ${shown(key)} already ended in this millisecond, and two windows cannot end at the same time; nothing was changed. Retry, or advance the clock if this is a test`,
+    tooLarge: `the request takes too many steps to cover all keys of ${shown(key)}, so nothing was changed; split it up by using longer prefixes, or raise the request-steps setting. Q.WINDOWSCAN can read the windows of any number of keys`,
   }[problem];
 }
 

@@ -158,7 +158,10 @@ interface Setup {
 function gateWith(stepsMax: number | undefined): WriteGate {
   const { min, max } = requestStepsRange;
   if (stepsMax !== undefined && !(Number.isInteger(stepsMax) && stepsMax >= min && stepsMax <= max))
-    throw new NodeError("INVALID_CONFIGURATION", `requestSteps is an integer from ${min} to ${max}, not ${stepsMax}`);
+    throw new NodeError(
+      "INVALID_CONFIGURATION",
+      `requestSteps must be an integer from ${min} to ${max}, not ${stepsMax}`,
+    );
   return Object.assign(new WriteGate(), { stepsMax });
 }
 
@@ -225,7 +228,7 @@ function serve({ runtime, clock }: EmbeddedNode, { log, closers }: Setup): Conne
     log,
   });
   closers.add("the rules", keepRules({ replica: runtime.handler, clock }, loggingMonitor(clock, log)));
-  closers.add("the connections of this process", () => server.close());
+  closers.add("the in-process connections", () => server.close());
   return (_endpoint, events) => {
     const socket = new DirectSocket(events);
     void Promise.resolve().then(() => {

@@ -16,7 +16,10 @@ export function checkedTimeMs(time: Date | number | string, earliestMs: number):
   const timeMs = new Date(time).getTime();
   if (timeMs >= earliestMs && timeMs < timeMsMax) return timeMs;
   const range = `between ${new Date(earliestMs).toISOString()} and the year 3000`;
-  throw new QuipuError("INVALID_ARGUMENT", `the clock moves only forward, to a time ${range}: not to ${String(time)}`);
+  throw new QuipuError(
+    "INVALID_ARGUMENT",
+    `the clock can only move forward, to a time ${range}, not to ${String(time)}`,
+  );
 }
 
 export class TestTime extends NodeClock {

@@ -45,9 +45,12 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     onRefusal: (error) => health?.failed(error.message, 0),
     onPressure: (pressure) => {
-      if (pressure.level === "ok") log.info({ ...pressure }, "etcd has room again");
+      if (pressure.level === "ok") log.info({ ...pressure }, "etcd has free space again");
       else
-        log.warn({ ...pressure }, pressure.level === "full" ? "etcd is full: writes are refused" : "etcd is half full");
+        log.warn(
+          { ...pressure },
+          pressure.level === "full" ? "etcd is full; writes are rejected" : "etcd is half full",
+        );
     },
   });
 }

@@ -11,42 +11,45 @@ export type ListedChange = Frozen<z.infer<typeof listedChange>>;
 export type HistoryDocument = Frozen<z.infer<typeof historyReply>>;
 
 const text = z.string();
-const value = text.nullable().describe("An integer in decimal, or any other text; null: the counter did not exist");
+const value = text.nullable().describe("A decimal integer or any other string; null if the counter did not exist");
 const time = text.describe("UTC");
 const operation =
   'What the request did, such as "add"; "end": an expiry, or the end of a hold or a grant; "unknown": these changes are not in the archive';
 
 const listedChange = z.object({
   at: time,
-  change: text.nullable().describe('By how much, such as "-3"; null if one of the values is not an integer'),
-  value: value.describe("The value after it"),
-  held: text.describe("Of this value, what open holds have taken"),
+  change: text.nullable().describe('The amount of the change, such as "-3"; null if either value is not an integer'),
+  value: value.describe("The value after the change"),
+  held: text.describe("The part of this value that open holds have reserved"),
   operation: text.describe(operation),
-  requests: z.number().int().describe("Equal requests of one user without an idempotency key that came together"),
-  user: text.nullable().describe("Who sent the request; null: no user did, or it is not known"),
+  requests: z
+    .number()
+    .int()
+    .describe("The number of identical requests from one user, without an idempotency key, that were applied together"),
+  user: text.nullable().describe("The user who sent the request; null if there was none or it is unknown"),
   idempotencyKey: text.nullable(),
-  session: z.object({ id: text, batch: z.number().int() }).nullable().describe("Of an SDK"),
-  transaction: text.nullable().describe("Its id, if it was over several shards"),
+  session: z.object({ id: text, batch: z.number().int() }).nullable().describe("The SDK session"),
+  transaction: text.nullable().describe("The transaction id, for a cross-shard transaction"),
   holds: z.array(z.object({ id: text, owner: text.nullable() })),
   grant: text.optional().describe("The id of the grant that was added or revoked"),
   pastWindow: z
     .object({ amount: text, endedAt: time })
     .optional()
-    .describe("The amount was settled for the window that admitted its hold, and did not change the present one"),
-  position: text.describe("The record in the log of the shard"),
+    .describe("The amount was settled in the window that admitted its hold, and did not change the current window"),
+  position: text.describe("The record's position in the shard's log"),
 });
 
 export const historyReply = z.object({
   key: text,
-  field: text.optional().describe("The key is a hash, and this is one of its fields"),
+  field: text.optional().describe("The field, if the key is a hash"),
   database: z.number().int(),
-  from: time.describe("Changes before this are not known"),
-  until: time.describe("The last record that the archive had"),
-  before: value.describe("The value before the first of all changes in that time"),
-  value: value.describe("The value at the end"),
+  from: time.describe("Changes before this time are unknown"),
+  until: time.describe("The last record in the archive"),
+  before: value.describe("The value before the first change in the time range"),
+  value: value.describe("The value at the end of the time range"),
   held: text,
-  changes: z.array(listedChange).describe("The newest last"),
-  omitted: z.number().int().describe("Earlier changes in that time, beyond the limit"),
+  changes: z.array(listedChange).describe("Oldest first"),
+  omitted: z.number().int().describe("The number of earlier changes in the time range that exceed the limit"),
 });
 
 export function historyDocument(
@@ -120,9 +123,9 @@ export function historyTable({
   omitted,
 }: HistoryDocument): string {
   const now = last === null ? "does not exist" : `is ${last}${held === "0" ? "" : `, of which ${held} are held`}`;
-  const lines = [`${key}${field === undefined ? "" : ` ${field}`} ${now} (archived until ${until}).`];
-  if (changes.length === 0) return [...lines, "It has not changed in this time."].join("\n");
-  if (omitted > 0) lines.push(`${omitted} earlier changes are not shown; --limit shows more.`);
+  const lines = [`${key}${field === undefined ? "" : ` ${field}`} ${now} (archived up to ${until}).`];
+  if (changes.length === 0) return [...lines, "It did not change in this time range."].join("\n");
+  if (omitted > 0) lines.push(`${omitted} earlier changes are not shown. Raise --limit to see more.`);
   else lines.push(`Before the first change, it ${before === null ? "did not exist" : `was ${before}`}.`);
   const columns = [
     { title: "time" },
@@ -157,7 +160,7 @@ function byText({
   return [
     operation === "end" && after !== null ? `end of ${ended}` : (texts[operation] ?? operation),
     ...(grant === undefined ? [] : [grant]),
-    ...(pastWindow === undefined ? [] : [`${pastWindow.amount} for the window until ${pastWindow.endedAt},`]),
+    ...(pastWindow === undefined ? [] : [`${pastWindow.amount} for the window ending ${pastWindow.endedAt},`]),
     ...(requests > 1 ? [`in ${requests} requests`] : []),
     ...holds.map(({ id, owner }) => `${id}${owner === null ? "" : ` of ${owner}`}`),
     ...(idempotencyKey === null ? [] : [`request ${idempotencyKey}`]),

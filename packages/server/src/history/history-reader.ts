@@ -31,7 +31,7 @@ const memoryMebibytes = 1_024;
 const answerBytesMax = 64 * 1024 * 1024;
 
 function noArchive(): QuipuError {
-  return new QuipuError("NOT_FOUND", "this node has no archive, so it knows no histories: start it with --archive");
+  return new QuipuError("NOT_FOUND", "history requires an archive, and this node has none; start it with --archive");
 }
 
 export class HistoryReader {
@@ -66,7 +66,7 @@ export class HistoryReader {
    */
   async read(question: HistoryQuestion, owner: string | undefined): Promise<HistoryDocument> {
     if (!isWithinShare(this.#owned.countOf(owner), this.#waiting, waitingMax)) {
-      throw new QuipuError("OVERLOADED", "other histories are being read; retry");
+      throw new QuipuError("OVERLOADED", "other history requests are in progress; retry");
     }
     this.#waiting++;
     this.#owned.add(owner, 1, 0);
@@ -128,9 +128,9 @@ export class HistoryReader {
 
   #problemOf(isKilled: boolean, stderr: string): QuipuError {
     if (this.#isClosed) return new QuipuError("SHUTTING_DOWN", "the node is stopping");
-    const other = "ask for a shorter time, or run quipu history --from where there is more of it";
+    const other = "request a shorter time range, or run quipu history --from, which allows more time";
     if (isKilled)
-      return new QuipuError("OVERLOADED", `the history takes longer than ${this.#timeoutMs / 1000} s: ${other}`);
+      return new QuipuError("OVERLOADED", `reading the history took longer than ${this.#timeoutMs / 1000} s; ${other}`);
     const [, text = "", code = ""] = /^quipu: (.*) \[([A-Z_]+)\]$/m.exec(stderr) ?? [];
     if (code in errorCatalogue) return new QuipuError(code as ErrorCode, text);
     return new QuipuError("OVERLOADED", `the history could not be read: ${stderr.split("\n")[0] ?? ""}`);
@@ -168,7 +168,7 @@ export function archivedName({ database, key, field }: AskedName): KeyName {
   if (field === undefined) return { database, key };
   const longest = defaultLimits.keyBytesMax - fieldNameBytes;
   if (key.length + field.length <= longest) return fieldName(database, key, field);
-  throw new QuipuError("KEY_TOO_LARGE", `the key and the field are together longer than ${longest} bytes`);
+  throw new QuipuError("KEY_TOO_LARGE", `the key and field together are longer than ${longest} bytes`);
 }
 
 /** Returns the error for a collection without a field, or for a field of a key that is not a hash. */
@@ -176,7 +176,7 @@ export function wrongName({ key, field }: AskedName): QuipuError {
   const shown = Buffer.from(key).toString();
   const text =
     field === undefined
-      ? `${shown} is a hash, set or sorted set. Sets have no history, but each field of a hash has: name one (quipu history --field NAME, Q.HISTORY key FIELD name, ?field=name)`
-      : `${shown} is no hash, so it has no fields: for a counter or a string, ask for the history of the key alone`;
+      ? `${shown} is a hash, set or sorted set. Sets have no history. For a hash, name a field (quipu history --field NAME, Q.HISTORY key FIELD name, ?field=name)`
+      : `${shown} is not a hash, so it has no fields; request the history of the key without a field`;
   return new QuipuError("WRONG_TYPE", text);
 }

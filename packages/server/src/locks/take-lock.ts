@@ -110,7 +110,7 @@ async function untilHeld(client: LockClient, contender: LockContender, hasLeft: 
         // The handler still has the user's old rights, so it can unlock. If that fails, the place in the queue or the
         // lease expires by itself.
         await submit(handler, { type: "unlock", ...contender }).catch(() => undefined);
-        throw new QuipuError("NOT_PERMITTED", "the user has lost the right to this lock while it waited");
+        throw new QuipuError("NOT_PERMITTED", "the user lost permission for this lock while waiting for it");
       }
       if (outcome.type === "error") throw errorOf(outcome);
       if (outcome.type === "nil") return false;
@@ -142,6 +142,6 @@ async function unlessAside<Answer extends object>(
 }
 
 function doubtful(token: number, cause: QuipuError): QuipuError {
-  const text = `the server does not know whether token ${token} got the lock (${cause.message}); try to renew it`;
+  const text = `the server does not know whether token ${token} acquired the lock (${cause.message}); try to renew it`;
   return new QuipuError("INDOUBT", text, { cause });
 }

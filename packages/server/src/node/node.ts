@@ -81,7 +81,7 @@ export async function openNode(options: NodeOptions): Promise<QuipuServer> {
     return await open(options, closers);
   } catch (error) {
     await closers.closeAll().catch((failure: unknown) => {
-      options.log.error({ error: String(failure) }, "could not close everything after a failed start");
+      options.log.error({ error: String(failure) }, "could not clean up after a failed start");
     });
     throw startFailure(error);
   }
@@ -111,7 +111,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   const { clock } = ports;
   const { bind, respPort, httpPort, clusterPort, tls, archive } = configuration;
   const monitor = loggingMonitor(clock, log);
-  closers.add("the watch over secrets", followSecrets(configuration, { clock, log, monitor }));
+  closers.add("the secrets watcher", followSecrets(configuration, { clock, log, monitor }));
   const opened = archive && (await openLocation(archive.location, archive.keyFile));
   const settings = new SettingsController(configuration, clock, log);
   const [watch, gate] = [new DirectoryWatch(clock, log, monitor), new WriteGate()];
@@ -164,7 +164,7 @@ async function open(options: NodeOptions, closers: Closers): Promise<QuipuServer
   );
   await serveBothPorts(orAborted(settled, options.signal), clock, openHttp, () => {
     tellLoaded(log, runtime, startedMs);
-    closers.add("the watch for a successor", promotion.follow());
+    closers.add("the promotion watcher", promotion.follow());
     followState(runtime, { ...shared, capacity }, clock, monitor, closers);
     resp.serve();
     phase = "serving";
@@ -196,14 +196,14 @@ function stopOf(
       begin("stopping");
       // A balancer needs another node to turn to.
       const ms = runtime.peers.some(({ reachable }) => reachable) ? Math.round(probes.noticeMs(performance.now())) : 0;
-      if (ms > 0) log.info({ ms }, "no longer ready; serving on until the load balancer has noticed");
+      if (ms > 0) log.info({ ms }, "no longer ready; still serving until the load balancer notices");
       await Promise.all([runtime.handOverShards?.(), ms > 0 && sleep(clock, ms)]);
     },
     close: async () => {
       begin("unready");
       await closers.closeAll();
       if (watch.lost !== undefined) throw watch.lost;
-      log.info({}, configuration.datastore === undefined ? "stopped; everything acknowledged is on disk" : "stopped");
+      log.info({}, configuration.datastore === undefined ? "stopped; all acknowledged writes are on disk" : "stopped");
     },
   };
 }
@@ -250,7 +250,7 @@ async function watchCapacity(
       memoryBytes: memoryBytesOf(configuration),
     }),
   });
-  closers.add("the watch over memory and disk", () => capacity.close());
+  closers.add("the memory and disk watcher", () => capacity.close());
   await capacity.check();
   return capacity;
 }
@@ -354,7 +354,7 @@ function transactionsOf(runtime: NodeRuntime, phase: Phase): NodeRuntime["transa
   // Do not answer with an empty list: other nodes may know of transactions.
   throw new QuipuError(
     "OVERLOADED",
-    "this node is still starting and has no list of transactions yet; ask another node, or retry later (quipu status)",
+    "this node is still starting and cannot list transactions yet; try another node, or retry later (see quipu status)",
   );
 }
 
@@ -380,7 +380,7 @@ function followState(
     monitor,
     isInCharge: () => runtime.leads(0),
   });
-  closers.add("the limits of users", () => limits.close());
+  closers.add("the user limits", () => limits.close());
   closers.add("the rules", keepRules({ replica, clock }, monitor));
 }
 
@@ -398,7 +398,7 @@ function warnOfPlainText({ configuration, log }: NodeOptions): void {
   if ((tls?.files ?? cluster?.tls)?.isOptional === true) {
     log.warn(
       {},
-      "connections without TLS are accepted: restart without --tls-optional when all clients and nodes use TLS",
+      "accepting connections without TLS; restart without --tls-optional once all clients and nodes use TLS",
     );
   }
   if (tls !== undefined || isLoopback(bind)) return;
@@ -409,13 +409,13 @@ function tellLoaded(log: Log, runtime: NodeRuntime, startedMs: number): void {
   const machines = machinesOf(runtime.handler);
   const keys = machines.reduce((sum, { statistics }) => sum + statistics.keys, 0);
   const positions = machines.map(({ appliedLsn }) => appliedLsn);
-  log.info({ positions, keys, ms: since(startedMs) }, "the state is loaded and the log is replayed");
+  log.info({ positions, keys, ms: since(startedMs) }, "loaded the state and replayed the log");
 }
 
 async function orAborted(serving: Promise<void>, signal: AbortSignal | undefined): Promise<void> {
   if (signal === undefined) return serving;
   const aborted = new Promise<never>((_resolve, reject) => {
-    const give = (): void => reject(new QuipuError("SHUTTING_DOWN", "startup was cancelled"));
+    const give = (): void => reject(new QuipuError("SHUTTING_DOWN", "startup was canceled"));
     if (signal.aborted) give();
     else signal.addEventListener("abort", give, { once: true });
   });

@@ -80,7 +80,7 @@ export class Outlets {
     if (contradiction !== undefined) throw contradiction;
     if (archive === undefined || configuration.archive !== undefined || !isAddress(archive.settings.location)) return;
     if ((await withTimeout(clock, credentialsMsMax, archive.running.lacksCredentials())) !== true) return;
-    const what = `the cluster archives to ${archive.settings.location}, and this node has no credentials for it`;
+    const what = `the cluster archives to ${archive.settings.location}, but this node has no credentials for it`;
     throw new QuipuError(
       "INVALID_CONFIGURATION",
       `${what}: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_PROFILE`,
@@ -90,10 +90,7 @@ export class Outlets {
   /** Applies changed settings in the background. */
   settingsChanged(): void {
     this.#update().catch((error: unknown) => {
-      this.#options.log.error(
-        { error: errorText(error) },
-        "this node cannot archive as the settings of its cluster say",
-      );
+      this.#options.log.error({ error: errorText(error) }, "this node cannot archive with the cluster's settings");
     });
   }
 
@@ -175,7 +172,7 @@ function warningsOf(runtime: NodeRuntime): Pick<WebhookOptions, "led" | "submit"
     },
     async submit(operation) {
       const { outcome } = await submit(runtime.handler, operation);
-      if (outcome.type === "error") throw new QuipuError(outcome.code, "the shard did not note what was delivered");
+      if (outcome.type === "error") throw new QuipuError(outcome.code, "the shard did not record the delivery");
     },
   };
 }

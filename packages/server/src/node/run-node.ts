@@ -71,7 +71,7 @@ async function serve(options: Pick<NodeOptions, "configuration" | "log" | "ports
  * is saved.
  */
 function endAtOnce(log: Log, error: unknown): void {
-  log.fatal({ error: describeError(error) }, "the node stops because of a fatal error");
+  log.fatal({ error: describeError(error) }, "stopping the node because of a fatal error");
   standardLines(2).writeLast(`${describeError(error)}\n`);
   process.exit(exitFailure);
 }

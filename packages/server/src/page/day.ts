@@ -94,7 +94,7 @@ export function eventsBetween(before: NodeStatus, after: NodeStatus): readonly s
   }
   if (before.engine !== after.engine) events.push(`the log moved from ${before.engine} to ${after.engine}`);
   const [accepted, accepts] = [before, after].map((status) => healthOf(status).acceptsChanges);
-  if (accepted !== accepts) events.push(accepts === true ? "changes are accepted again" : "changes are not accepted");
+  if (accepted !== accepts) events.push(accepts === true ? "writes are accepted again" : "writes are not accepted");
   return events;
 }
 
@@ -104,11 +104,11 @@ function nodeEvents({ nodes: before }: ClusterStatus, { nodes: after }: ClusterS
   return [
     ...after.flatMap(({ name, isReachable }) => {
       const was = known.get(name);
-      if (was === undefined) return [`${name} has joined`];
+      if (was === undefined) return [`${name} joined`];
       if (was.isReachable === isReachable) return [];
-      return [isReachable ? `${name} is back` : `${name} is not reachable`];
+      return [isReachable ? `${name} is back` : `${name} is unreachable`];
     }),
-    ...before.filter(({ name }) => !present.has(name)).map(({ name }) => `${name} has left`),
+    ...before.filter(({ name }) => !present.has(name)).map(({ name }) => `${name} left`),
   ];
 }
 
@@ -118,16 +118,16 @@ function shardEvents({ shards: before }: ClusterStatus, { shards: after }: Clust
   const events: string[] = [];
   for (const { shard, leader } of after) {
     const was = leaders.get(shard);
-    if (was === undefined) events.push(`shard ${shard} is new`);
+    if (was === undefined) events.push(`shard ${shard} was created`);
     else if (leader !== null && leader !== was) gained.set(leader, [...(gained.get(leader) ?? []), shard]);
   }
   const present = new Set(after.map(({ shard }) => shard));
   for (const { shard } of before)
-    if (present.size > 0 && !present.has(shard)) events.push(`shard ${shard} was merged into another`);
+    if (present.size > 0 && !present.has(shard)) events.push(`shard ${shard} was merged into another shard`);
   for (const [leader, shards] of gained) {
     const what =
       after.length === 1 ? "" : shards.length === 1 ? ` shard ${shards[0]}` : ` ${shards.length} more shards`;
-    events.push(`${leader} leads${what} now`);
+    events.push(`${leader} now leads${what}`);
   }
   return events;
 }

@@ -155,7 +155,7 @@ export const dayMs = 86_400_000;
  * The owner of all history requests for curves. Any user can ask for curves, so together they get the share of one
  * user. No real user can have this name.
  */
-const curvesOwner = "the page";
+const curvesOwner = "the dashboard";
 
 export interface KnownCurve {
   readonly curve: Curve;

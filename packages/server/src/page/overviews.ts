@@ -97,7 +97,7 @@ export class Overviews {
   open({ owner }: User, counter?: KeyName): OverviewReader {
     if (this.closedBecause !== undefined) throw this.closedBecause;
     if (!isWithinShare(this.#owned.countOf(owner), this.#readers.size, readersMax)) {
-      const text = `${this.#readers.size} pages read from this node, which has room for no more of this user; open the page of another node`;
+      const text = `${this.#readers.size} dashboards are connected to this node, and this user cannot open another; use the dashboard of another node`;
       throw new QuipuError("OVERLOADED", text);
     }
     const reader = new OverviewReader(this, counter && ((user) => this.#counterState(user, counter)));
@@ -334,7 +334,7 @@ export function healthSection(status: NodeStatus): HealthSection {
 function remediesOf({ follows, cluster }: NodeStatus): readonly Remedy[] {
   if (follows !== undefined && follows.problem !== null && !follows.isPromoting) {
     return [
-      { when: "If the other cluster is lost for good", command: "quipu cluster promote-standby", asksNode: true },
+      { when: "If the other cluster is permanently lost", command: "quipu cluster promote-standby", asksNode: true },
     ];
   }
   // This node was removed, so nothing is wrong with the nodes that it cannot reach.
@@ -343,7 +343,7 @@ function remediesOf({ follows, cluster }: NodeStatus): readonly Remedy[] {
   // In a datastore, a lost node needs no command.
   if (away.length > 0 && cluster?.datastore === undefined) {
     const starts = away.map(({ name }) => {
-      const when = `On the machine of ${name}, with the settings of its last start`;
+      const when = `On the machine that ran ${name}, with the same settings as before`;
       return { when, command: "quipu start --data DIR", asksNode: false };
     });
     // Only a majority can admit a replacement node.
@@ -357,7 +357,7 @@ function remediesOf({ follows, cluster }: NodeStatus): readonly Remedy[] {
 }
 
 const recovery: Remedy = {
-  when: "If the disks of most nodes are lost for good: stop the node with the newest copy; this shows what you would lose",
+  when: "If most nodes have permanently lost their disks, stop the node with the newest copy, and run this to see what you would lose",
   command: "quipu cluster recover --from DIR",
   asksNode: false,
 };

@@ -11,24 +11,24 @@ import { z } from "zod";
 import { checkPrefix, levelText, readRuleWords, ruleText, wordsOfRule } from "./rule-words.ts";
 
 const value = (what: string): z.ZodOptional<z.ZodString> =>
-  z.string().max(100).optional().describe(`${what}; "none" switches off what a shorter prefix says`);
+  z.string().max(100).optional().describe(`${what}; "none" overrides the setting of a shorter prefix`);
 const flag = (what: string): z.ZodOptional<z.ZodBoolean> => z.boolean().optional().describe(what);
 
 const properties = {
-  min: value("Lower bound, a signed 64-bit integer in decimal"),
+  min: value("Lower bound, as a signed 64-bit decimal integer"),
   max: value("Upper bound"),
   every: value(
-    "The counter begins anew in each window: minute, hour, day, week, month, quarter, year, or a duration such as 90s",
+    "The counter resets in each window: minute, hour, day, week, month, quarter, year, or a duration such as 90s",
   ),
   zone: z.string().max(100).optional().describe("Time zone of the windows, such as Europe/Berlin; default UTC"),
-  from: z.string().max(100).optional().describe("A date on which a window begins, such as 2027-01-17"),
-  keep: value("The number of full periods for which the use of each closed window is kept, such as 12"),
-  warnBelow: value("Warn when the value falls below this, an integer or a part of the maximum such as 10%"),
+  from: z.string().max(100).optional().describe("A date on which a window starts, such as 2027-01-17"),
+  keep: value("How many full periods to keep the usage of each closed window, such as 12"),
+  warnBelow: value("Warn when the value falls below this integer, or below a percentage of the maximum such as 10%"),
   warnAbove: value("Warn when the value rises above this"),
-  onlyUp: flag("The counter may only grow"),
-  overdraft: flag("Settling a hold may pass the bounds"),
+  onlyUp: flag("The counter can only increase"),
+  overdraft: flag("Settling a hold may exceed the bounds"),
   retention: value("How long idempotency keys are remembered, such as 7d; at least 10m"),
-  refusals: value("How long refusals of requests with an idempotency key are repeated, such as 5m; at least 1m"),
+  refusals: value("How long the rejection of a request with an idempotency key is remembered, such as 5m; at least 1m"),
 };
 
 /** A rule in a document. A missing property is inherited from the next shorter prefix that has it. */
@@ -36,7 +36,7 @@ export type RuleDocument = Frozen<z.infer<typeof ruleSchema>>;
 
 export const ruleSchema = z
   .strictObject({
-    prefix: z.string().describe("What the keys begin with; the empty one stands for all keys"),
+    prefix: z.string().describe("The key prefix; an empty prefix matches all keys"),
     ...properties,
   })
   .meta({ id: "Rule" });
@@ -109,7 +109,7 @@ export async function applyRules(
   { rules, prune, force, dryRun }: RuleRequest,
 ): Promise<readonly RuleDifference[]> {
   const wanted = new Map(rules.map((document) => [document.prefix, wantedRule(port, database, document)]));
-  if (wanted.size < rules.length) throw new QuipuError("INVALID_ARGUMENT", "a prefix comes twice");
+  if (wanted.size < rules.length) throw new QuipuError("INVALID_ARGUMENT", "duplicate prefix");
   let differences: readonly RuleDifference[] = [];
   const change = (present: readonly Rule[]): readonly Rule[] => {
     const stays = ({ prefix }: Rule): boolean => {

@@ -28,7 +28,7 @@ function warningsAt(args: CommandArguments, index: number): { readonly given: Wa
   const first = keywordAt(args, requireOptionValue(args, index));
   if (first === "NONE") return { given: { warnBelow: null, warnAbove: null }, next: index + 2 };
   const end = ends.find(([word]) => word === first);
-  if (end === undefined) throw new Refusal(`ERR WARN takes BELOW or ABOVE and a limit, or NONE, and not ${first}`);
+  if (end === undefined) throw new Refusal(`ERR WARN takes BELOW or ABOVE and a limit, or NONE, not ${first}`);
   return { given: { [end[1]]: levelAt(args, requireOptionValue(args, index + 1)) }, next: index + 3 };
 }
 
@@ -38,7 +38,7 @@ function levelAt(args: CommandArguments, index: number): WarningLevel | null {
   const percent = /^(\d{1,3})%$/.exec(text)?.[1];
   const level = percent === undefined ? undefined : { amount: Number(percent), isPercent: true };
   if (level !== undefined && isWarningLevel(level)) return level;
-  const refusal = `ERR ${keywordAt(args, index - 1)} takes an integer, or 1% to 100% of the maximum, and not ${text}`;
+  const refusal = `ERR ${keywordAt(args, index - 1)} takes an integer, or 1% to 100% of the maximum, not ${text}`;
   return { amount: int64At(args, index, refusal), isPercent: false };
 }
 
@@ -123,14 +123,14 @@ export function readRuleWords(args: CommandArguments, from: number, nowMs: numbe
     }
     if (keyword === "WARN") {
       const { given, next } = warningsAt(args, index);
-      if (Object.keys(given).some((name) => name in properties)) throw new Refusal("ERR a limit of WARN comes twice");
+      if (Object.keys(given).some((name) => name in properties)) throw new Refusal("ERR a WARN limit is given twice");
       Object.assign(properties, given);
       index = next - 1;
       continue;
     }
     const word = words[keyword];
     if (word === undefined) throw unknownWord(keyword);
-    if (properties[word.name] !== undefined) throw new Refusal(`ERR ${keyword} comes twice`);
+    if (properties[word.name] !== undefined) throw new Refusal(`ERR ${keyword} is given twice`);
     const isOff = index + 1 < args.length && keywordAt(args, index + 1) === "NONE";
     if (word.read === undefined) {
       properties[word.name] = !isOff;
@@ -145,7 +145,7 @@ export function readRuleWords(args: CommandArguments, from: number, nowMs: numbe
 }
 
 export function sayingNothing(syntax: string): Refusal {
-  return new Refusal(`ERR the rule says nothing; name what it sets: ${syntax}`);
+  return new Refusal(`ERR the rule is empty; give at least one property: ${syntax}`);
 }
 
 export const keyRuleSyntax: string = `[MIN minimum] [MAX maximum] ${warningSyntax}`;
@@ -156,7 +156,7 @@ export function readKeyRuleWords(args: CommandArguments, from: number): KeyRuleC
   for (let index = from; index < args.length;) {
     const { given, next } = keyPropertyAt(args, index);
     if (Object.keys(given).some((name) => name in change))
-      throw new Refusal(`ERR ${keywordAt(args, index)} comes twice`);
+      throw new Refusal(`ERR ${keywordAt(args, index)} is given twice`);
     Object.assign(change, given);
     index = next;
   }
@@ -170,10 +170,10 @@ function keyPropertyAt(
   const keyword = keywordAt(args, index);
   if (["EVERY", "ZONE", "FROM"].includes(keyword))
     throw new Refusal(
-      "ERR a billing period belongs to a customer, as in: Q.PERIOD use:{acme} EVERY month FROM 2027-01-17",
+      "ERR a billing period is set per customer, for example: Q.PERIOD use:{acme} EVERY month FROM 2027-01-17",
     );
   if (!["MIN", "MAX", "WARN"].includes(keyword)) {
-    throw new Refusal(`ERR ${keyword} is not a property of the rule for one key; expected ${keyRuleSyntax}`);
+    throw new Refusal(`ERR ${keyword} is not a property of a key rule; expected ${keyRuleSyntax}`);
   }
   const [word, next] = [keywordAt(args, requireOptionValue(args, index)), index + 2];
   if (keyword === "WARN") {
@@ -186,7 +186,7 @@ function keyPropertyAt(
 }
 
 function periodsAt(args: CommandArguments, index: number): number {
-  const refusal = `ERR KEEP takes a number of periods from 1 to ${bookLimits.keepMax}, or NONE, and not ${textAt(args, index)}`;
+  const refusal = `ERR KEEP takes a number of periods from 1 to ${bookLimits.keepMax}, or NONE, not ${textAt(args, index)}`;
   const periods = Number(int64At(args, index, refusal));
   if (periods < 1 || periods > bookLimits.keepMax) throw new Refusal(refusal);
   return periods;
@@ -236,9 +236,10 @@ export function windowOf(words: WindowWords, nowMs: number): Window {
 }
 
 function unknownWord(keyword: string): Refusal {
-  if (keyword === "EXACT") return new Refusal("ERR EXACT stands right behind the key");
+  if (keyword === "EXACT") return new Refusal("ERR EXACT must come right after the key");
   const belongsToEvery = keyword === "ZONE" || keyword === "FROM";
-  if (belongsToEvery) return new Refusal(`ERR ${keyword} stands behind EVERY, as in: EVERY day ZONE Europe/Berlin`);
+  if (belongsToEvery)
+    return new Refusal(`ERR ${keyword} must come after EVERY, for example: EVERY day ZONE Europe/Berlin`);
   return new Refusal(`ERR ${keyword} is not a property of a rule; expected ${rulePropertySyntax}`);
 }
 
@@ -255,9 +256,7 @@ function durationAt(args: CommandArguments, index: number, msMin: number): numbe
   if (ms !== undefined && ms >= msMin && ms <= retentionMsMax) return ms;
   const keyword = keywordAt(args, index - 1);
   const range = `from ${formatDuration(msMin)} to ${formatDuration(retentionMsMax)}`;
-  throw new Refusal(
-    `ERR ${keyword} takes a duration ${range} with its unit (d, h, m or s), such as 7d, and not ${text}`,
-  );
+  throw new Refusal(`ERR ${keyword} takes a duration ${range} with a unit (d, h, m or s), such as 7d, not ${text}`);
 }
 
 /** Formats the properties of a rule, such as `MIN 0 MAX NONE`. */
@@ -324,11 +323,11 @@ function parseWords({ every, zone = "UTC", from }: WindowWords): ParsedWords | s
   if (length === undefined) {
     return `${every} is not a window; use minute, hour, day, week, month, quarter, year, or a duration from 1s to 366d such as 90s`;
   }
-  if (!isZone(zone)) return `${zone} is not a time zone; write it like Europe/Berlin`;
+  if (!isZone(zone)) return `${zone} is not a time zone; use a name such as Europe/Berlin`;
   const localMs =
     from === undefined ? (length.count === 7 && length.unit === "day" ? firstMondayMs : 0) : parseDate(from);
   if (localMs === undefined)
-    return `${from} is not a date; write it like 2027-01-17 or 2027-01-17T06:00, in local time and without an offset`;
+    return `${from} is not a date; use local time without an offset, such as 2027-01-17 or 2027-01-17T06:00`;
   return { length, zone, localMs };
 }
 

@@ -66,14 +66,15 @@ export function replicaLimitsOf({ datastore, trustClock }: Configuration): Parti
 
 /** Describes the wait while the state is loaded from disk, which takes seconds for millions of counters. */
 export function loadingText(entries: number): string {
-  return `its state: ${formatCount(entries)} entries are loaded`;
+  return `its state: ${formatCount(entries)} entries loaded`;
 }
 
 export function warnOfTornTail(log: Log, torn: TornTail): void {
-  const what = "the log ended in a frame that was being written when the process or the machine stopped; it is dropped";
+  const what =
+    "discarded an incomplete frame at the end of the log, which was being written when the process or machine stopped";
   log.warn(
     { ...torn },
-    `${what}. Nothing in it had been acknowledged, unless the disk has lost a write that it had confirmed`,
+    `${what}. Nothing in it had been acknowledged, unless the disk lost a write that it had confirmed`,
   );
 }
 

@@ -138,7 +138,7 @@ export class SettingsController implements RuntimeSettings {
 
   requireFitting(joining: string): void {
     const present = this.#isStored ? this.#present : undefined;
-    if (present === undefined) throw new QuipuError("OVERLOADED", "the node that was asked is starting");
+    if (present === undefined) throw new QuipuError("OVERLOADED", "the contacted node is starting");
     const own = ownSettingsSchema.parse(JSON.parse(joining));
     const refusal = refusalOf(
       settingsAfterStart(present, { own, owner: present.owner, isInitialMember: false }).values,
@@ -158,7 +158,7 @@ export class SettingsController implements RuntimeSettings {
         break;
       } catch (error) {
         if (!isPassing(error) || this.#isClosed) throw error;
-        if (!isTold) this.#log.info({ error: error.message }, "waiting for the settings of the cluster");
+        if (!isTold) this.#log.info({ error: error.message }, "waiting for the cluster settings");
       }
       await sleep(this.#clock, checkIntervalMs);
     }
@@ -212,8 +212,7 @@ export class SettingsController implements RuntimeSettings {
     if (isUsual && this.own.changes.length === 0) return this.#take(known, true);
     this.#take(await entry.change(runtime.handler, next, noSettings), true);
     if (this.own.changes.length === 0) return;
-    const text =
-      "the cluster has this node's values of these settings now; leave out --change-settings at the next start";
+    const text = "the cluster now uses this node's values for these settings; omit --change-settings at the next start";
     this.#log.warn({ settings: this.own.changes }, text);
   }
 
@@ -247,7 +246,7 @@ export class SettingsController implements RuntimeSettings {
     this.#present = settings;
     this.#isStored = isStored;
     this.#warn();
-    if (isNew) this.#log.info({ settings: this.status?.values }, "these settings of the cluster are in effect");
+    if (isNew) this.#log.info({ settings: this.status?.values }, "cluster settings in effect");
     if (isNew || !areEqual(this.adminHashes, this.#announced)) this.#announce();
   }
 

@@ -237,10 +237,10 @@ export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName)
   const { login, tls, archive, webhook } = values;
   const lack = (wanted: readonly string[], held: readonly string[], what: string, flag: string): string | undefined => {
     if (held.some((hash) => wanted.includes(hash))) return undefined;
-    return `${what}, and this node has ${held.length === 0 ? "no" : "another"} ${flag}`;
+    return `${what}, and this node has ${held.length === 0 ? "no" : "a different"} ${flag}`;
   };
   if (name === "login" && login !== undefined) {
-    return lack(login, own.values.login ?? [], "clients have to log in", "--admin-secret-file (or QUIPU_ADMIN_SECRET)");
+    return lack(login, own.values.login ?? [], "clients must log in", "--admin-secret-file (or QUIPU_ADMIN_SECRET)");
   }
   if (name === "archive" && archive?.key !== undefined) {
     const held = own.archiveKey === undefined ? [] : [own.archiveKey];
@@ -248,7 +248,7 @@ export function lackOf(values: SharedValues, own: OwnSettings, name: SharedName)
   }
   if (name === "webhook" && webhook !== undefined) {
     const flag = "--webhook-secret-file (or QUIPU_WEBHOOK_SECRET)";
-    return lack(webhook.secrets, own.webhookSecrets, "the messages of the webhook are signed", flag);
+    return lack(webhook.secrets, own.webhookSecrets, "webhook messages are signed", flag);
   }
   if (name === "tls" && tls !== undefined && rankOf(own.values.tls) < rankOf(tls)) {
     return `clients use TLS, and this node needs ${tlsFlags[tls]}`;
@@ -261,8 +261,8 @@ export function refusalOf(values: SharedValues, own: OwnSettings): string | unde
   const lacking = sharedNames.filter((name) => lackOf(values, own, name) !== undefined);
   if (lacking.length === 0) return undefined;
   const lacks = lacking.map((name) => lackOf(values, own, name)).join("; ");
-  const change = `To change the settings of the whole cluster instead, add --change-settings ${lacking.join(",")}`;
-  return `this node lacks what the settings of its cluster need: ${lacks}. Start it with that. ${change}`;
+  const change = `To change the settings for the whole cluster instead, add --change-settings ${lacking.join(",")}`;
+  return `this node's configuration does not match the cluster settings: ${lacks}. Correct it and start the node again. ${change}`;
 }
 
 export interface SettingWarning {
@@ -278,17 +278,21 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
   return sharedNames.flatMap((name) => {
     const change = `--change-settings ${name}`;
     const lack = lackOf(values, own, name);
-    if (lack !== undefined) return { name, text: `The setting ${name} has changed: ${lack}. Restart it with that.` };
+    if (lack !== undefined)
+      return {
+        name,
+        text: `The setting ${name} has changed: ${lack}. Correct this node's configuration and restart it.`,
+      };
     if (isContradicted(values, own, name)) {
       if (name === "login" && values.login !== undefined) return warningOfTokens(values.login, own.values.login ?? []);
       const present = textOfValue(values, name) ?? "not set";
-      const what = `The flags of this node differ from the cluster's setting ${name} (${present})`;
-      return { name, text: `${what}: correct them, or restart it with ${change}.` };
+      const what = `This node's flags differ from the cluster setting ${name} (${present})`;
+      return { name, text: `${what}. Correct them, or restart the node with ${change}.` };
     }
     const before = textOfValue(dropped, name);
     if (before === undefined) return [];
-    const todo = `restart with --${name} and ${change}, or only with ${change} if it is to stay off`;
-    return { name, text: `The setting ${name} was ${before}, and this start has not taken it over: ${todo}.` };
+    const todo = `restart with --${name} and ${change}, or with only ${change} to leave it off`;
+    return { name, text: `The setting ${name} was ${before}, but was not carried over at this start: ${todo}.` };
   });
 }
 
@@ -296,8 +300,8 @@ function warningOfTokens(accepted: readonly string[], own: readonly string[]): S
   const restart = "restart this node with --change-settings login";
   const extra = accepted.filter((hash) => !own.includes(hash));
   if (extra.length === 0) {
-    const what = "This node's --admin-secret-file has a token that the cluster rejects";
-    return { name: "login", text: `${what}: delete its line or, if it should be accepted, ${restart}.` };
+    const what = "This node's --admin-secret-file contains a token that the cluster rejects";
+    return { name: "login", text: `${what}. Delete that line or, to accept the token, ${restart}.` };
   }
   const what = "The cluster accepts an admin token that is not in this node's --admin-secret-file";
   const where = "quipu status shows its fingerprint to admins";

@@ -38,11 +38,17 @@ export function datastoreTargetOf(
     async checkTarget(bytes) {
       try {
         if (await hasPromoted())
-          throw new QuipuError("CONFLICT", "another standby was promoted into it. Restart this one to join that");
+          throw new QuipuError(
+            "CONFLICT",
+            "another standby was promoted into it. Restart this server to join that cluster",
+          );
         await withConnection(access, (connection) => requireRoom(connection.service, bytes));
       } catch (error) {
         if (!(error instanceof QuipuError)) throw error;
-        throw new QuipuError("CONFLICT", `this standby was not promoted, because of its datastore: ${error.message}`);
+        throw new QuipuError(
+          "CONFLICT",
+          `this standby was not promoted because of a problem with its datastore: ${error.message}`,
+        );
       }
       await withConnection(access, (connection) => reserveImport({ ...connection, standbyOf }));
     },

@@ -70,10 +70,10 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   if (!isPromoted && owner !== "own") return new StandbyRuntime(options, parts);
   await release();
   if (!isPromoted) {
-    const text = `${directory.path} has counters of its own: to follow ${endpoints[0]}, start with an empty --data directory`;
+    const text = `${directory.path} already contains counters; to follow ${endpoints[0]}, start with an empty --data directory`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  log.warn({}, "this standby was promoted, so --standby-of has no effect: leave it out");
+  log.warn({}, "this standby was promoted, so --standby-of is ignored; you can remove it");
   const runtime = await openClusterRuntime(options);
   const notifying = owner === "promoted" ? await notifyReplaced(parts) : undefined;
   closers.add("the notice to the other cluster", () => void notifying?.close());
@@ -89,9 +89,9 @@ export function requireNoStandby(dataDirectory: string): void {
   const files = new StandbyFiles(directory);
   if (files.owner !== "standby") return;
   const next = files.isBecomingPrimary
-    ? "It was being promoted, and goes on with that"
-    : "To promote it, run quipu cluster promote-standby then";
-  const text = `${directory.path} has the copy of another cluster: start the server with --standby-of as before, also if that cluster is gone. ${next}`;
+    ? "It was being promoted, and the promotion will resume"
+    : "You can then promote it with quipu cluster promote-standby";
+  const text = `${directory.path} contains a copy of another cluster: start the server with --standby-of as before, even if that cluster is gone. ${next}`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
 }
 

@@ -221,13 +221,13 @@ class AuthorizingHandler extends DelegatingHandler {
   #refusalOf(request: HandlerRequest): string {
     const { name, readable, isWriter } = this.#user;
     if (!isWriter && request.type === "write" && operationsOf(request.command).some(bringsScript)) {
-      return `user ${name} may not load scripts, because it may not change any keys`;
+      return `user ${name} may not load scripts because it may not change any keys`;
     }
     if (!("operation" in request && "pattern" in request.operation)) {
       return refusalText(this.#user, this.#forbiddenKey(request));
     }
     const prefixes = readable.length === 0 ? "none" : readable.join(" ");
-    return `user ${name} may only list keys that begin with a prefix of its own (${prefixes}); search for such a prefix`;
+    return `user ${name} may only list keys that start with one of its prefixes (${prefixes}); search within one of them`;
   }
 
   /** Returns the first key of a request that the user may not read or change. */
@@ -316,11 +316,11 @@ function forbiddenKeyOf(user: User, operation: Operation): ForbiddenKey | undefi
 }
 
 function refusalText({ name }: User, forbidden: ForbiddenKey | undefined): string {
-  const right = forbidden?.need === "change the rule of" ? "; an admin allows that with quipu user add --rules" : "";
+  const right = forbidden?.need === "change the rule of" ? "; an admin can allow this with quipu user add --rules" : "";
   if (forbidden?.isCustomer === true) {
     const [{ need, key }, prefix] = [forbidden, keyText(prefixOfCustomer(forbidden.key))];
-    const keys = prefix === "" ? "all keys" : `all keys that begin with ${prefix}`;
-    const advice = prefix === "" ? `; write the customer with a prefix, as in use:${keyText(key)}` : right;
+    const keys = prefix === "" ? "all keys" : `all keys that start with ${prefix}`;
+    const advice = prefix === "" ? `; include a prefix in the customer name, such as use:${keyText(key)}` : right;
     return `user ${name} may not ${need} ${keys}, which the customer ${keyText(key)} needs${advice}`;
   }
   const what = forbidden === undefined ? "access all keys" : `${forbidden.need} ${keyText(forbidden.key)}`;

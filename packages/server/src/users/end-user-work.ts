@@ -31,7 +31,7 @@ export async function dropSessionsOf({ replica }: RulesPort, name: string): Prom
  */
 export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[]): void {
   const advice =
-    "so Quipu cannot tell whose holds these are. Nothing was ended; list them with Q.HOLDS, and release them with Q.RELEASE";
+    "so Quipu cannot tell which holds belong to whom. Nothing was released; list the holds with Q.HOLDS, and release them with Q.RELEASE";
   if (user.isAdmin || user.write.includes("")) {
     throw new QuipuError("INVALID_ARGUMENT", `user ${user.name} may change all keys, ${advice}`);
   }
@@ -39,7 +39,7 @@ export function requireOwnPrefixes(user: ListedUser, all: readonly ListedUser[])
     const isShared = (own: string): boolean => write.some((other) => other.startsWith(own) || own.startsWith(other));
     const shared = name === user.name ? undefined : user.write.find(isShared);
     if (shared === undefined) continue;
-    throw new QuipuError("INVALID_ARGUMENT", `user ${name} may also change keys that begin with ${shared}, ${advice}`);
+    throw new QuipuError("INVALID_ARGUMENT", `user ${name} may also change keys that start with ${shared}, ${advice}`);
   }
 }
 

@@ -95,7 +95,7 @@ class LimitCheck {
     this.#last = isNeeded && room.length > 0 ? { terms: termsOf(list), room, restUntilMs } : undefined;
     for (const { name: user, exhausted, usage } of changed) {
       if (exhausted.length === 0) log.info({ user, resources }, "a user is within its limits again");
-      else log.warn({ user, exhausted, usage }, "a user has reached a limit and gets no more; see quipu user usage");
+      else log.warn({ user, exhausted, usage }, "a user has reached a limit; see quipu user usage");
     }
   }
 

@@ -91,7 +91,7 @@ export async function searchAllShards(port: RulesPort, search: ShardSearch): Pro
   if (results.length > 0) await catchUp(port);
   for (const machine of machinesOf(port.replica)) results.push(await searchHere(port, machine, search));
   if (mapEpoch === port.replica.mapEpoch && results.length === summariesOf(port.replica).length) return results;
-  throw new QuipuError("OVERLOADED", "a shard was moved, split or merged while it was searched; retry");
+  throw new QuipuError("OVERLOADED", "a shard was moved, split or merged during the search; retry");
 }
 
 /**

@@ -44,5 +44,5 @@ export class UserConnections {
 }
 
 export function tooManyConnections({ name }: User): string {
-  return `user ${name} has as many connections to this node as it may have; close some, or ask an admin (quipu user usage)`;
+  return `user ${name} has reached its connection limit on this node; close some connections, or ask an admin (quipu user usage)`;
 }

@@ -33,7 +33,7 @@ export interface ListedUser extends Rights, Limited {
  * The log message for a failed login. It never includes the name that the client sent, which may be a token in the
  * wrong field.
  */
-export const failedLoginWarning = "refused a login: the user or the token is wrong";
+export const failedLoginWarning = "rejected a login: wrong user or token";
 
 /** The user name that Redis clients send if they only have a password. */
 const unnamed = "default";
@@ -201,7 +201,7 @@ export class Users {
       throw new QuipuError("INVALID_ARGUMENT", `the name ${name} is reserved; choose another one`);
     }
     if (!namePattern.test(name)) {
-      const text = `${JSON.stringify(name)} cannot be the name of a user: use letters, digits, and ._- inside`;
+      const text = `${JSON.stringify(name)} is not a valid user name: use letters and digits, with ._- allowed in between`;
       throw new QuipuError("INVALID_ARGUMENT", text);
     }
     const token = newToken();
@@ -210,7 +210,7 @@ export class Users {
       const present = users.find((user) => user.name === name);
       isNew = present === undefined;
       if (isNew && users.length >= usersMax)
-        throw new QuipuError("OVERLOADED", `there are ${usersMax} users, the maximum`);
+        throw new QuipuError("OVERLOADED", `the limit of ${usersMax} users has been reached`);
       const kept = present ?? {
         name,
         tokenHashes: [hashOf(token)],
@@ -301,13 +301,13 @@ export class Users {
       const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
-        `this server lets everyone in, so users would have no effect: ${hint}`,
+        `this server does not require a login, so users would have no effect: ${hint}`,
       );
     }
     if (this.#handler === undefined)
       throw new QuipuError(
         "OVERLOADED",
-        "this node does not serve yet, so it cannot change users; quipu status says what it is waiting for",
+        "this node is not ready, so it cannot change users; quipu status shows what it is waiting for",
       );
     await entry.change(
       this.#handler,
@@ -338,7 +338,7 @@ function noUser(name: string): QuipuError {
   if (name === adminName) {
     return new QuipuError(
       "INVALID_ARGUMENT",
-      "the user admin comes from --admin-secret-file, and has no limits; add a user for each application",
+      "the admin user comes from --admin-secret-file and has no limits; add a user for each application",
     );
   }
   return new QuipuError("NOT_FOUND", `there is no user ${JSON.stringify(name)}`);

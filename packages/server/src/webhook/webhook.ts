@@ -115,7 +115,7 @@ export class Webhook {
     const message = messageOf(shard, warning);
     // Avoid AbortSignal.any with AbortSignal.timeout: Node.js 20 garbage-collects such a timeout.
     const request = new AbortController();
-    const cancelTimer = clock.setTimer(answerMsMax, () => request.abort(`no answer within ${answerMsMax / 1000} s`));
+    const cancelTimer = clock.setTimer(answerMsMax, () => request.abort(`no response within ${answerMsMax / 1000} s`));
     this.#requests.add(request);
     try {
       const response = await fetch(url, {
@@ -127,7 +127,7 @@ export class Webhook {
         signal: request.signal,
       });
       await response.body?.cancel();
-      return response.ok ? undefined : `it answers with status ${response.status}`;
+      return response.ok ? undefined : `it returned status ${response.status}`;
     } catch (error) {
       // fetch hides the reason in the cause.
       const { cause } = error as Error;
@@ -140,16 +140,16 @@ export class Webhook {
 
   #succeeded(): void {
     this.delivered++;
-    if (this.#failures > 0) this.#options.log.info({ webhook: this.#host }, "the webhook takes warnings again");
+    if (this.#failures > 0) this.#options.log.info({ webhook: this.#host }, "the webhook is accepting warnings again");
     this.#failures = 0;
     this.#pausedUntilMs = 0;
   }
 
   #failedWith(error: string, nowMs: number, pauseMs: number): void {
     this.failed++;
-    this.#loop.failed(`${this.#host} did not take a warning: ${error}`, undefined, pauseMs);
+    this.#loop.failed(`${this.#host} did not accept a warning: ${error}`, undefined, pauseMs);
     if (this.#failures === 0) {
-      const text = "the webhook did not take a warning; this is tried again for three days";
+      const text = "the webhook did not accept a warning; will retry for three days";
       this.#options.log.warn({ webhook: this.#host, error }, text);
     }
     this.#failures++;

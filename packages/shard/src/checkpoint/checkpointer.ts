@@ -290,7 +290,7 @@ export class Checkpointer {
 
   /** Stops at once, because the state is wrong. An unfinished checkpoint does not become durable. */
   abandon(): void {
-    this.#abandoned.abort(new QuipuError("STATE_DIVERGED", "this state is not to be stored"));
+    this.#abandoned.abort(new QuipuError("STATE_DIVERGED", "this state must not be stored"));
     void this.#compactor.stop();
     this.#phase = { type: "retired" };
     this.#cancelTimer?.();
@@ -334,7 +334,7 @@ export class Checkpointer {
   #damaged(file: StateFile | undefined, error: QuipuError): void {
     if (file?.index !== undefined) return this.#options.onDamage?.();
     if (file !== undefined) this.#mustRewrite = true;
-    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. It is written again from memory`));
+    this.#options.onGivenUp?.(new QuipuError("STORE_CORRUPT", `${error.message}. Rewriting it from memory`));
   }
 
   #run(): Promise<void> {
@@ -455,5 +455,5 @@ export class Checkpointer {
 }
 
 function retired(): QuipuError {
-  return new QuipuError("SHUTTING_DOWN", "this state is written no more");
+  return new QuipuError("SHUTTING_DOWN", "this state is no longer written");
 }

@@ -11,13 +11,13 @@ import type { VirtualLog } from "@quipu/log";
  * checkpoint.
  */
 export function logTooShort(tail: Lsn, applied: Lsn): QuipuError {
-  const message = `the state stands at position ${applied}, but the log ends before position ${tail}: its end is missing`;
+  const message = `the state is at position ${applied}, but the log ends before position ${tail}: its end is missing`;
   return new QuipuError("LOG_CORRUPT", message);
 }
 
 export function logBeginsTooLate(trimmedUpTo: Lsn, applied: Lsn): QuipuError {
   const message =
-    `the state in store/ ends at position ${applied}, but the log in wal/ begins after position ${trimmedUpTo}: ` +
+    `the state in store/ ends at position ${applied}, but the log in wal/ starts after position ${trimmedUpTo}: ` +
     "store/ was damaged or removed, or is an older copy";
   return new QuipuError("LOG_CORRUPT", message);
 }
@@ -35,10 +35,7 @@ export function gapWithoutPeers(trimmedUpTo: Lsn, applied: Lsn, isStarting: bool
  */
 export function recordNotUnderstood(position: Lsn, record: Uint8Array, levelMax: number): QuipuError {
   const what = `the record at position ${position}`;
-  return (
-    recordVersionError(what, record, levelMax) ??
-    new QuipuError("LOG_CORRUPT", `${what} is of a format that is not known`)
-  );
+  return recordVersionError(what, record, levelMax) ?? new QuipuError("LOG_CORRUPT", `${what} has an unknown format`);
 }
 
 export function tooLarge(bytesMax: number): QuipuError {
@@ -48,7 +45,7 @@ export function tooLarge(bytesMax: number): QuipuError {
 /** The definite error for a timeout of the log: NOQUORUM if the log has no leader, otherwise OVERLOADED. */
 export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): QuipuError {
   if (log.isLeaderless?.() !== true) return new QuipuError("OVERLOADED", text);
-  return new QuipuError("NOQUORUM", `${text}: its members have no leader, or cannot be reached`);
+  return new QuipuError("NOQUORUM", `${text}: its members have no leader or are unreachable`);
 }
 
 const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN", "LOG_FULL"];
@@ -72,17 +69,20 @@ export function stopping(): QuipuError {
 }
 
 export function notYet(): QuipuError {
-  return new QuipuError("OVERLOADED", "this node fetches the state from another and is not ready; retry later");
+  return new QuipuError(
+    "OVERLOADED",
+    "this node is fetching the state from another node and is not ready; retry later",
+  );
 }
 
 export function diverged(position: Lsn, isFetched: boolean): QuipuError {
-  const text = `at position ${position} the state is not that of a majority`;
-  return new QuipuError("STATE_DIVERGED", isFetched ? `${text}; it is fetched` : `${text}, again`);
+  const text = `at position ${position} the state differs from the majority's`;
+  return new QuipuError("STATE_DIVERGED", isFetched ? `${text}; fetching the majority's state` : `${text}, again`);
 }
 
 /** The definite error of a replica that could not apply a record. It goes to all clients of the shard, so it names no key. */
 export function replicaStopped({ position, damage }: ApplyFailure): QuipuError {
-  const what = `${damage === undefined ? "a bug" : "a damaged file"} has stopped the replica of this shard at position ${position}`;
+  const what = `${damage === undefined ? "a bug" : "a damaged file"} stopped this shard's replica at position ${position}`;
   return new QuipuError("REPLICA_STOPPED", `${what} (see quipu status)`);
 }
 

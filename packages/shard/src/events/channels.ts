@@ -271,7 +271,7 @@ export class Channels {
     const [owner, weight] = [user?.owner, weightOf(query)];
     if (!this.hasRoomFor(owner, user?.limits.subscriptions, weight)) {
       const who = owner === undefined ? `this node has ${this.#count}` : `user ${owner} has ${this.countOf(owner)}`;
-      const text = `${who} subscriptions, where a pattern counts as ${prefixWeight}, and may have no more; end some, or ask another node`;
+      const text = `${who} subscriptions (a pattern counts as ${prefixWeight}) and has reached its limit; unsubscribe from some, or use another node`;
       throw new QuipuError("OVERLOADED", text);
     }
     const pattern = query.literals?.join(endOfName) ?? "";

@@ -88,18 +88,18 @@ export class KeyEvents implements ReaderHost {
    */
   open(query: EventQuery, after?: EventPosition): EventReader {
     if (query.key.length > defaultLimits.keyBytesMax) {
-      throw new QuipuError("INVALID_ARGUMENT", `a key or prefix has at most ${defaultLimits.keyBytesMax} bytes`);
+      throw new QuipuError("INVALID_ARGUMENT", `a key or prefix can have at most ${defaultLimits.keyBytesMax} bytes`);
     }
     const shards = this.#servingShards();
     if (this.#readers.size >= readersMax) {
       throw new QuipuError(
         "OVERLOADED",
-        `this node has ${readersMax} readers of events, which is the limit; ask another node`,
+        `this node has reached its limit of ${readersMax} event readers; use another node`,
       );
     }
     const owner = query.user?.owner;
     if (!this.hasRoomFor(owner, query.user?.limits.readers)) {
-      const text = `user ${owner} has ${this.#owned.countOf(owner)} readers of events on this node, and may have no more; close some, or ask another node`;
+      const text = `user ${owner} has reached its limit of ${this.#owned.countOf(owner)} event readers on this node; close some, or use another node`;
       throw new QuipuError("OVERLOADED", text);
     }
     const supply = this.#supplyOf(shards);
@@ -108,7 +108,7 @@ export class KeyEvents implements ReaderHost {
     if (!isForeign && (after?.slots.runs.length ?? 0) > runsMaxOf(shards.map)) {
       throw new QuipuError(
         "NOT_READY",
-        "the position names many shards that this node does not know; ask another node",
+        "the position names too many shards that this node does not know; use another node",
       );
     }
     // A reader of one key gets its present value as a change after position 0.
@@ -128,7 +128,7 @@ export class KeyEvents implements ReaderHost {
     if (replaced !== undefined) throw replaced;
     const shards = this.#options.shards();
     if (shards === undefined)
-      throw new QuipuError("NOT_READY", "this node does not serve yet; retry, or ask another node");
+      throw new QuipuError("NOT_READY", "this node is not serving yet; retry, or use another node");
     return shards;
   }
 
@@ -229,7 +229,7 @@ export class KeyEvents implements ReaderHost {
       if (wanted.get(shard)?.epoch === epoch) {
         if (end !== undefined && this.#waitedMs(this.#endingSinceMs, leg) >= unservedMsMax)
           reader.end(
-            new QuipuError("NOT_READY", `shard ${shard} is being split or merged; retry, or ask another node`),
+            new QuipuError("NOT_READY", `shard ${shard} is being split or merged; retry, or use another node`),
           );
       } else if (end === undefined && isLive && this.#waitedMs(this.#endingSinceMs, leg) < lastEventsMsMax)
         outdated.push(leg);
@@ -273,7 +273,7 @@ export class KeyEvents implements ReaderHost {
     const { cluster, events } = shards;
     const present = this.#supply;
     if (present !== undefined && present.cluster === cluster && present.events === events) return present;
-    this.close(new QuipuError("NOT_READY", "this node belongs to another cluster now; ask it again"));
+    this.close(new QuipuError("NOT_READY", "this node now belongs to another cluster; retry"));
     const sources = events?.sources ?? this.#ownSources(shards);
     this.#supply = { cluster, events, sources, feeds: new RemoteFeeds(events?.peers, this.#options.clock) };
     return this.#supply;

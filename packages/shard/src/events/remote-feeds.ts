@@ -131,7 +131,7 @@ export class RemoteFeeds {
     for (const feed of [...this.#feeds.values()].flatMap((feeds) => [...feeds])) {
       if (feed.readers.size === 0) continue;
       if (nowMs - feed.servedMs >= unservedMsMax) {
-        const text = `this node reaches no replica of shard ${feed.shard} that serves events; retry, or ask another node`;
+        const text = `this node cannot reach a replica of shard ${feed.shard} that serves events; retry, or use another node`;
         for (const reader of feed.readers) reader.end(new QuipuError("NOT_READY", text));
         continue;
       }

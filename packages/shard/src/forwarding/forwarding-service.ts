@@ -246,7 +246,7 @@ export class ForwardingService implements RememberedListener {
     const run = async (operation: Operation): Promise<void> => {
       const outcome = await ask({ type: "write", command: operation });
       if (outcome instanceof QuipuError) throw outcome;
-      if (outcome?.type === "error") throw new QuipuError(outcome.code, "the shard did not take the command");
+      if (outcome?.type === "error") throw new QuipuError(outcome.code, "the shard did not accept the command");
     };
     try {
       const upToDate = await ask({ type: "read", operation: { type: "databaseSize", database: 0 } });
@@ -329,11 +329,14 @@ function nameOf({ node, incarnation, number }: RecordId): string {
 }
 
 function notServing(): QuipuError {
-  return new QuipuError("OVERLOADED", "the node has no replica of this shard that serves; nothing was changed");
+  return new QuipuError("OVERLOADED", "the node has no serving replica of this shard; nothing was changed");
 }
 
 function tooMuchRead(): QuipuError {
-  return new QuipuError("OVERLOADED", "too many large values are read from another node at once; read fewer, or retry");
+  return new QuipuError(
+    "OVERLOADED",
+    "too many large values are being read from another node at once; read fewer, or retry",
+  );
 }
 
 function busy(): QuipuError {

@@ -93,7 +93,7 @@ export class RemoteReads {
   /** Queues a read. It is linearizable if `after` is undefined. */
   add(caller: Caller, tag: number, operation: ReadOperation, after: Lsn | undefined): void {
     if (this.#count >= readsMax || this.#closedBecause !== undefined) {
-      caller.fail(tag, this.#closedBecause ?? new QuipuError("OVERLOADED", `${readsMax} reads are waiting already`));
+      caller.fail(tag, this.#closedBecause ?? new QuipuError("OVERLOADED", `${readsMax} reads are already waiting`));
       caller.flush();
       return;
     }
@@ -208,7 +208,7 @@ export class RemoteReads {
         const isOver = clock.monotonicMs() >= untilMs || this.#closedBecause !== undefined;
         // The error is always definite, because a read changes nothing.
         const definite = error instanceof QuipuError && error.outcome === "definite" ? error : undefined;
-        const why = this.#closedBecause ?? definite ?? late("no node with a replica has answered the read");
+        const why = this.#closedBecause ?? definite ?? late("no node with a replica responded to the read");
         if (isOver || definite !== undefined) return { outcomes: operations.map(() => why), position: lsn(0) };
         await sleep(clock, repeatMs);
       }

@@ -384,9 +384,9 @@ export class RemoteShard implements ShardHandler {
       }
     }
     if (answer.type === "replaced") {
-      this.close(new QuipuError("OVERLOADED", "this node writes to the shard under a new name; retry"));
+      this.close(new QuipuError("OVERLOADED", "this node now writes to the shard under a new name; retry"));
       this.#options.onReplaced();
-      throw unknown("a later writer of this node has begun");
+      throw unknown("a newer writer has started on this node");
     }
     const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
     this.#forgottenBy.set(number, forgottenBy);
@@ -413,7 +413,7 @@ export class RemoteShard implements ShardHandler {
     // Its callers were answered long ago.
     if (batch.isGivenUp) return;
     if (results === "lost") {
-      const text = "no replica that serves remembers the outcome; the change may have been made";
+      const text = "no serving replica remembers the outcome; the change may have been made";
       this.#applier.failAll(batch, new QuipuError("INDOUBT", text), new QuipuError("OVERLOADED", "retry the read"));
       return;
     }

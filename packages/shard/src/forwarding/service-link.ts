@@ -123,7 +123,7 @@ export class ServiceLink {
       if (this.#waiting.length >= waitingMax) return reject(noService());
       const body = encodeRequest(request);
       if (body.length > forwardedBytesMax) {
-        const text = `a request to a shard on another node has at most ${forwardedBytesMax} bytes; name fewer keys`;
+        const text = `a request to a shard on another node can have at most ${forwardedBytesMax} bytes; use fewer keys`;
         return reject(new QuipuError("VALUE_TOO_LARGE", text));
       }
       const isOrdered = request.type === "record";
@@ -149,7 +149,7 @@ export class ServiceLink {
   close(error: QuipuError): void {
     this.#closedBecause = error;
     this.#cancelCheck?.();
-    for (const { client } of this.#services) client.end(`has not answered yet: ${error.message}`);
+    for (const { client } of this.#services) client.end(`has not responded yet: ${error.message}`);
     for (const call of this.#waiting.splice(0)) call.reject(error);
   }
 
@@ -261,7 +261,7 @@ export class ServiceLink {
       this.#prefer(report.leader);
     } catch (error) {
       if (!(error instanceof DecodeError)) throw error;
-      call?.reject(unknown("has sent a reply that cannot be read"));
+      call?.reject(unknown("sent an unreadable reply"));
       this.#avoid(from);
     }
   }

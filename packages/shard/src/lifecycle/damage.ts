@@ -14,19 +14,19 @@ export function damageText(machine: CounterMachine, isOnlyCopy: boolean): string
   const until = new Date(Math.min(dateMsMax, machine.logTimeMs + leftMs)).toISOString();
   return [
     `${files[0]?.damage?.message}${files.length > 1 ? ` (one of ${files.length} damaged files)` : ""}`,
-    `It has idempotency keys and ended holds until ${until}, and is deleted then`,
-    "Meanwhile, requests that need a damaged block are refused, and backups and new replicas cannot copy the shard from this node",
+    `It stores idempotency keys and ended holds until ${until}, and will be deleted then`,
+    "Until then, requests that need a damaged block are rejected, and backups and new replicas cannot copy the shard from this node",
     isOnlyCopy
       ? "This is the only copy: if you have a copy of the data directory with that file, stop the server and put the file back"
-      : "It is repaired as soon as a replica that has the lost entries answers: start the nodes that are down",
+      : "It will be repaired as soon as a replica with the lost entries responds: start the nodes that are down",
     "If you cannot wait, restore a backup (quipu restore)",
   ].join(". ");
 }
 
 /** Says what happens to a replica that cannot run on its damaged state, and what to do. */
 export function unusable(shard: number, damage: string): QuipuError {
-  const next = "The state is fetched again or repaired from the other replicas: start the nodes that are down";
-  const last = "If all have lost the same data, restore a backup (quipu restore)";
+  const next = "The state will be fetched again or repaired from the other replicas: start the nodes that are down";
+  const last = "If all replicas have lost the same data, restore a backup (quipu restore)";
   return new QuipuError("STORE_CORRUPT", `shard ${shard}: ${damage}. ${next}. ${last}`);
 }
 
@@ -51,7 +51,7 @@ export function refusalOfDamaged(
 ): Promise<QuipuError | undefined> | undefined {
   if (request.type !== "write" && request.type !== "onceAdd") return undefined;
   const lookups = machine.lookUp(request.type === "write" ? request.command : commandOf(request));
-  const text = "a file is damaged, so this node cannot tell whether the request was made before (see quipu status)";
+  const text = "a file is damaged, so this node cannot tell whether the request is a retry (see quipu status)";
   return lookups?.started()?.then(() => (lookups.error === undefined ? undefined : new QuipuError("OVERLOADED", text)));
 }
 

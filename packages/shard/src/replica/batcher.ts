@@ -431,7 +431,7 @@ export class Batcher implements Admitted {
 }
 
 function overloaded(): QuipuError {
-  return new QuipuError("OVERLOADED", "too much is waiting for the log; nothing was changed, retry later");
+  return new QuipuError("OVERLOADED", "too many writes are waiting for the log; nothing was changed, retry later");
 }
 
 /** The feature level at which a replica writes (docs/design/state-machine.md#feature-levels). */

@@ -60,7 +60,7 @@ export class HeldReads {
   /** Calls `end` when the disk has answered, or with OVERLOADED after {@link heldReadMsMax}. */
   holdUntil(reading: Promise<unknown>, end: HeldRead["end"]): void {
     void withTimeout(this.#clock, heldReadMsMax, reading).then((read) => {
-      const text = `the disk has not answered within ${heldReadMsMax} ms; retry at another node`;
+      const text = `the disk did not respond within ${heldReadMsMax} ms; retry on another node`;
       end(read === undefined ? new QuipuError("OVERLOADED", text) : undefined);
       this.#onLate();
     });
@@ -131,5 +131,5 @@ export function keysOfRead(operation: ReadOperation): {
 }
 
 export function reservedError(): QuipuError {
-  return new QuipuError("CONFLICT", "a transaction over several shards has reserved the key, and has not ended; retry");
+  return new QuipuError("CONFLICT", "the key is reserved by a cross-shard transaction that has not finished; retry");
 }

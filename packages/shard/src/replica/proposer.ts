@@ -273,7 +273,7 @@ export class Proposer {
 }
 
 function notAlone(node: number, used: number, incarnation: number): InvariantViolation {
-  const text = `another process writes as node ${node} with an incarnation above ${incarnation}, or wrote with the same`;
+  const text = `another process is writing as node ${node} with an incarnation above ${incarnation}, or wrote with the same one`;
   return new InvariantViolation(`${text}: ${used}`);
 }
 

@@ -227,7 +227,7 @@ export class ReadQueue {
       this.#count += 1;
       return true;
     }
-    const overloaded = (): QuipuError => new QuipuError("OVERLOADED", `${waitingReadsMax} reads are waiting already`);
+    const overloaded = (): QuipuError => new QuipuError("OVERLOADED", `${waitingReadsMax} reads are already waiting`);
     caller.fail(tag, this.#closedBecause ?? overloaded());
     caller.flush();
     return false;
@@ -240,7 +240,7 @@ export class ReadQueue {
       readUpTo: Infinity,
       reads: this.#waiting,
       deadlineMs: this.#clock.monotonicMs() + this.#deadlineMs,
-      lateText: `the log did not get to its tail within ${this.#deadlineMs} ms`,
+      lateText: `the log did not reach its tail within ${this.#deadlineMs} ms`,
     };
     this.#waiting = [];
     this.#tailInProgress = group;
@@ -270,7 +270,7 @@ export class ReadQueue {
 
   /** Returns the error for a failed tail request. It is always definite, because a read changes nothing. */
   #tailFailure(error: unknown): QuipuError {
-    return error instanceof QuipuError && error.outcome === "definite" ? error : this.#late("the log did not answer");
+    return error instanceof QuipuError && error.outcome === "definite" ? error : this.#late("the log did not respond");
   }
 
   /** Answers reads until the machine has spent `pauseAtSteps`. Returns the remaining ones. */

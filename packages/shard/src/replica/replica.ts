@@ -428,7 +428,7 @@ export class Replica implements ReplicaHandler {
     }
     const isStarting = this.#startFailed !== undefined;
     if (this.#onGap === undefined) throw gapWithoutPeers(trimmedUpTo, this.machine.appliedLsn, isStarting);
-    this.#stop(new QuipuError("OVERLOADED", "this node lacks a part of the log and fetches the state instead"));
+    this.#stop(new QuipuError("OVERLOADED", "this node is missing part of the log and is fetching the state instead"));
     this.#onGap(trimmedUpTo);
   }
 
@@ -455,7 +455,7 @@ export class Replica implements ReplicaHandler {
     const startFailed = this.#startFailed;
     startFailed?.(error);
     this.#startFailed = undefined;
-    this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped on an internal error", { cause: error }));
+    this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped because of an internal error", { cause: error }));
     if (startFailed === undefined) this.#onFatal(error);
   }
 

@@ -75,7 +75,7 @@ export async function storeVoided(metadata: MetadataStore, command: VoidedComman
   const stored = await metadata.get(voidedKey);
   const before = stored === undefined ? [] : decode(stored.value);
   if (before.length >= voidedMax) {
-    throw new QuipuError("INVALID_ARGUMENT", `${voidedMax} commands were voided already; install a fixed version`);
+    throw new QuipuError("INVALID_ARGUMENT", `${voidedMax} commands have already been voided; install a fixed version`);
   }
   if (await metadata.compareAndSet(voidedKey, stored?.version ?? 0, encode([...before, command]))) return;
   throw new QuipuError("OVERLOADED", "another command was voided at the same time; retry");

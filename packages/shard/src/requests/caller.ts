@@ -263,6 +263,6 @@ export function refusal({ rejection: code, detail }: Pick<RunOutcome, "rejection
  */
 export class ReturnedError extends QuipuError {
   constructor() {
-    super("OVERLOADED", "the shard was split or merged while the command was on its way; nothing was changed, retry");
+    super("OVERLOADED", "the shard was split or merged while the command was in flight; nothing was changed, retry");
   }
 }

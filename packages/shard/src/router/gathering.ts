@@ -160,7 +160,7 @@ export function joinAnswers(
   const reason = failure instanceof QuipuError ? failure.message : failure.type === "error" ? failure.code : "";
   return new QuipuError(
     "INDOUBT",
-    `${outcomes.length} of ${answers.length} shards executed the request, another did not: ${reason}`,
+    `${outcomes.length} of ${answers.length} shards executed the request, but another did not: ${reason}`,
   );
 }
 

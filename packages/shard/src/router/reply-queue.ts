@@ -394,7 +394,7 @@ class OpenRead implements Caller {
 
   deliver(_tag: number, outcome: OutcomeValue): void {
     if (outcome.type !== "error") return;
-    this.failure = new QuipuError(outcome.code, "the read could not wait for a transaction over several shards; retry");
+    this.failure = new QuipuError(outcome.code, "the read could not wait for a cross-shard transaction; retry");
   }
 
   deliverInteger(): void {}

@@ -97,7 +97,7 @@ interface RouterOptions {
 }
 
 const severalKeysInBatch =
-  "in a cluster with several shards, each operation of a batch names keys of one shard; use a transaction for others";
+  "in a cluster with several shards, each operation in a batch must use keys from one shard; use a transaction to span shards";
 
 const noSlots = SlotSet.of([]);
 

@@ -78,7 +78,7 @@ export async function changeRules(
     if (isTimeInDoubt(outcome)) throw timeInDoubt();
     if (outcome.type !== "error") return await finish(port).then(() => true);
     if (outcome.code !== "OVERLOADED")
-      throw new QuipuError(outcome.code, "the first shard did not take the rules; retry");
+      throw new QuipuError(outcome.code, "the first shard did not accept the rules; retry");
     // The windows of an earlier change have to be settled first, and those that have just ended have to be closed.
     await finishRules(port).catch(() => undefined);
     await sleep(port.clock, pauseMs);
@@ -86,7 +86,7 @@ export async function changeRules(
   if (machinesOf(port.replica).some((machine) => machine.isTimeInDoubt)) throw timeInDoubt();
   throw new QuipuError(
     "OVERLOADED",
-    "others are changing the rules at the same time, very many windows are closing, or two shards are merging; retry in a few seconds, or see quipu status",
+    "other requests are changing the rules, a large number of windows are closing, or two shards are merging; retry in a few seconds, or see quipu status",
   );
 }
 
@@ -107,24 +107,27 @@ function timeInDoubt(): QuipuError {
 /** Reads the rules of all databases, linearizably. */
 export async function readRules(replica: RequestHandler): Promise<RuleList> {
   const { outcome } = await readNow(replica, { type: "listRules", database: systemDatabase, prefix: none });
-  if (outcome.type !== "bytes") throw new QuipuError("OVERLOADED", "the rules cannot be read now; retry");
+  if (outcome.type !== "bytes") throw new QuipuError("OVERLOADED", "the rules cannot be read right now; retry");
   return decodeRules(outcome.value);
 }
 
 function refuseUnusable(list: RuleList): void {
   if (list.rules.length > rulesMax) {
-    throw new QuipuError("OVERLOADED", `there are ${rulesMax} rules, the maximum; combine some under a shorter prefix`);
+    throw new QuipuError(
+      "OVERLOADED",
+      `the limit of ${rulesMax} rules has been reached; combine some under a shorter prefix`,
+    );
   }
   const set = new RuleSet(list);
   const idle = list.rules.find(({ database, prefix, keep }) => keep && set.ruleFor(database, prefix).window === null);
   if (idle !== undefined) {
-    const text = `keys that begin with ${decodeUtf8(idle.prefix)} would have KEEP, but no windows to keep; add EVERY, or say KEEP NONE`;
+    const text = `keys that start with ${decodeUtf8(idle.prefix)} would have KEEP, but no windows to keep; add EVERY, or use KEEP NONE`;
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
   const { problem } = set;
   if (problem === undefined) return;
   const prefix = decodeUtf8(problem.prefix);
-  throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that begin with ${prefix}`);
+  throw new QuipuError("INVALID_ARGUMENT", `MIN would be greater than MAX for keys that start with ${prefix}`);
 }
 
 /** Searches all shards: this node's replicas, after they have caught up, and those on other nodes. */
@@ -158,13 +161,13 @@ async function refuseOutside(port: RulesPort, database: number, present: RuleLis
     if (down !== 0) about.push(`${down} held`);
     if (up !== 0) about.push(`+${up} held`);
     if (expires) about.push("expires");
-    if (hasGrants) about.push("has grants that end");
+    if (hasGrants) about.push("has grants that expire");
     return `${decodeUtf8(key)} (${about.join(", ")})`;
   });
   const counters = count === 1 ? "1 counter breaks" : `${count} counters break`;
   throw new QuipuError(
     "BOUND_EXCLUDES_VALUE",
-    `${counters} the rule: ${names.join(", ")}${count > names.length ? ", …" : ""}; change them first, or repeat with FORCE (--force): then they stay as they are, and may only move towards the allowed range`,
+    `${counters} the rule: ${names.join(", ")}${count > names.length ? ", …" : ""}; change them first, or retry with FORCE (--force), which keeps their values and lets them move only toward the allowed range`,
   );
 }
 
@@ -183,7 +186,7 @@ async function finish(port: RulesPort): Promise<void> {
     if (port.clock.monotonicMs() - sinceMs >= (isInDoubt ? inDoubtMsMax : finishMsMax)) {
       throw new QuipuError(
         "INDOUBT",
-        `the rules are changed, but not all shards have them yet (${failure}${isInDoubt ? "; the server does not trust its clock yet" : ""}); the nodes go on trying: see Q.RULE SHOW`,
+        `the rules were changed, but not all shards have them yet (${failure}${isInDoubt ? "; the server does not trust its clock yet" : ""}); the nodes will keep trying: see Q.RULE SHOW`,
       );
     }
     await sleep(port.clock, pauseMs);
@@ -246,5 +249,5 @@ export function searchHere(port: RulesPort, machine: CounterMachine, search: Sha
 
 async function submitToAll(replica: RequestHandler, operation: Operation): Promise<void> {
   const { outcome } = await submit(replica, operation);
-  if (outcome.type === "error") throw new QuipuError(outcome.code, "a shard did not take the rules");
+  if (outcome.type === "error") throw new QuipuError(outcome.code, "a shard did not accept the rules");
 }

@@ -119,7 +119,7 @@ export class SnapshotReceiver {
     const steps = this.#receive(snapshot);
     let wanted: Wanted | undefined;
     const write = async (offset: number, bytes: Uint8Array): Promise<number> => {
-      if (this.#newest !== sink) throw new QuipuError("OVERLOADED", "this snapshot is not needed any more");
+      if (this.#newest !== sink) throw new QuipuError("OVERLOADED", "this snapshot is no longer needed");
       wanted ??= (await steps.next()).value;
       while (wanted.from < wanted.to && wanted.from < offset + bytes.length) {
         wanted = (await steps.next(bytes.subarray(wanted.from - offset, wanted.to - offset))).value;
@@ -156,10 +156,10 @@ export class SnapshotReceiver {
       if (headBytes() > Math.min(totalBytes, manifestBytesMax)) throw damaged("its manifest is too long");
       head.raw(yield { from: head.length, to: headBytes() });
     }
-    if (crc32(head.bytes(lengthBytes)) !== checksum) throw damaged("its manifest does not have its checksum");
+    if (crc32(head.bytes(lengthBytes)) !== checksum) throw damaged("its manifest fails its checksum");
     const checkpoint = decodeManifest(head.bytes(lengthBytes), "the manifest of a snapshot");
     const all = filesOf(checkpoint);
-    if (head.length + bytesOf(all) !== totalBytes) throw damaged("its files have another size");
+    if (head.length + bytesOf(all) !== totalBytes) throw damaged("its files have the wrong size");
     const earlier = this.#pins;
     this.#pins = this.#store.pin(all);
     earlier.release();

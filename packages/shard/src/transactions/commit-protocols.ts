@@ -21,7 +21,7 @@ export async function twoPhase(attempt: Attempt): Promise<AttemptResult> {
   const primary = branches[0] as Branch;
   const decision = await attempt.inTurn(primary, () => decide(attempt, primary));
   if (decision === undefined)
-    return attempt.doubt("the shard that decides did not answer in time, so the transaction may be committed");
+    return attempt.doubt("the deciding shard did not respond in time, so the transaction may have been committed");
   if (decision.type === "committed") {
     attempt.take(decision.outcomes);
     return await attempt.finish(decision.decidedAtMs);
@@ -70,7 +70,9 @@ export async function threePhase(
     (await terminate(steps, proposal, { ...options, untilMs, isPreparedHere: false }));
   if (verdict?.commit === true) return await attempt.finish(verdict.decidedAtMs);
   if (verdict === undefined)
-    return attempt.doubt("no majority of the shards answered in time, so the transaction may be committed");
+    return attempt.doubt(
+      "a majority of the shards did not respond in time, so the transaction may have been committed",
+    );
   attempt.isDeciding = false;
   attempt.abort();
   return { type: "again", because: "late" };

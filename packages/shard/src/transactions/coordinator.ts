@@ -145,10 +145,7 @@ export class Coordinator implements TransactionRunner {
   #begin(command: Operation | TransactionCommand | OnceCommand, settle: Settle, user: string | undefined): void {
     if (this.#closedBecause !== undefined) throw this.#closedBecause;
     if (this.#requests.size >= this.#limits.inFlightMax || this.#bytes >= this.#limits.inFlightBytesMax) {
-      throw new QuipuError(
-        "OVERLOADED",
-        "too many transactions over several shards are in progress; nothing was changed",
-      );
+      throw new QuipuError("OVERLOADED", "too many cross-shard transactions are in progress; nothing was changed");
     }
     const { clock, random, protocol } = this.#options;
     const inner = command.type === "once" ? command.command : command;
@@ -244,7 +241,7 @@ export class Coordinator implements TransactionRunner {
     // Another node may have completed it meanwhile, so that no shard knows its decision any more.
     if (findInProgress(this.#steps, id) === undefined) return;
     const code = this.#steps.isLeaderless(found.participants) ? "NOQUORUM" : "OVERLOADED";
-    throw new QuipuError(code, `shards of transaction ${id} do not answer; try again`);
+    throw new QuipuError(code, `shards of transaction ${id} are not responding; try again`);
   }
 }
 
@@ -255,7 +252,7 @@ export class Coordinator implements TransactionRunner {
 function withDescription(command: Operation | TransactionCommand): TransactionCommand {
   const name = firstKeyOf(command);
   if (command.type !== "transaction" || name === undefined) {
-    throw new QuipuError("INVALID_ARGUMENT", "only a transaction over several shards can describe its first counter");
+    throw new QuipuError("INVALID_ARGUMENT", "only a cross-shard transaction can describe its first counter");
   }
   return { ...command, operations: [...command.operations, { type: "describe", ...name }] };
 }

@@ -77,7 +77,7 @@ export class Copier {
   #copyBytes(bytes: Uint8Array): Uint8Array {
     this.bytes += bytes.length;
     const max = this.#bytesMax;
-    if (this.bytes > max) throw refused(`a transaction over several shards has at most ${max} bytes`);
+    if (this.bytes > max) throw refused(`a cross-shard transaction can have at most ${max} bytes`);
     return bytes.slice();
   }
 }
@@ -104,9 +104,9 @@ export function flatten(
   let isRefused = false;
   const commands = operationsOf(command).map((operation, index) => {
     if (!eachKey(operation, () => void keys++)) {
-      throw refused("a transaction over several shards has no commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
+      throw refused("a cross-shard transaction cannot include commands on whole databases (DBSIZE, KEYS, FLUSHALL, …)");
     }
-    if (keys > keysMax) throw refused(`a transaction over several shards names at most ${keysMax} keys`);
+    if (keys > keysMax) throw refused(`a cross-shard transaction can use at most ${keysMax} keys`);
     const probes = isProbed ? probesOf(operation) : [];
     const assumption = assume(index);
     const shares = isSharedScript(operation)
@@ -117,7 +117,7 @@ export function flatten(
     }
     if (holdParts > holdPartsMax) {
       throw refused(
-        `the holds of a transaction have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
+        `the holds in a transaction can have at most ${holdPartsMax} counters outside the slots of their ids; send fewer holds at once`,
       );
     }
     isRefused = !isArray && shares.isRefused === true;

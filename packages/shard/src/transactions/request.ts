@@ -142,13 +142,16 @@ export class Request {
   giveUp(): void {
     const { requestMs } = this.#options.limits;
     if (this.#attempt?.isDeciding === true || this.#isPending) {
-      this.#fail("INDOUBT", `the shards did not answer within ${requestMs} ms, so the transaction may be committed`);
+      this.#fail(
+        "INDOUBT",
+        `the shards did not respond within ${requestMs} ms, so the transaction may have been committed`,
+      );
       return;
     }
     if (this.#attempt !== undefined) this.#attempt.isGivenUp = true;
     if (this.#hadConflict)
       this.#fail("CONFLICT", `other transactions reserved the same keys for ${requestMs} ms; nothing was changed`);
-    else this.#fail(this.#unanswered, `a shard did not answer within ${requestMs} ms; nothing was changed`);
+    else this.#fail(this.#unanswered, `a shard did not respond within ${requestMs} ms; nothing was changed`);
   }
 
   get #isAtLimit(): boolean {
@@ -361,7 +364,7 @@ export class Request {
     if (result.type === "replied" || result.type === "pending") return await this.#isRefused(result);
     this.#fail(
       this.#unanswered,
-      "the transaction was refused, but the reply could not be stored under its idempotency key; retry",
+      "the transaction was rejected, but the reply could not be stored under its idempotency key; retry",
     );
     return true;
   }
@@ -423,6 +426,6 @@ export async function earlierReplyOr(
 export function unknownReply({ message }: QuipuError): QuipuError {
   return new QuipuError(
     "INDOUBT",
-    `${message}; but an earlier request with this idempotency key may be done, so retry`,
+    `${message}; however, an earlier request with this idempotency key may have been applied, so retry`,
   );
 }

@@ -68,7 +68,7 @@ class StepCaller implements Caller {
 function resultOf(outcome: OutcomeValue): StepResult {
   // The step was applied on another node, but its answer was too long to send. It must not count as refused.
   if (outcome.type === "error" && outcome.code === "INDOUBT") {
-    return { type: "lost", error: new QuipuError("INDOUBT", "the answer of a shard was too long to forward") };
+    return { type: "lost", error: new QuipuError("INDOUBT", "a shard's response was too long to forward") };
   }
   try {
     return decodeStepAnswer(outcome);

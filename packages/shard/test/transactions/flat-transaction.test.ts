@@ -45,7 +45,7 @@ test("commands on a whole database, and ones that are too large, are refused", (
     operations: [operation],
   });
   expect(() => flatten(inTransaction({ type: "flush", database: 0 }), limits)).toThrow(
-    /no commands on whole databases/,
+    /cannot include commands on whole databases/,
   );
   const keys = ["a", "b", "c"].map(bytes);
   const small = { ...limits, keysMax: 2 };

@@ -17,7 +17,7 @@ export interface TrackedPlacement {
   readonly settled?: readonly [group: number, index: number];
 }
 
-const cancelledMove = "an operator cancelled its move";
+const cancelledMove = "an operator canceled its move";
 /** Matches the reasons of the placements that the planner has not chosen. */
 const otherReasons = /^an operator|^it was split|is drained$/;
 

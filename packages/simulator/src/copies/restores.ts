@@ -289,7 +289,7 @@ function lateFinishesIn(files: Files, cutMs: number): number {
 /** Returns the backup or the moment that a refusal tells the operator to name. */
 function adviceOf({ message }: QuipuError): Selector | undefined {
   const backup = /--backup (\w+-\w+)/.exec(message)?.[1];
-  const moment = /(?:--at|moment before is|earliest moment is) (\S+Z)/.exec(message)?.[1];
+  const moment = /(?:--at|closest earlier restore point is|earliest restore point is) (\S+Z)/.exec(message)?.[1];
   if (backup !== undefined) return { backup };
   return moment === undefined ? undefined : { at: parseTime(moment) };
 }

@@ -123,7 +123,7 @@ export class Standbys {
     if (server.standby?.follower === undefined) return undefined;
     this.#maySwitchOver = false;
     const text = await server.standby.promote(true).catch((error: unknown) => this.#refused(error));
-    const isComplete = text?.includes("every change until now") === true;
+    const isComplete = text?.includes("every write up to now") === true;
     if (isComplete) {
       await served(server);
       this.#options.effects.count("standby switched over");

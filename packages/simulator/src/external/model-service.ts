@@ -377,6 +377,6 @@ class ModelHandle implements ExternalLog {
   }
 
   #lost({ number }: Mark): QuipuError {
-    return new LogRewound(`model: the service has lost batch ${number} of log ${this.#name}`);
+    return new LogRewound(`model: the service lost batch ${number} of log ${this.#name}`);
   }
 }

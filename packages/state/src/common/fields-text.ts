@@ -27,10 +27,11 @@ export const collectionTexts: Readonly<Record<CollectionProblem, string>> = {
   integer: "hash value is not an integer",
   float: "hash value is not a float",
   score: "resulting score is not a number (NaN)",
-  bounded: "the key has a rule with bounds, or open holds, so it cannot be a set or sorted set; use another key",
-  full: "a set or sorted set has at most 10,000,000 members; divide it among several keys",
-  longMember: "a member has at most 16 KiB; store its id or its hash instead",
-  rename: "RENAME moves a hash, set or sorted set of at most 1 MiB, about 10,000 fields or members; copy it in parts",
+  bounded: "the key has bounds or open holds, so it cannot be a set or sorted set; use another key",
+  full: "a set or sorted set can have at most 10,000,000 members; split it across several keys",
+  longMember: "a member can be at most 16 KiB; store an id or a digest instead",
+  rename:
+    "RENAME can move a hash, set or sorted set of at most 1 MiB (about 10,000 fields or members); copy it in batches instead",
 };
 
 /** Returns the error as a script sees it. It lacks the end of holds, which a script over several shards cannot know. */

@@ -22,9 +22,9 @@ export class HashMismatch extends QuipuError {
     const advice =
       logged.version === own.version
         ? "The cause is a bug, faulty memory, or another build of this version"
-        : `Replay this log with ${logged.version}; then stop that in an orderly way, or make a backup with it`;
+        : `Replay this log with ${logged.version}, then shut that version down cleanly or create a backup with it`;
     const otherwise =
-      "To keep this build's numbers, run quipu restore or quipu cluster recover with --accept-divergence";
+      "To keep this build's results, run quipu restore or quipu cluster recover with --accept-divergence";
     const what = `Quipu ${logged.version} had the state hash ${logged.hash} at position ${logged.position}`;
     const difference = `${what}, but this replay with Quipu ${own.version} has ${own.hash}`;
     super("STATE_DIVERGED", `${difference}. ${advice}. ${otherwise}`);

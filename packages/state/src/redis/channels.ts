@@ -17,7 +17,7 @@ const planPublish =
     const [key, message] = [args[1] as Uint8Array, args[2] as Uint8Array];
     if (key.length > channelBytesMax) throw new Refusal(`ERR the channel is longer than ${channelBytesMax} bytes`);
     if (message.length > messageBytesMax) throw new Refusal(`ERR the message is longer than ${messageBytesMax} bytes`);
-    if (isNotificationChannel(key)) throw new Refusal("ERR only the server publishes keyspace notifications");
+    if (isNotificationChannel(key)) throw new Refusal("ERR only the server can publish keyspace notifications");
     // Counted now, because a subscriber may get the message, and leave, before the reply is written.
     const receivers = subscribers?.receiversOf(key, isSharded) ?? 0;
     return {

@@ -156,7 +156,7 @@ function planThrottle(args: CommandArguments, { database }: PlanContext): Plan {
 }
 
 const noSuchRateText =
-  "ERR count and period must be at least 1 and max_burst at least 0, and all tokens must come back within 100 years";
+  "ERR count and period must be at least 1, max_burst must be at least 0, and the bucket must refill within 100 years";
 
 export const counterCommands: readonly OperationCommand[] = operationRows("string", [
   {

@@ -10,16 +10,15 @@ const { idBytesMax, keyBytesMax } = grantLimits;
 function grantAt(args: CommandArguments): { readonly key: Uint8Array; readonly id: Uint8Array } {
   const [key, id] = [keyAt(args, 1), args[2] as Uint8Array];
   if (key.length > keyBytesMax)
-    throw new Refusal(`ERR the key of a counter with grants has at most ${keyBytesMax} bytes`);
-  if (id.length === 0 || id.length > idBytesMax)
-    throw new Refusal(`ERR the id of a grant has 1 to ${idBytesMax} bytes`);
+    throw new Refusal(`ERR the key of a counter with grants can be at most ${keyBytesMax} bytes`);
+  if (id.length === 0 || id.length > idBytesMax) throw new Refusal(`ERR the grant id must be 1 to ${idBytesMax} bytes`);
   return { key, id };
 }
 
 function planGrant(args: CommandArguments, { database }: PlanContext): Plan {
   const [name, amount] = [grantAt(args), int64At(args, 3)];
   if (typeof amount !== "number" || amount <= 0) {
-    throw new Refusal(`ERR the amount of a grant is between 1 and ${Number.MAX_SAFE_INTEGER}`);
+    throw new Refusal(`ERR the grant amount must be between 1 and ${Number.MAX_SAFE_INTEGER}`);
   }
   const { STARTS: startsAtMs, EXPIRES: expiresAtMs = null } = timesFrom(args, 4, ["STARTS", "EXPIRES"]);
   return { operation: { type: "grant", database, ...name, amount, expiresAtMs, startsAtMs }, format: formatInteger };

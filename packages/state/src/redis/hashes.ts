@@ -43,7 +43,7 @@ function fieldAt(args: CommandArguments, { database }: PlanContext, index: numbe
   const [key, field] = [args[1] as Uint8Array, args[index] as Uint8Array];
   const longest = keyBytesMax - fieldNameBytes;
   if (key.length + field.length > longest) {
-    throw new Refusal(`ERR the key and the field are together longer than ${longest} bytes`);
+    throw new Refusal(`ERR the key and field together are longer than ${longest} bytes`);
   }
   return fieldName(database, key, field);
 }
@@ -70,8 +70,8 @@ export function repeatedKeyBytes(name: string, args: CommandArguments): number {
 /** Throws a Refusal if a request names too many fields. `bytes` is its {@link repeatedKeyBytes}. */
 export function refuseTooManyFields(bytes: number): void {
   if (bytes <= repeatedKeyBytesMax) return;
-  const limit = `${requestKeysMax} fields, and fewer if their key has more than ${repeatedKeyBytesMin} bytes`;
-  throw new Refusal(`ERR a request names at most ${limit}; send fewer fields at once`);
+  const limit = `${requestKeysMax} fields (fewer if the key is longer than ${repeatedKeyBytesMin} bytes)`;
+  throw new Refusal(`ERR a request can include at most ${limit}; send fewer fields at once`);
 }
 
 function fieldsFrom(
@@ -295,7 +295,7 @@ export const hashCommands: readonly OperationCommand[] = operationRows("hash", [
     flags: ["readonly"],
     since: "2.8.0",
     summary: "Iterate over the fields of a hash",
-    complexity: "O(1) for every call, O(N) for a complete walk",
+    complexity: "O(1) for every call, O(N) for a complete iteration",
     plan: planScan,
   },
 ]);

@@ -41,14 +41,14 @@ function amountsFrom(args: CommandArguments, from: number): readonly Amount[] {
     amounts.push({ key: keyAt(args, at + 1), delta: int64At(args, at + 2) });
   }
   checkCount(amounts);
-  if (!areDistinct(amounts)) throw new Refusal("ERR a hold names each counter once; add up the amounts");
+  if (!areDistinct(amounts)) throw new Refusal("ERR a hold can include each counter only once; combine the amounts");
   return amounts;
 }
 
 function lifetimeAt(args: CommandArguments, index: number): number {
-  const ms = integerAt(args, index, "ERR the time of a hold is a number of milliseconds, such as 600000");
-  if (ms <= 0) throw new Refusal("ERR a hold lasts at least one millisecond");
-  if (ms > lifetimeMaxMs) throw new Refusal("ERR a hold lasts at most 366 days");
+  const ms = integerAt(args, index, "ERR the hold duration must be a number of milliseconds, such as 600000");
+  if (ms <= 0) throw new Refusal("ERR a hold must last at least one millisecond");
+  if (ms > lifetimeMaxMs) throw new Refusal("ERR a hold can last at most 366 days");
   return ms;
 }
 
@@ -59,9 +59,9 @@ function idAt(args: CommandArguments, index: number): Uint8Array {
 function nameAt(args: CommandArguments, index: number, what: "id" | "owner"): Uint8Array {
   const name = args[index];
   if (name === undefined) throw syntaxError();
-  if (name.length === 0 && what === "id") throw new Refusal("ERR the id of the hold is empty");
-  if (name[0] === 0 && what === "id") throw new Refusal("ERR the id of a hold cannot begin with a zero byte");
-  if (name.length > nameBytesMax) throw new Refusal(`ERR the ${what} of a hold has at most ${nameBytesMax} bytes`);
+  if (name.length === 0 && what === "id") throw new Refusal("ERR the hold id is empty");
+  if (name[0] === 0 && what === "id") throw new Refusal("ERR the hold id cannot start with a zero byte");
+  if (name.length > nameBytesMax) throw new Refusal(`ERR the hold ${what} can be at most ${nameBytesMax} bytes`);
   return name;
 }
 
@@ -80,7 +80,7 @@ function planHold(args: CommandArguments, { database }: PlanContext): Plan {
   }
   const amounts = amountsFrom(args, at);
   if (amounts.length === 0) throw new Refusal("ERR a hold needs at least one ADD key increment");
-  if (amounts.some(({ delta }) => delta === 0)) throw new Refusal("ERR a hold of 0 holds nothing");
+  if (amounts.some(({ delta }) => delta === 0)) throw new Refusal("ERR a hold amount cannot be 0");
   const spread = null;
   return {
     operation: { type: "hold", database, key, lifetimeMs, owner, upTo, amounts, spread },
@@ -89,9 +89,9 @@ function planHold(args: CommandArguments, { database }: PlanContext): Plan {
 }
 
 function checkCount(amounts: readonly Amount[]): void {
-  if (amounts.length > countersMax) throw new Refusal(`ERR a hold names at most ${countersMax} counters`);
+  if (amounts.length > countersMax) throw new Refusal(`ERR a hold can include at most ${countersMax} counters`);
   if (amounts.reduce((sum, { key }) => sum + key.length, 0) > keyBytesMax) {
-    throw new Refusal(`ERR the keys of a hold have at most ${keyBytesMax} bytes together`);
+    throw new Refusal(`ERR the keys of a hold can be at most ${keyBytesMax} bytes in total`);
   }
 }
 

@@ -180,7 +180,7 @@ export const keyCommands: readonly OperationCommand[] = operationRows("generic",
     flags: ["readonly"],
     since: "2.8.0",
     summary: "Iterate over the keys",
-    complexity: "O(1) for every call, O(N) for a complete walk",
+    complexity: "O(1) for every call, O(N) for a complete iteration",
     plan: planScan,
   },
   {

@@ -16,29 +16,29 @@ const usualDelayMs = 1_000;
 export function lockNameAt(args: CommandArguments, index: number, what: "name" | "owner" = "name"): Uint8Array {
   const name = args[index];
   if (name === undefined) throw syntaxError();
-  if (name.length === 0 && what === "name") throw new Refusal("ERR the name of the lock is empty");
-  if (name.length > nameBytesMax) throw new Refusal(`ERR the ${what} of a lock has at most ${nameBytesMax} bytes`);
+  if (name.length === 0 && what === "name") throw new Refusal("ERR the lock name is empty");
+  if (name.length > nameBytesMax) throw new Refusal(`ERR the lock ${what} can be at most ${nameBytesMax} bytes`);
   return name;
 }
 
 export function tokenAt(args: CommandArguments, index: number): number {
-  const text = "ERR a fencing token is the positive integer that Q.LOCK has returned";
+  const text = "ERR the fencing token must be the positive integer that Q.LOCK returned";
   const token = integerAt(args, index, text);
   if (token <= 0) throw new Refusal(text);
   return token;
 }
 
 function timeAt(args: CommandArguments, index: number, what: string, least: 0 | 1): number {
-  const ms = integerAt(args, index, `ERR the ${what} of a lock is a number of milliseconds, such as 30000`);
-  if (ms < least) throw new Refusal(`ERR the ${what} of a lock is at least ${least} ms`);
-  if (ms > timeMaxMs) throw new Refusal(`ERR the ${what} of a lock is at most ${timeMaxMs} ms, a day`);
+  const ms = integerAt(args, index, `ERR the lock ${what} must be a number of milliseconds, such as 30000`);
+  if (ms < least) throw new Refusal(`ERR the lock ${what} must be at least ${least} ms`);
+  if (ms > timeMaxMs) throw new Refusal(`ERR the lock ${what} can be at most ${timeMaxMs} ms (one day)`);
   return ms;
 }
 
 function permitsAt(args: CommandArguments, index: number): number {
   const permits = integerAt(args, index);
   if (permits >= 1 && permits <= holdersMax) return permits;
-  throw new Refusal(`ERR a lock has 1 to ${holdersMax} permits`);
+  throw new Refusal(`ERR a lock must have 1 to ${holdersMax} permits`);
 }
 
 /**
@@ -59,7 +59,10 @@ function planLock(args: CommandArguments, { database }: PlanContext): Plan {
     else if (option === "WAIT" && waitMs === undefined) waitMs = timeAt(args, ++at, "wait", 0);
     else if (option === "DELAY" && delayMs === undefined) delayMs = timeAt(args, ++at, "delay", 0);
     else if (option === "OWNER" && owner === null) owner = lockNameAt(args, ++at, "owner");
-    else throw new Refusal(`ERR expected WAIT, SHARED, PERMITS, OWNER or DELAY, each once, not ${textAt(args, at)}`);
+    else
+      throw new Refusal(
+        `ERR expected WAIT, SHARED, PERMITS, OWNER or DELAY, each at most once, not ${textAt(args, at)}`,
+      );
   }
   const terms = { leaseMs, waitMs: waitMs ?? 0, permits: permits ?? 1, delayMs: delayMs ?? usualDelayMs, owner };
   return { operation: { type: "lock", database, key, ...terms }, format: formatInteger };

@@ -93,7 +93,7 @@ export const objectSubcommands: readonly OperationCommand[] = operationRows("gen
     ...readonlyKey,
     name: "object|idletime",
     summary: "Refused: the time of the last read is not recorded",
-    plan: notKept("ERR idle times are not recorded, because keys are never evicted"),
+    plan: notKept("ERR idle times are not tracked because keys are never evicted"),
   },
   {
     ...readonlyKey,

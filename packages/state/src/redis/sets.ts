@@ -75,7 +75,7 @@ const always: ScoreConditions = { ifAbsent: false, ifPresent: false, ifGreater: 
 
 function refuseTooManyMembers(count: number): void {
   if (count > requestKeysMax)
-    throw new Refusal(`ERR a command names at most ${requestKeysMax} members; send fewer at once`);
+    throw new Refusal(`ERR a command can include at most ${requestKeysMax} members; send fewer at once`);
 }
 
 function membersOf(args: CommandArguments): readonly Uint8Array[] {
@@ -222,7 +222,7 @@ const planScan: Planner = (args, { database }) => {
 };
 
 const forEach = "O(log(N)) for each member, where N is the size of the set";
-const forRange = "O(log(N) + M) where N is the size of the set, and M that of the range";
+const forRange = "O(log(N) + M) where N is the size of the set and M is the size of the range";
 const adds = { flags: ["write", "denyoom", "fast"], complexity: forEach } as const;
 const removes = {
   syntax: "key member [member ...]",

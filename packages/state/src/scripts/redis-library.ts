@@ -121,7 +121,7 @@ export function redisLibrary(runtime: Runtime, context: CallContext): LuaTable {
     },
     setresp: ([version]) => {
       if (version === 2) return [];
-      return raise(field("err", "ERR scripts get their replies as in RESP2"));
+      return raise(field("err", "ERR scripts support only RESP2 replies"));
     },
     replicate_commands: () => [true],
     set_repl: () => [],

@@ -356,7 +356,7 @@ function admitMessage(state: State, { writable }: ScriptCall, { key, message }: 
   const byteSteps = Math.ceil(state.budget.stepsMax / 1_000_000);
   state.budget.spend(bytes * byteSteps + (writable?.length ?? 0) * (1 + (key.length >> 5)));
   if (writable?.some((prefix) => beginsWith(key, prefix)) === false) {
-    throw new Refusal(`NOPERM the user of this script may not publish on ${escapedName(key)}`);
+    throw new Refusal(`NOPERM the user running this script may not publish on ${escapedName(key)}`);
   }
   state.context.copiedBytes += bytes;
 }
@@ -379,7 +379,7 @@ class KeysTooLarge extends Error {}
 
 export const keysTooLarge: OutcomeValue = textOutcome(
   errorReply(
-    `CROSSSLOT the keys of this script are in several slots, so they may have ${imagesBytesMax / 1024} KiB together; give them the same {hash tag}`,
+    `CROSSSLOT the keys of this script are in several slots, so they are limited to ${imagesBytesMax / 1024} KiB in total; give them the same {hash tag}`,
   ),
 );
 
@@ -417,7 +417,7 @@ function textOfError(value: Value): string {
   const text = typeof value === "object" ? value.get("err") : undefined;
   if (typeof text === "string") return text;
   return typeof value === "object" || typeof value === "function" || typeof value === "symbol"
-    ? "ERR the script failed with a value"
+    ? "ERR the script raised a value that is not an error message"
     : `ERR ${value === undefined ? "nil" : value}`;
 }
 

@@ -178,7 +178,7 @@ export class Compactor {
 
   /** Gives up the work in progress, and starts no more. */
   stop(): Promise<void> {
-    this.#abort.abort(new QuipuError("SHUTTING_DOWN", "the files of this state are not compacted any more"));
+    this.#abort.abort(new QuipuError("SHUTTING_DOWN", "the files of this state are no longer compacted"));
     return this.idle();
   }
 
@@ -331,10 +331,7 @@ export class Compactor {
       neededBytes ??= Math.ceil(compaction.outputBytes);
     }
     if (neededBytes === undefined) return undefined;
-    throw new NoRoom(
-      "DISK_FULL",
-      `the disk has no room for a compaction of state files, which needs ${neededBytes} bytes`,
-    );
+    throw new NoRoom("DISK_FULL", `not enough disk space to compact the state files, which needs ${neededBytes} bytes`);
   }
 
   #write({ content, outputBytes }: Compaction, pins: Pins): Promise<readonly StateFile[]> {

@@ -23,7 +23,7 @@ export async function loadMachine(
 ): Promise<Manifest | undefined> {
   const manifest = await store.manifest(shard);
   if (manifest?.isRejected === true) {
-    throw new QuipuError("STORE_CORRUPT", "the state in the store was found to differ from that of a majority");
+    throw new QuipuError("STORE_CORRUPT", "the stored state differs from the majority's");
   }
   if (manifest !== undefined) await loadCheckpoint(store, manifest, machine, options);
   return manifest;
@@ -78,8 +78,8 @@ export async function loadIntoMemory(
   if (isSame && lost === 0) return;
   const what = isSame
     ? `${lost} idempotency keys or ended holds are missing`
-    : `a state with hash ${found} at position ${machine.appliedLsn}, where ${stateHash} at ${position} belongs`;
-  throw new QuipuError("STORE_CORRUPT", `the state files do not hold what was written to them: ${what}`);
+    : `found state hash ${found} at position ${machine.appliedLsn}, expected ${stateHash} at ${position}`;
+  throw new QuipuError("STORE_CORRUPT", `the state files do not contain what was written to them: ${what}`);
 }
 
 /** Calls `visit` for each entry of a checkpoint. Of retained entries with the same key, the older one comes first. */

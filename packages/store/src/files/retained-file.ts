@@ -66,7 +66,7 @@ export class OpenRetainedFile implements RetainedFile {
           .catch((error: unknown) => readFailed(error, file, extent.offset + at));
         checksum = crc32(piece, checksum);
       }
-      if (checksum !== extent.checksum) throw damagedAt(file, extent.offset, "the index does not have its checksum");
+      if (checksum !== extent.checksum) throw damagedAt(file, extent.offset, "the index fails its checksum");
       return new OpenRetainedFile(file, extent, opened, new FileIndex(bytes.buffer), slots);
     } catch (error) {
       await opened.close();
@@ -170,7 +170,7 @@ export class OpenRetainedFile implements RetainedFile {
   #checked(bytes: Uint8Array, offset: number, bytesRead: number | undefined): Uint8Array {
     if (bytesRead !== bytes.length) throw damagedAt(this.file, offset, "the block is gone");
     if (blockChecksum(bytes.subarray(blockHeadBytes), offset) !== u32At(bytes, 4)) {
-      throw damagedAt(this.file, offset, "the block does not have its checksum");
+      throw damagedAt(this.file, offset, "the block fails its checksum");
     }
     return bytes;
   }

@@ -546,7 +546,7 @@ function translate(cause: unknown): never {
   if (cause.code === "ENOENT")
     throw new QuipuError("DATA_DIRECTORY_LOST", `the state store is gone: ${cause.message}`, { cause });
   if (cause.code !== "ENOSPC" && cause.code !== "EDQUOT") throw cause;
-  throw new QuipuError("DISK_FULL", `the disk has no room for a file of the state store: ${cause.message}`, { cause });
+  throw new QuipuError("DISK_FULL", `not enough disk space for a state store file: ${cause.message}`, { cause });
 }
 
 function falseIfDamaged(error: unknown): false {

@@ -70,7 +70,7 @@ export function runJob(
   pace?: (bytes: number) => Promise<void>,
 ): Promise<StateFile> {
   const checkSignal = (): void => {
-    if (signal?.aborted === true) throw new QuipuError("SHUTTING_DOWN", "the work on a state file was given up");
+    if (signal?.aborted === true) throw new QuipuError("SHUTTING_DOWN", "work on a state file was abandoned");
   };
   return job.type === "write" ? write(disk, job, checkSignal) : verify(disk, job, checkSignal, pace);
 }
@@ -141,5 +141,5 @@ async function verify(
   if (hash.digest("hex") === file.name) return file;
   // The reader throws with the offset if a block is damaged.
   await readNewest([file], open, () => undefined, checkSignal);
-  throw damagedAt(file, file.index?.offset ?? 0, "the content does not have the hash that is its name");
+  throw damagedAt(file, file.index?.offset ?? 0, "the content does not match the hash in its name");
 }

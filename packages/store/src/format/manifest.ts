@@ -106,7 +106,7 @@ export function encodeManifest(manifest: Manifest): Uint8Array {
 export function decodeManifest(bytes: Uint8Array, name: string): Manifest {
   const damaged = (what: string): QuipuError => new QuipuError("STORE_CORRUPT", `${name} is damaged: ${what}`);
   const [text = "", checksum] = new TextDecoder().decode(bytes).split("\n");
-  if (checksum !== String(crc32(text))) throw damaged("it does not have its checksum");
+  if (checksum !== String(crc32(text))) throw damaged("it fails its checksum");
   let json: unknown;
   try {
     json = JSON.parse(text);

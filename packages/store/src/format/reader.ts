@@ -124,7 +124,7 @@ class FileReader {
     const end = start + this.#nextBlockBytes();
     if (end > this.#filled) return false;
     const checksum = blockChecksum(this.#buffer.subarray(start + blockHeadBytes, end), this.#base + start);
-    if (checksum !== u32At(this.#buffer, start + 4)) throw this.#damaged("the block does not have its checksum");
+    if (checksum !== u32At(this.#buffer, start + 4)) throw this.#damaged("the block fails its checksum");
     this.#next = start + blockHeadBytes;
     this.#blockEnd = end;
     return true;

@@ -95,7 +95,9 @@ export class Appends {
     }
     const waiting = this.#queue.length + (this.#sent?.appends.length ?? 0);
     if (waiting >= settings.appendsMax || this.#queuedBytes + bytes > settings.appendsBytesMax) {
-      return Promise.reject(this.#error("OVERLOADED", `${waiting} appends wait, with ${this.#queuedBytes} bytes`));
+      return Promise.reject(
+        this.#error("OVERLOADED", `${waiting} appends are waiting, with ${this.#queuedBytes} bytes`),
+      );
     }
     return new Promise((resolve, reject) => {
       this.#queue.push({ records, bytes, sinceMs: clock.monotonicMs(), resolve, reject });
@@ -273,9 +275,7 @@ export class Appends {
   #requireNoRival({ batch: { number }, isDecided }: Sent): void {
     const { follower, describe } = this.#options;
     if (isDecided || number >= follower.nextBatch || number < follower.goneBelow) return;
-    throw new LogRewound(
-      `${describe}: the service has lost batch ${number}, and has accepted another one in its place`,
-    );
+    throw new LogRewound(`${describe}: the service lost batch ${number} and accepted another one in its place`);
   }
 
   /**

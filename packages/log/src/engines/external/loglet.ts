@@ -84,7 +84,7 @@ export class ExternalLoglet implements Loglet {
   async tail(): Promise<Tail> {
     const { settings, describe } = this.#options;
     if (this.#tails >= settings.tailsMax) {
-      throw new QuipuError("OVERLOADED", `${describe}: ${this.#tails} reads wait for the tail of the log`);
+      throw new QuipuError("OVERLOADED", `${describe}: ${this.#tails} reads are waiting for the tail of the log`);
     }
     this.#tails += 1;
     try {

@@ -160,14 +160,14 @@ export class Appends {
     if (bytes > settings.appendBytesMax || records > peerEntriesMax) {
       return new QuipuError(
         "VALUE_TOO_LARGE",
-        `an append of ${records} records, ${bytes} bytes, does not fit one message`,
+        `an append of ${records} records, ${bytes} bytes, does not fit in one message`,
       );
     }
     if (this.#count >= settings.appendsMax || this.#bytes + bytes > settings.appendsBytesMax) {
       return overloaded(`${this.#count} appends of ${this.#bytes} bytes are in flight`);
     }
     if (refusal === undefined) return undefined;
-    return new QuipuError("DISK_FULL", "this node's disk is full: writes are refused, reads still work");
+    return new QuipuError("DISK_FULL", "this node's disk is full: writes are rejected, but reads still work");
   }
 
   #begin(content: Operation["content"], bytes: number): Promise<Appended> {
@@ -235,7 +235,7 @@ export class Appends {
       onReply: (operation, outcome) => {
         if (outcome.kind === "refused") this.#refuse(operation, outcome.reason);
         else if (outcome.term === term && fits(operation, outcome)) this.#place(operation, outcome);
-        else this.#lose(operation, "the leader's answer does not fit it");
+        else this.#lose(operation, "the leader's response does not match it");
       },
       onLost: (operation, why) => this.#lose(operation, `the leader ${why}`),
       // The leader has stepped down and never proposed these operations. They go to the next leader first.

@@ -54,7 +54,7 @@ export class Barriers {
     const { settings, nowTicks } = this.#host;
     if (this.#delivery.sealedAt !== undefined) return Promise.resolve(this.#tail());
     if (this.#waiting >= settings.tailsMax) {
-      return Promise.reject(new QuipuError("OVERLOADED", `${this.#waiting} reads wait for the tail of the log`));
+      return Promise.reject(new QuipuError("OVERLOADED", `${this.#waiting} reads are waiting for the tail of the log`));
     }
     return new Promise((resolve, reject) => {
       this.#waiting++;

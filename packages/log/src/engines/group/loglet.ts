@@ -68,7 +68,7 @@ function replicationOf(group: AnyGroup): LogReplication {
     installed(bytes: Uint8Array, isOwn = false): Promise<void> {
       const start = decodeLogStart(bytes);
       if (start === undefined) {
-        return Promise.reject(new QuipuError("LOG_CORRUPT", "the log position in the snapshot does not decode"));
+        return Promise.reject(new QuipuError("LOG_CORRUPT", "the log position in the snapshot cannot be decoded"));
       }
       return group.isOpen ? group.stepDurably({ type: "installed", start, isOwn }) : Promise.reject(closedError());
     },

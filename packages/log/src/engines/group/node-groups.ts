@@ -171,7 +171,7 @@ export class NodeGroups {
     return this.#inTurn(group, async () => {
       const driven = this.get(group) ?? (await this.#drive(engine, parameters, engine === "raft"));
       if (driven === undefined) return undefined;
-      if (driven.engine !== engine) throw corrupt(group, `it is of engine ${driven.engine}, not ${engine}`);
+      if (driven.engine !== engine) throw corrupt(group, `it uses engine ${driven.engine}, not ${engine}`);
       const loglet = this.#loglets.get(driven) ?? new GroupLoglet(driven);
       this.#loglets.set(driven, loglet);
       return loglet;
@@ -231,7 +231,7 @@ export class NodeGroups {
       await durably((done) => wal.write(group, initialWrite(engine, start), done));
     }
     const restored = await restoreGroup(wal, group);
-    if (restored.engine !== engine) throw corrupt(group, `it is of engine ${restored.engine}, not ${engine}`);
+    if (restored.engine !== engine) throw corrupt(group, `it uses engine ${restored.engine}, not ${engine}`);
     await beforeDriven?.(group);
     this.#requireOpen(group);
     const driven =
@@ -274,7 +274,7 @@ export class NodeGroups {
   #requireOpen(group: number): void {
     if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", `group ${group} is not opened: the log is closed`);
     // The group was discarded while it was being created.
-    if (this.#gone.has(group)) throw new QuipuError("SHUTTING_DOWN", `group ${group} was discarded meanwhile`);
+    if (this.#gone.has(group)) throw new QuipuError("SHUTTING_DOWN", `group ${group} was discarded in the meantime`);
   }
 
   #inTurn<Result>(group: number, action: () => Promise<Result>): Promise<Result> {

@@ -52,7 +52,7 @@ export function unknownError(why: string): QuipuError {
 /** The definite error for an operation that never reached a leader. */
 export function noLeaderError(what: string): QuipuError {
   const why =
-    "the nodes that keep the log have no leader, because no majority of them can be reached or one is being elected";
+    "the nodes that store the log have no leader, because a majority is unreachable or an election is in progress";
   return new QuipuError("NOQUORUM", `${what}: ${why}; nothing was changed, retry later`);
 }
 
@@ -60,5 +60,5 @@ export function noLeaderError(what: string): QuipuError {
 export function refusedError(reason: "sealed" | "overloaded" | "refused"): QuipuError {
   return reason === "sealed"
     ? sealedError()
-    : new QuipuError("OVERLOADED", `the leader refused the request: ${reason}`);
+    : new QuipuError("OVERLOADED", `the leader rejected the request: ${reason}`);
 }

@@ -57,7 +57,7 @@ export async function restoreGroup(wal: StoredLog, group: number): Promise<Resto
   const bytes = wal.hardState(group);
   invariant(bytes !== undefined, `the write-ahead log has no group ${group}`);
   const state = decodeGroupState(bytes);
-  if (state === undefined) throw corrupt(group, "its state does not decode");
+  if (state === undefined) throw corrupt(group, "its state cannot be decoded");
   if (state.engine === "multi-paxos") {
     const journal = await readJournal(wal, group);
     const ascending = [...journal.entries.values()].sort((left, right) => left.index - right.index);
@@ -97,7 +97,7 @@ async function readRecords(
       if (!take(first + i, record)) damaged ??= first + i;
     });
   });
-  if (damaged !== undefined) throw corrupt(group, `entry ${damaged} does not decode`);
+  if (damaged !== undefined) throw corrupt(group, `entry ${damaged} cannot be decoded`);
 }
 
 export function corrupt(group: number, what: string): QuipuError {
