@@ -72,7 +72,7 @@ describe("a restore into a datastore", () => {
     await site.restore(backup, { shardCount: 3 });
     await expectShop(site, 2);
     expect(site.host(2).up.shards.map.shards).toEqual([0, 1, 2]);
-    expect(await site.operate(2, { type: "mergeShards", shard: 2, into: 1 })).toContain("has ended");
+    expect(await site.operate(2, { type: "mergeShards", shard: 2, into: 1 })).toContain("no longer exists");
     const leaving = SlotSet.of([[16_000, 16_383]]);
     await site.result(site.host(2).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }));
     await site.until(() => site.serving(3).length > 0);
@@ -259,7 +259,7 @@ describe("an adoption", () => {
     await site.result(site.host(1).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }));
     await site.until(() => site.serving(2).length === 2);
     await site.run(1_000);
-    expect(await site.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    expect(await site.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
     await site.run(500);
     isStopped = true;
     site.lose(1, 2);

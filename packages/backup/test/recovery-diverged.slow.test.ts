@@ -32,7 +32,7 @@ test("a source whose state differs from its log is left out, if another one has 
   const warnings: string[] = [];
   const plan = await during(cluster, planRecovery([bad, good], { warn: (text) => warnings.push(text) }));
   expect(plan.shards.map(({ node, machine }) => [node, machine.databases[0]?.keys])).toEqual([[1, 2]]);
-  expect(warnings).toEqual([expect.stringMatching(/^n3: .* shard 0 differs/)]);
+  expect(warnings).toEqual([expect.stringMatching(/^n3: .* shard 0 does not match/)]);
   expect([plan.isMajority, (await planOf(cluster, good)).isMajority]).toEqual([true, false]);
 });
 

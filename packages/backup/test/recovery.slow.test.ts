@@ -263,7 +263,7 @@ describe("recovery", () => {
     await disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(disk, "metadata");
     await metadata.compareAndSet("datastore", 0, bytes("{}"));
-    const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
+    const noCluster = { ...refused, message: expect.stringContaining("does not belong to a cluster") as unknown };
     await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
 
     // The directory after a start that moved a damaged log aside: a new member that does not know its cluster.

@@ -277,7 +277,7 @@ describe("a log that is missing", () => {
     const before = [...cluster.datastore.logs.keys()];
     cluster.host(2).isCut = isAway = true;
     await cluster.result(topologyOf(cluster).change({ type: "evictNode", member: cluster.host(2).up.member }));
-    expect(await cluster.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    expect(await cluster.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
     while (before.every((name) => cluster.datastore.logs.has(name))) await cluster.count(1, "k");
     isAway = false;
     for (const shard of [0, 1])

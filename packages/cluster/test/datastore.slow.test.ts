@@ -105,7 +105,7 @@ describe("the loss of all nodes", () => {
     const keys = [0, 1].map((shard) => cluster.keyOf(shard));
     for (const key of keys) await countTimes(cluster, 2, key, 12);
     await cluster.until(() => blobsOf(cluster, "shard/1/").length > 0);
-    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
     await cluster.until(() => blobsOf(cluster, "shard/1/").length === 0);
     cluster.lose(1, 2);
     await cluster.startEach(3);
@@ -426,7 +426,7 @@ describe("the datastore", () => {
     const { parameters = "" } = cluster.host(1).up.logOf(1).segment ?? {};
     const service = cluster.datastore.connect();
     const { log } = JSON.parse(parameters) as { readonly log: string };
-    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    expect(await cluster.operate(2, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
     await cluster.run(3_000);
     const head = await cluster.result(service.openLog(log).then((opened) => opened.head()));
     expect(head?.trimmedUpTo).toBe(Number(head?.tail) - 1);

@@ -455,7 +455,7 @@ test("a merge is given up if too many idempotency keys wait; the source serves o
 });
 
 test.each([
-  [0, 1, "shard 0 stores the system database and cannot be removed: merge shard 1 into it"],
+  [0, 1, "shard 0 stores the system database and cannot be removed: merge shard 1 into it instead"],
   [1, 1, "shard 1 cannot be merged into itself"],
   [1, 7, "there is no shard 7"],
 ])("a merge of shard %i into %i is refused", async (source, target, message) => {

@@ -19,7 +19,7 @@ async function operate({ server }: LocalNode, ...words: readonly string[]): Prom
     const { code, stderr } = await runCli(["cluster", ...words, "--endpoint", server.httpUrl]);
     if (code === 0) return;
     // Who leads is not the operator's business.
-    expect(stderr).not.toMatch(/leads|led the cluster/);
+    expect(stderr).not.toMatch(/leads|is the leader|led the cluster/);
     if (performance.now() > endMs) throw new Error(stderr);
   }
 }
@@ -81,7 +81,7 @@ test("the node that leads the cluster is drained and removed like any other", { 
   // Asked through the very node that is to leave.
   await operate(leaving, "drain", leaving.name);
   const { code, stderr } = await runCli(["cluster", "remove", leaving.name, "--endpoint", leaving.server.httpUrl]);
-  expect(stderr).not.toMatch(/leads|led the cluster/);
+  expect(stderr).not.toMatch(/leads|is the leader|led the cluster/);
   // The cluster ends its links to a removed node, perhaps before the answer has reached it. Then another node has to be
   // asked.
   if (code !== 0) await operate(staying, "remove", leaving.name);

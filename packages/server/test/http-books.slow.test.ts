@@ -213,7 +213,7 @@ test("bad input is a definite error that changes nothing", async () => {
     ],
     ["PUT customers/acme/period", { every: "month" }, 400, "INVALID_ARGUMENT", "acme is not a customer"],
     ["POST counters/credit:{acme}:grant", late, 400, "INVALID_ARGUMENT", "must start before it expires"],
-    ["POST holds/job:settle", amounts("use:{acme}", 9), 400, "INVALID_ARGUMENT", "has booked 10"],
+    ["POST holds/job:settle", amounts("use:{acme}", 9), 400, "INVALID_ARGUMENT", "has already settled 10"],
     ["POST holds/job:settle", { isPart: true }, 400, "INVALID_ARGUMENT", "PART needs"],
     ["DELETE customers/{acme}", undefined, 409, "HELD", "use:{acme} has 1 open hold"],
     ["PUT counters/use:{acme}", { value: "0" }, 409, "KEPT", "keeps its usage"],

@@ -35,7 +35,7 @@ test.each([1, 4])("with %i shards, a replay after a crash keeps the budget of ea
     await ask("EVAL", adding, "2", "a", "b"),
     await ask("EVAL_RO", `${burn} return 7`, "1", "a"),
   ];
-  const refused = Array<unknown>(3).fill(expect.stringContaining("raise the request-steps setting"));
+  const refused = Array<unknown>(3).fill(expect.stringContaining("raise the setting request-steps"));
   expect(await runAll(await start(low, { shards }))).toEqual(refused);
 
   crash(low, high);

@@ -65,11 +65,11 @@ test("after a planned switchover, nobody reads or watches the old cluster", slow
   expect(await reader.counter("a").get()).toBe(100n);
   expect(await writer.counter("a").add(-10)).toBe(90n);
   for (const node of [old, other]) {
-    for (const line of ["GET a", "GET b", "Q.EVENTS a"]) expect(await ask(portOf(node), line)).toContain("taken over");
+    for (const line of ["GET a", "GET b", "Q.EVENTS a"]) expect(await ask(portOf(node), line)).toContain("took over");
   }
   expect(await reader.counter("a").get()).toBe(90n);
   expect((await events.next()).value).toMatchObject({ value: 90n });
-  for (const stream of streams) expect(await stream.text()).toContain("taken over");
+  for (const stream of streams) expect(await stream.text()).toContain("took over");
   await expect.poll(() => ask(gateway.respPort, "GET a"), patience).toBe('"90"');
   expect(next.status().lineage).toMatchObject({ complete: [old.status().lineage?.id], partial: [] });
   const stale = await RawConnection.open(portOf(old));

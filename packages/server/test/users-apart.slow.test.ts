@@ -140,7 +140,7 @@ describe.each([1, 3])("with %d shards", (shards) => {
     await untilExhausted(server, ["bytes"]);
     expect([await a("RENAME", "a:{1}", "a:{1}x"), await a("RENAME", "a:{1}x", "a:{2}xx")]).toEqual(["OK", "OK"]);
     for (const tag of ["{2}", "{1}"]) {
-      expect(await a("RENAME", "a:{2}xx", `a:${tag}${"x".repeat(300)}`)).toMatch(/^-OVERLOADED .* limit of bytes/);
+      expect(await a("RENAME", "a:{2}xx", `a:${tag}${"x".repeat(300)}`)).toMatch(/^-OVERLOADED .* limit on bytes/);
     }
   });
 

@@ -356,7 +356,7 @@ test("more replicas than nodes: all have one, and the plan says so", () => {
   cluster.replicas = 5;
   expect(planCluster(cluster.picture)).toEqual({
     steps: [],
-    remarks: ["5, but the cluster has 3 nodes: each shard is on all of them"],
+    remarks: ["the replica count is 5, but the cluster has 3 nodes: each shard is on all of them"],
   });
 });
 
