@@ -72,7 +72,7 @@ describe("a restore into a datastore", () => {
     await site.restore(backup, { shardCount: 3 });
     await expectShop(site, 2);
     expect(site.host(2).up.shards.map.shards).toEqual([0, 1, 2]);
-    expect(await site.operate(2, { type: "mergeShards", shard: 2, into: 1 })).toContain("has ended");
+    expect(await site.operate(2, { type: "mergeShards", shard: 2, into: 1 })).toContain("no longer exists");
     const leaving = SlotSet.of([[16_000, 16_383]]);
     await site.result(site.host(2).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }));
     await site.until(() => site.serving(3).length > 0);
@@ -89,7 +89,7 @@ describe("a restore into a datastore", () => {
     const backup = await backUp(site, 1);
     await site.stop(1);
     const names = namesIn(site.datastore);
-    await expect(site.restore(backup)).rejects.toThrow(/model already has cluster \w+, and nothing was changed/);
+    await expect(site.restore(backup)).rejects.toThrow(/model already contains cluster \w+, so nothing was changed/);
     expect(namesIn(site.datastore)).toEqual(names);
   });
 
@@ -153,9 +153,7 @@ describe("an adoption", () => {
 
   test("is refused while a node runs there, and then leaves the cluster as it is", async () => {
     const site = await shop();
-    await expect(site.adopt()).rejects.toThrow(
-      /is running on model, and nothing was changed.* stop these nodes.*: n1$/,
-    );
+    await expect(site.adopt()).rejects.toThrow(/is running on model, so nothing was changed.* stop these nodes.*: n1$/);
     await site.startEach(2);
     expect(await site.ask(2, order)).toBe("-3");
     for (const host of [1, 2]) await site.stop(host);
@@ -261,7 +259,7 @@ describe("an adoption", () => {
     await site.result(site.host(1).up.topology?.change({ type: "requestSplit", shard: 1, leaving, isPlanned: false }));
     await site.until(() => site.serving(2).length === 2);
     await site.run(1_000);
-    expect(await site.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("has ended");
+    expect(await site.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
     await site.run(500);
     isStopped = true;
     site.lose(1, 2);

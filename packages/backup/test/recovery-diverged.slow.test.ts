@@ -32,7 +32,7 @@ test("a source whose state differs from its log is left out, if another one has 
   const warnings: string[] = [];
   const plan = await during(cluster, planRecovery([bad, good], { warn: (text) => warnings.push(text) }));
   expect(plan.shards.map(({ node, machine }) => [node, machine.databases[0]?.keys])).toEqual([[1, 2]]);
-  expect(warnings).toEqual([expect.stringMatching(/^n3: .* shard 0 differs/)]);
+  expect(warnings).toEqual([expect.stringMatching(/^n3: .* shard 0 does not match/)]);
   expect([plan.isMajority, (await planOf(cluster, good)).isMajority]).toEqual([true, false]);
 });
 
@@ -71,7 +71,7 @@ test("a single server whose build is lost starts again after a recovery that acc
   const options = { acceptsDivergence: true, warn: (text: string) => warnings.push(text) };
   const [disk, next] = [emptyDisk(), new TestCluster(1)];
   await during(cluster, writeTo(disk, await during(cluster, planRecovery([old], options))));
-  expect(warnings).toEqual([expect.stringMatching(/^old: Shard 0 replays to other numbers/)]);
+  expect(warnings).toEqual([expect.stringMatching(/^old: Shard 0 replays to different results/)]);
   next.host(1).disk = disk;
   await startRestored(next);
   expect([await next.read(1, "first"), await next.read(1, "second")]).toEqual(["1:3", "1:1"]);

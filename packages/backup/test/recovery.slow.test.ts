@@ -222,7 +222,7 @@ describe("recovery", () => {
     expect(alone?.keptRecords).toBeGreaterThanOrEqual(5);
     expect(alone?.machine.read({ type: "get", database: 0, key: bytes("alone") })).toMatchObject({ value: 5 });
     await expect(planOf(world, cluster.host(2))).rejects.toThrow(
-      "holds no record: recover from the directory of another node, and let this node join empty",
+      "contains no records: recover from another node's directory, and let this node join with an empty",
     );
     const recovered = await recover(world, cluster.host(1));
     await startRecovered(world, recovered);
@@ -263,7 +263,7 @@ describe("recovery", () => {
     await disk.makeDirectory("metadata");
     const metadata = await fileMetadataStore(disk, "metadata");
     await metadata.compareAndSet("datastore", 0, bytes("{}"));
-    const noCluster = { ...refused, message: expect.stringContaining("no cluster") as unknown };
+    const noCluster = { ...refused, message: expect.stringContaining("does not belong to a cluster") as unknown };
     await expect(recover(empty, empty.host(1))).rejects.toMatchObject(noCluster);
 
     // The directory after a start that moved a damaged log aside: a new member that does not know its cluster.

@@ -153,7 +153,7 @@ test.each([
     rmSync(path.join(dataDirectory, "wal", "wal-000000000002.copy"));
   }
   for (const { server } of cluster.nodes) server.restart().catch(() => undefined);
-  const advice = "use quipu cluster recover on another one, or on all with --accept-log-loss";
+  const advice = "run quipu cluster recover on a node that does not, or on all nodes with --accept-log-loss";
   const reply = (): Promise<unknown> => RawConnection.askOnce(n1.server.respPort, "GET", "orders").catch(String);
   await expect.poll(reply, { timeout: wholeMsMax }).toMatchObject({ text: expect.stringContaining(advice) as unknown });
   await cluster.stop("SIGTERM");

@@ -61,5 +61,5 @@ test("by default, a limiter can sum up and remove 20,000 permits that have ended
 
 test("the setting has a ceiling, also for an embedded node", async () => {
   await expect(start("above", { "request-steps": 4_000_001 })).rejects.toThrow("request-steps");
-  await expect(open({ memory: true, requestSteps: 4_000_001 })).rejects.toThrow("requestSteps is an integer from");
+  await expect(open({ memory: true, requestSteps: 4_000_001 })).rejects.toThrow("requestSteps must be an integer from");
 });

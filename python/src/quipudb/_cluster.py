@@ -175,7 +175,7 @@ class Cluster:
             self.id = id
             return id
         elif self.id in partial:
-            problem = f"which may lack changes of cluster {self.id}: to use it anyway, add ?acceptDataLoss=true"
+            problem = f"which may be missing writes from cluster {self.id}: to use it anyway, add ?acceptDataLoss=true"
         else:
             problem = f"but this client uses cluster {self.id}: correct the address, or restart the client"
         raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} belongs to cluster {id}, {problem}"))

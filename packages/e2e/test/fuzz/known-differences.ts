@@ -342,7 +342,7 @@ const hashes = about("Hashes", [
   {
     text: "`RENAME` rejects hashes, sets and sorted sets over 1 MiB, or about 10,000 short entries.",
     changesState: true,
-    matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME moves/),
+    matches: ({ reply }, { hasLongFields }) => hasLongFields && fails(reply, /^ERR RENAME can move/),
   },
   {
     text: "`HRANDFIELD` picks different fields, and its picks aren't independent above 1,024 fields. A negative count costs [steps](resp.md#steps).",
@@ -390,7 +390,7 @@ const sets = about("Sets and sorted sets", [
   {
     text: "Sets are limited to 10,000,000 members of 16 KiB, and large operations cost [steps](resp.md#sets-and-sorted-sets).",
     changesState: true,
-    matches: ({ reply }) => fails(reply, /^ERR a member has at most/),
+    matches: ({ reply }) => fails(reply, /^ERR a member can be at most/),
   },
   {
     text: "`SMEMBERS` and `SSCAN` use a different order, unless all members are integers below 2^52.",
@@ -486,7 +486,7 @@ const channels = about("Channels", [
     text: "Messages are limited to 64 KiB, and channel names to 4 KiB. Clients can't publish keyspace notifications.",
     example: commands("PUBLISH __keyspace@0__:a del"),
     changesState: true,
-    matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server publishes/),
+    matches: ({ reply }) => fails(reply, /the (channel|message) is longer|only the server can publish/),
   },
 ]);
 

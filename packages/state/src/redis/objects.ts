@@ -93,7 +93,7 @@ export const objectSubcommands: readonly OperationCommand[] = operationRows("gen
     ...readonlyKey,
     name: "object|idletime",
     summary: "Always fails: access times are not tracked",
-    plan: notKept("ERR idle times are not recorded, because keys are never evicted"),
+    plan: notKept("ERR idle times are not tracked because keys are never evicted"),
   },
   {
     ...readonlyKey,
