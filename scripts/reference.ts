@@ -1,8 +1,9 @@
 /**
  * Generates the lists in docs/reference from the tables in the code: settings, commands of `quipu`, errors, metrics and
- * Redis commands. Each page keeps its text above the marker. It also writes the reports in api/. `npm run fix` runs
+ * Redis commands. Each page keeps its text above the marker. It also writes docs/evidence.md and the reports in api/. `npm run fix` runs
  * this script; with `--check`, as in `npm run check`, it changes nothing and fails if a file is stale.
  */
+import path from "node:path";
 import { commandLoaders, runCommandLine } from "@quipu/cli/command-line";
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { defaultTextOf, settings } from "quipudb/config/settings";
@@ -11,7 +12,9 @@ import { metricTable, recordedMetrics } from "quipudb/metrics/metric-table";
 import { commandTable } from "quipudb/resp/commands/command-table";
 import { apiReports } from "./reference/api-reports.ts";
 import { errorAdvice } from "./reference/error-advice.ts";
+import { evidenceOf } from "./reference/evidence.ts";
 import { readGenerated, updateGenerated } from "./reference/generated-file.ts";
+import { readRecord, recordPath } from "./soak/record.ts";
 
 const code = (text: string): string => `\`${text}\``;
 const capitalized = (text: string): string => `${text.charAt(0).toUpperCase()}${text.slice(1)}`;
@@ -109,14 +112,15 @@ function commandsList(): string {
 }
 
 const lists = {
-  settings: settingsList(),
-  cli: await cliList(),
-  errors: errorsList(),
-  metrics: metricsList(),
-  commands: commandsList(),
+  "reference/settings": settingsList(),
+  "reference/cli": await cliList(),
+  "reference/errors": errorsList(),
+  "reference/metrics": metricsList(),
+  "reference/commands": commandsList(),
+  evidence: evidenceOf(readRecord(path.resolve(import.meta.dirname, "..", recordPath)), table),
 };
 for (const [name, list] of Object.entries(lists)) {
-  const page = `docs/reference/${name}.md`;
+  const page = `docs/${name}.md`;
   const [head] = /^.*?^<!-- generated: [^\n]*\n/ms.exec(readGenerated(page)) ?? [];
   if (head === undefined) throw new Error(`${page} has no line "<!-- generated: ... -->"`);
   updateGenerated(page, `${head}\n${list}\n`);

@@ -35,12 +35,12 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
     "Open a new session, as the SDK does automatically. Read the counter before retrying an old request.",
   SESSION_NUMBER_USED: "Check whether two processes share a session.",
   OVERLOADED:
-    "Back off and retry. At a [user limit](../operate/configuration.md#limits-of-users), free resources or raise the limit.",
+    "Back off and retry. At a [user limit](../operate/configuration.md#user-limits), free resources or raise the limit.",
   UNAUTHENTICATED: "Send `AUTH token` or `Authorization: Bearer token`.",
   NOT_PERMITTED:
     "Ask an admin for `--write PREFIX`, or `--rules PREFIX` for key rules. Only admins can change prefix rules.",
   ORIGIN_REFUSED: "If the site is yours, add it to `--allowed-hosts` or set `--admin-secret-file`.",
-  READ_ONLY: "Write to the other cluster, or [promote](../operate/standby-clusters.md#promote-the-standby) this one.",
+  READ_ONLY: "Write to the other cluster, or [promote](../operate/standby-clusters.md#fail-over) this one.",
   INDOUBT: "Retry with the same idempotency key or session number. Without one, read the counter first.",
   CONNECTION_LOST: "Same as `INDOUBT`. The SDK retries automatically.",
   SHUTTING_DOWN: "Retry on another node or after the restart.",
@@ -52,20 +52,20 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   LOG_FULL: "Raise etcd's quota, or compact and defragment it. Writes resume automatically.",
   NOQUORUM: "Retry. `quipu status` or the message shows what is down. Quipu resumes when it's back.",
   STORE_CORRUPT:
-    "Don't modify the data directory. Check the disk and restore a backup. A cluster node [repairs itself](../operate/operations.md#trouble-with-disks).",
+    "Don't modify the data directory. Check the disk and restore a backup. A cluster node [repairs itself](../operate/troubleshooting.md#disk-problems).",
   BACKUP_CORRUPT: "Check the key, or use another backup or copy (`quipu backup verify`).",
   BACKUP_LOCATION_UNUSABLE: "Check ownership, permissions or credentials.",
   STATE_DIVERGED:
-    "Retry on another node. If the message names two versions, use the one that wrote the log, or [override the check](../operate/operations.md#a-replay-computes-other-numbers). Otherwise, keep the data directory and report a bug.",
+    "Retry on another node. If the message names two versions, use the one that wrote the log, or [override the check](../operate/recovery.md#a-replay-gives-different-results). Otherwise, keep the data directory and report a bug.",
   REPLICA_STOPPED:
-    "Retry, preferably on another node. `quipu status` says whether [an operator must act](../operate/operations.md#a-command-stops-a-shard).",
+    "Retry, preferably on another node. `quipu status` says whether [an operator must act](../operate/recovery.md#a-command-stops-a-shard).",
   INTERNAL: "Report the bug with the server's log line. A retry will probably fail too.",
   VERSION_TOO_OLD: "Install the version that the other nodes run. A finished upgrade cannot be rolled back.",
   VERSION_TOO_NEW: "Upgrade one version at a time, and run `quipu cluster upgrade --finish` after each.",
   DATA_DIRECTORY_IN_USE: "Stop that process or choose another directory.",
   DATA_DIRECTORY_UNUSABLE: "Check the path, ownership and permissions.",
   DATA_DIRECTORY_LOST:
-    "Put the directory back, or [read out the values](../operate/operations.md#trouble-with-disks) before you stop the server.",
+    "Put the directory back, or [read out the values](../operate/troubleshooting.md#disk-problems) before you stop the server.",
   DISK_FULL: "Free space or enlarge the disk. Writes resume without a restart.",
   DISK_FAILED: "Check the disk and restart. Acknowledged changes are on disk. Treat unanswered requests as `INDOUBT`.",
   PORT_IN_USE: "Stop that process or choose another port.",

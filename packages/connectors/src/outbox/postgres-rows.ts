@@ -6,7 +6,7 @@ import type { CommandRow, Settled } from "./row.ts";
 
 // The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and
 // deletes their rows, or writes the result into them. docs/design/interfaces.md#outbox,
-// docs/design/interfaces.md#recount-and-jobs.
+// docs/design/interfaces.md#outbox.
 
 /** The longest command. It is limited because the commands of a thousand rows are in memory together. */
 const commandCharactersMax = 65_536;

@@ -102,7 +102,7 @@ const lastMs = 25;
  * Times the polls for new rows: soon after rows were found, and then less often.
  *
  * Applications do not notify the process, because PostgreSQL cannot prepare a transaction that has used NOTIFY
- * (docs/design/interfaces.md#recount-and-jobs).
+ * (docs/design/interfaces.md#outbox).
  */
 export class Waker {
   readonly #clock: Pick<Clock, "setTimer">;

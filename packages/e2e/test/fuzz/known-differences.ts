@@ -190,7 +190,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Different results",
-    text: "A cross-shard hold counts once per part toward [user limits](../operate/configuration.md#limits-of-users), and a session counts as new on each shard.",
+    text: "A cross-shard hold counts once per part toward [user limits](../operate/configuration.md#user-limits), and a session counts as new on each shard.",
   },
   {
     from: "shards",
@@ -236,7 +236,7 @@ const errors = about("Errors", [
     text: "A node replies `LOADING` until it can serve. `HELLO`, and `AUTH` for anyone but the admin, wait until then.",
   },
   {
-    text: "Clients must [log in](../operate/configuration.md#before-the-login) within 10 seconds. `NOPERM` names the user and key.",
+    text: "Clients must [log in](../operate/configuration.md#before-login) within 10 seconds. `NOPERM` names the user and key.",
   },
   {
     text: "`FLUSHALL` and `FLUSHDB` require `--allow-flush`. They keep prefix rules but delete `ONLYUP` counters, so those numbers restart.",

@@ -142,7 +142,7 @@ class SettingTable {
     argument: "LIST",
     isShared: true,
     help: "without authentication: comma-separated host names that browsers may use; localhost and IP addresses are always allowed",
-    details: "See [web pages](../operate/configuration.md#web-pages).",
+    details: "See [web pages](../operate/configuration.md#browser-requests).",
   };
   readonly "max-clients": SharedSetting<number> = {
     type: integer(1, 1_000_000),
@@ -186,7 +186,7 @@ class SettingTable {
     argument: "LOCATION",
     help: "archive every change within seconds to this backup location (directory or s3://BUCKET/PREFIX) for point-in-time recovery",
     details:
-      "All nodes must see the same directory at the same path. See [the archive](../operate/backup.md#lose-seconds-not-a-day).",
+      "All nodes must see the same directory at the same path. See [the archive](../operate/backup.md#point-in-time-recovery).",
   };
   readonly "archive-key-file": Setting<string | undefined> = {
     type: text,
@@ -253,7 +253,7 @@ class SettingTable {
     type: text,
     argument: "FILE",
     help: "cluster: file with the shared secret, at least 16 bytes. A new node joins a cluster or waits for quipu cluster init",
-    details: "See [create a cluster](../operate/operations.md#create-a-cluster).",
+    details: "See [create a cluster](../operate/cluster.md#create-a-cluster).",
   };
   readonly "cluster-secret": Setting<string | undefined> = {
     type: text,
@@ -314,7 +314,7 @@ class SettingTable {
     argument: "N",
     help: "initial number of shards. A growing cluster splits them automatically",
     details:
-      "[Splitting](../operate/operations.md#split-a-shard-by-hand) starts above three nodes. Until the first split, a node with a different value does not start.",
+      "[Splitting](../operate/shards.md#split-a-shard) starts above three nodes. Until the first split, a node with a different value does not start.",
   };
   readonly "split-load": Setting<number> = {
     type: integer(1, 1_000_000_000),

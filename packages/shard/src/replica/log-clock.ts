@@ -361,7 +361,7 @@ export class LogClock {
 
   /**
    * Returns the wall-clock time if the clock was set far back and has stayed there, otherwise 0. It may have been wrong
-   * at the start, so records report it (docs/design/security.md#before-login).
+   * at the start, so records report it (docs/design/state-machine.md#at-the-first-start).
    */
   #clockIfSetBack(): number {
     if ((this.#cluster?.offsetMs ?? this.#offsetMs) - this.#wallOffsetMs <= setBackMsMin) return 0;
