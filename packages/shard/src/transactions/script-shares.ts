@@ -1,5 +1,5 @@
 /**
- * Runs scripts whose keys are in several slots (docs/design/transactions.md#scripts-over-shards). Such a script becomes one
+ * Runs scripts whose keys are in several slots (docs/design/transactions.md#cross-shard-scripts). Such a script becomes one
  * operation for each key. At first these only reserve the keys and return their images. The coordinator runs the script
  * on them, and amends the operations with its changes.
  */

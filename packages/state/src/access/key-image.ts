@@ -1,6 +1,6 @@
 /**
  * Images of keys: everything about a key that a script can notice. A script whose keys are on several shards runs on
- * their images, and its changes are written back (docs/design/transactions.md#scripts-over-shards).
+ * their images, and its changes are written back (docs/design/transactions.md#cross-shard-scripts).
  */
 import { ByteReader, ByteWriter, codec, type Int64, int64Saturate, lsn } from "@quipu/core";
 import { listOf } from "@quipu/tables/common/codec-fields";
