@@ -239,7 +239,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     await raised("QuipuRefusesChanges", at(leader));
     const writing = setInterval(() => void write(leader, "refused").catch(() => undefined), 50);
     try {
-      await raised("QuipuRefusals", { ...at(leader), reason: "NOQUORUM" });
+      await raised("QuipuRefusals", { ...at(leader), code: "NOQUORUM" });
     } finally {
       clearInterval(writing);
     }
