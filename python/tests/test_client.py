@@ -19,7 +19,7 @@ from quipudb import (
     HoldEnded,
     OutcomeUnknown,
     OutOfBounds,
-    PastBooking,
+    PastWindow,
     Quipu,
     QuipuError,
     Revoked,
@@ -174,7 +174,7 @@ class Calls(unittest.TestCase):
             period = admin.new_period(key, "upgrade")
             [closed] = admin.windows(key).windows
             self.assertEqual((closed.state, closed.end, closed.hold_ids), ("closed", period.start, [job.id]))
-            self.assertEqual(job.settle({key: 8}).past_windows, [PastBooking(key, 8, period.start)])
+            self.assertEqual(job.settle({key: 8}).past_windows, [PastWindow(key, 8, period.start)])
         admin.set_key_rule(key, max=None)
         admin.add(key, 300)
         customer = admin.customer("{books}", until=period.start)

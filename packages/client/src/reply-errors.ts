@@ -33,6 +33,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["SERVERERROR", "NOT_READY"],
 ]);
 
+/** Released SDKs depend on these phrases, so the server must keep them (docs/reference/stability.md). */
 const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
   [/not an integer/, "NOT_AN_INTEGER"],
   [/not a (?:valid )?float/, "NOT_A_FLOAT"],
@@ -40,7 +41,7 @@ const codeOfErrText: readonly (readonly [RegExp, ErrorCode])[] = [
   [/overflow/, "OVERFLOW"],
   [/no such key|has no (archive|backup)/, "NOT_FOUND"],
   [/the key is longer/i, "KEY_TOO_LARGE"],
-  [/the value is longer/i, "VALUE_TOO_LARGE"],
+  [/the value (or reply )?is longer/i, "VALUE_TOO_LARGE"],
   [/takes too many steps/, "TOO_MANY_STEPS"],
   [/invalid (username|password)/i, "UNAUTHENTICATED"],
 ];

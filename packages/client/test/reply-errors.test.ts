@@ -29,3 +29,19 @@ test.each(Object.entries(errorCatalogue).filter(([, { resp }]) => resp !== "ERR"
 test("any call can fail because the server's log is broken", () => {
   expect(isFailureOf("add", replyQuipuError(new ReplyError("SERVERERROR the service has lost a batch")))).toBe(true);
 });
+
+// Released SDKs cannot be changed. If one of these fails, change the server's text back.
+test.each([
+  ["KEY_TOO_LARGE", /the key is longer/i],
+  ["VALUE_TOO_LARGE", /the value (or reply )?is longer/i],
+  ["TOO_MANY_STEPS", /takes too many steps/],
+  ["BOUND_EXCLUDES_VALUE", /breaks? the rule/],
+] as const)("the text of %s has the phrase by which SDK 1.0 recognizes it", (code, phrase) => {
+  const { resp, summary } = errorCatalogue[code];
+  expect(summary).toMatch(phrase);
+  expect(replyErrorCode(new ReplyError(`${resp} ${summary}`))).toBe(code);
+});
+
+test("INDOUBT is the only first word whose outcome is unknown", () => {
+  for (const { resp, outcome } of Object.values(errorCatalogue)) expect(resp === "INDOUBT").toBe(outcome === "unknown");
+});

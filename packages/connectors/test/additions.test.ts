@@ -1,4 +1,5 @@
 /** An import resends each batch of additions under the same number until it is answered. */
+import { mkdirSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { RespReplyParser } from "@quipu/protocol";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
@@ -141,4 +142,10 @@ test("creations share a numbered batch, which is repeated until it is answered; 
   expect(results).toMatchObject([null, { code: "KEY_TOO_LARGE" }, { 0: 55, length: 1 }, { code: "OUT_OF_BOUNDS" }]);
   const batch = "Q.BATCH session 1 1 *5 SET a 5 NX GET *7 SET b 5 NX GET PXAT 9000 *5 SET c 5 NX GET";
   expect(server.sent).toEqual([batch, batch]);
+});
+
+test("a directory that a later version wrote is refused", async () => {
+  mkdirSync(path.join(root, "later"));
+  writeFileSync(path.join(root, "later", "import.json"), JSON.stringify({ format: 2 }));
+  await expect(openDirectory("later")).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
 });

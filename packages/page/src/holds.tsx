@@ -130,7 +130,7 @@ interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "expires
 async function listHolds(database: number, names: readonly string[]): Promise<readonly OpenHold[]> {
   const found = new Map<string, OpenHold>();
   for (const name of names) {
-    const path = `/v1/holds?database=${database}&counter=${encodeURIComponent(name)}`;
+    const path = `/v1/holds?database=${database}&key=${encodeURIComponent(name)}`;
     // If the list fails, the view still shows the amounts.
     const { holds } = await ask<{ readonly holds: readonly ListedHold[] }>("GET", path).catch(() => ({ holds: [] }));
     for (const hold of holds) {

@@ -6,7 +6,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { fingerprintOf } from "@quipu/platform/secrets/secret-watch";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { fetchStatus, nodeLogin, openStream, requestDocument } from "../src/admin/endpoint.ts";
 import { SecretList } from "../src/config/secret-list.ts";
 import { createApplication } from "../src/http/application.ts";
@@ -45,7 +45,11 @@ test("both tokens work for a while; then the old one is refused, and its stream 
   await expect.poll(() => ofOld.hasEnded).toBe(true);
   await expect(fetchStatus(endpoint, { QUIPU_TOKEN: old })).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
   // A standby may have both tokens for longer, in any order.
-  const status = await fetchStatus(endpoint, nodeLogin({ values: [next, old] }));
+  // It may also have inherited the old one from the operator's shell.
+  vi.stubEnv("QUIPU_TOKEN", old);
+  const login = nodeLogin({ values: [next, old] });
+  vi.unstubAllEnvs();
+  const status = await fetchStatus(endpoint, login);
   expect([status.settings?.warnings, status.secrets, ofNew.hasEnded]).toEqual([
     [],
     { "admin-secret": fingerprintOf(next) },

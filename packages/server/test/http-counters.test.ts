@@ -85,17 +85,17 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const rate = { count: "30", periodSeconds: "60", maxBurst: "15" };
     const first = await post(":throttle", { ...rate, quantity: "16" });
     const common = { key, limit: "16", remaining: "0", resetAfterSeconds: "32" };
-    expect(first.body).toMatchObject({ ...common, limited: false, retryAfterSeconds: null });
+    expect(first.body).toMatchObject({ ...common, isLimited: false, retryAfterSeconds: null });
     expect(first.headers).toMatchObject({
       "ratelimit-policy": '"default";q=16;w=32',
       ratelimit: '"default";r=0;t=32',
     });
     expect(first.headers["retry-after"]).toBeUndefined();
     const second = await post(":throttle", rate);
-    expect(second).toMatchObject({ status: 200, body: { ...common, limited: true, retryAfterSeconds: "2" } });
+    expect(second).toMatchObject({ status: 200, body: { ...common, isLimited: true, retryAfterSeconds: "2" } });
     expect(second.headers).toMatchObject({ "retry-after": "2" });
     const tooMany = await post(":throttle", { ...rate, quantity: "17" });
-    expect(tooMany.body).toMatchObject({ limited: true, retryAfterSeconds: null });
+    expect(tooMany.body).toMatchObject({ isLimited: true, retryAfterSeconds: null });
     expect(tooMany.headers["retry-after"]).toBeUndefined();
     expect((await post(":throttle", { count: "5", periodSeconds: "1", quantity: "0" })).body).toMatchObject({
       limit: "5",

@@ -59,7 +59,7 @@ describe("/docs", () => {
       // Each of them needs the token of a lock that is held.
       const lock = /^\/v1\/locks\/([^:]+):/.exec(url)?.[1];
       if (lock !== undefined) {
-        const wanted = { name: lock, forMs: "600000", isShared: true };
+        const wanted = { name: lock, forMs: "600000", shared: true };
         const taken = await application.inject({ method: "POST", url: "/v1/locks", payload: wanted });
         payload = payload.replace(/(token&quot;:&quot;|"token":")\d+/, `$1${taken.json<{ token: string }>().token}`);
       }

@@ -48,7 +48,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
         body: { id: "cart/17", amounts },
       });
     }
-    expect((await http.send("GET", "/v1/holds?counter=stock:7&owner=web")).body).toEqual({
+    expect((await http.send("GET", "/v1/holds?key=stock:7&owner=web")).body).toEqual({
       holds: [
         { id: "cart/17", owner: "web", openedAtMs: expect.any(String), expiresAtMs: expect.any(String), amounts },
       ],

@@ -116,7 +116,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
     { body: { id: "cart/2", forMs: "60000", amounts: [{ key: "visits/Köln", delta: "-100" }] }, status: 409 },
     { body: { id: "cart/2", forMs: "60000", amounts: [] }, status: 400 },
   ],
-  listHolds: [{ query: { counter: "visits/Köln", owner: "web", olderThanMs: "0", limit: "10" } }],
+  listHolds: [{ query: { key: "visits/Köln", owner: "web", olderThanMs: "0", limit: "10" } }],
   getHold: [{ path: { id: "cart/1" } }, { path: { id: "absent" }, status: 404 }],
   grantCredit: [
     { path: { key: "credit" }, body: { id: "p", amount: "5" } },

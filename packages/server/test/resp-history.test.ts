@@ -143,7 +143,7 @@ test("a hash has a history for each field, and the error says how to ask for it"
 test("a node without an archive says so", async () => {
   const client = await (await openTestServer()).client();
   expect(await client.ask("Q.HISTORY stock:7")).toBe(
-    "-ERR history requires an archive, and this node has none; start it with --archive\r\n",
+    "-ERR this node has no archive, which history requires; start it with --archive\r\n",
   );
 });
 

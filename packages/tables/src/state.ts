@@ -18,7 +18,7 @@ import type { SplitCommand } from "./common/split-command.ts";
 import type { EntryCursor } from "./common/store-entry.ts";
 import type { Grant } from "./counters/grant-list.ts";
 import { KeyStore } from "./counters/key-store.ts";
-import type { PastBooking } from "./holds/hold.ts";
+import type { PastWindow } from "./holds/hold.ts";
 import { HoldStore } from "./holds/hold-store.ts";
 import { receiptEndMs, receiptName } from "./holds/receipt.ts";
 import { FencingTokens } from "./locks/fencing-tokens.ts";
@@ -111,7 +111,7 @@ export class State implements EndContext, Meta {
   /** Set if the machine replays only this slot, for the history of a key. */
   onlySlot: number | undefined = undefined;
   /** For the history of a key: called with each settlement, which may still be rolled back. */
-  onSettle: ((hold: KeyName, past: readonly PastBooking[]) => void) | undefined = undefined;
+  onSettle: ((hold: KeyName, past: readonly PastWindow[]) => void) | undefined = undefined;
   checker: AccessChecker | undefined = undefined;
   /** The record that is being applied, or was applied last. */
   lsn: Lsn = 0 as Lsn;

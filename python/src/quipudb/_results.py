@@ -84,7 +84,7 @@ class Revoked:
 
 
 @dataclass(frozen=True)
-class PastBooking:
+class PastWindow:
     """An amount charged to the closed window that admitted it, rather than the current one."""
 
     key: str
@@ -100,7 +100,7 @@ class Settlement:
     """The new value of each counter named in the call."""
     unbooked: dict[str, int]
     """After a partial settlement, the usage beyond the hold that could not be covered, by key."""
-    past_windows: list[PastBooking]
+    past_windows: list[PastWindow]
 
 
 def read_settlement(keys: list[str], reply: list[Any]) -> Settlement:
@@ -110,7 +110,7 @@ def read_settlement(keys: list[str], reply: list[Any]) -> Settlement:
         is_late=state == "LATE",
         values=dict(zip(keys, items)),
         unbooked={key: amount for key, amount, end, *_ in others if end is None},
-        past_windows=[PastBooking(key, amount, time_of(end)) for key, amount, end, *_ in others if end is not None],
+        past_windows=[PastWindow(key, amount, time_of(end)) for key, amount, end, *_ in others if end is not None],
     )
 
 

@@ -50,7 +50,9 @@ export const upgrade: AdminOperation<UpgradeRequest> = {
       };
     }
     if (!isFinish) {
-      const next = obstacle ?? "All nodes are ready. To finish the upgrade, run: quipu cluster upgrade --finish";
+      const next =
+        obstacle ??
+        "All nodes are ready. Standby clusters are not checked: upgrade them too, then run: quipu cluster upgrade --finish";
       return {
         text: `An upgrade from feature level ${current} to ${level} is in progress and can still be rolled back. ${next}`,
       };

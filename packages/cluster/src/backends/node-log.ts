@@ -3,7 +3,7 @@
  * node that has lost its log is told apart from a new one, and rejoins as a new member.
  */
 import { type Configuration, membersOf, nodeOf } from "@quipu/consensus";
-import { type Disk, invariant, type Network, QuipuError } from "@quipu/core";
+import { clusterText, type Disk, invariant, type Network, QuipuError } from "@quipu/core";
 import {
   fileMetadataStore,
   type LogFailpoint,
@@ -242,7 +242,7 @@ async function identify(
   const found = await identity.load(options.featureLevelMax);
   if (found !== undefined) {
     if (found.cluster === cluster && found.node === node) return undefined;
-    const text = `the data directory belongs to node ${found.node} of cluster ${found.cluster}, not to node ${node} of ${cluster}`;
+    const text = `the data directory belongs to node ${found.node} of cluster ${clusterText(found.cluster)}, not to node ${node} of ${clusterText(cluster)}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   const hasLog = await isUsed(options.disk, clusterWalDirectory);

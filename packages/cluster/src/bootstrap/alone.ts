@@ -2,7 +2,7 @@
  * Prepares the data directory of a single-node cluster. The first start creates the cluster without a node name and
  * without contacting other nodes, so that it can later be opened to others under any name ({@link PeerCheck}).
  */
-import { type Disk, QuipuError, type Random } from "@quipu/core";
+import { clusterText, type Disk, QuipuError, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import type { StateStore } from "@quipu/store";
 import { OnlyVoterRegister } from "../logs/only-voter.ts";
@@ -47,7 +47,7 @@ export async function prepareAlone(options: PrepareAloneOptions): Promise<Cluste
       // A cluster that was opened to other nodes is still a single node if none has joined.
       const isAlone = (opened?.names.length ?? 1) === 1 && (known?.nodes.length ?? 1) === 1;
       if (!isAlone || !isBootstrappedAlone(present) || !onlyVoter.isOnlyVoter(present)) {
-        throw ofOthers(`belongs to node ${present.node} of cluster ${present.cluster}`);
+        throw ofOthers(`belongs to node ${present.node} of cluster ${clusterText(present.cluster)}`);
       }
       return membershipOf(present, "member", undefined);
     }

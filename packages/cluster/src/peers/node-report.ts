@@ -34,7 +34,7 @@ export const stoppedReplicaSchema = z.object({
 
 export const sicknessSchema = z.object({
   part: z.enum(nodeParts).describe("datastore: the node's connection to it"),
-  text: z.string().max(remarkLengthMax).describe("For example: takes 150 ms for a sync"),
+  text: z.string().describe("For example: takes 150 ms for a sync"),
 });
 
 export const shortageSchema = z.object({
@@ -70,9 +70,9 @@ const workReportSchema = z.object({
   /** The slots that get a large share of their shard's changes, with that share in percent. */
   busiest: z.array(z.tuple([amount, amount, amount])).max(shardsMax), // [shard, slot, percent]
   /** The things that the planner cannot do, with the reasons. Only the leader of the cluster reports them. */
-  remarks: z.array(z.string().max(remarkLengthMax)).max(remarksMax),
+  remarks: z.array(z.string()).max(remarksMax),
   /** The number of nodes that the autoscaler wants, and the reason. Only the leader of the cluster reports it. */
-  recommendation: z.object({ wanted: amount, reason: z.string().max(remarkLengthMax) }).optional(),
+  recommendation: z.object({ wanted: amount, reason: z.string() }).optional(),
 });
 
 const scanReportSchema = z.object({
@@ -84,6 +84,7 @@ const scanReportSchema = z.object({
   scanners: z.array(z.tuple([count, count])), // [host, count]
 });
 
+/** Texts have no limits besides that of a frame: a report that fails the schema is dropped, and its node looks stale. */
 export const nodeReportSchema = z.object({
   version: z.string(),
   member: count,
@@ -123,13 +124,13 @@ export const nodeReportSchema = z.object({
   /** The names of the nodes to which this node has a direct link. */
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
-  differing: z.array(z.string().max(64)).max(64).optional(),
+  differing: z.array(z.string()).max(64).optional(),
   /** The fingerprints of the secrets and certificates that the node uses, by name. */
-  secrets: z.record(z.string().max(64), z.string().max(64)).optional(),
+  secrets: z.record(z.string(), z.string()).optional(),
   /** Absent until the node serves Redis Cluster clients. */
   scans: scanReportSchema.optional(),
   /** The names of the controllers that have been failing for a minute or more. Absent if there are none. */
-  failing: z.array(z.string().max(64)).max(64).optional(),
+  failing: z.array(z.string()).max(64).optional(),
   /** The delay that each part of the node currently causes. An idle part has none. */
   delaysMs: z.partialRecord(z.enum(nodeParts), amount.optional()).optional(),
   /** The delay of the part that lags, whether the node stands aside or not. Absent if none does. */
@@ -154,7 +155,7 @@ export const nodeReportSchema = z.object({
   /** The node's peer address. Nodes that do not know this node yet learn its address here. */
   peer: address.optional(),
   /** The node's labels as `key=value`, sorted. */
-  labels: z.array(z.string().max(128)).max(labelsMax).optional(),
+  labels: z.array(z.string()).max(labelsMax).optional(),
   /** The address of the node's port for Redis Cluster clients. Absent if it has none. */
   cluster: address.optional(),
 });

@@ -7,7 +7,7 @@ import path from "node:path";
 import { createReadStream, existsSync } from "node:fs";
 import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 import { type DirectoryLock, lockDirectory } from "@quipu/platform/data-directory/directory-lock";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
@@ -21,7 +21,11 @@ export interface ImportNames {
   readonly match: string;
 }
 
+/** The version of the whole directory. */
+const format = 1;
+
 export interface Progress extends ImportNames {
+  readonly format: number;
   /** The time at which the reading of Redis ended, so that changes can be made. Null until it has ended. */
   readonly readAtMs: number | null;
   /** The number of skipped keys, by reason. */
@@ -201,6 +205,7 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     const why = cause instanceof Error ? cause.message : String(cause);
     throw new QuipuError("INVALID_CONFIGURATION", `cannot use the directory ${directory}: ${why}`, { cause });
   }
+  if (earlier !== undefined) requireSupported(`${directory} has format`, earlier.format, format);
   for (const [name, value] of Object.entries(names) as [keyof ImportNames, string][]) {
     if (earlier === undefined || earlier[name] === value) continue;
     const text = `${directory} belongs to an import whose ${name} is "${earlier[name]}", not "${value}": choose another directory with --state`;
@@ -208,6 +213,7 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
   }
   const first: Progress = {
     ...names,
+    format,
     readAtMs: null,
     skipped: {},
     spreadHashes: [],

@@ -25,11 +25,11 @@ interface NodeLogin extends ClientEnvironment {
   readonly tokens: () => readonly string[];
 }
 
-/** Returns the login of a node: `QUIPU_TOKEN`, or else its admin's tokens, the last line of their file first. */
+/** Returns the login of a node: `QUIPU_TOKEN`, and then its admin's tokens, the last line of their file first. */
 export function nodeLogin(adminSecrets: { readonly values: readonly string[] } | undefined): ClientEnvironment {
   const given = process.env["QUIPU_TOKEN"];
   const login: NodeLogin = {
-    tokens: () => (given === undefined ? (adminSecrets?.values.toReversed() ?? []) : [given]),
+    tokens: () => [...new Set([...(given === undefined ? [] : [given]), ...(adminSecrets?.values.toReversed() ?? [])])],
   };
   return login;
 }

@@ -31,7 +31,7 @@ const memoryMebibytes = 1_024;
 const answerBytesMax = 64 * 1024 * 1024;
 
 function noArchive(): QuipuError {
-  return new QuipuError("NOT_FOUND", "history requires an archive, and this node has none; start it with --archive");
+  return new QuipuError("NOT_FOUND", "this node has no archive, which history requires; start it with --archive");
 }
 
 export class HistoryReader {

@@ -228,6 +228,21 @@ function pathOf(url: string): string {
   return url.split("?", 1)[0] ?? "";
 }
 
+/** Later versions may add fields to replies, so a generated client must accept them. Requests stay strict. */
+function withOpenReplies<Document>(document: Document): Document {
+  const opened = (schema: unknown): unknown =>
+    JSON.parse(JSON.stringify(schema), (name, value: unknown) =>
+      name === "additionalProperties" && value === false ? undefined : value,
+    );
+  const openSchemas = (schemas: object): object =>
+    Object.fromEntries(
+      Object.entries(schemas).map(([id, schema]) => [id, id.endsWith("Input") ? schema : opened(schema)]),
+    );
+  return JSON.parse(JSON.stringify(document), (name, value: object) =>
+    name === "responses" ? opened(value) : name === "schemas" ? openSchemas(value) : value,
+  ) as Document;
+}
+
 async function registerOpenApi(application: HttpApplication, users: Users): Promise<void> {
   await application.register(swaggerPlugin, {
     openapi: {
@@ -241,7 +256,7 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
       // Convert the router's notation for a key that is followed by a colon and a verb.
       return { ...transformed, url: transformed.url.replace(/:(key|id|customer)\(\.\+\)::/, "{$1}::") };
     },
-    transformObject: jsonSchemaTransformObject,
+    transformObject: (document) => withOpenReplies(jsonSchemaTransformObject(document)),
   });
   // Anybody may ask for it, and encoding it takes milliseconds.
   let encoded: Buffer | undefined;

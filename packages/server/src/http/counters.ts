@@ -238,7 +238,7 @@ const throttleBody = z.strictObject({
 const throttledReply = z
   .object({
     key: z.string(),
-    limited: z.boolean().describe("True if there were too few tokens, so none were taken"),
+    isLimited: z.boolean().describe("True if there were too few tokens, so none were taken"),
     limit: int64Text.describe("The bucket's capacity: maxBurst + 1"),
     remaining: int64Text.describe("Tokens remaining"),
     retryAfterSeconds: int64Text
@@ -527,8 +527,8 @@ function answerThrottle(
   void reply.header("RateLimit-Policy", `"default";q=${fieldInteger(limit)};w=${fieldInteger(windowSeconds)}`);
   void reply.header("RateLimit", `"default";r=${fieldInteger(remaining)};t=${fieldInteger(resetAfterSeconds)}`);
   if (retryAfterSeconds !== null) void reply.header("Retry-After", retryAfterSeconds);
-  const limited = integerText(result.isLimited) === "1";
-  return { ...subject, limited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
+  const isLimited = integerText(result.isLimited) === "1";
+  return { ...subject, isLimited, limit, remaining, retryAfterSeconds, resetAfterSeconds };
 }
 
 function roundedUp(amount: bigint, unit: bigint): bigint {

@@ -83,7 +83,7 @@ const listedMax = 10_000;
 
 const holdsQuery = z.strictObject({
   database,
-  counter: z.string().min(1).optional().describe("Only holds on this counter, showing only its amount"),
+  key: z.string().min(1).optional().describe("Only holds on this counter, showing only its amount"),
   owner: z.string().min(1).optional().describe("Only holds with this owner"),
   olderThanMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open at least this long"),
   limit: z.coerce.number().int().min(1).max(listedMax).default(100),
@@ -191,7 +191,7 @@ export const holdRoutes: readonly Route[] = [
     summary: "List open holds, oldest first. Scans every hold",
     querystring: holdsQuery,
     reply: holdsReply,
-    async handle({ query: { database, counter, owner, olderThanMs, limit }, handler }) {
+    async handle({ query: { database, key: counter, owner, olderThanMs, limit }, handler }) {
       const { outcome } = await readNow(handler, {
         type: "holdsList",
         database,

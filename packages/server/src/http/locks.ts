@@ -36,7 +36,7 @@ const lockBody = z.strictObject({
     .max(defaultLimits.lockHoldersMax)
     .optional()
     .describe("The maximum number of concurrent holders. Default: 1"),
-  isShared: z.boolean().default(false).describe("Allow any number of concurrent holders, instead of permits"),
+  shared: z.boolean().default(false).describe("Allow any number of concurrent holders, instead of permits"),
   owner: z.string().min(1).optional().describe("The owner, shown in lists"),
   delayMs: int64Text
     .optional()
@@ -160,12 +160,12 @@ export const lockRoutes: readonly Route[] = [
 ];
 
 function lockWords(body: z.infer<typeof lockBody>): readonly string[] {
-  const { name, forMs, waitMs, permits, isShared, owner, delayMs } = body;
+  const { name, forMs, waitMs, permits, shared, owner, delayMs } = body;
   return [
     ...["Q.LOCK", name, forMs],
     ...(waitMs === undefined ? [] : ["WAIT", waitMs]),
     ...(permits === undefined ? [] : ["PERMITS", String(permits)]),
-    ...(isShared ? ["SHARED"] : []),
+    ...(shared ? ["SHARED"] : []),
     ...(owner === undefined ? [] : ["OWNER", owner]),
     ...(delayMs === undefined ? [] : ["DELAY", delayMs]),
   ];

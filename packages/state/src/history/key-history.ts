@@ -15,7 +15,7 @@ import { RecordHeader } from "@quipu/tables/common/record-header";
 import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-layout";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
-import { holdOpen, holdSettled, type HoldState, type PastBooking } from "@quipu/tables/holds/hold";
+import { holdOpen, holdSettled, type HoldState, type PastWindow } from "@quipu/tables/holds/hold";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -630,7 +630,7 @@ export interface HoldName {
   readonly owner: Uint8Array | null;
 }
 
-type PastChange = Omit<PastBooking, "key">;
+type PastChange = Omit<PastWindow, "key">;
 
 interface PastSettlement {
   readonly id: Uint8Array;

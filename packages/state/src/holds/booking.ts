@@ -12,7 +12,7 @@ import {
   bookedOf,
   type HeldAmount,
   openedWith,
-  type PastBooking,
+  type PastWindow,
   type Portion,
   portionsOf,
 } from "@quipu/tables/holds/hold";
@@ -30,7 +30,7 @@ export interface Booking extends Amount {
   readonly next: Int64;
   /** The held parts of `delta`. */
   readonly spent: readonly Portion[];
-  readonly past: readonly (PastBooking & { readonly mark: Position })[];
+  readonly past: readonly (PastWindow & { readonly mark: Position })[];
   /** The excess that was left out. */
   readonly unbooked: Int64;
 }

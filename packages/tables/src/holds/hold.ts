@@ -11,7 +11,7 @@ export interface Amount {
 }
 
 /** A settled amount that counts for a window that has ended. It changes no counter. */
-export interface PastBooking extends Amount {
+export interface PastWindow extends Amount {
   readonly windowEndMs: number;
 }
 
