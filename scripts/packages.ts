@@ -8,7 +8,7 @@ import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } fr
 import path from "node:path";
 import { build } from "esbuild";
 import { copyDeclarations } from "./packages/declarations.ts";
-import { copyReadme } from "./packages/readme.ts";
+import { copyReadme, removeDeadLinks } from "./packages/readme.ts";
 
 const root = path.resolve(import.meta.dirname, "..");
 const release = path.resolve(process.argv[2] ?? path.join(root, "release"));
@@ -41,7 +41,7 @@ function makeServer(): string {
   const { version, engines } = manifestOf("server");
   for (const part of ["bin", "bundle"])
     cpSync(path.join(server, part), path.join(directory, part), { recursive: true });
-  for (const part of ["docs", "deploy", "GLOSSARY.md", "SECURITY.md"])
+  for (const part of ["docs", "deploy", "GLOSSARY.md", "SECURITY.md", "packages/client/README.md", "python/README.md"])
     cpSync(path.join(root, part), path.join(directory, part), { recursive: true });
   copyReadme(path.join(root, "README.md"), directory);
   renameSync(path.join(directory, "bundle/THIRD-PARTY-LICENSES"), path.join(directory, "THIRD-PARTY-LICENSES"));
@@ -111,6 +111,7 @@ async function makeClient(): Promise<string> {
 
 rmSync(release, { recursive: true, force: true });
 for (const directory of [makeServer(), await makeClient()]) {
+  removeDeadLinks(directory);
   const packed = execFileSync("npm", ["pack", "--silent", "--pack-destination", release], { cwd: directory });
   console.log(path.join(path.relative(process.cwd(), release), packed.toString().trim()));
 }

@@ -1,7 +1,7 @@
 # Alerts for Quipu. They expect a scrape job named "quipu". Load them in prometheus.yml:
 #   rule_files: [quipu.rules.yaml]
 # A critical alert needs attention now, and a warning needs it today.
-# Each runbook_url is a path in the quipudb package. If you host the docs, prefix it with their URL.
+# Each runbook_url is a path in the quipudb package. To link to a hosted site, prefix it with the site's URL and use .html.
 groups:
   - name: quipu
     rules:

@@ -70,6 +70,8 @@ export default defineConfig({
   vite: {
     // The pages are outside this folder, so they can't find its packages.
     resolve: { alias: { vue: path.join(root, "site/node_modules/vue") } },
+    // Otherwise the renderer would load the packages of the repository's root, whose versions differ.
+    ssr: { noExternal: true },
     // The search index is one large chunk, which browsers load on demand.
     build: { chunkSizeWarningLimit: 2_000 },
   },

@@ -32,7 +32,7 @@ test.each(["confirmed", "unconfirmed"] as const)("the last piece differs from it
   await cluster.archive(10, add("second", 1));
   await expect(verify()).rejects.toMatchObject(diverged);
   await expect(restore()).rejects.toMatchObject(diverged);
-  expect(await restore({ acceptDivergence: true })).toMatch(/has the 2 keys.*\nShard 0 replays to different results/);
+  expect(await restore({ acceptDivergence: true })).toMatch(/Restored 2 keys.*\nShard 0 replays to different results/);
 });
 
 test("changes just before the cut meet the next hash, and only they are replayed twice", async () => {

@@ -282,7 +282,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     "the second node only follows",
     statusOf({ cluster: clusterOf([node("n1"), node("n2", { membership: "learner" })]) }),
     true,
-    /all 2 nodes are ready\. One node votes, and n2 follows it\. Add a third node to survive a failure\.$/,
+    /both nodes are ready\. One node votes, and n2 follows it\. Add a third node to survive a failure\.$/,
   ],
   [
     "a third node has come, but the second one is drained",
@@ -368,7 +368,7 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     /^The cluster is healthy: all 3 nodes are ready/,
   ],
   ["a cluster of one node", growing(["local"], clusterOf([node("n1")])), true, /^The server is healthy/],
-  ["two nodes in a datastore", inDatastore({}), true, /^The cluster is healthy: all 2 nodes are ready\.$/],
+  ["two nodes in a datastore", inDatastore({}), true, /^The cluster is healthy: both nodes are ready\.$/],
   ["a suspected node", inDatastore(suspected), true, /^The cluster is accepting writes, but n2 is suspected [^.]*\.$/],
   ["a node without a link", inDatastore(away), true, /but n2 is unreachable from n1: check the network/],
   ["a node that stops", inDatastore({ ...away, state: "stopping" }), true, /but n2 is stopping\.$/],

@@ -74,7 +74,10 @@ export function toInt64(value: bigint | number): Int64 | undefined {
 }
 
 export function notInt64(): QuipuError {
-  return new QuipuError("INVALID_ARGUMENT", "not a signed 64-bit integer (a number must be a safe integer)");
+  return new QuipuError(
+    "INVALID_ARGUMENT",
+    "an amount is not a signed 64-bit integer: pass a bigint, or a number that is a safe integer",
+  );
 }
 
 export function exactInt64(value: bigint | number): Int64 {

@@ -120,7 +120,7 @@ testInEach("a copy that was taken under load is adopted, and a backup is restore
     [url, drill].map((each) => runCli(["datastore", "adopt", "--datastore", each])),
   );
   expect(refused?.stderr).toContain("stop these nodes");
-  expect(adopted?.stdout, adopted?.stderr).toContain("now has the new cluster");
+  expect(adopted?.stdout, adopted?.stderr).toContain("as the new cluster");
   await check(drill);
 
   const restore = ["restore", "--from", backups, "--datastore"];

@@ -141,6 +141,8 @@ function textOf(endpoint: string, error: unknown): string {
     return `postgresql ${endpoint}: the server requires a password (set QUIPU_DATASTORE_PASSWORD)`;
   const how = /does not support SSL/.test(message)
     ? noTlsAdvice
-    : advice[message.startsWith("SASL: ") ? "28P01" : code];
+    : /SELF_SIGNED|UNABLE_TO_/.test(code)
+      ? "add sslrootcert=FILE to the URL, with the certificate of the database's authority"
+      : advice[message.startsWith("SASL: ") ? "28P01" : code];
   return `postgresql ${endpoint}: ${message || inner || code}${how === undefined ? "" : ` (${how})`}`;
 }

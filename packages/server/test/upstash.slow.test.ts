@@ -139,7 +139,7 @@ test("what it refuses changes nothing, and says why in `error`", async () => {
   expect(await ask("/exists/a")).toMatchObject({ text: '{"result":0}' });
   expect(await ask("/favicon.ico")).toMatchObject({
     status: 404,
-    text: expect.stringContaining("does not support GET"),
+    text: expect.stringContaining("no GET route"),
   });
   expect(await ask("/v1/nothing")).toMatchObject({ status: 404 });
 });

@@ -5,7 +5,7 @@
  * (docs/design/backup.md#choosing-a-backup).
  */
 import { QuipuError } from "@quipu/core";
-import { type BackupLocation, timeText } from "../common/context.ts";
+import { type BackupLocation, parseTime, timeText } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
 import { clockDifferenceMsMax, inLogTime } from "./retention.ts";
@@ -74,8 +74,9 @@ async function describeCluster(location: BackupLocation, backups: readonly Liste
   const backup = await new BackupFiles(location).open(newest.id);
   const { later } = await new ArchiveFiles({ ...location, cluster }).since(backup, Infinity);
   const nowMs = location.clock.wallMs();
-  const until = later === undefined ? momentOf(newest, nowMs) : timeText(later.description.cutMs);
+  // Log time is behind the clocks for a minute after a start, so the archive can seem older than the backup.
+  const untilMs = Math.max(parseTime(momentOf(newest, nowMs)), later?.description.cutMs ?? 0);
   const keys = shards.reduce((sum, shard) => sum + (shard.keys ?? 0), 0);
   const origin = ancestors.length === 0 ? "not restored from another cluster" : `restored from ${ancestors.at(-1)}`;
-  return `from ${momentOf(oldest, nowMs)} to ${until}, ${origin}; keys in its newest backup: ${keys}`;
+  return `from ${momentOf(oldest, nowMs)} to ${timeText(untilMs)}, ${origin}; keys in its newest backup: ${keys}`;
 }

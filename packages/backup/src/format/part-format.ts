@@ -190,8 +190,11 @@ function* checkedChunks(
     const { fullLength } = chunk;
     const body = seal.open(index, chunk.head, chunk.bytes, chunk.tag);
     if (body === undefined || fullLength > chunkBytesMax) {
-      const mayKeyBeWrong = key !== undefined && index === 0 && !isKeyRight;
-      throw damaged(name, mayKeyBeWrong ? "the key is wrong for this backup, or the file was changed" : changed(at));
+      if (key === undefined || index > 0 || isKeyRight) throw damaged(name, changed(at));
+      throw new QuipuError(
+        "BACKUP_CORRUPT",
+        `cannot decrypt ${name}: check the key. If it is right, the file is damaged`,
+      );
     }
     at = chunk.end;
     isLast = chunk.isLast;

@@ -150,7 +150,7 @@ function textOf(result: Result): string {
   const { cluster, backup, moment, keys, shards, skipped, notes } = result;
   const [place, flag] = "data" in result ? [result.data, "--data"] : [result.datastore, "--datastore"];
   return [
-    `${place} has the ${countOf(keys, "key")} of backup ${backup} of cluster ${cluster}, in ${countOf(shards, "shard")}, as of ${moment}.`,
+    `Restored ${countOf(keys, "key")} in ${countOf(shards, "shard")} to ${place}, as of ${moment} (backup ${backup}, cluster ${cluster}).`,
     ...notes,
     ...skippedLines(skipped),
     "",
@@ -202,7 +202,7 @@ export async function runAdopt(
   const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
   const [skipped, notes] = [report.skipped.map(textsOf), [...warnings, ...userNotes(users, [])]];
   const lines = [
-    `${datastore} now has the new cluster ${cluster}, with the ${countOf(keys, "key")} of cluster ${adopted}, in ${countOf(shards, "shard")}, as of ${moment}.`,
+    `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
     "",

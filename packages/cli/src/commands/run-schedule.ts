@@ -22,6 +22,7 @@ import { fetchStatus } from "quipudb/admin/endpoint";
 import { openLocation } from "quipudb/backup/location";
 import { requireCluster } from "@quipu/connectors/gateway/discovery";
 import { RemoteSource } from "quipudb/backup/remote-source";
+import { formatDuration } from "quipudb/rules/durations";
 import { runCreate } from "./run-backup.ts";
 
 interface ScheduleFlags {
@@ -54,6 +55,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
     warn: (text) => void process.stderr.write(`${text}\n`),
   });
   watchSecrets([TrustedAuthorities.ofProcess()], { clock: new NodeClock(), log: createLog("warn") });
+  process.stdout.write(`Backing up to ${to} whenever the newest backup is ${formatDuration(every)} old.\n`);
   for (;;) await pause(await schedule.step());
 }
 

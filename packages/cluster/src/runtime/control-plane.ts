@@ -191,7 +191,7 @@ export class ControlPlane {
       { cluster: clusterText(member.cluster), node: member.node, name },
       "this node is in the cluster",
     );
-    this.#options.onWaiting("its shards, or the eviction of the nodes that had them");
+    this.#options.onWaiting("its shards to be assigned and loaded");
     return { ...member, isSick: this.#isSick };
   }
 

@@ -211,7 +211,7 @@ function readyText(nodes: number, isWell: boolean): string {
   if (!isWell) return `The ${nodes === 1 ? "server" : "cluster"} is accepting writes, but needs attention.`;
   return nodes === 1
     ? "The server is healthy: it is accepting reads and writes."
-    : `The cluster is healthy: all ${nodes} nodes are ready.`;
+    : `The cluster is healthy: ${nodes === 2 ? "both" : `all ${nodes}`} nodes are ready.`;
 }
 
 function refusing(code: ErrorCode, sentence: string): NodeHealth {

@@ -46,8 +46,7 @@ export function loadConfiguration(sources: ConfigurationSources): Configuration 
   const { values, given } = readValues(sources);
   const { data, respPort, archive, archiveKeyFile, datastore } = values;
   if (data === undefined && datastore === undefined) {
-    const how = "(or QUIPU_DATA, or data in the configuration file), unless you use --datastore";
-    throw invalidConfiguration(`--data is required: ${settings.data.help} ${how}`);
+    throw invalidConfiguration("--data is required: pass --data DIR or set QUIPU_DATA, or use --datastore URL");
   }
   checkDatastore(values, given);
   const conflicting = values.standbyOf && firstGiven(given, notForStandbys);

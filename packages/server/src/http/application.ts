@@ -108,7 +108,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   application.setNotFoundHandler((request, reply) =>
     sendProblem(
       reply,
-      problemOf(new QuipuError("NOT_FOUND", `this path does not support ${request.method}; see /docs`)),
+      problemOf(new QuipuError("NOT_FOUND", `there is no ${request.method} route for this path; see /docs`)),
     ),
   );
   application.addHook("onRequest", (request, reply, done) => inTurn(request.raw, reply.raw, done));
