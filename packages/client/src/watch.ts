@@ -126,7 +126,10 @@ export async function* watch(
   // The first request does not wait: until the watch has a position, a failure would lose changes.
   const request = (): readonly string[] =>
     position === undefined ? words : [...words, "AFTER", position, "WAIT", String(waitMs)];
-  for await (const page of requests.poll<Page>(watchCommand, request, options)) {
+  for await (const page of requests.poll<Page>(watchCommand, request, {
+    signal: options.signal,
+    onError: options.onStatus,
+  })) {
     position = page.position;
     options.onStatus?.(undefined);
     yield* page.events;

@@ -3,7 +3,7 @@
  * their READMEs.
  */
 import { execFile, type ExecFileOptions } from "node:child_process";
-import { existsSync, readFileSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
@@ -62,13 +62,16 @@ async function runTypeScript(name: string, source: string): Promise<string> {
   return run(process.execPath, [`${name}.mjs`]);
 }
 
-test("each link in a packed README leads to a packed file, or to the web", () => {
+test("each link in a packed document leads to a packed file, or to the web", () => {
   for (const name of ["quipudb", "quipudb-client"]) {
     const directory = path.join(application, "node_modules", name);
-    const text = readFileSync(path.join(directory, "README.md"), "utf8");
-    const targets = [...text.matchAll(/\]\((?!https?:|#)([^)#]+)/g)].map((match) => match[1] as string);
-    for (const target of targets) expect(existsSync(path.join(directory, target)), target).toBe(true);
-    expect(targets.every((target) => !target.startsWith(".."))).toBe(true);
+    const pages = readdirSync(directory, { recursive: true, encoding: "utf8" }).filter((file) => file.endsWith(".md"));
+    for (const page of pages.map((file) => path.join(directory, file))) {
+      for (const [, target = ""] of readFileSync(page, "utf8").matchAll(/\]\((?!https?:|#)([^)#]+)/g)) {
+        const file = path.resolve(path.dirname(page), target);
+        expect(file.startsWith(directory + path.sep) && existsSync(file), `${page}: ${target}`).toBe(true);
+      }
+    }
   }
 });
 

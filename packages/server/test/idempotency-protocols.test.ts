@@ -84,7 +84,7 @@ const requests: readonly {
     command: "CL.THROTTLE a 0 1 60",
     reply: "*5\r\n:0\r\n:1\r\n:0\r\n:-1\r\n:60\r\n",
     request: { method: "POST", path: "counters/a:throttle", body: { count: "1", periodSeconds: "60" } },
-    answer: { limited: false, limit: "1", remaining: "0", retryAfterSeconds: null, resetAfterSeconds: "60" },
+    answer: { isLimited: false, limit: "1", remaining: "0", retryAfterSeconds: null, resetAfterSeconds: "60" },
     after: expect.stringMatching(/^\$19\r\n/) as unknown as string,
   },
   {

@@ -136,3 +136,16 @@ test("a client that connects anew for each page gets every change, and needs no 
   expect(pages).toEqual([150, 1, 0]);
   expect(seen).toEqual([...keys, "big:after"]);
 });
+
+test("a watch reports each reply, and each failure that it retries", async () => {
+  const server = await openTestServer();
+  const client = await connect(`quipu://127.0.0.1:${server.port}`);
+  afterTest(() => client.close());
+  const [stop, statuses] = [new AbortController(), [] as boolean[]];
+  const { end } = reading(client, { prefix: "", signal: stop.signal, onStatus: (error) => statuses.push(!error) });
+  await until(() => statuses.includes(true));
+  await server.server.close();
+  await until(() => statuses.includes(false));
+  stop.abort();
+  await end;
+});
