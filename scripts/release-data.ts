@@ -1,6 +1,6 @@
 /**
- * `npm run release-data`: stores a data directory, a backup, an archive and a PostgreSQL dump of the current version in
- * the repository (docs/testing.md#data-of-releases). It needs a build and PostgreSQL.
+ * `npm run release-data`: stores data directories, backups, an archive and a PostgreSQL dump of the current version in
+ * the repository (docs/testing.md#data-of-releases). It needs Linux, a build and PostgreSQL.
  */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,63 +1,101 @@
 /** This version opens the data of every release, and gets the same hashes and replies (docs/testing.md#data-of-releases). */
 import { readFileSync } from "node:fs";
 import path from "node:path";
+import type { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { version } from "@quipu/core";
-import { postgresMissing, startPostgres } from "@quipu/processes";
+import { freePort, postgresMissing, startPostgres } from "@quipu/processes";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { storeKeyPrefixes } from "@quipu/state/testing";
-import { beforeAll, describe, expect, test } from "vitest";
+import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { untilTestEnds } from "./datastore-services.ts";
 import { expectedOf, parts, type StoredState, storedReleases, unpack } from "./release-data/files.ts";
 import {
-  hashesOfDirectory,
+  hashesOf,
   hashesOfDump,
   hashesOfRestore,
   loadState,
+  replay,
   repliesOf,
+  startCluster,
   startServer,
 } from "./release-data/read.ts";
 
 const root = temporaryDirectory();
+
+/** Repeats requests that the stored data remembers. It forgets them in time, so the server's clock must be set back. */
+async function expectRemembered(server: ChildServer): Promise<void> {
+  const repeats = {
+    "Q.ONCE order-1 INCR orders": "1",
+    "Q.SETTLE ended": expect.stringMatching(/HOLDENDED.*state=settled/) as unknown,
+    "Q.GRANT credit:{acme} welcome 100": "[0,100]",
+    "Q.GRANT credit:{initech} trial 5": "[0,0]",
+  };
+  expect(await repliesOf(server, Object.keys(repeats))).toEqual(repeats);
+}
+
+async function started(...settings: Parameters<typeof startServer>): Promise<ChildServer> {
+  const server = await startServer(...settings);
+  onTestFinished(async () => void (await server.stop("SIGKILL")));
+  return server;
+}
 
 test("the current version has stored its data: npm run release-data", () => {
   expect(storedReleases()).toContain(version);
 });
 
 describe.each(storedReleases())("the data of version %s", { timeout: 120_000 }, (release) => {
-  const { backup, hashes, replies } = expectedOf(release);
+  const { writtenAtMs, backup, tokens, hashes, replies } = expectedOf(release);
   const unpacked = path.join(root, release);
-  beforeAll(() => unpack(release, unpacked));
+  const at = (name: string): string => path.join(unpacked, name);
+  beforeAll(() => unpack(release, unpacked), 120_000);
 
-  async function expectReplies(data: string, ...flags: readonly string[]): Promise<void> {
-    const server = await startServer(path.join(unpacked, data), ...flags);
-    try {
-      expect(await repliesOf(server, Object.keys(replies))).toEqual(replies);
-    } finally {
-      await server.stop("SIGKILL");
-    }
+  /** Expects the stored replies, and that the user `shop` can reach its own keys and no others. */
+  async function expectReplies(server: ChildServer, token: string): Promise<void> {
+    expect(await repliesOf(server, Object.keys(replies))).toEqual(replies);
+    expect(await repliesOf(server, ["DECR stock:a", "DECR seats"], ["shop", token])).toEqual({
+      "DECR stock:a": "2",
+      "DECR seats": expect.stringContaining("NOPERM") as unknown,
+    });
   }
 
   test("a data directory", async () => {
-    expect(await hashesOfDirectory(unpacked)).toEqual(hashes.directory);
-    await expectReplies(parts.directory);
+    expect(hashesOf(await replay(unpacked, "directory"))).toEqual(hashes.directory);
+    // This turns the stored archive off, so that the server writes nothing outside its directory.
+    const server = await started(at(parts.directory), ["--change-settings", "archive"], writtenAtMs);
+    await expectRemembered(server);
+    await expectReplies(server, tokens.directory);
   });
 
-  test("a backup", async () => {
-    expect(await hashesOfRestore(unpacked, backup)).toEqual(hashes.backup);
+  test("a cluster of three nodes", async () => {
+    expect(hashesOf(await replay(unpacked, "cluster"))).toEqual(hashes.cluster);
+    const cluster = await startCluster(at(parts.cluster), [], writtenAtMs);
+    onTestFinished(() => cluster.stop("SIGKILL"));
+    await expectRemembered(cluster.node("n1").server);
+    await expectReplies(cluster.node("n2").server, tokens.cluster);
   });
 
-  test("an archive", async () => {
-    expect(await hashesOfRestore(unpacked)).toEqual(hashes.archive);
-    const [from, data] = [path.join(unpacked, parts.backups), path.join(unpacked, "restored")];
-    expect(await runCli(["restore", "--from", from, "--data", data, "--skip", "0"])).toMatchObject({ code: 0 });
-    await expectReplies("restored");
+  test("a standby whose primary is gone", async () => {
+    const server = await started(at(parts.standby), ["--standby-of", `http://127.0.0.1:${await freePort()}`]);
+    expect(await repliesOf(server, ["Q.READMODE stale", ...Object.keys(replies)])).toMatchObject(replies);
+  });
+
+  test("an unencrypted and an encrypted backup", async () => {
+    expect(await hashesOfRestore(unpacked, "plain")).toEqual(hashes.plain);
+    expect(await hashesOfRestore(unpacked, "backups", backup)).toEqual(hashes.backup);
+  });
+
+  test("an encrypted archive", async () => {
+    expect(await hashesOfRestore(unpacked, "backups")).toEqual(hashes.archive);
+    const from = ["--from", at(parts.backups), "--key-file", at(parts.key)];
+    expect(await runCli(["restore", ...from, "--data", at("restored"), "--skip", "0"])).toMatchObject({ code: 0 });
+    await expectReplies(await started(at("restored")), tokens.directory);
   });
 
   test.skipIf(postgresMissing() !== undefined)("a dump of PostgreSQL", async () => {
     const [url = ""] = (await untilTestEnds(startPostgres())).endpoints;
     expect(await hashesOfDump(unpacked, url)).toEqual(hashes.dump);
-    await expectReplies("cache", "--datastore", url);
+    await expectReplies(await started(at("cache"), ["--datastore", url]), tokens.dump);
   });
 
   test("states with every kind of entry", () => {

@@ -5,14 +5,23 @@ import path from "node:path";
 import { brotliCompressSync, brotliDecompressSync, constants } from "node:zlib";
 
 const root = path.resolve(import.meta.dirname, "../../testdata/releases");
-const tarBytesMax = 256 * 2 ** 20;
+/** Each data directory has 64 MiB of log segments, which are almost all zeros. */
+const tarBytesMax = 512 * 2 ** 20;
 
 /** The parts of a release's data, as names in its unpacked directory. */
 export const parts = {
   /** The data directory of a killed server, with a checkpoint and a log above it. */
   directory: "directory",
-  /** A backup, and the archive that continues it. */
+  /** The data directories of three killed nodes. Above their checkpoints, the logs switch from Raft to Multi-Paxos. */
+  cluster: "cluster",
+  /** The data directory of a killed standby of that cluster. */
+  standby: "standby",
+  /** An unencrypted backup. */
+  plain: "plain",
+  /** An encrypted backup, and the archive that continues it. */
   backups: "backups",
+  /** Their key. It protects nothing. */
+  key: "backup-key",
   /** The output of pg_dump for a cluster in PostgreSQL, in the schema `quipu`. */
   dump: "dump.sql",
   /** The entries of states in the middle of transactions, merges and other work. */
@@ -21,11 +30,17 @@ export const parts = {
 
 /** What the release itself has read from its data. */
 export interface Expected {
-  /** The id of the backup. */
+  /** The time at which the data was complete. */
+  readonly writtenAtMs: number;
+  /** The id of the encrypted backup. */
   readonly backup: string;
+  /** The token of the user `shop` in each of the stored clusters. */
+  readonly tokens: Readonly<Record<"directory" | "cluster" | "dump", string>>;
   /** For each source, a line for each shard with its position and its state hash. */
-  readonly hashes: Readonly<Record<"directory" | "backup" | "archive" | "dump", readonly string[]>>;
-  /** The reply to each command, as JSON. The backup lacks the last changes, so these are for the other sources. */
+  readonly hashes: Readonly<
+    Record<"directory" | "cluster" | "plain" | "backup" | "archive" | "dump", readonly string[]>
+  >;
+  /** The reply to each command, as JSON. The backups lack the last changes, so these are for the other sources. */
   readonly replies: Readonly<Record<string, string>>;
 }
 

@@ -1,8 +1,8 @@
 /** Reads the data of a release. A running server would write records at once, so the hashes are computed without one. */
 import { execFileSync } from "node:child_process";
 import path from "node:path";
-import { adoptCluster, planRecovery, RestoreChoice, restoreStates } from "@quipu/backup";
-import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
+import { adoptCluster, planRecovery, type RecoveryPlan, RestoreChoice, restoreStates } from "@quipu/backup";
+import { ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
@@ -21,20 +21,32 @@ export const adminToken = "the-admin-of-the-stored-test-data";
 const lineOf = (shard: number, machine: CounterMachine): string =>
   `shard ${shard} at ${machine.appliedLsn}: ${machine.stateHash()}`;
 
-/** Loads the checkpoints of the data directory, and replays its log. */
-export async function hashesOfDirectory(unpacked: string): Promise<readonly string[]> {
-  const name = path.join(unpacked, parts.directory);
+/** Loads the checkpoints of the data directory or of the cluster, and replays the logs. */
+export async function replay(unpacked: string, part: "directory" | "cluster"): Promise<RecoveryPlan["shards"]> {
+  const nodes = part === "cluster" ? ["n1", "n2", "n3"] : [""];
+  const names = nodes.map((node) => path.join(unpacked, parts[part], node));
   // Without this option, a single server has nothing to recover. The caller notices a divergence by the hashes.
-  const plan = await planRecovery([{ name, disk: new NodeDisk(name) }], { acceptsDivergence: true });
-  const lines = plan.shards.map(({ shard, machine }) => lineOf(shard, machine));
+  const options = { acceptsDivergence: part === "directory" };
+  const plan = await planRecovery(
+    names.map((name) => ({ name, disk: new NodeDisk(name) })),
+    options,
+  );
   await plan.close();
-  return lines.sort();
+  return plan.shards;
 }
 
-/** Restores the backup with this id, or without an id, the backup and the archive after it. */
-export async function hashesOfRestore(unpacked: string, id?: string): Promise<readonly string[]> {
-  const from = path.join(unpacked, parts.backups);
-  const location = await openLocation(from, undefined);
+export function hashesOf(shards: RecoveryPlan["shards"]): readonly string[] {
+  return shards.map(({ shard, machine }) => lineOf(shard, machine)).sort();
+}
+
+/** Restores the backup with this id, or without an id, the last backup and any archive after it. */
+export async function hashesOfRestore(
+  unpacked: string,
+  part: "plain" | "backups",
+  id?: string,
+): Promise<readonly string[]> {
+  const from = path.join(unpacked, parts[part]);
+  const location = await openLocation(from, part === "plain" ? undefined : path.join(unpacked, parts.key));
   return await new RestoreChoice(location, id === undefined ? { from } : { from, backup: id }).use(
     async ({ backup }) => {
       const lines: string[] = [];
@@ -66,18 +78,46 @@ export function loadState({ entries }: StoredState): CounterMachine {
   return machine;
 }
 
-/** Starts a server. The data may be years old, so it has to trust its clock. */
-export async function startServer(dataDirectory: string, ...flags: readonly string[]): Promise<ChildServer> {
+/** Returns the environment of a server whose wall clock starts at `nowMs`, if that is given. */
+function environmentAt(nowMs?: number): Record<string, string> {
   const environment = { QUIPU_ADMIN_SECRET: adminToken };
+  if (nowMs === undefined) return environment;
+  const script = `const { now } = Date; Date.now = () => now() + ${nowMs - Date.now()};`;
+  return { ...environment, NODE_OPTIONS: `--import=data:text/javascript,${encodeURIComponent(script)}` };
+}
+
+/** Starts a server. The data may be years old, so it has to trust its clock. */
+export async function startServer(
+  dataDirectory: string,
+  flags: readonly string[] = [],
+  nowMs?: number,
+): Promise<ChildServer> {
+  const environment = environmentAt(nowMs);
   const peers = flags.includes("--datastore") ? ["--peer-port", String(await freePort())] : [];
   return await ChildServer.start({ dataDirectory, extraArguments: ["--trust-clock", ...peers, ...flags], environment });
 }
 
+/** Starts three nodes on free ports. Their `--cluster-peers` overrides the stored addresses. */
+export function startCluster(directory: string, flags: readonly string[] = [], nowMs?: number): Promise<LocalCluster> {
+  const extraArguments = ["--trust-clock", ...flags];
+  return LocalCluster.start({
+    directory,
+    nodes: 3,
+    extraArguments,
+    environment: environmentAt(nowMs),
+    startTimeoutMs: 60_000,
+  });
+}
+
 /** Sends commands whose words are separated by spaces, and resolves to the reply to each, as JSON. */
-export async function repliesOf(server: ChildServer, lines: readonly string[]): Promise<Record<string, string>> {
+export async function repliesOf(
+  server: ChildServer,
+  lines: readonly string[],
+  login: readonly string[] = [adminToken],
+): Promise<Record<string, string>> {
   const connection = await RawConnection.open(server.respPort);
   try {
-    await connection.ask("AUTH", adminToken);
+    await connection.ask("AUTH", ...login);
     const replies: Record<string, string> = {};
     for (const line of lines) replies[line] = JSON.stringify(await connection.ask(...line.split(" ")));
     return replies;

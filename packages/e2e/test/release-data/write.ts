@@ -1,6 +1,7 @@
 /** Makes the data of the current version with real servers. */
 import { execFileSync } from "node:child_process";
-import { readdirSync, rmSync, writeFileSync } from "node:fs";
+import { randomBytes } from "node:crypto";
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import type { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { invariant, version } from "@quipu/core";
@@ -11,7 +12,16 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { RawConnection, RawError, type RawReply } from "@quipu/testkit/raw-connection";
 import { readStoredRuns, replayRun } from "../fuzz/stored-logs.ts";
 import { type Expected, pack, parts, type StoredState, unpack, writeExpected } from "./files.ts";
-import { adminToken, hashesOfDirectory, hashesOfDump, hashesOfRestore, repliesOf, startServer } from "./read.ts";
+import {
+  adminToken,
+  hashesOf,
+  hashesOfDump,
+  hashesOfRestore,
+  replay,
+  repliesOf,
+  startCluster,
+  startServer,
+} from "./read.ts";
 
 const centuryMs = 100 * 365 * 86_400_000;
 
@@ -35,6 +45,8 @@ const first = [
     "DEL gone",
   ],
   ...["Q.PERIOD use:{globex} EVERY month ZONE Asia/Tokyo", "INCR use:{globex}", "Q.GRANT credit:{acme} welcome 100"],
+  // Once a grant is spent, only its receipt remembers the id.
+  ...["Q.GRANT credit:{initech} trial 5", "DECRBY credit:{initech} 5"],
   ...[
     "SET a 50",
     "SET b 50",
@@ -67,18 +79,29 @@ const questions = [
   ...["Q.RULE GET seats", "SELECT 1", "GET other-database"],
 ];
 
-/** The time after which everything is in a checkpoint, a second window has begun, and the archive is complete. */
+/** The time after which everything is in a checkpoint, a second window has begun, and a standby has caught up. */
 const settleMs = 4_000;
+/** Two rounds of the archive, which copies the log every five seconds. */
+const archiveMs = 10_000;
 
 /** Replaces the data of the current version. `scratch` is an empty directory. Resolves to the size in bytes. */
 export async function writeReleaseData(scratch: string): Promise<number> {
   const [made, copy] = [path.join(scratch, "made"), path.join(scratch, "copy")];
-  const [directory, backups] = [path.join(made, parts.directory), path.join(made, parts.backups)];
-  const { backup, replies } = await fill(directory, backups, ["--archive", backups]);
-  for (const name of readdirSync(directory))
-    if (/^(spare|guard|lock)/.test(name)) rmSync(path.join(directory, name), { recursive: true });
+  mkdirSync(made);
+  process.chdir(made);
+  writeFileSync(parts.key, randomBytes(32).toString("hex"), { mode: 0o600 });
+  // The server stores the archive's absolute path. This one is the same on every machine.
+  const archive = ["--archive", `/proc/self/cwd/${parts.backups}`, "--archive-key-file", parts.key];
+  const { backup, replies, token } = await writeServer(parts.directory, archive, async (server) => {
+    await quipu(server, "backup create --to", parts.plain);
+    return (await quipu<{ id: string }>(server, "backup create --to", parts.backups, "--key-file", parts.key)).id;
+  });
+  const tokens = { directory: token, cluster: await writeCluster(), dump: "" };
+  for (const name of readdirSync(made, { recursive: true, encoding: "utf8" }))
+    if (/^(directory|standby|cluster\/n\d)\/(spare|guard|lock)/.test(name))
+      rmSync(name, { recursive: true, force: true });
   await withPostgres(async ({ endpoints: [url = ""] }) => {
-    await fill(path.join(scratch, "cache"), path.join(scratch, "unused"), ["--datastore", url]);
+    tokens.dump = (await writeServer(path.join(scratch, "cache"), ["--datastore", url], async () => "")).token;
     const dump = execFileSync("pg_dump", ["--no-owner", "--schema", "quipu", url], { encoding: "utf8" });
     // Only recent versions of psql know these lines.
     writeFileSync(path.join(made, parts.dump), dump.replace(/^\\(un)?restrict .*$/gm, ""));
@@ -86,13 +109,18 @@ export async function writeReleaseData(scratch: string): Promise<number> {
   writeFileSync(path.join(made, parts.states), JSON.stringify(statesWithEachKind()));
   const bytes = pack(version, made);
   unpack(version, copy);
+  const cluster = await replay(copy, "cluster");
+  for (const { shard, storedPosition, leader } of cluster)
+    invariant(storedPosition < leader.base, `shard ${shard} has no entries of Raft above its checkpoint`);
   const hashes: Expected["hashes"] = {
-    directory: await hashesOfDirectory(copy),
-    backup: await hashesOfRestore(copy, backup),
-    archive: await hashesOfRestore(copy),
+    directory: hashesOf(await replay(copy, "directory")),
+    cluster: hashesOf(cluster),
+    plain: await hashesOfRestore(copy, "plain"),
+    backup: await hashesOfRestore(copy, "backups", backup),
+    archive: await hashesOfRestore(copy, "backups"),
     dump: await withPostgres(({ endpoints: [url = ""] }) => hashesOfDump(copy, url)),
   };
-  writeExpected(version, { backup, hashes, replies });
+  writeExpected(version, { writtenAtMs: Date.now(), backup, tokens, hashes, replies });
   return bytes;
 }
 
@@ -105,31 +133,63 @@ async function withPostgres<Result>(work: (postgres: Postgres) => Promise<Result
   }
 }
 
-/** Fills a new server, makes a backup, changes more, and kills it. */
-async function fill(data: string, backups: string, flags: readonly string[]): Promise<Omit<Expected, "hashes">> {
-  const server = await startServer(data, "--shards", "2", "--checkpoint-seconds", "3", ...flags);
-  const quipu = async (...words: readonly string[]): Promise<string> => {
-    const { code, stdout, stderr } = await runCli([...words, "--endpoint", server.httpUrl], {
-      QUIPU_TOKEN: adminToken,
-    });
-    invariant(code === 0, `quipu ${words.join(" ")} failed: ${stderr}`);
-    return stdout;
-  };
+/** Runs the `quipu` command against a server, and resolves to its output. */
+async function quipu<Output>(server: ChildServer, ...words: readonly string[]): Promise<Output> {
+  const line = `${words.join(" ")} --output json --endpoint ${server.httpUrl}`;
+  const { code, stdout, stderr } = await runCli(line.split(" "), { QUIPU_TOKEN: adminToken });
+  invariant(code === 0, `quipu ${line} failed: ${stderr}`);
+  return JSON.parse(stdout) as Output;
+}
+
+/** Fills two new shards, splits one and merges one of its halves into the other. Resolves to the token of the user `shop`. */
+async function fill(server: ChildServer): Promise<string> {
+  const { token } = await quipu<{ token: string }>(server, "user add shop --write stock:");
+  await send(server, first);
+  const [session] = (await send(server, ["Q.SESSION"])) as readonly [id: string, expiresAtMs: number];
+  await send(server, [`Q.BATCH ${session} 1 1 ADD in-session 1`]);
+  await quipu(server, "shards split 1");
+  await quipu(server, "shards merge 1 --into 0");
+  return token;
+}
+
+/** Fills a new server, lets `backUp` make its backups, changes more, and kills it. */
+async function writeServer(
+  data: string,
+  flags: readonly string[],
+  backUp: (server: ChildServer) => Promise<string>,
+): Promise<Pick<Expected, "backup" | "replies"> & { readonly token: string }> {
+  const server = await startServer(data, ["--shards", "2", "--checkpoint-seconds", "3", ...flags]);
   try {
-    await quipu("user", "add", "shop", "--write", "stock:");
-    await send(server, first);
-    const [session] = (await send(server, ["Q.SESSION"])) as readonly [id: string, expiresAtMs: number];
-    await send(server, [`Q.BATCH ${session} 1 1 ADD in-session 1`]);
-    await quipu("shards", "split", "1");
+    const token = await fill(server);
     await delay(settleMs);
-    const { id } = JSON.parse(await quipu("backup", "create", "--to", backups, "--output", "json")) as { id: string };
+    const backup = await backUp(server);
     await send(server, [...last, "INCR use:{acme}"]);
-    await delay(settleMs);
+    await delay(archiveMs);
     // The log of the directory and of the dump goes on above their checkpoints.
     await send(server, ["INCR unarchived"]);
-    return { backup: id, replies: await repliesOf(server, questions) };
+    return { backup, token, replies: await repliesOf(server, questions) };
   } finally {
     await server.stop("SIGKILL");
+  }
+}
+
+/** Fills a new cluster and its standby, and kills them. Resolves to the token of the user `shop`. */
+async function writeCluster(): Promise<string> {
+  // Without periodic checkpoints, the entries of both engines stay in the logs.
+  const cluster = await startCluster(parts.cluster, ["--shards", "2", "--checkpoint-seconds", "86400"]);
+  let standby: ChildServer | undefined;
+  try {
+    const { server } = cluster.node("n1");
+    const token = await fill(server);
+    standby = await startServer(parts.standby, ["--standby-of", server.httpUrl]);
+    await delay(settleMs);
+    await send(server, last.slice(0, 2));
+    await quipu(server, "engine switch multi-paxos");
+    await send(server, last.slice(2));
+    await delay(settleMs);
+    return token;
+  } finally {
+    await Promise.all([cluster.stop("SIGKILL"), standby?.stop("SIGKILL")]);
   }
 }
 
