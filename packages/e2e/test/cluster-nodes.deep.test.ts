@@ -146,7 +146,7 @@ test("operators can run quipu cluster at any node", { timeout: 180_000 }, async 
   const operate = (...words: readonly string[]) => runCli(["cluster", ...words, "--endpoint", third.server.httpUrl]);
   const transfer = await operate("transfer-leadership", target.name);
   expect(transfer).toMatchObject({ code: 0, stderr: "" });
-  expect(transfer.stdout).toContain(`${target.name} leads`);
+  expect(transfer.stdout).toContain(`${target.name} is now the leader`);
   expect(await operate("remove", "n9")).toMatchObject({ code: 1, stdout: "" });
   expect((await operate("replace", third.name)).stderr).toContain("is alive; stop it first, or add --force");
   expect((await operate("promote", third.name)).stdout).toContain("is already a voter");

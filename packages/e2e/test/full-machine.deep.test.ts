@@ -130,7 +130,7 @@ test.skipIf(!canMount)(
     // Frees what the status asks for. That grows once the checkpoints of the others have the new keys.
     const follow = async (): Promise<string> => {
       const [sentence, filler] = [await step(full), path.join(disk, "filler")];
-      truncateSync(filler, statSync(filler).size - Number(/Free (\d+) MiB/.exec(sentence)?.[1] ?? 0) * mebibyte);
+      truncateSync(filler, statSync(filler).size - Number(/Free up (\d+) MiB/.exec(sentence)?.[1] ?? 0) * mebibyte);
       return sentence;
     };
     await expect.poll(follow, { ...patiently, interval: 1_000 }).toMatch(/^The cluster is healthy/);

@@ -109,7 +109,7 @@ test("one address through `quipu gateway`: death of the node behind it", { timeo
   try {
     const [line] = (await once(gateway.stdout, "data")) as [Buffer];
     const [, respPort, httpPort, nodes] =
-      /RESP \S+:(\d+), HTTP \S+:(\d+), nodes (.*), policy power-of-two-choices/.exec(line.toString()) ?? [];
+      /RESP \S+:(\d+), HTTP \S+:(\d+), nodes (.*), balancer power-of-two-choices/.exec(line.toString()) ?? [];
     expect(nodes).toBe("n1, n2, n3");
     const redis = new Redis({ host: "127.0.0.1", port: Number(respPort), password: token, retryStrategy: () => 50 });
     redis.on("error", () => {});

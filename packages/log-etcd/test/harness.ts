@@ -1,5 +1,5 @@
 /** Creates engines on real etcd members. Each acts as a separate node. */
-import { type Clock, type QuipuError, SeededRandom } from "@quipu/core";
+import { type Clock, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
 import { type EtcdOptions, type EtcdService, etcdService } from "../src/mod.ts";
 
@@ -27,11 +27,6 @@ export interface Node {
 export function makeNode(options: Partial<EtcdOptions> & Pick<EtcdOptions, "endpoints">): Node {
   const service = etcdService({ clock, ...options });
   return { service, engine: externalEngine({ service, clock, random: new SeededRandom(seeds++) }) };
-}
-
-/** Returns a node with the same service, and an engine that reports damage to `onDamage`. */
-export function makeOtherWith({ service }: Node, onDamage: (error: QuipuError) => void): Node {
-  return { service, engine: externalEngine({ service, clock, random: new SeededRandom(seeds++), onDamage }) };
 }
 
 /** A request to etcd itself, as an operator would make it. */

@@ -1,8 +1,8 @@
 /** Keys under the prefix: foreign or damaged values are told apart from Quipu's own, and are never overwritten. */
-import { lsn, type QuipuError } from "@quipu/core";
+import { lsn } from "@quipu/core";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { etcdMissing, type LocalService, startEtcd } from "@quipu/processes";
-import { ask, encode, makeNode, makeOtherWith, type Node, record, textOf } from "./harness.ts";
+import { ask, encode, makeNode, type Node, record, textOf } from "./harness.ts";
 
 describe.skipIf(etcdMissing() !== undefined)("keys of etcd", () => {
   let members: LocalService;
@@ -97,25 +97,23 @@ describe.skipIf(etcdMissing() !== undefined)("keys of etcd", () => {
       await log.close();
     }));
 
-  test.each(["removed", "overwritten"])("a batch that was %s is damage, and readers stop there", (how) =>
+  test.each(["removed", "overwritten"])("a batch that was %s is a gap that readers are told is damage", (how) =>
     withNode(async ({ engine }, prefix, makeOther) => {
       const parameters = await engine.prepare();
       const log = await engine.open(parameters);
       for (const text of ["a", "b", "c"]) await log.append([record(text)]);
       const key = `${prefix}log/${nameIn(parameters)}/e/00000000000000000002`;
       await (how === "removed" ? remove(key) : put(key, "theirs"));
-      const other = makeOther();
+      const other = await makeOther().engine.open(parameters);
       const texts: string[] = [];
-      const damage = new Promise<QuipuError>((resolve) => {
-        const { engine: reading } = makeOtherWith(other, resolve);
-        void reading.open(parameters).then((opened) =>
-          opened.read(lsn(1), (delivery) => {
-            if (delivery.type === "records") texts.push(...delivery.records.map(textOf));
-          }),
-        );
+      other.read(lsn(1), (delivery) => {
+        if (delivery.type === "records") texts.push(...delivery.records.map(textOf));
+        else if (delivery.type === "gap") texts.push(`gap up to ${delivery.trimmedUpTo}: ${delivery.damage}`);
       });
-      expect((await damage).message).toMatch(/batch 2: /);
-      expect(texts).toEqual(["a"]);
+      await expect
+        .poll(() => texts, { timeout: 30_000 })
+        .toEqual(["a", expect.stringMatching(/^gap up to 2: .*batch 2: /), "c"]);
+      await other.close();
       await log.close();
     }),
   );
