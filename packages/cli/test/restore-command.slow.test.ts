@@ -208,7 +208,7 @@ test("a plain backup is not added to encrypted ones, and one that is there does 
   cluster.key = key;
   await cluster.archive(20, add("c", 1));
   expect(await restore(from, { keyFile })).toMatchObject({ keys: 3 });
-  await expect(restore(from, {})).rejects.toThrow("set --key-file");
+  await expect(restore(from, {})).rejects.toThrow("pass its key with --key-file");
   await expect(new BackupFiles(locationOf(from)).requireKeyIfUsed()).rejects.toThrow("add --key-file");
 });
 

@@ -112,7 +112,7 @@ test(
     restarted.catch(() => undefined);
     await whenStatus(cluster, node, ({ waitingFor }) => waitingFor?.includes("was replaced or removed") === true);
     await node.server.stop("SIGKILL");
-    await expect(restarted).rejects.toThrow("ended");
+    await expect(restarted).rejects.toThrow("exited");
     rmSync(node.dataDirectory, { recursive: true });
     await node.server.restart();
     await whenStatus(cluster, leader, (status) => isWhole(status, 3));

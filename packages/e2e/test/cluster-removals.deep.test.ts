@@ -52,8 +52,9 @@ test("a cluster of four continues with two nodes, on every engine", { timeout: 2
   const [one, two, three, four] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode, LocalNode];
   expect(await addToAll(one)).toEqual(keys.map(() => 1));
   await removeAndKill(one, four);
-  // An operator who got no answer asks again.
-  await operate(one, "remove", four.name);
+  // An operator who got no answer asks again, and learns that the node is gone.
+  const again = await runCli(["cluster", "remove", four.name, "--endpoint", one.server.httpUrl]);
+  expect(again).toMatchObject({ code: 1, stderr: expect.stringContaining("no node in the cluster is named n4") });
   await operate(one, "remove", three.name);
   // Its clients are told to go elsewhere: their changes do not wait for a log that has let it go, and end in doubt.
   const healthOf = async (): Promise<string> => await (await fetch(`${three.server.httpUrl}/readyz`)).text();

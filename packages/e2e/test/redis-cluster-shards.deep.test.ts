@@ -145,9 +145,11 @@ test(
     // And it gets what scripts publish on any shard, through another node.
     await third.subscribe("news");
     heard.length = 0;
-    await Promise.all(keys.map((key) => second.eval("redis.call('PUBLISH', 'news', KEYS[1])", 1, key)));
+    // The cluster port would answer MOVED as soon as the new master of a shard has been stable for five seconds.
+    const plain = new Redis(cluster.node("n2").server.respPort);
+    await Promise.all(keys.map((key) => plain.eval("redis.call('PUBLISH', 'news', KEYS[1])", 1, key)));
     await redisCluster.publish("news", "plain");
     await expect.poll(() => heard.toSorted(), { timeout: timeoutMs }).toEqual([...keys, "plain"].toSorted());
-    for (const client of [first, second, third, redisCluster]) client.disconnect();
+    for (const client of [first, second, third, plain, redisCluster]) client.disconnect();
   },
 );

@@ -296,10 +296,7 @@ function requireHead(name: string, file: Buffer, key: BackupKey | undefined, isK
     if (opensWith(name, file, undefined)) throw damaged(name, "its header says that it is encrypted, but it is not");
     if (key !== undefined) return;
     if (isKeyRight) throw damaged(name, "its header says that it is encrypted, but its manifest is not");
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      "the backup is encrypted: set --key-file to the file that contains its key",
-    );
+    throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: pass its key with --key-file");
   }
   if (key === undefined) return;
   if (opensWith(name, file, key)) throw damaged(name, "its header says that it is not encrypted, but it is");
