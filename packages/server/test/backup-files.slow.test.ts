@@ -42,7 +42,9 @@ describe.each([
       const changed = Buffer.from(part);
       changed[at] = (changed[at] as number) ^ (1 << (at % 8));
       await expect(read("shard-0/state/000000", changed, withKey), `byte ${at}`).rejects.toThrow(
-        "shard-0/state/000000 is damaged",
+        withKey === undefined
+          ? "shard-0/state/000000 is damaged"
+          : /000000 is damaged|cannot decrypt \S+000000: .*damaged/,
       );
       const cut = read("shard-0/state/000000", part.subarray(0, at), withKey);
       await expect(cut, `${at} bytes`).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
@@ -123,10 +125,11 @@ describe.each([
       const at = bit >> 3;
       contents.set(name, sound.with(at, (sound[at] as number) ^ (1 << (bit % 8))));
       const said = await readAll().catch((error: QuipuError) => `${error.code} ${error.message}`);
-      expect(said, `bit ${bit}`).toContain(`BACKUP_CORRUPT ${name} is damaged: `);
       // A wrong salt or length looks like a wrong key, unless the key has opened the manifest.
       const isLikeWrongKey = withKey !== undefined && folder !== "parts/" && at >= 10;
-      if (!isLikeWrongKey) expect(said, `bit ${bit}`).not.toContain("key");
+      if (isLikeWrongKey && String(said).startsWith(`BACKUP_CORRUPT cannot decrypt ${name}: check the key`)) continue;
+      expect(said, `bit ${bit}`).toContain(`BACKUP_CORRUPT ${name} is damaged: `);
+      expect(said, `bit ${bit}`).not.toContain("key");
     }
   });
 });

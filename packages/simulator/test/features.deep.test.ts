@@ -5,7 +5,7 @@ import { calm } from "../src/cluster/failpoint-swarms.ts";
 import { type EffectRow, isPossible } from "../src/cluster/features.ts";
 import { noFeatures } from "../src/cluster/swarm.ts";
 import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
-import { expectClusterToHold } from "./cluster-runs.ts";
+import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
 /** A feature that happens in a smaller share of the runs that draw it is hardly tested. */
@@ -49,6 +49,22 @@ function seedFor(row: EffectRow): number {
   }
   return best.effects > 0 ? best.seed : seedFor(row);
 }
+
+test("no check fails, and faults meet nodes where they hurt", async () => {
+  await expectSeedsToHold({
+    name: "faults",
+    seeds: 20,
+    faults: [
+      ["crash at a send", "leader"],
+      ["crash at an event", "between persist and send"],
+      ["crash at an event", "coordinating transactions"],
+      ["frame lost", "in a joint configuration"],
+      ["frame lost", "candidate"],
+      ["frame lost", "coordinating transactions"],
+      ["killed", "leader"],
+    ],
+  });
+});
 
 test.each(summary.rows)("$effect", async (row) => {
   while (!isEnough(row) && row.possibleRuns < runsMax) summary.add(await expectClusterToHold(seedFor(row)));
