@@ -2,7 +2,7 @@
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer.ts";
 export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
-export { isTemporary, notYet, recordNotUnderstood, replicaStopped, stopping, isDamage } from "./common/log-errors.ts";
+export { isTemporary, recordNotUnderstood, replicaStopped, stopping, isDamage } from "./common/log-errors.ts";
 export type { ClusterFailpoint } from "./common/failpoint.ts";
 export { Activity } from "./common/activity.ts";
 export {

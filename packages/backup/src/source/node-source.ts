@@ -2,7 +2,7 @@
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
 import { type Clock, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
-import { notYet, type Replica, replicaStopped } from "@quipu/shard";
+import { type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { prepareEndHash, readSome } from "../archive/log-reader.ts";
@@ -74,7 +74,7 @@ export class NodeBackupSource implements FollowedCluster {
     await this.#appliedTail(shard);
     const replica = this.#replica(shard);
     const { checkpointer } = shards.of(shard).parts;
-    if (checkpointer === undefined) throw notYet();
+    if (checkpointer === undefined) throw notServing(shard);
     const release = shards.keepLog(shard, checkpointer.statistics.checkpointedUpTo, "backup");
     try {
       const pinned = await checkpointer.pinState();
@@ -82,7 +82,7 @@ export class NodeBackupSource implements FollowedCluster {
       if (damagedFilesOf(replica.machine).some(({ file }) => sent.some(({ name }) => name === file.name))) {
         pinned.release();
         // With this code, the caller tries another node.
-        throw new QuipuError("OVERLOADED", shards.find(shard)?.damage ?? notYet().message);
+        throw new QuipuError("OVERLOADED", shards.find(shard)?.damage ?? notServing(shard).message);
       }
       const state = checkpointOf(pinned.manifest);
       // A small state fits into the buffers of a socket, so it is gone before the backup asks for the log.
@@ -173,7 +173,9 @@ export class NodeBackupSource implements FollowedCluster {
     const replica = found?.parts.replica;
     if (replica !== undefined) return replica;
     // Backups and standby clusters react to OVERLOADED by waiting or by trying another node.
-    throw found?.failure === undefined ? notYet() : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
+    throw found?.failure === undefined
+      ? notServing(shard)
+      : new QuipuError("OVERLOADED", replicaStopped(found.failure).message);
   }
 
   /** Waits until this node has applied everything that was acknowledged before the call. */
@@ -249,4 +251,8 @@ function chunksOf(store: StateStore, files: readonly StateFile[], done: () => vo
     [Symbol.asyncIterator]: () => chunks,
   };
   return chunks;
+}
+
+function notServing(shard: number): QuipuError {
+  return new QuipuError("OVERLOADED", `this node is not serving shard ${shard} yet; quipu status says why`);
 }
