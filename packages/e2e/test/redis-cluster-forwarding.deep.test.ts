@@ -44,8 +44,8 @@ test("clients of every node reach every key, also while shards move", { timeout:
     nodes: 4,
     startTimeoutMs,
     extraArguments: ["--shards", "4", "--log-level", "error"],
-    // An address of this machine that Quipu takes for one of the network.
-    addressSeenBy: (_viewer, _target, port) => `127.1:${port}`,
+    // Spellings of 127.0.0.1 that Quipu takes for different machines: 127.01, 127.001 and so on.
+    addressSeenBy: (_viewer, target, port) => `127.${"0".repeat(Number(target.slice(1)))}1:${port}`,
   });
   clusters.push(cluster);
   await cluster.startNodes();
