@@ -42,7 +42,7 @@ describe.each([
       const changed = Buffer.from(part);
       changed[at] = (changed[at] as number) ^ (1 << (at % 8));
       await expect(read("shard-0/state/000000", changed, withKey), `byte ${at}`).rejects.toThrow(
-        withKey === undefined
+        withKey === undefined || at < 10
           ? "shard-0/state/000000 is damaged"
           : /000000 is damaged|cannot decrypt \S+000000: .*damaged/,
       );
