@@ -118,7 +118,7 @@ groups:
         # Only server-side errors. Others, such as OUT_OF_BOUNDS (sold out), are normal replies.
         expr: >-
           sum by (instance, code) (rate(quipu_errors_total{
-          code=~"OVERLOADED|NOQUORUM|DISK_FULL|LOG_FULL|DATA_DIRECTORY_LOST|INDOUBT|CONFLICT"}[5m])) > 1
+          code=~"OVERLOADED|NOQUORUM|DISK_FULL|LOG_FULL|DATA_DIRECTORY_LOST|INDOUBT|ABORTED"}[5m])) > 1
         for: 5m
         labels: { severity: warning }
         annotations:

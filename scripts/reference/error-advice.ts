@@ -19,7 +19,7 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   ONLY_UP: "Add to the counter, or change the rule (`Q.RULE SHOW key`).",
   FENCED: "Stop the protected work. Reacquire the lock and reread your data.",
   PRECONDITION_FAILED: "Reread the counter and decide again.",
-  CONFLICT:
+  ABORTED:
     "Retry, or follow the message. If it's frequent, avoid transactions that read or set busy counters. Additions don't conflict with each other.",
   CROSS_SLOT: "Use keys such as `{order:17}:a` and `{order:17}:b`.",
   NO_SCRIPT:

@@ -227,7 +227,7 @@ test.each(["state", "log"])("a backup fails if the %s has a split that the node'
     openState: () => Promise.resolve({ ...shard.open(), epoch: where === "state" ? 2 : 1 }),
     readLog: () => shard.read("shard-0/log-0"),
   };
-  await expect(createBackup(source, new MemoryBackup())).rejects.toMatchObject({ code: "CONFLICT" });
+  await expect(createBackup(source, new MemoryBackup())).rejects.toMatchObject({ code: "ABORTED" });
 });
 
 describe("verifying a backup with a later split", () => {

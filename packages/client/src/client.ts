@@ -187,7 +187,7 @@ export class Client {
    * Runs the steps that `build` returns atomically and exactly once. Steps run in order, and their results have the
    * same order.
    * @throws QuipuError PRECONDITION_FAILED (a requirement is not met), OUT_OF_BOUNDS, OVERFLOW, NOT_AN_INTEGER,
-   * CONFLICT (other transactions reserved the counters for too long): nothing changed
+   * ABORTED (other transactions reserved the counters for too long): nothing changed
    */
   async transaction<const Steps extends readonly Step<unknown>[]>(
     build: (transaction: TransactionBuilder) => Steps,

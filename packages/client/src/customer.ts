@@ -98,7 +98,7 @@ export class Customer {
    * from this time. Runs once per `id`, such as the id of the payment for the new period. Open holds stay open and
    * count toward the closed windows. To change a limit within the period, use {@link Counter.setRule} instead.
    * @throws QuipuError ONLY_UP (a key can only increase), INVALID_ARGUMENT (the period was set for a longer prefix),
-   * CONFLICT (a window closed in the same millisecond: retry), and as {@link Customer.setPeriod}
+   * ABORTED (a window closed in the same millisecond: retry), and as {@link Customer.setPeriod}
    */
   async newPeriod(id: string, options: CustomerChangeOptions = {}): Promise<PeriodResult> {
     checkText(id, "the id of a new period");

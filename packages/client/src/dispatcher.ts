@@ -186,7 +186,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     // This attempt changed nothing. Only another answer can show whether an earlier attempt was applied, or still will
     // be.
     const isUndecided = batch.inDoubt || batch.pending > 1;
-    const isPassing = isTemporary(code) || (code === "CONFLICT" && (isUndecided || batch.waitsForKeys));
+    const isPassing = isTemporary(code) || (code === "ABORTED" && (isUndecided || batch.waitsForKeys));
     this.#ended(attempt, isPassing ? "refused" : "succeeded");
     if (this.#queue.length > 0) this.wake();
     if (batch.isOver) return;

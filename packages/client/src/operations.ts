@@ -39,7 +39,7 @@ export interface Operation {
   readonly isRead?: true;
   /** True if it changes all its keys together, which takes a commit protocol if they are on several shards. */
   readonly isAtomic?: true;
-  /** True if the request is repeated while transactions have reserved its keys, instead of failing with CONFLICT. */
+  /** True if the request is repeated while transactions have reserved its keys, instead of failing with ABORTED. */
   readonly waitsForKeys?: true;
 }
 

@@ -14,7 +14,7 @@ const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["KEPT", "KEPT"],
   ["FENCED", "FENCED"],
   ["CONFLICT", "PRECONDITION_FAILED"],
-  ["TRYAGAIN", "CONFLICT"],
+  ["TRYAGAIN", "ABORTED"],
   ["WRONGTYPE", "NOT_AN_INTEGER"],
   ["CROSSSLOT", "CROSS_SLOT"],
   ["NOSCRIPT", "NO_SCRIPT"],

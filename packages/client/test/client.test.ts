@@ -277,7 +277,7 @@ describe("TRYAGAIN", () => {
   test("fails definite; after an attempt without an answer it is repeated until it is known what became of that", async () => {
     const client = await open({ initialBackoffMs: 0, maxBackoffMs: 0 });
     server.fault = () => "error:TRYAGAIN others held it";
-    await expect(client.counter("a").add()).rejects.toMatchObject({ code: "CONFLICT", outcome: "definite" });
+    await expect(client.counter("a").add()).rejects.toMatchObject({ code: "ABORTED", outcome: "definite" });
     const faults = ["drop-after", "error:TRYAGAIN others held it"] as const;
     let batch = 0;
     server.fault = () => faults[batch++] ?? "none";

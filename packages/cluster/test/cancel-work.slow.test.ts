@@ -45,7 +45,7 @@ test("a split is cancelled while its data is copied, and the copy is dropped", a
   const split = cluster.request(1, { type: "splitShard", shard: 1, slots: null });
   await cluster.run(1_000);
   expect(await cancel(cluster)).toContain("the split of shard 1 was canceled");
-  expect(await cluster.result(split)).toBe("CONFLICT: the split was canceled, and nothing was changed");
+  expect(await cluster.result(split)).toBe("ABORTED: the split was canceled, and nothing was changed");
   await cluster.until(() => dropping.every(({ mock }) => mock.calls.length === 1));
   for (const slow of copying) slow.mockRestore();
   expect(await cluster.operate(1, { type: "splitShard", shard: 1, slots: null })).toContain("shard 2 was created");

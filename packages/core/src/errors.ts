@@ -67,7 +67,7 @@ export const errorCatalogue = {
   KEPT: definite(409, "KEPT", "The counter's rule keeps its usage, so only additions may change it; nothing changed."),
   FENCED: definite(409, "FENCED", "The fencing token does not hold the lock; nothing changed."),
   PRECONDITION_FAILED: definite(412, "CONFLICT", "A condition on the value or version is not met; nothing changed."),
-  CONFLICT: definite(
+  ABORTED: definite(
     409,
     "TRYAGAIN",
     "Other transactions reserved the same counters for too long, or the cluster's state prevents the request; nothing changed.",

@@ -53,7 +53,7 @@ test("a second command waits for the first, or does not run; signals reach the c
   const script = `trap 'exit 9' TERM; echo ready > ${file}; while :; do sleep 0.05; done`;
   const child = await started(file, "busy", "--owner", "first", "--", "sh", "-c", script);
   const refused = await lock("busy", "--wait", "0s", "--", "true");
-  expect(refused).toMatchObject({ code: 1, stderr: "quipu: the lock busy is held by another client [CONFLICT]\n" });
+  expect(refused).toMatchObject({ code: 1, stderr: "quipu: the lock busy is held by another client [ABORTED]\n" });
   const listed = await runCli(["locks", "--endpoint", endpoint, "bus*"]);
   expect(listed.stdout).toMatch(/busy +\d+ +first +held/);
   const next = lock("busy", "--", "echo", "my turn");

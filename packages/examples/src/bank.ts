@@ -152,7 +152,7 @@ class Bank {
     } catch (error) {
       if (!(error instanceof QuipuError) || error.outcome === "unknown") throw error;
       if (error.code === "OUT_OF_BOUNDS") this.counts.refused += 1;
-      else if (error.code === "CONFLICT") this.counts.conflicts += 1;
+      else if (error.code === "ABORTED") this.counts.conflicts += 1;
       else throw error;
       return;
     }
@@ -179,7 +179,7 @@ class Bank {
     try {
       return await this.#client.transaction((t) => [...this.#ledger.keys()].map((key) => t.get(key)));
     } catch (error) {
-      if (error instanceof QuipuError && error.code === "CONFLICT") return undefined;
+      if (error instanceof QuipuError && error.code === "ABORTED") return undefined;
       throw error;
     }
   }

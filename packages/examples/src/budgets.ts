@@ -206,7 +206,7 @@ class Gateway {
     try {
       await call();
     } catch (error) {
-      if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "CONFLICT", "HOLD_ENDED"].includes(error.code))
+      if (isFailureOf("hold", error) && ["OUT_OF_BOUNDS", "ABORTED", "HOLD_ENDED"].includes(error.code))
         return "refused";
       throw error;
     }
@@ -302,7 +302,7 @@ async function despiteConflicts<Result>(call: () => Promise<Result>): Promise<Re
     try {
       return await call();
     } catch (error) {
-      if (!isFailureOf("settle", error) || error.code !== "CONFLICT") throw error;
+      if (!isFailureOf("settle", error) || error.code !== "ABORTED") throw error;
     }
   }
 }

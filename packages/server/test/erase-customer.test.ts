@@ -24,7 +24,7 @@ const goOnAt = (cursor: number): OutcomeValue => ({
 test("an error is definite only while nothing has been removed", async () => {
   const [tooLarge, busy] = [
     { type: "error", code: "TOO_MANY_STEPS" },
-    { type: "error", code: "CONFLICT" },
+    { type: "error", code: "ABORTED" },
   ] as const;
   const refused = new QuipuError("OVERLOADED", "full");
   expect(await eraseWith(tooLarge, goOnAt(7), busy)).toMatchObject({ outcome: busy });

@@ -138,7 +138,7 @@ test("a backup fails if the one whose files it takes over is removed meanwhile",
   const writer = world.files.create();
   const openState: BackupSource["openState"] = (...what) =>
     world.files.remove(first).then(() => world.source.openState(...what));
-  await expect(createBackup({ ...world.source, openState }, writer)).rejects.toMatchObject({ code: "CONFLICT" });
+  await expect(createBackup({ ...world.source, openState }, writer)).rejects.toMatchObject({ code: "ABORTED" });
   await writer.discard();
   expect(await world.blobs.list("parts/")).toEqual([]);
 });

@@ -58,7 +58,7 @@ describe("Q.TRANSACTION", () => {
     expect(await caller.ask("EXISTS a")).toBe(":0\r\n");
   });
 
-  test.each(["CONFLICT", "OVERLOADED"] as const)(
+  test.each(["ABORTED", "OVERLOADED"] as const)(
     "in a session, %s is an error of the whole batch, because a repetition may get another reply",
     async (code) => {
       const submit = (caller: Caller, tag: number): void => {

@@ -163,7 +163,7 @@ describe("a command on a customer that waits is not overtaken on the customer's 
   });
 });
 
-test("a read gets CONFLICT after 5 s, and the transaction stays prepared", async () => {
+test("a read gets ABORTED after 5 s, and the transaction stays prepared", async () => {
   const { send, prepare, finish, shards } = await world();
   await prepare(1, add("a", 5));
   const first = await send(read(get("a")), read(get("free")));
@@ -171,7 +171,7 @@ test("a read gets CONFLICT after 5 s, and the transaction stays prepared", async
   const second = await send(read(get("a")));
   expect(first).toEqual([]);
   shards.clock.advance(1);
-  expect([first, second]).toEqual([["0:!CONFLICT/definite", "1:nil"], []]);
+  expect([first, second]).toEqual([["0:!ABORTED/definite", "1:nil"], []]);
   await finish(1);
   expect(second).toEqual(["0:5"]);
 });

@@ -110,7 +110,7 @@ test("log time advances while commands wait, so that none waits forever", async 
   expect([caller.replies, isDrained]).toEqual([[], false]);
   clock.advance(300);
   await clock.settle();
-  expect([caller.replies, isDrained]).toEqual([["1:!CONFLICT"], true]);
+  expect([caller.replies, isDrained]).toEqual([["1:!ABORTED"], true]);
 });
 
 test("waiting callers get an unknown outcome when the replica or the log stops", async () => {

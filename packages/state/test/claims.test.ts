@@ -32,7 +32,7 @@ test.each([5, int64Max])("an addition of %d after a release does not count the g
 
 test.each([prepare, decide])("a step refuses a release that does not name the counters of its hold (%#)", (stepOf) => {
   const step = stepOf(1, [release("h"), add("c", int64Max)]);
-  expect(withEndedGrant().step(step)).toEqual({ type: "failed", code: "CONFLICT" });
+  expect(withEndedGrant().step(step)).toEqual({ type: "failed", code: "ABORTED" });
 });
 
 test("a release waits for a transaction that reads a counter of its hold", () => {

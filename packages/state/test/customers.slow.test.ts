@@ -125,7 +125,7 @@ describe("a new period", () => {
     bench.run(add("u{a}", 1));
     bench.tick(ms);
     for (const each of [...before, add("u{a}", 2)]) bench.run(each);
-    expect(bench.run(newPeriod("u{a}", "y"))).toBe("CONFLICT");
+    expect(bench.run(newPeriod("u{a}", "y"))).toBe("ABORTED");
     bench.tick(1);
     bench.run(newPeriod("u{a}", "y"));
     // Without use in between, there is no window to close.
@@ -260,11 +260,11 @@ test("an idempotency key does not repeat the error that asks for a retry", () =>
   const once = (id: string, command: Operation): Plain =>
     bench.run({ type: "once", id: bytes(id), retentionMs: 9_000, bornAtMs: null, command });
   for (const each of [add("u{a}", 1), newPeriod("u{a}", "x"), add("u{a}", 1)]) bench.run(each);
-  expect(once("renew", newPeriod("u{a}", "y"))).toBe("CONFLICT");
+  expect(once("renew", newPeriod("u{a}", "y"))).toBe("ABORTED");
   bench.tick(1);
   expect(once("renew", newPeriod("u{a}", "y"))).toContain("1");
   bench.step(prepare(1, [add("u{a}", 1)]));
-  expect(once("erase", erase("{a}"))).toBe("CONFLICT");
+  expect(once("erase", erase("{a}"))).toBe("ABORTED");
   bench.step(finish(1, true));
   expect(once("erase", erase("{a}"))).toBe("1");
 });

@@ -86,7 +86,7 @@ describe("a transaction over shards", () => {
   test("has to name the counters of the hold, because it claims what it names", () => {
     const shard = new ShardBench();
     shard.run(hold("cart", 50, { stock: 2 }));
-    expect(shard.step(prepare(1, [settle("cart") as never]))).toEqual({ type: "failed", code: "CONFLICT" });
+    expect(shard.step(prepare(1, [settle("cart") as never]))).toEqual({ type: "failed", code: "ABORTED" });
   });
 
   test("has to claim them for more than one addition, because settling is another", () => {
@@ -95,7 +95,7 @@ describe("a transaction over shards", () => {
     shard.run(bound("stock", 0, 9));
     shard.run(hold("cart", 5_000, { stock: -1 }));
     const step = prepare(1, [settle("cart"), add("stock", -1)]);
-    expect(shard.step(step)).toEqual({ type: "failed", code: "CONFLICT" });
+    expect(shard.step(step)).toEqual({ type: "failed", code: "ABORTED" });
   });
 
   test("that sets a counter makes a settle wait that does not name it, also after a restart", () => {

@@ -102,7 +102,7 @@ class Merging {
       mayRefuse: true,
       entries,
     });
-    if (reply.includes("CONFLICT")) this.restart();
+    if (reply.includes("ABORTED")) this.restart();
     else expect(reply).toBe("ok");
   }
 
@@ -223,7 +223,7 @@ test("a merge that is cancelled or abandoned leaves no key in the target, and it
       let slices = 1;
       while (shards.send({ type: "cancel" }) !== "ok") slices++;
       expect(slices).toBeGreaterThan(1);
-      expect(shards.send({ type: "begin", attempt: 9 })).toContain("CONFLICT");
+      expect(shards.send({ type: "begin", attempt: 9 })).toContain("ABORTED");
     } else {
       shards.freeze();
       for (const { machine } of [source, target]) machine.abandonMerge();

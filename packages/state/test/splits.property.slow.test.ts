@@ -469,14 +469,14 @@ test("a split is refused if it is not alone in its record, was made before, or n
   expect(tried({ ...command, staying: everySlot })).toEqual(["e:INVALID_ARGUMENT"]);
   expect(tried({ ...command, leaving: SlotSet.of([]) })).toEqual(["e:INVALID_ARGUMENT"]);
   expect(tried({ ...command, base: 1 })).toEqual(["e:INVALID_ARGUMENT"]);
-  expect(tried({ ...command, epoch: 3 })).toEqual(["e:CONFLICT"]);
+  expect(tried({ ...command, epoch: 3 })).toEqual(["e:ABORTED"]);
   expect(feed.machine.stateSplit).toBeUndefined();
   expect(hash).not.toBe("");
   expect(tried(command)).toEqual(["ok"]);
   const child = divide(feed.machine, 1);
-  expect(tried(command)).toEqual(["e:CONFLICT"]);
-  expect(tried({ ...command, epoch: 3 })).toEqual(["e:CONFLICT"]);
-  expect(child.apply([{ ...command, epoch: 3, base: 3 * base }], 5).map(replyText)).toEqual(["e:CONFLICT"]);
+  expect(tried(command)).toEqual(["e:ABORTED"]);
+  expect(tried({ ...command, epoch: 3 })).toEqual(["e:ABORTED"]);
+  expect(child.apply([{ ...command, epoch: 3, base: 3 * base }], 5).map(replyText)).toEqual(["e:ABORTED"]);
   const builder = new RecordBuilder();
   builder.command({ ...command, epoch: 3 });
   expect(feed.machine.apply(lsn(1_000), builder.finish({ node: 9, incarnation: 1, number: 1 }, 5))).toBe("void");

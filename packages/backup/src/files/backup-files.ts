@@ -415,7 +415,7 @@ export class BackupWriter implements BackupSink {
 
 function earlierRemoved(): QuipuError {
   return new QuipuError(
-    "CONFLICT",
+    "ABORTED",
     "the previous backup was removed while this one was reusing its files; create a new backup",
   );
 }

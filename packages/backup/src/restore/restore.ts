@@ -110,7 +110,7 @@ async function restoreIn(
     if (plan.splits.length > 0 && machine.epoch !== before.epochOf(facts.shard)) {
       const text =
         "the cluster has split or merged shards since the backup: restore without --shards, and split them once it is running";
-      throw new QuipuError("CONFLICT", text);
+      throw new QuipuError("ABORTED", text);
     }
     await divideShard(facts.shard, machine, writer, { plan, initialMember, clock, workspace, done });
   }
@@ -180,7 +180,7 @@ function lastOf(slots: SlotSet, count: number): SlotSet {
 
 /**
  * Splits the shard as planned. Each resulting shard is passed to `done` as soon as it needs no more splits, so only a
- * few are in memory at a time. Rejects with CONFLICT if a transaction on a hold is open.
+ * few are in memory at a time. Rejects with ABORTED if a transaction on a hold is open.
  */
 async function divideShard(
   shard: number,
@@ -199,7 +199,7 @@ async function divideShard(
     writer.write([{ type: "split", child, epoch, base, leaving, staying }]);
     if (machine.stateSplit === undefined) {
       const text = `shard ${shard} cannot be split: a transaction on a hold was open at that moment; restore without --shards`;
-      throw new QuipuError("CONFLICT", text);
+      throw new QuipuError("ABORTED", text);
     }
     const { machine: half } = await new Replay(shard, machine, undefined, options).divide();
     const childWriter = new RestoreWriter(half, initialMember, machine.logTimeMs);

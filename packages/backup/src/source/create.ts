@@ -23,7 +23,7 @@ import {
 const openingMax = 4;
 
 /**
- * Writes a backup of `source` to `sink`. Rejects with CONFLICT if a shard was split or merged meanwhile; the caller may retry.
+ * Writes a backup of `source` to `sink`. Rejects with ABORTED if a shard was split or merged meanwhile; the caller may retry.
  *
  * The shard map comes from one node, which may not have heard of a split yet. So the states and the logs themselves
  * must show that no shard was split: otherwise the backup would lack the new shard.
@@ -119,7 +119,7 @@ async function writeLogs(
   }
 }
 
-/** Passes the chunks through, and calls `note` with the position of each record. Throws CONFLICT at a split. */
+/** Passes the chunks through, and calls `note` with the position of each record. Throws ABORTED at a split. */
 async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
   for await (const chunk of chunks) {
     for (const [position, record] of recordsOf(chunk)) {
@@ -131,7 +131,7 @@ async function* noting(chunks: Chunks, note: (position: Lsn) => void): Chunks {
 }
 
 function changedMeanwhile(): QuipuError {
-  return new QuipuError("CONFLICT", "a shard was split or merged during the backup; create a new backup");
+  return new QuipuError("ABORTED", "a shard was split or merged during the backup; create a new backup");
 }
 
 async function atMost<Item>(max: number, items: readonly Item[], action: (item: Item) => Promise<void>): Promise<void> {

@@ -52,7 +52,7 @@ export class PrimaryCluster {
 
   /**
    * Resolves to true if the primary cluster serves, and the follower has all changes that it had at the time of the
-   * call. Resolves to false if the cluster is lost. Rejects with CONFLICT if neither holds: the cluster refuses the
+   * call. Resolves to false if the cluster is lost. Rejects with ABORTED if neither holds: the cluster refuses the
    * token, or changes are still arriving.
    */
   async serves(follower: Follower): Promise<boolean> {
@@ -63,7 +63,7 @@ export class PrimaryCluster {
       if (failure === undefined) return true;
       if (isRefusal(failure)) {
         const text = `${name} is still running and rejects this server: ${reasonOf(failure)}. Give both clusters the same admin secret, or stop that cluster`;
-        throw new QuipuError("CONFLICT", text);
+        throw new QuipuError("ABORTED", text);
       }
       await sleep(clock, retryMs);
     }
@@ -75,7 +75,7 @@ export class PrimaryCluster {
     if (lastChanges() === before) return false;
     const next =
       "Run the command again when quipu status shows a small lag. If that cluster has lost some of its shards, stop its nodes first";
-    throw new QuipuError("CONFLICT", `changes are still arriving from ${name}. ${next}`);
+    throw new QuipuError("ABORTED", `changes are still arriving from ${name}. ${next}`);
   }
 
   /** True if any node of the primary cluster answers, even without a quorum. */
@@ -87,7 +87,7 @@ export class PrimaryCluster {
   /**
    * Makes the primary cluster stop acknowledging changes, and resolves when the follower has stored all of them. Every
    * node has to confirm, because one that is cut off could still complete a change later. `cluster` is the id of the
-   * primary cluster, and `by` that of this standby. Rejects with CONFLICT.
+   * primary cluster, and `by` that of this standby. Rejects with ABORTED.
    */
   async retire(follower: Follower, cluster: string, by: string): Promise<void> {
     const { name } = this;
@@ -97,7 +97,7 @@ export class PrimaryCluster {
       const next =
         "Run the command again when that node is back or has left its cluster. On a datastore, it is evicted within seconds; with the built-in log, use quipu cluster remove";
       throw new QuipuError(
-        "CONFLICT",
+        "ABORTED",
         `nothing was changed because a lossless switchover needs every node of ${name}: ${silent}. ${next}`,
       );
     }
@@ -105,9 +105,9 @@ export class PrimaryCluster {
     const [first] = nodes.values();
     // Let one node write the notice first. Otherwise all of them would try at the same time.
     const refusal = first === undefined ? undefined : await this.#within(stepMsMax, retire(first));
-    if (refusal instanceof QuipuError && refusal.code === "CONFLICT") {
+    if (refusal instanceof QuipuError && refusal.code === "ABORTED") {
       throw new QuipuError(
-        "CONFLICT",
+        "ABORTED",
         `this server cannot take over from ${name}: ${refusal.message}. Start it with an empty --data directory to follow the new cluster`,
       );
     }
@@ -125,7 +125,7 @@ export class PrimaryCluster {
     const back =
       "run quipu cluster promote-standby --force on one of that cluster's nodes to make it accept writes again";
     throw new QuipuError(
-      "CONFLICT",
+      "ABORTED",
       `${name} may already be rejecting writes, but this server cannot be sure that it has all of them: ${problem.split(";")[0]}. Run the command again, or ${back}`,
     );
   }
@@ -143,7 +143,7 @@ export class PrimaryCluster {
       if (refusal === undefined) return false;
       const what = `${this.name} is still running and has not confirmed that it has stopped accepting writes: ${reasonOf(refusal)}`;
       const next = `Stop that cluster${isRefusal(refusal) ? ", or give both clusters the same admin secret" : ""}`;
-      throw new QuipuError("CONFLICT", `${what}. ${next}`, { cause });
+      throw new QuipuError("ABORTED", `${what}. ${next}`, { cause });
     }
   }
 

@@ -119,18 +119,18 @@ export class PromotionWatch {
 
   /**
    * Stores the notice that the standby `by` replaces `cluster`. Resolves to a text for the operator when this node
-   * acknowledges no more changes. Rejects with CONFLICT if this is another cluster, or another standby was promoted.
+   * acknowledges no more changes. Rejects with ABORTED if this is another cluster, or another standby was promoted.
    */
   async retire(cluster: string, by: string | undefined): Promise<string> {
     const own = this.#options.node.backup?.clusterId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node is not currently serving");
-    if (own !== cluster) throw new QuipuError("CONFLICT", `this node belongs to cluster ${own}, not to ${cluster}`);
+    if (own !== cluster) throw new QuipuError("ABORTED", `this node belongs to cluster ${own}, not to ${cluster}`);
     const first = (present: Successor): Successor => {
       if (present.cluster !== cluster || present.sinceMs === null)
         return { cluster, sinceMs: Math.round(this.#options.clock.wallMs()), by };
       if (present.by === undefined || present.by === by) return present;
       const since = timeText(present.sinceMs);
-      throw new QuipuError("CONFLICT", `another standby has taken over from it at ${since}`);
+      throw new QuipuError("ABORTED", `another standby has taken over from it at ${since}`);
     };
     await entry.change(this.#options.node.handler, first, { cluster, sinceMs: null });
     await this.#until(() => this.#options.gate.replaced !== undefined, "this node has not applied the notice yet");

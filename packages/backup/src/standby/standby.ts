@@ -29,11 +29,11 @@ const skip = 1_000;
 const noticePauseMs = 500;
 
 /**
- * The errors after which the first copy is tried again. CONFLICT means that a shard was split or merged during the copy.
+ * The errors after which the first copy is tried again. ABORTED means that a shard was split or merged during the copy.
  * Others, such as a wrong address or certificate, end the start.
  */
 const temporaryCodes: ReadonlySet<ErrorCode> = new Set([
-  "CONFLICT",
+  "ABORTED",
   "CONNECTION_LOST",
   "LOG_CORRUPT",
   "NOQUORUM",
@@ -303,16 +303,13 @@ export class Standby {
 
   /**
    * Promotes the standby. Resolves to a text for the operator once the promotion is certain; the node opens in the
-   * background. With `force`, a primary cluster that still serves is told to refuse changes. Rejects with CONFLICT if
+   * background. With `force`, a primary cluster that still serves is told to refuse changes. Rejects with ABORTED if
    * the promotion would lose changes that can be had, and with BACKUP_CORRUPT if a stored file is damaged.
    */
   async promote(force: boolean): Promise<string> {
     const follower = this.#follower;
     if (this.#isPromoting || this.#isBecomingPrimary) {
-      throw new QuipuError(
-        "CONFLICT",
-        "this cluster is already taking over: quipu status shows when it accepts writes",
-      );
+      throw new QuipuError("ABORTED", "this cluster is already taking over: quipu status shows when it accepts writes");
     }
     if (follower === undefined) throw this.#options.notReady();
     this.#isPromoting = true;
@@ -365,7 +362,7 @@ export class Standby {
     if (hasAllItCanGet && follower === this.#follower) return;
     const next = "Run the command again when quipu status shows a small lag, or stop the nodes of that cluster";
     const text = `this server is far behind and is copying the state of ${this.#primary.name} again. ${next}`;
-    throw new QuipuError("CONFLICT", text);
+    throw new QuipuError("ABORTED", text);
   }
 
   /**
@@ -376,7 +373,7 @@ export class Standby {
     const cluster = this.#followed;
     if (force && cluster !== undefined) return await this.#primary.retire(follower, cluster, await this.#files.id());
     const next = "With --force, that cluster stops accepting writes, and this one takes over with all of its data";
-    throw new QuipuError("CONFLICT", `${this.#primary.name} is still serving. ${next}`);
+    throw new QuipuError("ABORTED", `${this.#primary.name} is still serving. ${next}`);
   }
 
   /**

@@ -81,7 +81,7 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
   } catch (error) {
     await remove();
     const isAgain =
-      error instanceof QuipuError && ["CONFLICT", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
+      error instanceof QuipuError && ["ABORTED", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
     if (!isAgain) throw error;
     await untilNoSplit(source);
     return await create(files, source, attempt + 1);

@@ -32,7 +32,7 @@ export async function runLocked(name: string, words: readonly string[], options:
   try {
     const kind = permits === undefined ? { shared } : { permits };
     const lock = await client.lock(name, { waitMs: wait, forMs, owner, ...kind });
-    if (lock === null) throw new QuipuError("CONFLICT", `the lock ${name} is held by another client`);
+    if (lock === null) throw new QuipuError("ABORTED", `the lock ${name} is held by another client`);
     let code: number;
     try {
       code = await run(lock, words, forMs * graceShare);

@@ -49,7 +49,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     }
     if (node.shards.map.hasEnded(shard))
       return { text: `shard ${into} now has the slots of shard ${shard}, which no longer exists` };
-    throw new QuipuError("CONFLICT", `the merge was canceled, and nothing was changed: ${reason ?? "try again"}`);
+    throw new QuipuError("ABORTED", `the merge was canceled, and nothing was changed: ${reason ?? "try again"}`);
   },
 };
 

@@ -64,7 +64,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
       throw new QuipuError("INDOUBT", `shard ${shard} is being split: ${why}; quipu shards shows when it is done`);
     }
     const split = node.shards.map.past.find(isIt);
-    if (split === undefined) throw new QuipuError("CONFLICT", "the split was canceled, and nothing was changed");
+    if (split === undefined) throw new QuipuError("ABORTED", "the split was canceled, and nothing was changed");
     // In a datastore, the next request for either shard would be refused until the new one is published.
     const isFree = (): boolean => tiedTo(topology.state, shard) === undefined;
     await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isFree);

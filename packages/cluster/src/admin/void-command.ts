@@ -74,7 +74,7 @@ interface Answer extends ReplicaProgress {
 
 /**
  * Voids a command, if every member of the cluster answers that it has not applied the command and is not about to.
- * Otherwise it rejects with INVALID_ARGUMENT or CONFLICT, and changes nothing.
+ * Otherwise it rejects with INVALID_ARGUMENT or ABORTED, and changes nothing.
  */
 export async function voidCommandInCluster(
   node: ClusterNode,
@@ -103,7 +103,7 @@ export async function voidCommandInCluster(
   const published = node.topology && publishedOf(node.topology.state, shard).checkpoints.at(-1);
   if (published !== undefined && published.position >= failed.position)
     throw new QuipuError(
-      "CONFLICT",
+      "ABORTED",
       "a node has applied the command, so it cannot be voided: the other nodes will load that node's checkpoint",
     );
   return await decide(metadata, request, { ...failed, stopped: failed.stopped });
@@ -136,7 +136,7 @@ interface Asked {
   readonly progress: ReplicaProgress | Promise<ReplicaProgress | undefined> | undefined;
 }
 
-/** Collects the progress of all members. Rejects with CONFLICT unless all of them answer. */
+/** Collects the progress of all members. Rejects with ABORTED unless all of them answer. */
 async function answersOf(adviceIfLost: string, asked: readonly Asked[]): Promise<readonly Answer[]> {
   const results = await Promise.allSettled(asked.map(({ progress }) => Promise.resolve(progress)));
   const answers: Answer[] = [];
@@ -148,10 +148,7 @@ async function answersOf(adviceIfLost: string, asked: readonly Asked[]): Promise
   }
   if (silent.length === 0) return answers;
   const todo = `Start it or, if it is permanently lost, ${adviceIfLost}; nothing was changed`;
-  throw new QuipuError(
-    "CONFLICT",
-    `no response from ${silent.join(", ")}, which may have applied the command. ${todo}`,
-  );
+  throw new QuipuError("ABORTED", `no response from ${silent.join(", ")}, which may have applied the command. ${todo}`);
 }
 
 function notStoppedAt(shard: number, command: string, answers: readonly ReplicaProgress[]): QuipuError {
@@ -164,7 +161,7 @@ function notStoppedAt(shard: number, command: string, answers: readonly ReplicaP
 }
 
 /**
- * Throws CONFLICT if this replica may have applied the command, or still may. A replica that has stopped earlier, or
+ * Throws ABORTED if this replica may have applied the command, or still may. A replica that has stopped earlier, or
  * waits for a snapshot, will not apply the command before it learns of the decision.
  */
 function requireNotApplied({ name, phase, position, stopped }: Answer, failed: Answer): void {
@@ -172,8 +169,8 @@ function requireNotApplied({ name, phase, position, stopped }: Answer, failed: A
   if (phase === "none" || isSame) return;
   if (position >= failed.position) {
     const next = stopped === undefined ? "the other replicas will copy its state" : `it has stopped at ${stopped.what}`;
-    throw new QuipuError("CONFLICT", `${name} may have applied the command, so it cannot be voided: ${next}`);
+    throw new QuipuError("ABORTED", `${name} may have applied the command, so it cannot be voided: ${next}`);
   }
   if (phase === "failed" || phase === "fetching") return;
-  throw new QuipuError("CONFLICT", `${name} has not reached the command yet and may be able to apply it; retry`);
+  throw new QuipuError("ABORTED", `${name} has not reached the command yet and may be able to apply it; retry`);
 }

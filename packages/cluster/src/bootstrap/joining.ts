@@ -125,7 +125,7 @@ export class Joining {
     return this.#result;
   }
 
-  /** Resolves when this node may create a cluster. Rejects with CONFLICT if one exists, or might exist. */
+  /** Resolves when this node may create a cluster. Rejects with ABORTED if one exists, or might exist. */
   init(): Promise<void> {
     if (this.#init !== undefined) return Promise.reject(notCreated("quipu cluster init is already running here"));
     return new Promise((resolve, reject) => {
@@ -303,5 +303,5 @@ export class Joining {
 
 /** Returns the error with which `quipu cluster init` is refused. */
 export function notCreated(reason: string): QuipuError {
-  return new QuipuError("CONFLICT", `no cluster was created: ${reason}`);
+  return new QuipuError("ABORTED", `no cluster was created: ${reason}`);
 }

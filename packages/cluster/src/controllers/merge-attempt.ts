@@ -193,5 +193,5 @@ export class MergeAttempt {
 }
 
 function ended(why: string): QuipuError {
-  return new QuipuError("CONFLICT", `a merge attempt failed: ${why}`);
+  return new QuipuError("ABORTED", `a merge attempt failed: ${why}`);
 }

@@ -67,7 +67,7 @@ class RecoveredState {
     const [{ map }, { recovery }] = [options.topology, options.topology.placementOf(shard)];
     invariant(map !== undefined, "a cluster without shards recovers one");
     if (recovery?.survivor !== options.member)
-      throw new QuipuError("CONFLICT", "another copy was chosen in the meantime");
+      throw new QuipuError("ABORTED", "another copy was chosen in the meantime");
     this.#shard = shard;
     this.#own = own;
     this.#options = options;
@@ -143,7 +143,7 @@ class RecoveredState {
       const [staying, base] = [slots.without(leaving), lsn(machine.appliedLsn + 2)];
       recoveryWriter(machine).write([{ type: "split", child, epoch, base, leaving, staying }]);
       if (machine.epoch !== epoch)
-        throw new QuipuError("CONFLICT", "its copy ends during a transaction on a hold and cannot be split");
+        throw new QuipuError("ABORTED", "its copy ends during a transaction on a hold and cannot be split");
       await this.#divide(machine, false);
     }
   }

@@ -79,9 +79,7 @@ export class SplitController {
     // The node's own map follows change by change, and one of them is no longer known.
     this.close();
     const what = "this node has missed more shard merges than the cluster remembers";
-    this.#options.onFatal(
-      new QuipuError("CONFLICT", `${what}. This process will exit and catch up at its next start.`),
-    );
+    this.#options.onFatal(new QuipuError("ABORTED", `${what}. This process will exit and catch up at its next start.`));
     return undefined;
   }
 
@@ -173,9 +171,9 @@ export class SplitController {
       staying,
       isPlanned,
     });
-    // CONFLICT means that a transaction is changing a hold that the split would divide. It ends soon, and the next pass
+    // ABORTED means that a transaction is changing a hold that the split would divide. It ends soon, and the next pass
     // retries.
-    if (outcome.type === "error" && outcome.code !== "CONFLICT") {
+    if (outcome.type === "error" && outcome.code !== "ABORTED") {
       throw new Error(`shard ${shard} cannot be split: ${outcome.code}`);
     }
   }

@@ -66,7 +66,7 @@ export function chainStoreOf(shard: number, metadata: TransactionalStore, topolo
         await topology.change({ type: "storeChain", shard, chain: decodeChain(key, version + 1, value), revision });
         return true;
       } catch (error) {
-        if (error instanceof QuipuError && error.code === "CONFLICT") return false;
+        if (error instanceof QuipuError && error.code === "ABORTED") return false;
         throw error;
       }
     },

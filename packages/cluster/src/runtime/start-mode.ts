@@ -122,7 +122,7 @@ export class StartMode {
 
   /**
    * Makes a waiting node the first one of a new cluster, and resolves to the cluster's id when that is on disk. Rejects
-   * with CONFLICT if a cluster exists, or might exist.
+   * with ABORTED if a cluster exists, or might exist.
    */
   async init(): Promise<number> {
     const belongs = (id: number): QuipuError => notCreated(`this node already belongs to cluster ${clusterText(id)}`);

@@ -32,7 +32,7 @@ export function newestBaseOf(chain: Chain | undefined): number {
   return Math.max(last?.base ?? 0, last?.jumpsTo ?? 0, chain?.next?.jumpsTo ?? 0);
 }
 
-/** Returns the writes of a change of a shard's chain. Throws CONFLICT if the chain has to be computed again. */
+/** Returns the writes of a change of a shard's chain. Throws ABORTED if the chain has to be computed again. */
 export function changeChain(state: TopologyState, change: ChainChange): TopologyWrites {
   const { shard } = change;
   if (state.map?.isForgotten(shard) === true) throw conflict(shard, "the shard no longer exists");
@@ -90,5 +90,5 @@ function enteringGroup(
 }
 
 function conflict(shard: number, why: string): QuipuError {
-  return new QuipuError("CONFLICT", `the log of shard ${shard} was not changed: ${why}`);
+  return new QuipuError("ABORTED", `the log of shard ${shard} was not changed: ${why}`);
 }

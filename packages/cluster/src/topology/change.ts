@@ -42,7 +42,7 @@ const registryBytesMax = 96 * 1024;
  *
  * @param rules Tests only: replaces the rules, to show that the invariants are checked.
  * @throws {QuipuError} INVALID_ARGUMENT if the change is not possible, OVERLOADED if other work has to end first,
- * CONFLICT if a chain has to be computed again, and a {@link TopologyViolation} if the result would be invalid.
+ * ABORTED if a chain has to be computed again, and a {@link TopologyViolation} if the result would be invalid.
  */
 export function writesOf(
   state: TopologyState,

@@ -366,7 +366,7 @@ async function clusterPrimaries(link: Pipeline, address: Address): Promise<reado
 
 function slotsMove(name: string): QuipuError {
   const text = `the Redis Cluster at ${name} is moving slots, so keys could be missed: run the command again when it has finished`;
-  return new QuipuError("CONFLICT", text);
+  return new QuipuError("ABORTED", text);
 }
 
 // Tells from `INFO` whether a Redis is the one that an import has read before, and whether it may have lost data since

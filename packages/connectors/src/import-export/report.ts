@@ -69,7 +69,7 @@ export interface Problem {
 /** The errors that concern only one counter. Any other error stops the import, which continues in the next run. */
 const counterErrors: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   ...(["OUT_OF_BOUNDS", "OVERFLOW", "NOT_AN_INTEGER", "ONLY_UP", "HELD", "INVALID_ARGUMENT"] as const),
-  ...(["VALUE_TOO_LARGE", "KEY_TOO_LARGE", "CONFLICT", "BOUND_EXCLUDES_VALUE", "WRONG_TYPE", "KEPT"] as const),
+  ...(["VALUE_TOO_LARGE", "KEY_TOO_LARGE", "ABORTED", "BOUND_EXCLUDES_VALUE", "WRONG_TYPE", "KEPT"] as const),
 ]);
 
 export function problem(entry: Entry, why: string, next: Problem["next"]): Problem {

@@ -205,7 +205,7 @@ const fromShards: readonly KnownDifference[] = [
   {
     from: "shards",
     subject: "Different results",
-    text: "An increment that doesn't fit waits for open transactions on its counter, and fails with `CONFLICT` after 5 seconds.",
+    text: "An increment that doesn't fit waits for open transactions on its counter, and fails with `TRYAGAIN` after 5 seconds.",
   },
   {
     from: "shards",

@@ -28,7 +28,7 @@ export function registerBackup(application: HttpApplication, present: () => Node
     }
     if (meant !== undefined && meant !== found.clusterId) {
       const text = `this node belongs to cluster ${found.clusterId}, not ${meant}: it was restored, or it is a different node`;
-      throw new QuipuError("CONFLICT", text);
+      throw new QuipuError("ABORTED", text);
     }
     return found;
   };

@@ -39,14 +39,14 @@ export function datastoreTargetOf(
       try {
         if (await hasPromoted())
           throw new QuipuError(
-            "CONFLICT",
+            "ABORTED",
             "another standby was promoted into it. Restart this server to join that cluster",
           );
         await withConnection(access, (connection) => requireRoom(connection.service, bytes));
       } catch (error) {
         if (!(error instanceof QuipuError)) throw error;
         throw new QuipuError(
-          "CONFLICT",
+          "ABORTED",
           `this standby was not promoted because of a problem with its datastore: ${error.message}`,
         );
       }

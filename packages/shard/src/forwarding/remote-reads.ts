@@ -185,9 +185,7 @@ export class RemoteReads {
     let at = 0;
     for (const { queue, count } of group.parts) {
       const outcomes = answer.outcomes.slice(at, (at += count));
-      const reserved = waits
-        ? -1
-        : outcomes.findIndex((each) => each instanceof QuipuError && each.code === "CONFLICT");
+      const reserved = waits ? -1 : outcomes.findIndex((each) => each instanceof QuipuError && each.code === "ABORTED");
       this.#deliver(queue, reserved < 0 ? outcomes : outcomes.slice(0, reserved));
       this.#continue(queue, reserved >= 0);
     }

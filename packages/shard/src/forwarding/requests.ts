@@ -40,7 +40,7 @@ export type ForwardedRequest =
       readonly type: "reads";
       readonly after: Lsn | undefined;
       readonly epoch: number;
-      /** If false, a read of a reserved key gets CONFLICT at once, so that it does not delay the others. */
+      /** If false, a read of a reserved key gets ABORTED at once, so that it does not delay the others. */
       readonly waits: boolean;
       readonly operations: readonly ReadOperation[];
     }

@@ -67,7 +67,7 @@ export class HeldReads {
   }
 
   /**
-   * Calls `end` when the transactions that are prepared now have finished, or with CONFLICT after
+   * Calls `end` when the transactions that are prepared now have finished, or with ABORTED after
    * {@link heldReadMsMax}.
    */
   hold(caller: Caller, operation: ReadOperation, end: HeldRead["end"]): void {
@@ -131,5 +131,5 @@ export function keysOfRead(operation: ReadOperation): {
 }
 
 export function reservedError(): QuipuError {
-  return new QuipuError("CONFLICT", "the key is reserved by a cross-shard transaction that has not finished; retry");
+  return new QuipuError("ABORTED", "the key is reserved by a cross-shard transaction that has not finished; retry");
 }

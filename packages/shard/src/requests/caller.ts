@@ -109,14 +109,14 @@ export interface LocalReplyRequest {
  * was requested after this call; one tail serves all waiting reads. A caller must not submit a write, local reply or
  * `readInOrder` before its pending reads are answered, because that request would overtake them.
  *
- * Both then wait for the prepared transactions that change their keys, and fail with CONFLICT if these do not end in
+ * Both then wait for the prepared transactions that change their keys, and fail with ABORTED if these do not end in
  * time.
  */
 export interface ReadRequest {
   readonly type: "read" | "readInOrder";
   /**
    * Instead of waiting for a prepared transaction: "ignore" it (read modes `session` and `stale`), or "refuse" with
-   * CONFLICT at once.
+   * ABORTED at once.
    */
   readonly ifReserved?: "ignore" | "refuse" | undefined;
   readonly operation: ReadOperation;

@@ -317,7 +317,7 @@ export function failureOf(result: StepResult): AttemptFailure {
     case "die":
       return { type: "again", because: "conflict" };
     case "failed":
-      if (result.code === "CONFLICT") return { type: "again", because: "conflict" };
+      if (result.code === "ABORTED") return { type: "again", because: "conflict" };
       return { type: "refused", index: 0, code: result.code };
     case "lost":
       if (isReturned(result)) return { type: "again", because: "loss" };

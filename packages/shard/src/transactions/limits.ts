@@ -27,7 +27,7 @@ export interface CoordinatorLimits {
   readonly attemptMsMax: number;
   /** An upper bound for the difference between the clocks of two nodes that write records. */
   readonly clocksDifferMs: number;
-  /** The caller gets a reply within this time: the outcome, CONFLICT or INDOUBT. */
+  /** The caller gets a reply within this time: the outcome, ABORTED or INDOUBT. */
   readonly requestMs: number;
   /**
    * Pause before the next attempt after a conflict: between this and twice this. It doubles each time, up to

@@ -150,7 +150,7 @@ export class Request {
     }
     if (this.#attempt !== undefined) this.#attempt.isGivenUp = true;
     if (this.#hadConflict)
-      this.#fail("CONFLICT", `other transactions reserved the same keys for ${requestMs} ms; nothing was changed`);
+      this.#fail("ABORTED", `other transactions reserved the same keys for ${requestMs} ms; nothing was changed`);
     else this.#fail(this.#unanswered, `a shard did not respond within ${requestMs} ms; nothing was changed`);
   }
 
@@ -300,7 +300,7 @@ export class Request {
         return await this.#refuse(changed);
       case "refused": {
         // Since the coordinator read the hold, it was created or has expired, or a transaction has reserved its counters.
-        if (attemptFailure.code === "CONFLICT") return false;
+        if (attemptFailure.code === "ABORTED") return false;
         if (!this.#isJoint && this.#mayHideOther(attemptFailure)) {
           this.#isJoint = true;
           return false;
@@ -385,7 +385,7 @@ export class Request {
     this.#options.settle(result);
   }
 
-  #fail(code: "INDOUBT" | "CONFLICT" | "NOQUORUM" | "OVERLOADED", message: string): void {
+  #fail(code: "INDOUBT" | "ABORTED" | "NOQUORUM" | "OVERLOADED", message: string): void {
     this.#answer(new QuipuError(code, message));
   }
 }

@@ -117,7 +117,7 @@ export class SharedTransactions {
   /** A command runs again, alone, if it has changed nothing and the others may have caused its error. */
   #settleOne({ command, user, settle }: Call, result: OutcomeValue | QuipuError, at: number): void {
     if (result instanceof QuipuError) {
-      const isOfOthers = isImpossible(result) || (result.code === "CONFLICT" && areAdditions(operationsOf(command)));
+      const isOfOthers = isImpossible(result) || (result.code === "ABORTED" && areAdditions(operationsOf(command)));
       return isOfOthers ? this.#run(command, settle, user) : settle(result);
     }
     if (command.type === "transaction") {

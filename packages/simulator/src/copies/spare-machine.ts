@@ -183,7 +183,7 @@ export class SpareMachine {
       const answer = await new Promise<Answer>((resolve) =>
         handler.submit(new CallbackCaller(resolve, undefined), 0, { type: "write", command }),
       );
-      if (answer instanceof QuipuError && answer.code !== "CONFLICT") throw answer;
+      if (answer instanceof QuipuError && answer.code !== "ABORTED") throw answer;
       if (!(answer instanceof QuipuError) && !isRetriable(answer)) return answer;
       await sleep(this.clock, retryMs);
     }

@@ -113,7 +113,7 @@ export class Asker {
     const answer = await this.#ask(
       this.#options.failpoints.read === undefined ? { type: "read", operation } : ignoring,
     );
-    return answer instanceof QuipuError || !isRetriable(answer) ? answer : new QuipuError("CONFLICT", "not read");
+    return answer instanceof QuipuError || !isRetriable(answer) ? answer : new QuipuError("ABORTED", "not read");
   }
 
   /**
@@ -161,7 +161,7 @@ export class Asker {
       const answer = await this.ask(operation);
       if (answer instanceof QuipuError) continue;
       if (answer.type !== "error" || allowed.includes(answer.code)) return answer;
-      const isTemporary = answer.code === "CONFLICT" || answer.code === "OVERLOADED";
+      const isTemporary = answer.code === "ABORTED" || answer.code === "OVERLOADED";
       check(isTemporary, "reply-differs", () => `${commandText(operation)} answered ${outcomeText(answer)}`);
     }
   }
@@ -322,9 +322,7 @@ function refusalOf({ code }: QuipuError): OutcomeValue | undefined {
 
 /** True if the reply says that nothing was done and nothing was remembered, so that a retry may succeed. */
 export function isRetriable(answer: OutcomeValue): boolean {
-  return (
-    answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "CONFLICT") && !isUserLimit(answer)
-  );
+  return answer.type === "error" && (answer.code === "OVERLOADED" || answer.code === "ABORTED") && !isUserLimit(answer);
 }
 
 /** True if the reply refuses a request because its user has reached a limit. */

@@ -34,7 +34,7 @@ const estimate = 10;
 const pauseUsMax = 250_000;
 /** No window under the prefix `bill ` is dropped sooner. Those under `bill brief ` go after two periods. */
 const keptMsMin = 400 * 200;
-const erasingErrors: readonly string[] = ["HELD", "CONFLICT", "OVERLOADED", "INDOUBT"];
+const erasingErrors: readonly string[] = ["HELD", "ABORTED", "OVERLOADED", "INDOUBT"];
 const addToBoth = "redis.call('INCRBY', KEYS[1], ARGV[1]) return redis.call('INCRBY', KEYS[2], ARGV[1])";
 
 /** The workload "quotas" sends these with its own rules. The windows or their number differ from one change to the next. */

@@ -92,7 +92,7 @@ export class SaleWorkload implements MixedWorkload {
         if (answer.type === "error" && answer.code === "OUT_OF_BOUNDS") return false;
         // An earlier attempt made the hold, and it has expired.
         if (answer.type === "error" && answer.code === "HOLD_ENDED") return true;
-        const isTemporary = answer.type === "error" && (answer.code === "CONFLICT" || answer.code === "OVERLOADED");
+        const isTemporary = answer.type === "error" && (answer.code === "ABORTED" || answer.code === "OVERLOADED");
         check(isTemporary, "reply-differs", () => `a hold answered ${JSON.stringify(answer)}`);
       }
       await this.#asker.pause(50_000);

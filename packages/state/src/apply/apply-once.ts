@@ -143,7 +143,7 @@ function onceAroundCommand(state: State, reader: ByteReader, commandStart: numbe
   if (isExempt && outcome.type === "error") return refusalOfLimit(state, reader.source);
   if (command.type === "erase" && isStillErasing(command, outcome)) return outcome;
   // This error asks for a retry, which must not get it again.
-  const isConflict = outcome.type === "error" && outcome.code === "CONFLICT";
+  const isConflict = outcome.type === "error" && outcome.code === "ABORTED";
   if (isConflict && command.type !== "transaction" && isOnCustomer(command)) return outcome;
   const description = takesDescription(state, outcome) ? describe(state, firstKeyOf(command)) : undefined;
   // A read has no effects, but its reply counts for the whole retention, unless it is an error.

@@ -150,12 +150,12 @@ function mayOverdraw({ counters }: State, id: number, { database, key, delta }: 
 }
 
 /**
- * Returns CONFLICT if a cross-shard transaction has prepared a new value for the counter or its closed windows, and would
+ * Returns ABORTED if a cross-shard transaction has prepared a new value for the counter or its closed windows, and would
  * overwrite this addition. The command has waited for such transactions ({@link Needs.implied}), unless the hold itself was opened
  * while it waited.
  */
-function refusalOfIntent({ intents }: State, { database, key }: Addition): "CONFLICT" | null {
-  return intents.find(database, key)?.admits("add") === false ? "CONFLICT" : null;
+function refusalOfIntent({ intents }: State, { database, key }: Addition): "ABORTED" | null {
+  return intents.find(database, key)?.admits("add") === false ? "ABORTED" : null;
 }
 
 export function book(state: State, database: number, { key, delta, counter, next, spent, past }: Booking): void {

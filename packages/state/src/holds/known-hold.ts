@@ -119,7 +119,7 @@ const closingBrace = 0x7d;
 
 /** Returns the error for a hold with parts on other shards that did not get this command in the right form. */
 export function spreadHold(name: Uint8Array): OutcomeValue {
-  return failure("CONFLICT", { type: "spreadHold", id: idOf(name) });
+  return failure("ABORTED", { type: "spreadHold", id: idOf(name) });
 }
 
 /** Returns the error for a request that reuses the id of an open hold with different arguments. */

@@ -18,7 +18,7 @@ const firstDrainMs = 2_000;
 const drainMsMax = 128_000;
 
 /**
- * Returns ok if the step is done, and 0 if it has to be sent again. Errors: CONFLICT if the attempt cannot go on, and
+ * Returns ok if the step is done, and 0 if it has to be sent again. Errors: ABORTED if the attempt cannot go on, and
  * OVERLOADED if the target is short of memory or disk.
  */
 export function applyMerge(state: State, { merge, step }: MergeCommand, isAlone: boolean): OutcomeValue {
@@ -28,9 +28,9 @@ export function applyMerge(state: State, { merge, step }: MergeCommand, isAlone:
     isAlone && merge.source > 0 && sourceSlots.size > 0 && sourceSlots.without(targetSlots).equals(sourceSlots);
   if (!isValid) return failure("INVALID_ARGUMENT");
   const [epoch, slots] = step.type === "freeze" ? [merge.sourceEpoch, sourceSlots] : [merge.targetEpoch, targetSlots];
-  if (epoch !== state.epoch + 1 || state.slots?.equals(slots) === false) return failure("CONFLICT");
+  if (epoch !== state.epoch + 1 || state.slots?.equals(slots) === false) return failure("ABORTED");
   if (step.type === "freeze") return freeze(state, merge, step.flushes, step.rulesVersion);
-  if (merge.id <= state.merge.progress.cancelledId) return step.type === "cancel" ? ok : failure("CONFLICT");
+  if (merge.id <= state.merge.progress.cancelledId) return step.type === "cancel" ? ok : failure("ABORTED");
   if (step.type === "import") return applyImport(state, merge, step);
   if (step.type === "rules") return awaitRules(state, merge, step.version);
   // Versions of keys must not go back, so the positions of this log first have to be above those of the source.
@@ -54,14 +54,14 @@ export function flushCountOf({ flushes }: State): number {
 
 /** From now on, the target adopts no newer rules than its source has. Returns ok if the two have the same. */
 function awaitRules(state: State, merge: ShardMerge, version: number): OutcomeValue {
-  if (state.merge.imported?.id !== merge.id) return failure("CONFLICT");
+  if (state.merge.imported?.id !== merge.id) return failure("ABORTED");
   state.merge.change({ rulesVersionMax: Math.max(version, state.merge.progress.rulesVersionMax ?? 0) });
   return state.counters.rules.list.version === version ? ok : zero;
 }
 
 /** A shard freezes only without transactions (M5). While it has some, it drains: it lets no new ones begin. */
 function freeze(state: State, merge: ShardMerge, flushes: number, rulesVersion: number): OutcomeValue {
-  if (flushes !== flushCountOf(state) || state.merge.imported !== undefined) return failure("CONFLICT");
+  if (flushes !== flushCountOf(state) || state.merge.imported !== undefined) return failure("ABORTED");
   const { list, areWindowsSettled } = state.counters.rules;
   if (list.version !== rulesVersion || !areWindowsSettled || awaitsTransactions(state)) return zero;
   if (state.branches.size > 0 || state.decisions.commitments.size > 0) {
@@ -92,7 +92,7 @@ export function awaitsTransactions({ merge, branches, decisions, logTimeMs }: St
 function applyImport(state: State, merge: ShardMerge, step: ImportStep): OutcomeValue {
   const { role } = state.merge.progress;
   if (role.type !== "importing" || role.merge.id !== merge.id || role.attempt !== step.attempt)
-    return failure("CONFLICT");
+    return failure("ABORTED");
   if (step.number !== role.next) return step.number < role.next ? ok : zero;
   if (step.mayRefuse && state.context.exhausted !== 0) return failure("OVERLOADED");
   invariant(state.lsn >= role.merge.base, `M8: the target imports at ${state.lsn}, below ${role.merge.base}`);

@@ -37,7 +37,7 @@ export const ofCustomer: OfCustomer = {
 export const isValid = ({ database, key }: KeyName): boolean => database < systemDatabase && isCustomerName(key);
 
 export function refusal(
-  code: "INVALID_ARGUMENT" | "CONFLICT" | "ONLY_UP",
+  code: "INVALID_ARGUMENT" | "ABORTED" | "ONLY_UP",
   key: Uint8Array,
   problem: CustomerProblem,
 ): OutcomeValue {

@@ -123,7 +123,7 @@ function refusalOfErasing(state: State, operation: Erase, keys: readonly Uint8Ar
     step.cursor === 0
       ? isBusy(state, operation, false)
       : keys.some((key) => intents.find(database, key)?.isOwned === true);
-  return isInUse ? refusal("CONFLICT", name, "busy") : undefined;
+  return isInUse ? refusal("ABORTED", name, "busy") : undefined;
 }
 
 /** Names the first key with open holds, among `keys` and those that no page has, because their counters are missing. */

@@ -204,7 +204,7 @@ export const setPeriod: WriteKind<SetPeriod> = {
     if (before !== undefined && compareBytes(encodePeriod({ ...before, first: null }), encodePeriod(regular)) === 0)
       return periodOutcome(false, current as Span);
     if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
-      return refusal("CONFLICT", key, "busy");
+      return refusal("ABORTED", key, "busy");
     const first: FirstWindow | undefined = current && {
       startMs: affected.startMs,
       endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
@@ -259,8 +259,8 @@ export const newPeriod: WriteKind<NewPeriod> = {
     const full = inOrder.find((each) => counters.windows.bytesOf({ database, key: each }) > bookLimits.windowBytesMax);
     if (full !== undefined) return refusal("INVALID_ARGUMENT", full, "tooManyWindows");
     const early = inOrder.find((each) => wouldCloseTwice(state, { database, key: each }));
-    if (early !== undefined) return refusal("CONFLICT", early, "justClosed");
-    if (isBusy(state, operation, true) || hasKeptKey(state, database, keys)) return refusal("CONFLICT", key, "busy");
+    if (early !== undefined) return refusal("ABORTED", early, "justClosed");
+    if (isBusy(state, operation, true) || hasKeptKey(state, database, keys)) return refusal("ABORTED", key, "busy");
     const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
     const { endMs } = spanOf({ period, first: null }, logTimeMs);
     const first = { startMs: logTimeMs, endMs, cutStartMs: Math.min(affected.startMs, current.startMs) };

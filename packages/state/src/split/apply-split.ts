@@ -9,7 +9,7 @@ import { isChangedBySplit } from "@quipu/tables/holds/moved-holds";
 import type { State } from "@quipu/tables/state";
 
 /**
- * ok | error, and nothing is done: CONFLICT if the slots have changed, or if a transaction changes a hold that would
+ * ok | error, and nothing is done: ABORTED if the slots have changed, or if a transaction changes a hold that would
  * get parts.
  */
 export function applySplit(state: State, command: SplitCommand, isAlone: boolean): OutcomeValue {
@@ -23,7 +23,7 @@ export function applySplit(state: State, command: SplitCommand, isAlone: boolean
   if (!isValid) return failure("INVALID_ARGUMENT");
   const isPresent = epoch === state.epoch + 1 && (state.slots?.equals(leaving.with(staying)) ?? true);
   const isMerging = state.merge.imported !== undefined;
-  if (!isPresent || isMerging || isHoldInTransaction(state, leaving)) return failure("CONFLICT");
+  if (!isPresent || isMerging || isHoldInTransaction(state, leaving)) return failure("ABORTED");
   state.waitQueue.returnAll();
   state.locks.answerAll(state);
   state.epoch = epoch;

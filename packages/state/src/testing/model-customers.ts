@@ -134,7 +134,7 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
   if (withPeriod.length > 0 && !withPeriod.includes(name)) return error("INVALID_ARGUMENT");
   const keys = namesIn(state.counters, database).filter((key) => follows(state, database, name, key));
   if (keys.some((key) => ruled(state.rules, database, key, "onlyUp") === true)) return error("ONLY_UP");
-  if (keys.some((key) => state.booksOf(database, key).windows.at(-1)?.endMs === logTimeMs)) return error("CONFLICT");
+  if (keys.some((key) => state.booksOf(database, key).windows.at(-1)?.endMs === logTimeMs)) return error("ABORTED");
   const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
   const first = {
     startMs: logTimeMs,

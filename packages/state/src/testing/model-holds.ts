@@ -216,7 +216,7 @@ export function settle(state: ModelState, operation: Variant<"settle">): Expecte
   if (known.state !== "open" && (known.state !== "expired" || step !== undefined)) return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
-  if (isMisjudged(known, operation)) return error("CONFLICT");
+  if (isMisjudged(known, operation)) return error("ABORTED");
   const totals =
     amounts?.map((amount) => ({ key: textOf(amount.key), delta: BigInt(amount.delta) })) ??
     known.amounts.map((amount) => ({ key: amount.key, delta: amount.booked + heldIn(amount) }));
@@ -427,7 +427,7 @@ export function release(state: ModelState, operation: Variant<"release">): Expec
   if (known.state !== "open" && known.state !== "expired") return ended(known);
   if (isForbidden(known, operation)) return error("NOT_PERMITTED");
   if (operation.isInBatch === true && hasSeveralSlots(known)) return error("CROSS_SLOT");
-  if (isMisjudged(known, operation)) return error("CONFLICT");
+  if (isMisjudged(known, operation)) return error("ABORTED");
   state.holds.set(name, closed(known, "released", state));
   if (known.state === "expired") return integer(0);
   const getsBack = (amount: ModelAmount): boolean =>

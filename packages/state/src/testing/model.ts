@@ -275,7 +275,7 @@ export class Model {
     }
     const reply = this.#command(command.command);
     if (reply.type === "error" && ["FENCED", "NO_SCRIPT", "OVERLOADED"].includes(reply.code)) return reply;
-    if (reply.type === "error" && reply.code === "CONFLICT" && command.command.type === "newPeriod") return reply;
+    if (reply.type === "error" && reply.code === "ABORTED" && command.command.type === "newPeriod") return reply;
     if (isRuled && bornAtMs !== null) {
       this.state.keyLagMs = Math.min(this.state.keyLagMs, Math.max(0, logTimeMs - bornAtMs));
     }

@@ -35,7 +35,7 @@ export function applyDecide(state: State, step: DecideCommand): StepAnswer | Sta
 
 function commit(state: State, step: DecideCommand, needs: readonly Need[]): StepAnswer {
   const { transaction, deadlineMs, startedAtMs, participants, work } = step;
-  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
+  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "ABORTED" };
   if (state.hasOverdue) removeOverdueOfAll(state, work);
   const refusal = refusalOf(state, work);
   if (refusal !== null) return refusal;

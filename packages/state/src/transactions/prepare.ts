@@ -51,7 +51,7 @@ export function applyPrepare(state: State, step: PrepareCommand): StepAnswer | S
 export function vote(state: State, step: PrepareCommand, needs: readonly Need[]): StepAnswer {
   const { work } = step;
   // The hold was opened after the coordinator had read it.
-  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "CONFLICT" };
+  if (!areAllNamed(state, work, needs)) return { type: "failed", code: "ABORTED" };
   // In the trial run, the expiry of a hold would change counters that the branch has not claimed.
   for (const need of needs) if (need.mode === "write") endHoldIfDue(state, need);
   if (state.hasOverdue) removeOverdueOfAll(state, work);

@@ -127,7 +127,7 @@ export class ShardPicture {
     const planned = this.#waiting.get(lsn);
     must(planned !== undefined, `record ${lsn} had nobody waiting`);
     this.#waiting.delete(lsn);
-    if (outcome !== "CONFLICT") this.#done(planned as Planned, outcome);
+    if (outcome !== "ABORTED") this.#done(planned as Planned, outcome);
   }
 
   #done(planned: Planned, outcome: string): void {

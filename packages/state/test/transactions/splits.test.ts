@@ -117,7 +117,7 @@ test("a hold whose counters are divided gets the parts that the coordinator woul
     [["c"], ["2"]],
   ]);
   const part = bytes(parts[1]?.[0] as string);
-  expect(shard.run(release("cart"))).toBe("CONFLICT"); // Not without its parts.
+  expect(shard.run(release("cart"))).toBe("ABORTED"); // Not without its parts.
   expect(child.run({ ...settle("x"), key: part, indexes: [1] })).toEqual(["SETTLED", "1", "4"]);
   expect([child.get("b"), shard.get("b")]).toEqual(["4", null]);
   shard.tick(10_000);
@@ -129,7 +129,7 @@ test("a shard is not split while a transaction changes a hold that would get par
   for (const key of ["a", "b"]) shard.run(set(key, "5"));
   shard.run(hold("cart", 10_000, { a: -2, b: -1 }));
   shard.step(prepare(1, [settle("cart", ["a", "b"])]));
-  expect(shard.run(splitOf(["b"]))).toBe("CONFLICT");
+  expect(shard.run(splitOf(["b"]))).toBe("ABORTED");
   expect(shard.run(splitOf(["z"]))).toBe("OK"); // This one leaves the hold whole.
   while (shard.machine.stateSplit?.next(9) === true);
   shard.step(finish(1, true));

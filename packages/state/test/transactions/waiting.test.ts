@@ -32,7 +32,7 @@ test("a settlement whose hold was opened while it waited adds to no closed windo
   expect(shard.step(prepare(2, [settleWith("first", { u: 10 })]))).toBe("waits");
   expect(shard.run(settle("second"))).toBe("waits");
   shard.step(finish(5, true));
-  expect(shard.takeResumed().at(-1)?.[1]).toBe("CONFLICT");
+  expect(shard.takeResumed().at(-1)?.[1]).toBe("ABORTED");
   shard.step(finish(2, true));
   shard.run(settle("second"));
   expect(windowsOf(shard, "u")).toEqual(["1000-2000 30 final"]);
@@ -77,7 +77,7 @@ describe("plain commands", () => {
     expect(shard.takeResumed()).toEqual([]);
     shard.tick(1);
     expect(shard.takeResumed()).toEqual([
-      [2, "CONFLICT"],
+      [2, "ABORTED"],
       [3, ["1"]],
     ]);
   });

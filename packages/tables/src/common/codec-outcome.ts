@@ -73,7 +73,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   VERSION_TOO_NEW: 62,
   LOG_FULL: 34,
   NOQUORUM: 35,
-  CONFLICT: 36,
+  ABORTED: 36,
   ORIGIN_REFUSED: 37,
   DATA_DIRECTORY_LOST: 38,
   NOT_READY: 39,

@@ -98,7 +98,7 @@ export interface MachineLimits {
    * The most that the deadline of a transaction may be ahead of log time. Its result is remembered until that deadline.
    */
   readonly transactionLifetimeMaxMs: number;
-  /** The longest time, in log time, that a command waits for keys with intents. After that it gets CONFLICT. */
+  /** The longest time, in log time, that a command waits for keys with intents. After that it gets ABORTED. */
   readonly waitingMsMax: number;
   /** Commands that wait at the same time. One more gets OVERLOADED. */
   readonly waitingCommandsMax: number;

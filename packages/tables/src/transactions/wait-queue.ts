@@ -85,7 +85,7 @@ export class WaitQueue implements EndingTable {
     const waiting = this.entries.item(id);
     const isStep = waiting.fields.transaction !== null;
     if (isStep) this.#refuse(waiting, encodeStepAnswer({ type: "die" }));
-    else this.#refuse(waiting, failure(this.isInDoubt(waiting) ? "INDOUBT" : "CONFLICT"));
+    else this.#refuse(waiting, failure(this.isInDoubt(waiting) ? "INDOUBT" : "ABORTED"));
   }
 
   /** Refuses the waiting steps of a transaction that was aborted. */

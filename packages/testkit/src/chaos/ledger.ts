@@ -17,7 +17,7 @@ const addScript = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
 /** Longer than any outage, so no hold expires and no idempotency key is forgotten while its call is in progress. */
 const patienceMs = 10 * 60_000;
 /** Failures that change nothing, and that contention or a fault explains. */
-const passingCodes: readonly string[] = ["CONFLICT", "OVERLOADED", "NOQUORUM"];
+const passingCodes: readonly string[] = ["ABORTED", "OVERLOADED", "NOQUORUM"];
 
 type Call = (client: Client) => Promise<unknown>;
 

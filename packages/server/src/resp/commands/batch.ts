@@ -262,7 +262,7 @@ class BatchContext implements ReplyContext {
  * Errors that the state machine does not store, because another attempt may succeed. The SDK treats errors inside a
  * batch's reply as final, so these are sent as the whole reply.
  */
-const attemptErrors: readonly ErrorCode[] = ["OVERLOADED", "CONFLICT"];
+const attemptErrors: readonly ErrorCode[] = ["OVERLOADED", "ABORTED"];
 
 /** Writes the reply to a transaction in the form of a batch with one operation. */
 class TransactionContext implements ReplyContext {
