@@ -20,9 +20,13 @@ function hastyClock(): () => number {
 const percentsIn = (text: string): readonly number[] => [...text.matchAll(/\((\d+)%\)/g)].map(([, n]) => Number(n));
 
 /** Returns the progress output of a backup of two shards. Each sends a file of two chunks, and leaves out a known one. */
-async function shownByCreate(isTTY: boolean): Promise<string> {
-  const chunk = new Uint8Array(2 ** 20);
-  const file = { name: createHash("sha256").update(chunk).update(chunk).digest("hex"), bytes: 2 ** 21, entries: 1 };
+async function shownByCreate(isTTY: boolean, chunkBytes = 2 ** 20): Promise<string> {
+  const chunk = new Uint8Array(chunkBytes);
+  const file = {
+    name: createHash("sha256").update(chunk).update(chunk).digest("hex"),
+    bytes: 2 * chunkBytes,
+    entries: 1,
+  };
   const state = { ...noState, files: [{ ...file, name: "0".repeat(64) }, file], sent: [file] };
   const ranges = [0, 1].map((shard) => [shard, shard * 8_192, shard * 8_192 + 8_191] as const);
   const source: BackupSource = {
@@ -56,6 +60,10 @@ test("create shows a bar over all shards on a terminal, and plain lines without 
   expect(percentsIn(bar)).toEqual([25, 50, 75, 99, 100]);
   expect(bar).toMatch(/MiB stored \[#{14}\.{14}\] 2 \(50%\)/);
   expect(await shownByCreate(false)).toMatch(/^(MiB stored: \d+ \(\d+%\), 0\.5\/s\n){4}$/);
+});
+
+test("a tiny backup shows no bar", async () => {
+  expect(await shownByCreate(true, 100)).toBe("");
 });
 
 test.each([

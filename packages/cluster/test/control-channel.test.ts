@@ -180,3 +180,14 @@ test("a report is encoded once", () => {
   new ControlChannel("n1", { clock: new ManualClock(), random }).sendReport(["n2", "n3"], counted);
   expect(encodings).toBe(1);
 });
+
+test("an invalid report is dropped and named, even if it was relayed", () => {
+  const channel = new ControlChannel("n1", { clock: idleClock, random });
+  const events: string[] = [];
+  channel.onReport = (from) => events.push(`report of ${from}`);
+  channel.onInvalid = (from, problem) => events.push(`${from} ${problem.split(":")[0]}`);
+  const message = { kind: "report", report: { ...report, term: "one" } };
+  channel.receive("n2", message);
+  channel.receive("n2", { kind: "onward", from: "n3", to: "n1", message });
+  expect(events).toEqual(["n2 report.term", "n3 report.term"]);
+});

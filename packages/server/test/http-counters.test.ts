@@ -71,6 +71,20 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await read()).toMatchObject({ code: "NOT_FOUND" });
   });
 
+  test("a malformed request is told which value is wrong", async () => {
+    const detailOf = async (method: string, url: string, body?: unknown): Promise<unknown> =>
+      ((await http.send(method, url, body)).body as { detail: string }).detail;
+    expect([
+      await detailOf("POST", "/v1/counters:read", { key: "a" }),
+      await detailOf("POST", "/v1/counters:read", { keys: ["a", 1] }),
+      await detailOf("GET", "/v1/counters?limit=0"),
+    ]).toEqual([
+      'the field "keys" is missing; the body is invalid (unrecognized key: "key")',
+      'the field "keys[1]" is invalid (expected string, received number)',
+      'the query parameter "limit" is invalid (too small: expected number to be >=1)',
+    ]);
+  });
+
   test("addWithin counts up to a limit, and the first request decides when the counter expires", async () => {
     const hit = { delta: "2", max: "5", expiresInMs: "60000", onlyIfNoExpiry: true };
     const first = (await post(":addWithin", hit)).body;

@@ -9,6 +9,8 @@ const standardError: Screen = { output: process.stderr, nowMs: () => performance
 
 /** The largest share that a bar shows before the end. Totals are estimates, so only a finished bar shows 100%. */
 const unfinishedShareMax = 0.99;
+/** A terminal shows a bar only from this many MiB on. Less takes no time. */
+const barMebibytesMin = 1;
 
 class Bar {
   readonly #progress: Progress;
@@ -23,13 +25,13 @@ class Bar {
   /** `share` is the finished part, from 0 to 1, or NaN if the total is not known. */
   update(count: number, share: number): void {
     this.#share = Number.isNaN(share) ? undefined : Math.min(share, unfinishedShareMax);
-    this.#progress.update(count);
+    if (!this.#isTerminal || count >= barMebibytesMin) this.#progress.update(count);
   }
 
   /** Prints a final line only on a terminal. In a log file, the command's own result is enough. */
   finish(count: number): void {
     this.#share = 1;
-    if (this.#isTerminal) this.#progress.finish(count);
+    if (this.#isTerminal && count >= barMebibytesMin) this.#progress.finish(count);
   }
 }
 

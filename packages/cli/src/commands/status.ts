@@ -217,7 +217,7 @@ export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: numbe
     ["leader", leader === null ? "none" : datastore === undefined ? `${leader}, term ${term}` : leader],
     ...(cluster.nodes.length === 1 ? [] : [["tolerates", toleranceText(nodesToSpare(cluster))] as const]),
     ["committed", cluster.committedPosition],
-    ...(cluster.nodes.length === 1 ? [] : [["compared", comparedText(cluster)] as const]),
+    ...(cluster.nodes.length === 1 ? [] : [["replicas", comparedText(cluster)] as const]),
     ...(cluster.waitingFor === null ? [] : [["waiting for", cluster.waitingFor] as const]),
   ]);
   const problems = cluster.nodes
@@ -241,8 +241,8 @@ export function describeCluster(cluster: ClusterStatus, columnsOfTerminal: numbe
 
 function comparedText({ datastore, divergences, comparedPosition }: ClusterStatus): string {
   return divergences === 0
-    ? `equal on ${datastore === undefined ? "a majority" : "other nodes"} up to ${comparedPosition}`
-    : `differed ${divergences} times; equal up to ${comparedPosition}`;
+    ? `this node matches ${datastore === undefined ? "a majority" : "other nodes"} up to position ${comparedPosition}`
+    : `this node diverged ${divergences === 1 ? "once" : `${divergences} times`}, and matches up to position ${comparedPosition}`;
 }
 
 function clusterTable(cluster: ClusterStatus, columns: readonly ClusterColumn[]): string {

@@ -97,6 +97,8 @@ export class ControlChannel {
   #isClosed = false;
   onBootstrap: (from: string, message: unknown) => void = () => undefined;
   onReport: (from: string, report: NodeReport) => void = () => undefined;
+  /** Called with what is wrong with a message that was dropped. Only a bug of the sender or the receiver causes one. */
+  onInvalid: (from: string, problem: string) => void = () => undefined;
   /** Answers a request of another node. If it rejects, the error is sent to that node. */
   onRequest: (from: string, request: unknown) => Promise<unknown> = () =>
     Promise.reject(new QuipuError("OVERLOADED", "the node is starting"));
@@ -195,13 +197,20 @@ export class ControlChannel {
 
   /** Handles a message from another node. Invalid messages are dropped. */
   receive(from: string, value: unknown): void {
-    const parsed = controlMessageSchema.safeParse(value);
-    if (parsed.success) this.#take(from, parsed.data);
+    const message = this.#parse(from, value);
+    if (message !== undefined) this.#take(from, message);
   }
 
   close(): void {
     this.#isClosed = true;
     for (const { client } of this.#open.values()) client.end("has not responded yet");
+  }
+
+  #parse(from: string, value: unknown): ControlMessage | undefined {
+    const { data, error } = controlMessageSchema.safeParse(value);
+    const [issue] = error?.issues ?? [];
+    if (issue !== undefined) this.onInvalid(from, `${issue.path.join(".")}: ${issue.message}`.slice(0, errorLengthMax));
+    return data;
   }
 
   #take(from: string, message: ControlMessage): void {
@@ -262,8 +271,8 @@ export class ControlChannel {
    */
   #takeOnward(from: string, onward: Onward): void {
     if (onward.to === this.#name) {
-      const parsed = controlMessageSchema.safeParse(onward.message);
-      if (parsed.success && parsed.data.kind !== "onward") this.#take(onward.from, parsed.data);
+      const message = this.#parse(onward.from, onward.message);
+      if (message !== undefined && message.kind !== "onward") this.#take(onward.from, message);
     } else if (onward.from === from) {
       const isLinked = this.#transport?.peers().some(({ name, reachable }) => name === onward.to && reachable) === true;
       if (isLinked) this.#transmit(onward.to, onward);

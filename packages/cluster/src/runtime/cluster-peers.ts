@@ -28,6 +28,8 @@ export interface ClusterPeersOptions extends NodeContext {
   readonly askLeader: (request: LeaderRequest) => Promise<ClusterAnswer>;
 }
 
+const invalidLogIntervalMs = 60_000;
+
 export class ClusterPeers {
   /** The latest report of each peer, by name. */
   readonly reports: Map<string, NodeReport> = new Map();
@@ -38,6 +40,7 @@ export class ClusterPeers {
   #joins: Controller | undefined;
   #transport: PeerLinks | undefined;
   #turn = 0;
+  #invalidLoggedAtMs = Number.NEGATIVE_INFINITY;
   /** The planner and the autoscaler. They are created when this node first serves. */
   #planning: ClusterPlanning | undefined;
 
@@ -76,6 +79,7 @@ export class ClusterPeers {
       if (report.isCalm !== true) this.#options.monitor?.activity.wake();
       this.#registryController.takeReport(from, report);
     };
+    this.#control.onInvalid = (from, problem) => this.#logInvalid(from, problem);
     this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
     this.#registryController.start(transport);
     if (this.#own.datastore !== undefined) return;
@@ -89,6 +93,17 @@ export class ClusterPeers {
         .catch((error: unknown) => this.#joins?.failed(error));
     };
     this.#joins = everyReport(this.#options, "abandoned joins", reconcile, longRestMs);
+  }
+
+  /** Without its reports, a peer only looks stale. This names the cause. */
+  #logInvalid(peer: string, problem: string): void {
+    const nowMs = this.#options.clock.monotonicMs();
+    if (nowMs < this.#invalidLoggedAtMs + invalidLogIntervalMs) return;
+    this.#invalidLoggedAtMs = nowMs;
+    this.#options.log.error(
+      { peer, error: problem },
+      "dropped an invalid message from a peer; please report this as a bug",
+    );
   }
 
   /** Stops the background work, and fails the open requests. It does not wait for a step in progress. */

@@ -7,7 +7,7 @@ import {
   QuipuError,
   type RefusalFields,
 } from "@quipu/core";
-import type { FastifyError, FastifyReply } from "fastify";
+import type { FastifyError, FastifyReply, FastifySchemaValidationError } from "fastify";
 import { z } from "zod";
 
 export const problemMediaType = "application/problem+json";
@@ -91,6 +91,34 @@ export function sendProblem(reply: FastifyReply, problem: Problem): FastifyReply
   if (problem.status === 401) void reply.header("www-authenticate", 'Bearer realm="quipu"');
   // Serialized here, because the reply schemas of the route do not fit this media type.
   return reply.status(problem.status).type(problemMediaType).serializer(JSON.stringify).send(problem);
+}
+
+/** The words for each part of a request, and for one of its values. */
+const requestParts = {
+  body: ["the body", "the field"],
+  querystring: ["the query", "the query parameter"],
+  params: ["the path", "the path parameter"],
+  headers: ["the headers", "the header"],
+} as const;
+
+/** Describes every mistake in a part of a request, as in `the field "changes[0].delta" is missing`. */
+export function validationError(
+  mistakes: readonly FastifySchemaValidationError[],
+  part: keyof typeof requestParts,
+): Error {
+  const [whole, value] = requestParts[part];
+  const texts = mistakes.map(({ instancePath, message = "" }) => {
+    const name = instancePath
+      .slice(1)
+      .replaceAll(/\/(\d+)(?=\/|$)/g, "[$1]")
+      .replaceAll("/", ".");
+    const subject = name === "" ? whole : `${value} "${name}"`;
+    const why = message
+      .replace(/^Invalid (?:input|option|string): /, "")
+      .replace(/^[A-Z](?=[a-z])/, (letter) => letter.toLowerCase());
+    return why.endsWith("received undefined") ? `${subject} is missing` : `${subject} is invalid (${why})`;
+  });
+  return new Error(texts.join("; "));
 }
 
 /** Converts errors of the framework, such as a body that is too large or invalid JSON. */

@@ -19,7 +19,7 @@ import {
   type ZodTypeProvider,
 } from "fastify-type-provider-zod";
 import { z } from "zod";
-import { problemOf, problemOfFailure, sendProblem } from "../clients/http-problem.ts";
+import { problemOf, problemOfFailure, sendProblem, validationError } from "../clients/http-problem.ts";
 import { CountedResponse, inTurn, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import type { Turns } from "../common/turns.ts";
@@ -92,6 +92,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
           } as unknown as null,
         }),
     clientErrorHandler: refuseMalformed,
+    schemaErrorFormatter: validationError,
     // These errors occur before the token is checked.
     frameworkErrors: (error, _request, reply) =>
       void sendProblem(reply.header("connection", "close"), problemOfFailure(error)),
