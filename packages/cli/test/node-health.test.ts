@@ -398,6 +398,15 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
     false,
     /Check that disk\.$/,
   ],
+  [
+    "a warning after a command",
+    statusOf({
+      follows: { endpoint: "http://a", lagMs: null, problem: "it is down", isPromoting: false },
+      settings: { values: {}, warnings: ["The setting archive is off."] },
+    } as unknown as Partial<NodeStatus>),
+    false,
+    /promote-standby\. The setting archive is off\.$/,
+  ],
 ])("%s", (_, status, acceptsChanges, sentence) => {
   expect(healthOf(status)).toMatchObject({ acceptsChanges, sentence: expect.stringMatching(sentence) });
 });

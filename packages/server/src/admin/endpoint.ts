@@ -185,6 +185,8 @@ function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuErro
 function certificateProblem(origin: string, error: unknown): string | undefined {
   const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
   if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
+  if (code === "ERR_TLS_CERT_ALTNAME_INVALID")
+    return `the certificate of ${origin} is for another name: add this address to it (${message})`;
   if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
   return `the certificate of ${origin} is not trusted: set QUIPU_CA_FILE to the ca.crt of the CA that signed it (${message})`;
 }

@@ -83,7 +83,12 @@ export function healthOf(status: NodeStatus): NodeHealth {
   const health = healthOfService(status, warnings.length === 0);
   const { name: own, nodes = [] } = status.cluster ?? {};
   const out = nodes.flatMap((node) => (node.name === own ? undefined : droppedOutText(node, node.name)) ?? []);
-  return { ...health, sentence: [health.sentence, ...out, ...warnings, ...upgradeTexts(status)].join(" ") };
+  return { ...health, sentence: joined([health.sentence, ...out, ...warnings, ...upgradeTexts(status)]) };
+}
+
+/** A sentence that ends with a command has no period, so it gets one if another sentence follows. */
+function joined(sentences: readonly string[]): string {
+  return sentences.reduce((text, next) => `${text}${text.endsWith(".") ? "" : "."} ${next}`);
 }
 
 function upgradeTexts({ ready, cluster }: NodeStatus): readonly string[] {

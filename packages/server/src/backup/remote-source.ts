@@ -27,6 +27,8 @@ export class RemoteSource implements FollowedCluster {
   readonly #nodes = new Map<number, string>();
   /** The node that failed last, by shard. It may be cut off from its cluster, so other nodes are tried first. */
   readonly #failed = new Map<number, string>();
+  /** Reported addresses that did not work from this machine, as behind a port forward. They are tried last, the oldest first. */
+  readonly #unreachable = new Set<string>();
 
   /** `endpoints` are HTTP addresses of nodes of the cluster. It is enough if one of them answers. */
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
@@ -91,17 +93,45 @@ export class RemoteSource implements FollowedCluster {
   }
 
   async *#frames(shard: number, what: string): AsyncGenerator<Uint8Array, void> {
-    const node = await this.#nodeOf(shard);
     const cluster = this.#cluster === undefined ? "" : `${what.includes("?") ? "&" : "?"}cluster=${this.#cluster}`;
+    const { node, stream } = await this.#open(shard, `/v1/backup/shards/${shard}/${what}${cluster}`);
     try {
-      const path = `/v1/backup/shards/${shard}/${what}${cluster}`;
-      yield* readFrames(await openStream(node, path, this.#environment, silenceMsMax));
+      yield* readFrames(stream);
     } catch (error) {
-      // Another node may have the shard by now.
-      this.#nodes.delete(shard);
-      this.#failed.set(shard, node);
+      this.#forget(shard, node);
       throw error;
     }
+  }
+
+  /** Opens a stream at a node with the shard. If that node's reported address doesn't work, it tries the next node. */
+  async #open(
+    shard: number,
+    path: string,
+  ): Promise<{ readonly node: string; readonly stream: AsyncIterable<Uint8Array> }> {
+    const tried = new Map<string, QuipuError>();
+    for (;;) {
+      const node = await this.#nodeOf(shard);
+      const earlier = tried.get(node);
+      if (earlier !== undefined) {
+        this.#nodes.delete(shard);
+        throw unreachableError(shard, [...tried.keys()], earlier);
+      }
+      this.#unreachable.delete(node);
+      try {
+        return { node, stream: await openStream(node, path, this.#environment, silenceMsMax) };
+      } catch (error) {
+        this.#forget(shard, node);
+        if (this.endpoints.includes(node) || !isNoAnswer(error)) throw error;
+        this.#unreachable.add(node);
+        tried.set(node, error);
+      }
+    }
+  }
+
+  /** Makes the next request choose a node again, because another one may have the shard by now. */
+  #forget(shard: number, failed: string): void {
+    this.#nodes.delete(shard);
+    this.#failed.set(shard, failed);
   }
 
   async #nodeOf(shard: number): Promise<string> {
@@ -109,7 +139,11 @@ export class RemoteSource implements FollowedCluster {
     if (known !== undefined) return known;
     const failed = this.#failed.get(shard);
     const ask = async (endpoint: string): Promise<string> =>
-      nodeFor(await fetchStatus(endpoint, this.#environment), shard, { endpoint, failed });
+      nodeFor(await fetchStatus(endpoint, this.#environment), shard, {
+        endpoint,
+        failed,
+        unreachable: [...this.#unreachable],
+      });
     const node = await this.#atAny(ask, failed);
     this.#nodes.set(shard, node);
     return node;
@@ -131,25 +165,41 @@ export class RemoteSource implements FollowedCluster {
   }
 }
 
+/** True if no connection was made, or if the node's certificate doesn't fit. */
+function isNoAnswer(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && ["CONNECTION_LOST", "INVALID_CONFIGURATION"].includes(error.code);
+}
+
+function unreachableError(shard: number, addresses: readonly string[], cause: QuipuError): QuipuError {
+  const what = `cannot read shard ${shard} from ${addresses.join(" or ")}`;
+  const why =
+    cause.code === "CONNECTION_LOST" ? "this machine must be able to reach the HTTP port of each node" : cause.message;
+  return new QuipuError(cause.code, `${what}: ${why}`, { outcome: "definite", cause });
+}
+
+/** The endpoint that reported a status, and the addresses to avoid. */
+interface Choice {
+  readonly endpoint: string;
+  readonly failed: string | undefined;
+  readonly unreachable: readonly string[];
+}
+
 type Cluster = NonNullable<NodeStatus["cluster"]>;
 
-/**
- * Chooses a node with a replica of the shard, and returns its HTTP address. `endpoint` is the node that reported the
- * status.
- */
-function nodeFor(
-  { cluster }: NodeStatus,
-  shard: number,
-  { endpoint, failed }: { readonly endpoint: string; readonly failed: string | undefined },
-): string {
+/** Chooses a node with a replica of the shard, and returns its HTTP address. */
+function nodeFor({ cluster }: NodeStatus, shard: number, { endpoint, failed, unreachable }: Choice): string {
   const replicas = cluster?.shards.find((each) => each.shard === shard);
   if (cluster === null || replicas === undefined || cluster.nodes.length <= 1) return endpoint;
   // A node that is cut off reports all others as unreachable, so do not trust it after it has failed.
   const mayAnswer = cluster.nodes.filter(
     ({ name, isReady }) => replicas.replicas.includes(name) && (isReady || failed === endpoint),
   );
-  const rank = (node: Cluster["nodes"][number]): number =>
-    addressOf(node, cluster, endpoint) === failed ? 3 : node.isReady ? Number(node.name === replicas.leader) : 2;
+  const rank = (node: Cluster["nodes"][number]): number => {
+    const address = addressOf(node, cluster, endpoint) ?? "";
+    if (address === failed) return Number.MAX_SAFE_INTEGER;
+    if (unreachable.includes(address)) return 3 + unreachable.indexOf(address);
+    return node.isReady ? Number(node.name === replicas.leader) : 2;
+  };
   const address = mayAnswer
     .toSorted((left, right) => rank(left) - rank(right))
     .map((node) => addressOf(node, cluster, endpoint))

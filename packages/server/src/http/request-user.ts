@@ -160,10 +160,7 @@ export function requireReading(request: FastifyRequest, users: Users, prefix: Ui
 function findUser({ headers }: FastifyRequest, users: Users): User | QuipuError {
   const token = bearerToken(headers);
   if (token === undefined)
-    return new QuipuError(
-      "UNAUTHENTICATED",
-      "a token is required: set QUIPU_TOKEN for quipu, or send Authorization: Bearer <token>",
-    );
+    return new QuipuError("UNAUTHENTICATED", "a token is required in the header Authorization: Bearer <token>");
   const user = users.find(undefined, token);
   if (user !== undefined) return user;
   return users.areKnown

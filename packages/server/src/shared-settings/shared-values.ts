@@ -292,7 +292,7 @@ export function warningsOf({ values, dropped }: StoredSettings, own: OwnSettings
     const before = textOfValue(dropped, name);
     if (before === undefined) return [];
     const todo = `restart with --${name} and ${change}, or with only ${change} to leave it off`;
-    return { name, text: `The setting ${name} was ${before} before this start, and is now off: ${todo}.` };
+    return { name, text: `The setting ${name} used to be ${before}, and is now off: ${todo}.` };
   });
 }
 

@@ -1,0 +1,59 @@
+/** A backup or a standby finds a node that it can reach, even if the nodes report addresses that don't work from here. */
+import { expect, onTestFinished, test, vi } from "vitest";
+import { RemoteSource } from "../src/backup/remote-source.ts";
+
+const endFrame = new Uint8Array(4);
+
+/** Fakes a cluster whose leader n1 is the endpoint. Connections to the hosts in `failures` fail with that code. */
+function clusterWith(replicas: readonly string[], failures: Record<string, string>) {
+  const nodes = ["n1", "n2", "n3", "n4"].map((name) => ({ name, isReady: true, http: { host: name, port: 7380 } }));
+  const status = { cluster: { name: "n1", nodes, shards: [{ shard: 0, leader: "n1", replicas }] } };
+  const asked: string[] = [];
+  const fetched = vi.spyOn(globalThis, "fetch").mockImplementation((address) => {
+    const { hostname, pathname } = address as URL;
+    if (!pathname.includes("/backup/")) return Promise.resolve(Response.json(status));
+    asked.push(hostname);
+    const code = failures[hostname];
+    if (code === undefined) return Promise.resolve(new Response(endFrame));
+    if (code === "NOQUORUM") return Promise.resolve(Response.json({ code }, { status: 503 }));
+    return Promise.reject(new TypeError("fetch failed", { cause: Object.assign(new Error(code), { code }) }));
+  });
+  onTestFinished(() => fetched.mockRestore());
+  const source = new RemoteSource(["https://n1:7380"], {});
+  /** Starts to read the log. Returns the hosts that it has tried, followed by the error if it failed. */
+  return async (): Promise<readonly string[]> => {
+    const error = await source.readApplied(0, 0).next().catch(String);
+    const hosts = asked.splice(0);
+    return typeof error === "string" ? [...hosts, error] : hosts;
+  };
+}
+
+const refused = "ECONNREFUSED";
+
+test.each([refused, "ERR_TLS_CERT_ALTNAME_INVALID"])(
+  "the leader is read if its followers fail with %s",
+  async (code) => {
+    const read = clusterWith(["n1", "n2", "n3"], { n2: code, n3: code });
+    expect(await read()).toEqual(["n2", "n3", "n1"]);
+    expect(await read()).toEqual(["n1"]);
+  },
+);
+
+test("nodes that were unreachable are tried again when the endpoint fails", async () => {
+  const failures: Record<string, string> = { n2: refused, n3: refused };
+  const read = clusterWith(["n1", "n2", "n3"], failures);
+  await read();
+  failures["n1"] = "NOQUORUM";
+  delete failures["n2"];
+  expect(await read()).toEqual(["n1", expect.any(String)]);
+  expect(await read()).toEqual(["n2"]);
+});
+
+test.each([
+  [refused, "must be able to reach the HTTP port of each node"],
+  ["ERR_TLS_CERT_ALTNAME_INVALID", "is for another name"],
+])("if every replica fails with %s, each is tried once, and the error says what to do", async (code, advice) => {
+  const read = clusterWith(["n2", "n3", "n4"], { n2: code, n3: code, n4: code });
+  for (let round = 0; round < 2; round++)
+    expect(await read()).toEqual(["n2", "n3", "n4", expect.stringContaining(advice)]);
+});
