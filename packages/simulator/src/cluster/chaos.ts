@@ -102,6 +102,8 @@ interface Leader {
   readonly group: GroupUnderTest;
 }
 
+const shortResources = [["memory"], ["disk"], ["memory", "disk"]] as const;
+
 export class Chaos {
   readonly #options: ChaosOptions;
   #isPartitioned = false;
@@ -191,14 +193,15 @@ export class Chaos {
     if (this.#shortages < swarm.shortages) this.#runShort(this.#anyHost());
   }
 
-  /** Fills the memory or the disks of all nodes, each for its own while. Refusals go on for five seconds, which is half of a run. */
+  /** Fills the memory, the disks or both on all nodes, each for its own while. Refusals go on for five seconds, which is half of a run. */
   #runShort(host: ClusterHost): void {
     const { random, progress, hosts } = this.#options;
     if (!host.isReachable || progress() < (this.#shortages + 1) * shortagesAfter || !random.chance(1, 3)) return;
     this.#shortages += 1;
-    const resource = random.chance(1, 2) ? "memory" : "disk";
-    host.met(`short of ${resource}`);
-    for (const { process } of hosts) process?.runShort(resource, 1 + random.below(shortageMsMax));
+    for (const resource of shortResources[random.below(shortResources.length)] ?? []) {
+      host.met(`short of ${resource}`);
+      for (const { process } of hosts) process?.runShort(resource, 1 + random.below(shortageMsMax));
+    }
   }
 
   #do(action: Action, host: ClusterHost): void {

@@ -120,6 +120,8 @@ export class MixedLoad implements Load {
       this.#run("opening", async () => {
         await workload.open?.();
         this.#open.push(workload);
+        // It opens late, when faults leave the clients few turns.
+        if (workload instanceof BookWorkload && !this.#isOver()) await workload.step();
       });
       if (workload instanceof BankWorkload) this.#startCopies(workload);
       if (workload instanceof ChannelWorkload)
