@@ -238,4 +238,21 @@ describe("the log's faults", () => {
       runs(60),
     );
   });
+
+  test.each([32, 80, 96, 112])("commands in the hidden database %i never throw or spoil a snapshot", (database) => {
+    fc.assert(
+      fc.property(fc.oneof(schedule(), bookSchedule), (steps) => {
+        const machine = new CounterMachine();
+        const commands = stamped(steps).flatMap(({ stampMs, commands: all }) => all.map((each) => ({ stampMs, each })));
+        for (const [at, { stampMs, each }] of commands.entries()) {
+          const { record } = buildRecord([each], { number: at + 1, stampMs });
+          if ("database" in each && at % 2 === 0 && record[recordHeaderBytes + 1] === each.database)
+            record[recordHeaderBytes + 1] = database;
+          applyRecord(machine, lsn(at + 1), record);
+        }
+        expect(restoreFrom(machine.snapshot()).stateHash()).toBe(machine.stateHash());
+      }),
+      runs(60),
+    );
+  });
 });

@@ -1,5 +1,6 @@
 /** Opens a hold: takes amounts of one or more counters, all or nothing. */
 import { type Int64, int64FromBigInt, int64Max, int64Min } from "@quipu/core";
+import { databaseCount } from "@quipu/tables/common/codec-fields";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { ContentHash } from "@quipu/tables/common/hash";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -167,9 +168,10 @@ function heldFor(state: State, id: number, operation: Hold): readonly HeldAmount
   return all;
 }
 
-function isValid({ limits }: State, { key: name, owner, lifetimeMs, amounts, spread }: Hold): boolean {
+function isValid({ limits }: State, { database, key: name, owner, lifetimeMs, amounts, spread }: Hold): boolean {
   const isPart = spread?.type === "part";
   return (
+    database < databaseCount &&
     name.length > 0 &&
     (name[0] === partMark) === isPart &&
     (isPart ? spread.primary : name).length <= limits.holdNameBytesMax &&

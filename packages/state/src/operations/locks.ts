@@ -1,7 +1,7 @@
 /** The operations on locks. */
 import { codec, resultItems, tableWalkSteps } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { bytesOrNull, databaseCodec, keyFields } from "@quipu/tables/common/codec-fields";
+import { bytesOrNull, databaseCodec, databaseCount, keyFields } from "@quipu/tables/common/codec-fields";
 import { deadlineIn, isReached } from "@quipu/tables/common/deadline";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
@@ -88,8 +88,9 @@ function nextToken({ fencingTokens }: State, key: Uint8Array): number {
   return fencingTokens.next(keySlot(key));
 }
 
-function isValid({ limits }: State, { key, leaseMs, waitMs, permits, delayMs, owner }: TakeLock): boolean {
+function isValid({ limits }: State, { database, key, leaseMs, waitMs, permits, delayMs, owner }: TakeLock): boolean {
   return (
+    database < databaseCount &&
     key.length > 0 &&
     key.length <= limits.lockNameBytesMax &&
     (owner?.length ?? 0) <= limits.lockNameBytesMax &&

@@ -7,7 +7,7 @@
  */
 import { type ByteReader, type ByteWriter, codec, DecodeError, type ErrorCode, OutOfSteps } from "@quipu/core";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
-import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
+import { firstFieldDatabase, hashNameOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import { failure, isEncodable, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { overUserLimit } from "@quipu/tables/common/owners";
@@ -332,7 +332,11 @@ function hasWrongType(state: State, operation: Operation, { on, keys, mode }: An
   const { collections } = state.counters;
   const { database } = operation;
   if (keys === null || database === null || database === systemDatabase) return false;
-  const type = database >= firstFieldDatabase ? "hash" : typeof on === "function" ? on(operation) : (on ?? "string");
+  const wanted = typeof on === "function" ? on(operation) : (on ?? "string");
+  const isHidden = database >= firstFieldDatabase;
+  // Operations can change no hidden entries except fields, which are counters or strings.
+  if (isHidden && !(isFieldDatabase(database) && (wanted === "string" || wanted === "anything"))) return true;
+  const type = isHidden ? "hash" : wanted;
   if (type === "anything" || type === "nothing" || (type === "string" && collections.size === 0)) return false;
   let isWrong = false;
   eachKey(operation, (of, key) => {
