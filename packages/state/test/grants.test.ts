@@ -34,6 +34,13 @@ test("the grant that ends first is spent first, and a refund never ends", () => 
   expect([bench.get("c"), left(bench)]).toEqual(["105", {}]);
 });
 
+test("neither half of a RENAME over shards accepts a counter with grants", () => {
+  const [bench, name] = [withCredit(), { database: 0, key: bytes("c") }];
+  expect(bench.run({ type: "rename", ...name, target: name.key, ifAbsent: false })).toBe("WRONG_TYPE");
+  expect(bench.run({ type: "putEntry", ...name, value: 500, expiresAtMs: 9_000 })).toBe("WRONG_TYPE");
+  expect([bench.get("c"), left(bench)]).toEqual(["200", { g: "100" }]);
+});
+
 test("a grant first pays off a negative value", () => {
   const bench = new ShardBench();
   for (const each of [add("c", -30), grant("c", "g", 100, 2_000)]) bench.run(each);

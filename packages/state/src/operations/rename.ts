@@ -91,9 +91,12 @@ function refusalOfKey(state: State, database: number, key: Uint8Array): OutcomeV
   const tooLarge = state.refusalOfLength(key);
   if (tooLarge !== null) return failure(tooLarge);
   const id = counters.find(database, key);
-  if (id < 0) return failure("NOT_FOUND");
-  // The ids of grants belong to the key, so a payment could be granted again under a new one.
-  if (!counters.grants.has(id)) return undefined;
+  return id < 0 ? failure("NOT_FOUND") : refusalOfGrants(state, id);
+}
+
+/** The ids of grants belong to the key, so a payment could be granted again under a new one. */
+function refusalOfGrants({ counters }: State, id: number): OutcomeValue | undefined {
+  if (id < 0 || !counters.grants.has(id)) return undefined;
   return failure("WRONG_TYPE", { type: "grant", key: counters.key(id), problem: "rename" });
 }
 
@@ -198,7 +201,7 @@ export interface PutEntry extends KeyName, Moved {
 
 /**
  * Writes a whole entry, as `dump` has returned it for another key: the second half of a RENAME over shards.
- * Replaces the expiry too. If the expiry has passed, deletes the key. ok.
+ * Replaces the expiry too. If the expiry has passed, deletes the key. ok | error HELD, WRONG_TYPE.
  */
 export const putEntry: WriteKind<PutEntry> = {
   opcode: 29,
@@ -216,8 +219,9 @@ export const putEntry: WriteKind<PutEntry> = {
     if (tooLarge !== null) return failure(tooLarge);
     const value = text === undefined ? operation.value : storedForm(text);
     const present = counters.find(database, key);
-    const held = refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
-    if (held !== undefined) return held;
+    const kept =
+      refusalOfGrants(state, present) ?? refusalOfRemoval(counters, counters.lookup(database, key, 0, key.length));
+    if (kept !== undefined) return kept;
     const isInWindows = counters.rules.find(database, key).window !== null;
     if (expiresAtMs >= 0 && expiresAtMs <= state.commandTimeMs && !isInWindows) {
       if (present >= 0) counters.remove(present, state.lsn, state.index);

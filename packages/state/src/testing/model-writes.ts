@@ -461,6 +461,7 @@ function putEntry(state: ModelState, operation: Variant<"putEntry">): Expected {
   const name = textOf(operation.key);
   const held = state.refusalOfReplacement(database, name);
   const value = typeof operation.value === "object" ? valueOf(textOf(operation.value)) : BigInt(operation.value);
+  if (hasGrants(state.get(database, name))) return error("WRONG_TYPE");
   if (held !== undefined) return held;
   const expiresAtMs = operation.expiresAtMs < 0 ? undefined : operation.expiresAtMs;
   const isInWindow = state.windowEndMs(database, name) !== undefined;
