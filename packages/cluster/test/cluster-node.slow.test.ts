@@ -39,6 +39,14 @@ describe("a cluster of three", () => {
     allFine(cluster);
   });
 
+  test("a node that has stopped reports no leader, so a late status doesn't throw", async () => {
+    const cluster = new TestCluster(3);
+    await cluster.startAll();
+    const node = cluster.host(1).up;
+    await cluster.stop(1);
+    expect(node.leadershipOf(0).leader).toBeUndefined();
+  });
+
   test("survives a power failure of all nodes; each node then writes with a new incarnation", async () => {
     const cluster = new TestCluster(3);
     await cluster.startAll();

@@ -187,6 +187,8 @@ describe("leases under drift, pause, suspend: Quipu uses no leases, and a leader
     world.catchUp();
     await cluster.until(() => replies.length > 0);
     expect(presentOrNone).toContain(replies[0]);
+    // The others may have trimmed the log, and it rejects reads while it fetches their state.
+    await cluster.until(() => cluster.host(old).up.isServing);
     expect(await cluster.read(old, "a")).toBe("1:2");
     allFine(cluster);
   });

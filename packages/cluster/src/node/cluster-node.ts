@@ -537,12 +537,10 @@ export class ClusterNode {
   leadershipOf(shard: number): Pick<CoreView, "role" | "term" | "leader"> {
     if (this.#datastore !== undefined) return this.#leadershipFor(this.#datastore.topology.leaderOf(shard));
     const log = this.logOf(shard);
-    const ofLog = log.group;
-    const isElsewhere = ofLog === undefined && this.placementOf(shard).phase !== "everywhere";
-    if (isElsewhere) return { role: "follower", term: term(0), leader: undefined };
-    const group = ofLog ?? this.metadataGroup;
-    invariant(group !== undefined, "a node with open logs has a metadata group");
-    return group.namedLeadership;
+    const isElsewhere = log.group === undefined && this.placementOf(shard).phase !== "everywhere";
+    // A node that stops closes its groups before it forgets its shards.
+    const group = isElsewhere ? undefined : (log.group ?? this.metadataGroup);
+    return group?.namedLeadership ?? { role: "follower", term: term(0), leader: undefined };
   }
 
   /** In a datastore, the leaders follow from the metadata, so its position serves as their term. */
