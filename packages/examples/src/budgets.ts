@@ -47,7 +47,7 @@ const [free, paid, topUp] = [400, 500, 1_000];
 /** The tokens that a job reserves at a time, and those that an upgrade adds to a limit. */
 const [step, upgrade] = [150, 400];
 const [perTeam, perOrganisation] = [5, 20];
-/** The time from the first rule to the end of the period, and the time for which jobs come after it. */
+/** The least time from the start to the end of the period, and the time for which jobs come after it. */
 const [beforeEndMs, afterEndMs] = [20_000, 12_000];
 const streamMsMax = 600;
 /** Longer than any job waits for a node, so that none is settled late. */
@@ -109,7 +109,8 @@ export async function runBudgets(options: BudgetOptions, resources: DemoResource
 }
 
 class Gateway {
-  readonly endMs: number = Math.ceil((Date.now() + beforeEndMs) / 1_000) * 1_000;
+  /** The end of the period. {@link Gateway.open} sets it. */
+  endMs = 0;
   readonly #client: Client;
   readonly #random: Random;
   readonly #quotas = new Map<string, Quota>();
@@ -144,24 +145,32 @@ class Gateway {
 
   async open(): Promise<void> {
     const client = this.#client;
+    const startMs = Date.now();
     await client.setRule("credit:", { min: 0 });
-    await client.setRule("use:", { every: "day", from: new Date(this.endMs).toISOString().slice(0, 19), keep: 3 });
     await Promise.all([
       ...[...this.#quotas.values()].map(({ key, limit }) => client.counter(key).setRule({ max: limit })),
       ...this.#customers.map((customer) => this.#pay(customer)),
     ]);
+    // A slow machine gets more time, so that its jobs still start before the end.
+    this.endMs = Math.ceil((startMs + Math.max(beforeEndMs, 3 * (Date.now() - startMs))) / 1_000) * 1_000;
+    await client.setRule("use:", { every: "day", from: new Date(this.endMs).toISOString().slice(0, 19), keep: 3 });
+    await Promise.all(this.#customers.map((customer) => this.#welcome(customer)));
   }
 
   async #pay(customer: Customer): Promise<void> {
     const credit = this.#client.counter(customer.credit);
-    const welcome = credit.grant("welcome", free, { expiresAtMs: this.endMs });
-    await Promise.all([welcome, credit.grant("payment", paid).then(() => credit.grant("top-up", topUp))]);
+    await credit.grant("payment", paid);
+    await credit.grant("top-up", topUp);
+  }
+
+  async #welcome({ credit }: Customer): Promise<void> {
+    await this.#client.counter(credit).grant("welcome", free, { expiresAtMs: this.endMs });
   }
 
   async run(acts: Acts): Promise<void> {
     const random = this.#random;
     const caller = async (): Promise<void> => {
-      while (Date.now() < this.endMs + afterEndMs || acts.isUnfinished) {
+      while (Date.now() < this.endMs + afterEndMs || acts.isUnfinished || Object.values(this.#changes).includes(0)) {
         // Customers with low numbers are the busy ones, and reach their limits.
         const customer = this.#customers[random.below(1 + random.below(this.#customers.length))] as Customer;
         await this.#webhooks(customer);
@@ -180,7 +189,7 @@ class Gateway {
   /** Now and then, the payment provider repeats a payment, takes one back, or reports an upgrade. */
   async #webhooks(customer: Customer): Promise<void> {
     const [random, credit, [own]] = [this.#random, this.#client.counter(customer.credit), customer.quotas];
-    if (random.chance(1, 20)) await this.#pay(customer);
+    if (random.chance(1, 20)) await Promise.all([this.#welcome(customer), this.#pay(customer)]);
     if (random.chance(1, 40) && !own.isUpgraded) {
       [own.isUpgraded, own.limit] = [true, own.limit + upgrade];
       await despiteConflicts(() => this.#client.counter(own.key).setRule({ max: own.limit }));

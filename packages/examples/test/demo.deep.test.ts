@@ -99,7 +99,8 @@ test("jobs over the end of a period and of their grants: the ledger agrees", asy
     resources,
   );
   expect(faults).toEqual([]);
-  expect(Math.min(invoices.length, ...Object.values(changes))).toBeGreaterThan(0);
+  for (const [what, count] of Object.entries({ invoices: invoices.length, ...changes }))
+    expect(count, what).toBeGreaterThan(0);
 });
 
 test("a user's file with invalid lines", async () => {
