@@ -4,8 +4,8 @@
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
- * - `npm run test:all` runs every test at full effort. Then it runs them on the current long-term
- *   release of Node.js at a tenth, without the long simulations. `TEST_NODE=24` runs any of the three on that version.
+ * - `npm run test:all` runs every test at full effort, on the current long-term release of Node.js. CI has the oldest
+ *   supported one. `TEST_NODE=24` runs any of the three on that version.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`. The build comes first,
  * because the tests run on it.
@@ -48,8 +48,6 @@ interface Run {
   readonly isInBackground?: boolean;
   /** Replaces `TEST_EFFORT` for this run. */
   readonly effort?: string;
-  /** The `PATH` with which vitest and the servers find `node`. */
-  readonly searchPath?: string;
 }
 
 const nothing: Totals = { passed: 0, failed: [], skipped: [] };
@@ -80,7 +78,7 @@ function inOneLine(error: string): string {
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
-async function runTests({ args, isInBackground, effort, searchPath }: Run, reportFile: string): Promise<Totals> {
+async function runTests({ args, isInBackground, effort }: Run, reportFile: string): Promise<Totals> {
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
   // The default leaves one core to others: on two cores everything would run one after another.
   const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
@@ -88,11 +86,7 @@ async function runTests({ args, isInBackground, effort, searchPath }: Run, repor
   const stdout = isInBackground ? "pipe" : "inherit";
   const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
     cwd: root,
-    env: {
-      ...process.env,
-      ...(effort === undefined ? {} : { TEST_EFFORT: effort }),
-      PATH: searchPath ?? process.env["PATH"],
-    },
+    env: { ...process.env, ...(effort === undefined ? {} : { TEST_EFFORT: effort }) },
     stdio: ["inherit", stdout, "inherit"],
   });
   run.stdout?.pipe(process.stdout, { end: false });
@@ -130,13 +124,9 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   const quick = ["--project=quick", "--project=isolated"];
   if (args.length > 0) return [[{ args }]];
   if (depth === "--all") {
-    const [processes, short] = [["--project=processes"], [...quick, "--project=slow"]];
-    const onLongTerm = { effort: "0.1", searchPath: searchPathFor(longTermNode) };
-    return [
-      [{ args: short }],
-      [{ args: processes }, { args: ["--project=simulations"], isInBackground: true }],
-      [{ args: [...short, ...processes], ...onLongTerm }],
-    ];
+    // These get only the processor time that the others leave, so their usual timeouts don't apply.
+    const others = ["--project=simulations", "--project=slow", ...quick, "--testTimeout=1800000"];
+    return [[{ args: ["--project=processes"] }, { args: others, isInBackground: true }]];
   }
   if (depth === "--quick") return [[{ args: quick }]];
   const files = deepFiles(root).filter(isCore);
@@ -153,7 +143,8 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
 async function main(depth: string, args: readonly string[], directory: string): Promise<Totals> {
   const timesFile = path.join(directory, "times");
   Object.assign(process.env, { TEST_BUILT: "1", TEST_TIMES: timesFile });
-  if (process.env["TEST_NODE"]) process.env["PATH"] = searchPathFor(Number(process.env["TEST_NODE"]));
+  const major = process.env["TEST_NODE"] ?? (depth === "--all" ? longTermNode : undefined);
+  if (major) process.env["PATH"] = searchPathFor(Number(major));
   const isBudgeted = depth === "--quick" && args.length === 0 && process.env["TEST_EFFORT"] === undefined;
   if (depth !== "--quick") process.env["TEST_EFFORT"] ??= "1";
   if (depth === "--all") process.env["TEST_ALL"] = "1"; // Adds the libraries of other languages.

@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 import path from "node:path";
 
-/** The major version of the current long-term release. `npm run test:all` also runs on it. Raise it each October. */
+/** The major version of the current long-term release. `npm run test:all` runs on it. Raise it each October. */
 export const longTermNode = 26;
 
 /**
