@@ -17,6 +17,7 @@ import { ServerProcess } from "@quipu/platform/process/server-process";
 import { freePort, postgresMissing, startPostgres } from "@quipu/processes";
 import { type TestCertificates, testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
+import { delay } from "@quipu/testkit/delay";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import pg from "pg";
 import { quipuCommand } from "quipudb/quipu-command";
@@ -184,8 +185,11 @@ function startLoad(site: Site, ports: readonly number[], token: string): { stop(
     let value = 0;
     while (!isStopped) {
       const connection = await site.connect(port, token);
-      for (let calls = 0; calls < callsMax && !isStopped; calls++)
+      for (let calls = 0; calls < callsMax && !isStopped; calls++) {
         expect(await connection.ask(`INCR ${key}`)).toBe(`:${++value}`);
+        // Without a pause, the load would take all the processor time.
+        await delay(10);
+      }
       connection.close();
     }
     expect(value).toBeGreaterThan(100);

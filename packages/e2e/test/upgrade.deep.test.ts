@@ -12,6 +12,7 @@ import { checkHistory } from "@quipu/simulator";
 import { runChaos } from "@quipu/testkit/chaos/chaos";
 import type { ChaosCluster } from "@quipu/testkit/chaos/chaos-cluster";
 import { type Fault, faults } from "@quipu/testkit/chaos/faults";
+import { Workload } from "@quipu/testkit/chaos/workload";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { connect } from "quipudb-client";
@@ -63,6 +64,8 @@ async function upgradeCluster(name: string, datastore: Postgres | undefined): Pr
     commandOf: (node) => path.join(installed, node),
     print: (line) => void lines.push(line),
     series: upgradeSeries(install),
+    // Leave processor time for the many starts.
+    loadOf: (nodes, gaps) => new Workload(nodes, 8, gaps, 50),
   });
   expect(result.problems, lines.join("\n")).toEqual([]);
   expect(result.acknowledged).toBeGreaterThan(1_000);
@@ -144,6 +147,12 @@ async function expectStep({ nodes }: ChaosCluster, by: bigint): Promise<void> {
       const counter = client.counter(changedKey);
       const first = await counter.add(1n);
       expect((await counter.add(1n)) - first).toBe(by);
+      // A script gets the meaning of the cluster's level too, whichever version runs it.
+      expect(
+        await client.run(["EVAL", "return redis.call('INCR', KEYS[1])", 1, changedKey], {
+          idempotencyKey: `step ${first}`,
+        }),
+      ).toBe(first + 2n * by);
     } finally {
       await client.close();
     }

@@ -61,7 +61,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       expect(seen.map(({ level }) => level)).toEqual(["warn", "full"]);
       expect(service.pressure).toMatchObject({ level: "full", quotaBytes: 12 * mebibyte });
       expect(service.room?.bytesMax).toBe(Math.floor(0.8 * 12 * mebibyte));
-      expect(service.room?.usedBytes).toBeGreaterThanOrEqual(0.8 * 12 * mebibyte);
+      expect(service.room?.usedBytes).toBeGreaterThanOrEqual(Math.floor(0.8 * 12 * mebibyte));
       // What it takes to publish a checkpoint still works, even beyond the quota that the service assumes.
       for (let i = 0; i < 16; i++) await service.blobs.put(`chunk-${i}`, new Uint8Array(256 * 1024));
       await service.createLog("metadata-1");

@@ -22,7 +22,7 @@ function clusterWith(replicas: readonly string[], failures: Record<string, strin
   const source = new RemoteSource(["https://n1:7380"], {});
   /** Starts to read the log. Returns the hosts that it has tried, followed by the error if it failed. */
   return async (): Promise<readonly string[]> => {
-    const error = await source.readApplied(0, 0).next().catch(String);
+    const error = await source.readApplied(0, 0)[Symbol.asyncIterator]().next().catch(String);
     const hosts = asked.splice(0);
     return typeof error === "string" ? [...hosts, error] : hosts;
   };

@@ -19,8 +19,8 @@ export class RawError {
 /** The connection ended or the reply took too long, so the request may have been carried out. */
 export class RawLoss extends Error {}
 
-/** Timeout, so that a hanging node does not block its clients forever. */
-const answerMsMax = 10_000;
+/** Timeout, so that a hanging node does not block its clients forever. A transaction gives up earlier, after 10 s. */
+const answerMsMax = 15_000;
 
 export class RawConnection {
   readonly #socket: Socket;

@@ -30,8 +30,6 @@ export type RecordedOperation = {
 const sdkWorkers = 4;
 /** Counters that all SDK clients share. */
 const sdkKeys = 8;
-/** Pause between two operations of a worker: the test is about faults, not throughput. */
-const pauseMs = 4;
 /** Connections at each node whose operations are recorded. */
 const recordersPerNode = 2;
 /**
@@ -49,6 +47,7 @@ export class Workload {
   readonly #nodes: readonly LocalNode[];
   readonly #random: SeededRandom;
   readonly #gaps: WriteGaps;
+  readonly #pauseMs: number;
   readonly #clients: Client[] = [];
   readonly #sdkCounts = new Map<string, bigint>();
   readonly #rawCounts = new Map<string, { acknowledged: number; unknown: number }>();
@@ -58,7 +57,9 @@ export class Workload {
   #values = 0;
   #acknowledged = 0;
 
-  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps) {
+  /** `pauseMs` is the pause between two operations of a worker. With the default, two cores are busy. */
+  constructor(nodes: readonly LocalNode[], seed: number, gaps: WriteGaps, pauseMs = 4) {
+    this.#pauseMs = pauseMs;
     this.#nodes = nodes;
     this.#random = new SeededRandom(seed);
     this.#gaps = gaps;
@@ -121,7 +122,7 @@ export class Workload {
         if (!this.#isStopping) this.problems.push(`the SDK's add failed: ${String(error)}`);
         return;
       }
-      await delay(pauseMs);
+      await delay(this.#pauseMs);
     }
   }
 
@@ -142,7 +143,7 @@ export class Workload {
         if (!(error instanceof RawLoss)) this.problems.push(`client ${process}: ${String(error)}`);
       }
       if (connection?.isLost === true) connection = undefined;
-      await delay(connection === undefined ? 20 : pauseMs);
+      await delay(connection === undefined ? 20 : this.#pauseMs);
     }
     connection?.close();
   }
