@@ -25,17 +25,21 @@ async function manifestOn(disk: SimulatedDisk): Promise<Manifest> {
   return (await new StateStore(disk).manifest(0)) as Manifest;
 }
 
-/** Resolves to the repaired machine, or to undefined. */
+/** Resolves to the repaired machine, or to undefined. Like a shard, it tries again after a failure. */
 async function repair(disk: SimulatedDisk, donor: SimulatedDisk, positionMin = 0): Promise<CounterMachine | undefined> {
   const [store, other] = [new StateStore(disk, { settings: smallFiles }), new StateStore(donor)];
-  const [machine, { signal }] = [new CounterMachine(), new AbortController()];
-  const manifest = await new StoreRepair(store, 0).attempt(
-    machine,
-    (request) => readPatch(other, 0, { ...request, positionMin }),
-    signal,
-  );
-  for (const file of manifest === undefined ? [] : filesOf(manifest)) await store.verify(file);
-  return manifest && machine;
+  const [storeRepair, { signal }] = [new StoreRepair(store, 0), new AbortController()];
+  for (const machine of [new CounterMachine(), new CounterMachine()]) {
+    const manifest = await storeRepair.attempt(
+      machine,
+      (request) => readPatch(other, 0, { ...request, positionMin }),
+      signal,
+    );
+    if (manifest === undefined) continue;
+    for (const file of filesOf(manifest)) await store.verify(file);
+    return machine;
+  }
+  return undefined;
 }
 
 async function damage(disk: SimulatedDisk, random: SeededRandom): Promise<void> {
@@ -75,6 +79,19 @@ test("a repair gives exactly the lost state or nothing, and never fails with a s
     expect(machine.stateHash(), `seed ${seed}`).toBe(expected.stateHash());
   }
   for (const count of [repaired.damaged, repaired.behind]) expect(count).toBeGreaterThan(repaired.sound / 2);
+});
+
+test("a lost deletion is repaired from a replica that has no trace of the key", async () => {
+  const records = [[add("a")], [add("b")], [remove("b"), add("c")]];
+  const [disk, donor] = [newDisk(), newDisk()];
+  const [own, other] = [await StoredShard.load(disk), await StoredShard.load(donor)];
+  for (const [at, record] of records.entries()) {
+    for (const { machine } of [own, other]) apply(machine, record);
+    await own.checkpoint();
+    if (at !== 1) await other.checkpoint();
+  }
+  await disk.remove(pathOf((await manifestOn(disk)).files.at(-1) as StateFile));
+  expect((await repair(disk.clone(), donor.clone()))?.stateHash()).toBe(own.machine.stateHash());
 });
 
 test("two replicas with the same file repair neighboring blocks of it", async () => {

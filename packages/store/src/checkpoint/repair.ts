@@ -144,6 +144,12 @@ export class StoreRepair {
   readonly #shard: number;
   /** The holes of each file that was examined. Undefined if it is intact. */
   readonly #holes = new Map<string, readonly Hole[] | undefined>();
+  /**
+   * True if the next attempt asks for the latest state of all counters in a hole, and not only for the changes in the
+   * file's interval. That reads more, but no file has a trace of a key that was created and deleted within its interval,
+   * and the intervals of two replicas differ.
+   */
+  #asksForAll = false;
 
   constructor(store: StateStore, shard: number) {
     this.#store = store;
@@ -159,7 +165,15 @@ export class StoreRepair {
     try {
       const damaged = await store.manifest(this.#shard);
       if (damaged === undefined || damaged.isRejected === true) return undefined;
-      const manifest = await this.#repair({ store, fetchPatch, pins, signal }, damaged);
+      const fetchAll: FetchPatch = (request, until) =>
+        fetchPatch(
+          request.isRetained ? request : { ...request, interval: { after: 0, upTo: damaged.position } },
+          until,
+        );
+      const manifest = await this.#repair(
+        { store, fetchPatch: this.#asksForAll ? fetchAll : fetchPatch, pins, signal },
+        damaged,
+      );
       if (manifest === undefined) return undefined;
       await loadCheckpoint(store, manifest, machine, { onProgress: () => signal.throwIfAborted() }).catch(asDamage);
       await store.update(this.#shard, () => manifest);
@@ -168,6 +182,7 @@ export class StoreRepair {
     } catch (error) {
       if (!isStoreDamage(error)) throw error;
       this.#holes.clear();
+      this.#asksForAll = !this.#asksForAll;
       return undefined;
     } finally {
       pins.release();
