@@ -109,8 +109,13 @@ function countRequest(
   response.once("close", () => (holder.requestBytes -= counted));
   response.once("pipe", (stream: Readable) => {
     holder.stream = stream;
-    // A chunk may be copied for the socket, and the next one waits in the stream.
-    stream.on("data", ({ length }: Uint8Array) => memory.grew(length + stream.readableLength));
+    // Report a chunk once it is in the stream or with the socket. During the event "data", it is in neither.
+    const pushChunk = stream.push.bind(stream);
+    stream.push = (chunk: string | Uint8Array | null): boolean => {
+      const wantsMore = pushChunk(chunk);
+      memory.grew(chunk === null ? 0 : Buffer.byteLength(chunk));
+      return wantsMore;
+    };
   });
   // The whole response is with the socket then, and stays there if the client does not read it.
   response.once("prefinish", () => memory.grew(socket.writableLength));
