@@ -27,14 +27,16 @@ export interface Series {
   readonly swarm?: Partial<ClusterSwarm>;
   /** The faults that the series must inject, each with the state in which it must hit a node. */
   readonly faults: readonly (readonly [fault: string, state: ClusterState])[];
+  /** The faults of earlier runs, which count too. */
+  readonly coverage?: ClusterCoverage;
 }
 
 /**
  * Runs a series of seeds, all of which must pass. It continues until all its faults have hit, for at most ten
  * times as many seeds.
  */
-export async function expectSeedsToHold({ name, seeds, swarm, faults }: Series): Promise<void> {
-  const coverage = new ClusterCoverage();
+export async function expectSeedsToHold(series: Series): Promise<void> {
+  const { name, seeds, swarm, faults, coverage = new ClusterCoverage() } = series;
   const missing = (): Series["faults"] => faults.filter(([fault, state]) => coverage.get(fault, state) === 0);
   const first = testSeed(name);
   for (let run = 0; run < effort(seeds) || (missing().length > 0 && run < 10 * seeds); run++) {

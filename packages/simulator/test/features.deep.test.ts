@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import { calm } from "../src/cluster/failpoint-swarms.ts";
 import { type EffectRow, isPossible } from "../src/cluster/features.ts";
 import { noFeatures } from "../src/cluster/swarm.ts";
-import { EffectSummary, settingsOfSeed } from "../src/mod.ts";
+import { ClusterCoverage, EffectSummary, settingsOfSeed } from "../src/mod.ts";
 import { expectClusterToHold, expectSeedsToHold } from "./cluster-runs.ts";
 
 const runsMin = 3;
@@ -30,6 +30,7 @@ const candidates = 200;
 
 // Each run counts for all effects that it allows, so later tests seldom need runs of their own.
 const summary = new EffectSummary();
+const coverage = new ClusterCoverage();
 const first = testSeed("features");
 let next = first;
 
@@ -50,10 +51,17 @@ function seedFor(row: EffectRow): number {
   return best.effects > 0 ? best.seed : seedFor(row);
 }
 
-test("no check fails, and faults meet nodes where they hurt", async () => {
+test.each(summary.rows)("$effect", async (row) => {
+  while (!isEnough(row) && row.possibleRuns < runsMax)
+    summary.add(await expectClusterToHold(seedFor(row), {}, coverage));
+  expect(isEnough(row), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
+});
+
+test("faults have met nodes where they hurt", async () => {
   await expectSeedsToHold({
     name: "faults",
-    seeds: 20,
+    seeds: 5,
+    coverage,
     faults: [
       ["crash at a send", "leader"],
       ["crash at an event", "between persist and send"],
@@ -64,11 +72,6 @@ test("no check fails, and faults meet nodes where they hurt", async () => {
       ["killed", "leader"],
     ],
   });
-});
-
-test.each(summary.rows)("$effect", async (row) => {
-  while (!isEnough(row) && row.possibleRuns < runsMax) summary.add(await expectClusterToHold(seedFor(row)));
-  expect(isEnough(row), `seeds from ${first} on:\n${summary.table()}`).toBe(true);
 });
 
 test("the planner splits a shard on three nodes only if they are crowded", async () => {
