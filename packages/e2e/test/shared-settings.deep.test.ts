@@ -120,7 +120,7 @@ test("a node that joins with the secrets alone archives, sends warnings and has 
   expect(await (await connectTo(restored, token))("GET stock:1")).toBe('"5"');
   expect(restored.status().archive).toBeUndefined();
   expect(sentenceOf(restored)).toMatch(
-    /^The server is accepting writes, but needs attention\. The setting archive was /,
+    /^The server is accepting writes, but needs attention\. The setting archive used to be /,
   );
 }, 120_000);
 
@@ -216,12 +216,12 @@ test("a standby needs a login like the cluster that it follows, and says that it
   const flags = { ...ofStandby, "standby-of": httpOf(first) };
   await expect(start("standby", flags)).rejects.toThrow("no --admin-secret-file");
   const standby = await start("standby", { ...flags, ...login });
-  expect(sentenceOf(standby)).toMatch(/^This cluster follows .* The setting archive was /);
+  expect(sentenceOf(standby)).toMatch(/^This cluster follows .* The setting archive used to be /);
   await askCluster(httpOf(standby), { type: "promoteStandby", force: true }, { QUIPU_TOKEN: token });
   // The new cluster has stored its settings, so it lets nodes in that have the secret.
   const [, ofNext] = await clusterFlags();
   const next = await start("next", { ...ofNext, ...login, join: `127.0.0.1:${String(ofStandby["peer-port"])}` });
-  expect(sentenceOf(next)).toContain("The setting archive was ");
+  expect(sentenceOf(next)).toContain("The setting archive used to be ");
 }, 120_000);
 
 test.skipIf(etcdMissing() !== undefined)(

@@ -132,7 +132,9 @@ test("a single server has its flags, but does not lose login or archive without 
   expect(refusalOf(after(single, {}, null).values, own({}))).toContain("no --admin-secret-file");
   const bare = after(single, login, null);
   expect(Object.keys(bare.values)).toEqual(["login"]);
-  expect(warningsOf(bare, own(login))).toMatchObject([{ text: expect.stringContaining("archive was /backups") }]);
+  expect(warningsOf(bare, own(login))).toMatchObject([
+    { text: expect.stringContaining("archive used to be /backups") },
+  ]);
   expect(after(bare, { "change-settings": "login,archive" }, null)).toEqual({ ...noSettings, version: 3 });
 });
 
