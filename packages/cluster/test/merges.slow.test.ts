@@ -1,4 +1,7 @@
 /** Shards of a cluster are merged while clients write. */
+import { setImmediate } from "node:timers/promises";
+import { setFlagsFromString } from "node:v8";
+import { runInNewContext } from "node:vm";
 import { lsn, SeededRandom } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
@@ -39,6 +42,18 @@ async function merge(
   await cluster.result(requestMerge(cluster.host(1).up, source, target));
   await untilMerged(cluster, source, clients);
 }
+
+test("a merged shard leaves no replica in memory", async () => {
+  const cluster = await started(3, 2);
+  const replicas = cluster.hosts.map(({ up }) => new WeakRef(up.openShards?.find(1)?.machine as object));
+  await merge(cluster, 1, 0, [new Counting(cluster, 1, "of 1")]);
+  await cluster.until(() => cluster.remains(1).length === 0);
+  await cluster.run(30_000);
+  await setImmediate();
+  setFlagsFromString("--expose-gc");
+  (runInNewContext("gc") as () => void)();
+  expect(replicas.filter((replica) => replica.deref() !== undefined).length).toBe(0);
+});
 
 test.each([
   [1, "local"],

@@ -200,6 +200,7 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
   }
 
   dropLog(shard: number): Promise<void> {
+    this.#links.forget(shard);
     return this.#logOf(shard).close();
   }
 

@@ -141,6 +141,7 @@ export class DatastoreLog implements ShardLog {
   async close(): Promise<void> {
     this.isClosed = true;
     this.#replicas.close();
+    this.#replicas.follow(undefined);
     await this.#log?.close();
   }
 }

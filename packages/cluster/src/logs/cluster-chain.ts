@@ -373,6 +373,7 @@ class ClusterChain {
   }
 
   dropLog(shard: number): Promise<void> {
+    this.#links.forget(shard);
     return this.#chainOf(shard).drop();
   }
 

@@ -244,6 +244,7 @@ export class ShardChain implements ShardLog, ShardGroups {
     this.#hasReplica = false;
     if (floors.of(shard) < lastGroupOf(shard)) await this.renounce(lastGroupOf(shard));
     await this.close();
+    this.#stored.follow(undefined);
     for (const group of this.groupsMade) onlyVoter.onConfiguration(identity.present, emptyConfiguration, group);
     await this.discardRenounced();
   }

@@ -56,6 +56,7 @@ export class StoredPositions {
 
   close(): void {
     this.#cancelTimer?.();
+    this.#cancelTimer = undefined;
   }
 
   /**

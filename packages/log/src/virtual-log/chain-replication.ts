@@ -76,6 +76,11 @@ export class ChainReplication implements LogReplication {
   onSnapshotNeeded(handler: (source: number, atLeast: Lsn) => void): void {
     this.#handlers.push(handler);
   }
+
+  /** Drops the handlers, so that a closed log keeps no replica in memory. */
+  close(): void {
+    this.#handlers.length = 0;
+  }
 }
 
 /**

@@ -294,6 +294,7 @@ class ChainedLog implements VirtualLog {
   async close(): Promise<void> {
     this.#closed = true;
     this.#watch?.close();
+    this.#replication.close();
     for (const reader of this.#readers) reader.close();
     // Close the segments first, which ends everything that a change in progress waits for.
     await this.#closeSegments();

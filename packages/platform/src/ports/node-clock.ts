@@ -82,6 +82,8 @@ export class NodeClock implements Clock {
       cancel: this.setTimer(atMs - nowMs, () => {
         this.#beats.delete(atMs);
         for (const each of beat.timers) each.callback();
+        // Whoever keeps the canceler of one timer must not keep the callbacks of the others in memory.
+        beat.timers.clear();
       }),
     };
     const timer = { callback };

@@ -14,7 +14,7 @@ export class ShardLinks {
     this.#hub = hub;
   }
 
-  /** Drops the handlers of a shard that has ended. */
+  /** Drops the handlers of a shard that has ended. They would keep its replica and its state in memory. */
   forget(shard: number): void {
     for (const type of this.#types) this.#handlers.delete(`${type} ${shard}`);
   }
