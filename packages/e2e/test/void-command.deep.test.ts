@@ -90,7 +90,12 @@ test("a step of a transaction over shards is voided, and the other shard gives i
   const dataDirectory = path.join(root, "step");
   const server = await ChildServer.start({ dataDirectory, extraArguments: ["--shards", "2"], ...withBug });
   onTestFinished(() => server.killNow());
-  expect(await ask(server, "Q.TRANSACTION", "INCR", "a", "INCR", "{b}poison")).toContain("INDOUBT");
+  const connection = await RawConnection.open(server.respPort);
+  onTestFinished(() => connection.close());
+  // The server gives a transaction 10 s, which is also the usual timeout of the connection.
+  connection.answerMsMax = 15_000;
+  const reply = await connection.ask("Q.TRANSACTION", "INCR", "a", "INCR", "{b}poison");
+  expect(JSON.stringify(reply)).toContain("INDOUBT");
   const words = await advisedWords(server, 'step "decide" of a transaction: add');
   expect(await quipu(server, ...words, "--accept-data-loss")).toMatchObject({ code: 0 });
   await expect.poll(() => ask(server, "MGET", "a", "b"), patience).toBe("[null,null]");

@@ -19,10 +19,11 @@ export class RawError {
 /** The connection ended or the reply took too long, so the request may have been carried out. */
 export class RawLoss extends Error {}
 
-/** Timeout, so that a hanging node does not block its clients forever. A transaction gives up earlier, after 10 s. */
-const answerMsMax = 15_000;
+/** Timeout, so that a hanging node does not block its clients forever. */
+const answerMsMax = 10_000;
 
 export class RawConnection {
+  answerMsMax: number = answerMsMax;
   readonly #socket: Socket;
   readonly #parser = new RespReplyParser();
   #waiting: { resolve: (reply: RawReply) => void; reject: (error: RawLoss) => void } | undefined;
@@ -65,7 +66,7 @@ export class RawConnection {
   ask(...words: readonly string[]): Promise<RawReply> {
     return new Promise((resolve, reject) => {
       if (this.#isLost) return reject(new RawLoss("the connection has ended"));
-      const timer = setTimeout(() => this.#lose(`no answer within ${answerMsMax} ms`), answerMsMax);
+      const timer = setTimeout(() => this.#lose(`no answer within ${this.answerMsMax} ms`), this.answerMsMax);
       this.#waiting = {
         resolve: (reply) => {
           clearTimeout(timer);
