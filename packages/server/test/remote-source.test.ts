@@ -1,4 +1,5 @@
 /** A backup or a standby finds a node that it can reach, even if the nodes report addresses that don't work from here. */
+import { errorCatalogue } from "@quipu/core";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { RemoteSource } from "../src/backup/remote-source.ts";
 
@@ -10,12 +11,15 @@ function clusterWith(replicas: readonly string[], failures: Record<string, strin
   const status = { cluster: { name: "n1", nodes, shards: [{ shard: 0, leader: "n1", replicas }] } };
   const asked: string[] = [];
   const fetched = vi.spyOn(globalThis, "fetch").mockImplementation((address) => {
-    const { hostname, pathname } = address as URL;
+    const { hostname, pathname, searchParams } = address as URL;
+    if (pathname === "/v1/backup") return Promise.resolve(Response.json({ cluster: "ours" }));
     if (!pathname.includes("/backup/")) return Promise.resolve(Response.json(status));
     asked.push(hostname);
     const code = failures[hostname];
     if (code === undefined) return Promise.resolve(new Response(endFrame));
-    if (code === "NOQUORUM") return Promise.resolve(Response.json({ code }, { status: 503 }));
+    // A node of another cluster sends its own data, unless the request names ours.
+    if (code === "ABORTED" && searchParams.get("cluster") !== "ours") return Promise.resolve(new Response(endFrame));
+    if (code in errorCatalogue) return Promise.resolve(Response.json({ code }, { status: 503 }));
     return Promise.reject(new TypeError("fetch failed", { cause: Object.assign(new Error(code), { code }) }));
   });
   onTestFinished(() => fetched.mockRestore());
@@ -30,7 +34,7 @@ function clusterWith(replicas: readonly string[], failures: Record<string, strin
 
 const refused = "ECONNREFUSED";
 
-test.each([refused, "ERR_TLS_CERT_ALTNAME_INVALID"])(
+test.each([refused, "ERR_TLS_CERT_ALTNAME_INVALID", "UNAUTHENTICATED"])(
   "the leader is read if its followers fail with %s",
   async (code) => {
     const read = clusterWith(["n1", "n2", "n3"], { n2: code, n3: code });
@@ -38,6 +42,11 @@ test.each([refused, "ERR_TLS_CERT_ALTNAME_INVALID"])(
     expect(await read()).toEqual(["n1"]);
   },
 );
+
+test("another cluster at the address of a follower is never read", async () => {
+  const read = clusterWith(["n1", "n2", "n3"], { n2: "ABORTED" });
+  expect(await read()).toEqual(["n2", "n3"]);
+});
 
 test("nodes that were unreachable are tried again when the endpoint fails", async () => {
   const failures: Record<string, string> = { n2: refused, n3: refused };

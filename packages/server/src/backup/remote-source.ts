@@ -4,7 +4,7 @@
  */
 import { type Chunks, type FollowedCluster, type OpenedState, readFrames } from "@quipu/backup";
 import type { NodeStatus } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { type ErrorCode, QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../admin/endpoint.ts";
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */
@@ -18,8 +18,11 @@ type StateHead = Omit<OpenedState, "chunks" | "releaseLog"> & { readonly keptLog
 export class RemoteSource implements FollowedCluster {
   readonly endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
-  /** The id of the cluster to read from. Undefined if any cluster is accepted. */
-  readonly #cluster: string | undefined;
+  /**
+   * The id of the cluster to read from: by default, the first one that an endpoint names. Every read carries it, because
+   * from this machine, the address that a node reports may lead to a different cluster.
+   */
+  #cluster: string | undefined;
   /**
    * The node chosen for each shard. Log positions are the same on all nodes, but each node may have trimmed a different
    * amount.
@@ -45,7 +48,9 @@ export class RemoteSource implements FollowedCluster {
   async cluster(): ReturnType<FollowedCluster["cluster"]> {
     const ask = (endpoint: string): Promise<unknown> =>
       requestDocument(endpoint, "GET", "/v1/backup", this.#environment);
-    return (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCluster["cluster"]>>;
+    const found = (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCluster["cluster"]>>;
+    this.#cluster ??= found.cluster;
+    return found;
   }
 
   /** Returns the HTTP addresses of all nodes, by name. An address is undefined if the node has not reported it. */
@@ -93,8 +98,8 @@ export class RemoteSource implements FollowedCluster {
   }
 
   async *#frames(shard: number, what: string): AsyncGenerator<Uint8Array, void> {
-    const cluster = this.#cluster === undefined ? "" : `${what.includes("?") ? "&" : "?"}cluster=${this.#cluster}`;
-    const { node, stream } = await this.#open(shard, `/v1/backup/shards/${shard}/${what}${cluster}`);
+    const cluster = this.#cluster ?? (await this.cluster()).cluster;
+    const { node, stream } = await this.#open(shard, `/v1/backup/shards/${shard}/${what}&cluster=${cluster}`);
     try {
       yield* readFrames(stream);
     } catch (error) {
@@ -121,7 +126,7 @@ export class RemoteSource implements FollowedCluster {
         return { node, stream: await openStream(node, path, this.#environment, silenceMsMax) };
       } catch (error) {
         this.#forget(shard, node);
-        if (this.endpoints.includes(node) || !isNoAnswer(error)) throw error;
+        if (this.endpoints.includes(node) || !isWrongAddress(error)) throw error;
         this.#unreachable.add(node);
         tried.set(node, error);
       }
@@ -165,9 +170,19 @@ export class RemoteSource implements FollowedCluster {
   }
 }
 
-/** True if no connection was made, or if the node's certificate doesn't fit. */
-function isNoAnswer(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && ["CONNECTION_LOST", "INVALID_CONFIGURATION"].includes(error.code);
+/** The errors of an address with no server, a certificate that doesn't fit, another cluster or another service. */
+const wrongAddressCodes: readonly ErrorCode[] = [
+  "CONNECTION_LOST",
+  "INVALID_CONFIGURATION",
+  "ABORTED",
+  "UNAUTHENTICATED",
+  "NOT_PERMITTED",
+  "ORIGIN_REFUSED",
+  "INVALID_ARGUMENT",
+];
+
+function isWrongAddress(error: unknown): error is QuipuError {
+  return error instanceof QuipuError && wrongAddressCodes.includes(error.code);
 }
 
 function unreachableError(shard: number, addresses: readonly string[], cause: QuipuError): QuipuError {
