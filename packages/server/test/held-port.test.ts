@@ -1,5 +1,6 @@
 /** The HTTP port is open before the HTTP server is loaded. */
 import { once } from "node:events";
+import { createServer } from "node:http";
 import { connect as connectSocket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { HeldPort } from "@quipu/platform/connections/held-port";
@@ -30,6 +31,18 @@ test("clients that connect while the server is loaded are answered", async () =>
   // It was handed over.
   await held.close();
   replica.close();
+});
+
+test("a connection that the process has not accepted yet survives the handover", async () => {
+  const held = await HeldPort.open("127.0.0.1", 0);
+  const socket = connectSocket(held.port, "127.0.0.1");
+  socket.write("GET / HTTP/1.0\r\n\r\n");
+  // The kernel completes the connection in the next tick, and the event loop has no turn to accept it.
+  await new Promise((resolve) => process.nextTick(resolve));
+  const server = createServer((_request, response) => response.end());
+  const [[reply]] = await Promise.all([once(socket, "data"), held.handOver(server)]);
+  expect(String(reply)).toMatch(/^HTTP\/1\.1 200 /);
+  await once(server.close(), "close");
 });
 
 test("closing a held port disconnects the clients that wait", async () => {

@@ -2,6 +2,7 @@
  * Holds the HTTP port until the HTTP server is loaded, which is the slowest part of a node's start. Clients that
  * connect meanwhile wait.
  */
+import { once } from "node:events";
 import type { Server } from "node:http";
 import { type AddressInfo, createServer, type Server as NetServer, type Socket } from "node:net";
 import { listenOn } from "../process/listen-failure.ts";
@@ -41,14 +42,15 @@ export class HeldPort {
     return new HeldPort(bind, listener, waiting);
   }
 
-  /** Hands the port and the waiting connections over to `server`. `listen` must make it listen on this port. */
-  async handOver(server: Server, listen: () => Promise<unknown>): Promise<void> {
+  /**
+   * Hands the port and the waiting connections over to `server`. The listening socket stays open, because closing it would
+   * reset the connections that this process has not accepted yet.
+   */
+  async handOver(server: Server): Promise<void> {
     const waiting = [...this.#waiting];
     this.#waiting.clear();
     this.#isHeld = false;
-    // The port is free as soon as this returns.
-    this.#listener.close();
-    await listen();
+    await once(server.listen(this.#listener), "listening");
     for (const socket of waiting) {
       server.emit("connection", socket);
       socket.resume();

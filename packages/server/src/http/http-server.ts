@@ -140,7 +140,7 @@ export async function startHttpServer(options: HttpServerOptions, held: HeldPort
     else begin();
   });
   try {
-    await held.handOver(application.server, () => application.listen({ host: bind, port }));
+    await held.handOver(application.server);
   } catch (error) {
     await application.close();
     throw listenFailure(error, "--http-port", bind, port);
