@@ -25,21 +25,16 @@ async function manifestOn(disk: SimulatedDisk): Promise<Manifest> {
   return (await new StateStore(disk).manifest(0)) as Manifest;
 }
 
-/** Resolves to the repaired machine, or to undefined. Like a shard, it tries again after a failure. */
+/** Resolves to the repaired machine, or to undefined. */
 async function repair(disk: SimulatedDisk, donor: SimulatedDisk, positionMin = 0): Promise<CounterMachine | undefined> {
   const [store, other] = [new StateStore(disk, { settings: smallFiles }), new StateStore(donor)];
-  const [storeRepair, { signal }] = [new StoreRepair(store, 0), new AbortController()];
-  for (const machine of [new CounterMachine(), new CounterMachine()]) {
-    const manifest = await storeRepair.attempt(
-      machine,
-      (request) => readPatch(other, 0, { ...request, positionMin }),
-      signal,
-    );
-    if (manifest === undefined) continue;
-    for (const file of filesOf(manifest)) await store.verify(file);
-    return machine;
-  }
-  return undefined;
+  const repaired = await new StoreRepair(store, 0).attempt(
+    () => new CounterMachine(),
+    (request) => readPatch(other, 0, { ...request, positionMin }),
+    new AbortController().signal,
+  );
+  for (const file of repaired === undefined ? [] : filesOf(repaired.manifest)) await store.verify(file);
+  return repaired?.machine;
 }
 
 async function damage(disk: SimulatedDisk, random: SeededRandom): Promise<void> {

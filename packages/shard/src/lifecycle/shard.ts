@@ -444,11 +444,10 @@ export class Shard {
 
   /** Tries once to repair and load the stored state. Resolves to undefined if that is not possible at present. */
   async #repair(repair: StoreRepair): Promise<InitialState | undefined> {
-    const machine = this.#newMachine();
     this.#patches.preferNext();
     try {
-      const manifest = await repair.attempt(machine, this.#fetchPatch, this.#stopped.signal);
-      return manifest && (await this.#fromStore(machine, manifest));
+      const repaired = await repair.attempt(() => this.#newMachine(), this.#fetchPatch, this.#stopped.signal);
+      return repaired && (await this.#fromStore(repaired.machine, repaired.manifest));
     } catch (error) {
       if (error instanceof QuipuError || this.#isStopped) return undefined;
       throw error;

@@ -138,18 +138,17 @@ export function writePatched(
   return store.write({ from, dropsDeletions: false, interval: intervalOf([file]), ...retained }, pins, signal);
 }
 
+interface Repaired {
+  readonly machine: CounterMachine;
+  readonly manifest: Manifest;
+}
+
 /** Repairs the stored state of a shard that has no running machine. It remembers what it has found between attempts. */
 export class StoreRepair {
   readonly #store: StateStore;
   readonly #shard: number;
   /** The holes of each file that was examined. Undefined if it is intact. */
   readonly #holes = new Map<string, readonly Hole[] | undefined>();
-  /**
-   * True if the next attempt asks for the latest state of all counters in a hole, and not only for the changes in the
-   * file's interval. That reads more, but no file has a trace of a key that was created and deleted within its interval,
-   * and the intervals of two replicas differ.
-   */
-  #asksForAll = false;
 
   constructor(store: StateStore, shard: number) {
     this.#store = store;
@@ -157,10 +156,35 @@ export class StoreRepair {
   }
 
   /**
-   * Loads the repaired state into a new machine, and only then makes it the shard's. Resolves to its manifest, or to
-   * undefined if that is not possible at present.
+   * Loads the repaired state into a new machine, and only then makes it the shard's. Resolves to undefined if that is not
+   * possible at present.
+   *
+   * It first asks for the changes in each damaged file's interval. If the result is wrong, it asks for the latest state of
+   * all counters in the holes. That reads more, but no file has a trace of a key that was created and deleted within its
+   * interval, and the intervals of two replicas differ.
    */
-  async attempt(machine: CounterMachine, fetchPatch: FetchPatch, signal: AbortSignal): Promise<Manifest | undefined> {
+  async attempt(
+    newMachine: () => CounterMachine,
+    fetchPatch: FetchPatch,
+    signal: AbortSignal,
+  ): Promise<Repaired | undefined> {
+    for (const asksForAll of [false, true]) {
+      try {
+        return await this.#load(newMachine, fetchPatch, asksForAll, signal);
+      } catch (error) {
+        if (!isStoreDamage(error)) throw error;
+        this.#holes.clear();
+      }
+    }
+    return undefined;
+  }
+
+  async #load(
+    newMachine: () => CounterMachine,
+    fetchPatch: FetchPatch,
+    asksForAll: boolean,
+    signal: AbortSignal,
+  ): Promise<Repaired | undefined> {
     const [store, pins] = [this.#store, this.#store.pin()];
     try {
       const damaged = await store.manifest(this.#shard);
@@ -171,19 +195,15 @@ export class StoreRepair {
           until,
         );
       const manifest = await this.#repair(
-        { store, fetchPatch: this.#asksForAll ? fetchAll : fetchPatch, pins, signal },
+        { store, fetchPatch: asksForAll ? fetchAll : fetchPatch, pins, signal },
         damaged,
       );
       if (manifest === undefined) return undefined;
+      const machine = newMachine();
       await loadCheckpoint(store, manifest, machine, { onProgress: () => signal.throwIfAborted() }).catch(asDamage);
       await store.update(this.#shard, () => manifest);
       for (const { name } of filesOf(damaged)) if (this.#holes.get(name) !== undefined) store.scrubber.countRepair();
-      return manifest;
-    } catch (error) {
-      if (!isStoreDamage(error)) throw error;
-      this.#holes.clear();
-      this.#asksForAll = !this.#asksForAll;
-      return undefined;
+      return { machine, manifest };
     } finally {
       pins.release();
     }
