@@ -1,10 +1,12 @@
 /** The numbers in `/metrics` match what happened, and the docs and deploy/ describe the metrics correctly. */
 import { readdirSync, readFileSync } from "node:fs";
 import path from "node:path";
+import { setImmediate } from "node:timers/promises";
 import { errorCatalogue } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots } from "@quipu/platform/connections/client-slots";
 import { silentLog } from "@quipu/platform/process/log";
+import { collectGarbage } from "@quipu/platform/process/machine";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { createCertificates } from "@quipu/platform/tls/create-certificates";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
@@ -18,6 +20,14 @@ import { openNode } from "../src/node/node.ts";
 const root = temporaryDirectory();
 const repository = path.resolve(import.meta.dirname, "../../..");
 const secret = "a-secret-for-the-metrics";
+
+test("a node that restarts within its process leaves no metrics in memory", async () => {
+  const earlier = new WeakRef(new Metrics().figures);
+  await setImmediate();
+  collectGarbage();
+  expect(earlier.deref()).toBeUndefined();
+  expect(await new Metrics().text()).toContain("\nprocess_resident_memory_bytes ");
+});
 
 test("commands, errors, logins, disk and the stages of a write are counted", async () => {
   const node = await openNode({

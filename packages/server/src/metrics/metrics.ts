@@ -25,12 +25,22 @@ const sampledGauges = ["min", "max", "mean", "stddev", "p50", "p90", "p99"].map(
 );
 const neverMs = 2 ** 30;
 
+/** The metrics of Node.js. Their observers can't be stopped, so a node that restarts within its process reuses them. */
+let processRegistry: Registry | undefined;
+
+function collectProcessMetrics(): Registry {
+  const registry = new Registry();
+  collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: neverMs });
+  for (const name of [...misnamedGauges, ...sampledGauges]) registry.removeSingleMetric(name);
+  return registry;
+}
+
 export class Metrics {
   /** The histograms in which the node records the durations of writes. */
   readonly writeTimes: WriteTimes = new WriteTimes();
   /** The sources of the metrics. The node sets `archive` and `webhook` while it runs them. */
   readonly figures: Figures = { httpErrors: new Map() };
-  readonly #registry = new Registry();
+  readonly #registry = Registry.merge([(processRegistry ??= collectProcessMetrics())]);
   readonly #syncs = new DurationHistogram(syncMsBuckets);
   readonly #requests: Counter;
   readonly #requestSeconds: Histogram;
@@ -42,8 +52,6 @@ export class Metrics {
   constructor() {
     const registry = this.#registry;
     const { stages, syncs, requests, requestSeconds } = recordedMetrics;
-    collectDefaultMetrics({ register: registry, eventLoopMonitoringPrecision: neverMs });
-    for (const name of [...misnamedGauges, ...sampledGauges]) registry.removeSingleMetric(name);
     registerHistograms(registry, syncs, [[{}, this.#syncs]]);
     const ofStages = Object.entries(this.writeTimes.stages).map(([stage, times]) => [{ stage }, times] as const);
     registerHistograms(registry, stages, ofStages);
