@@ -14,8 +14,6 @@ import { Readers, type ReaderSource } from "./reader.ts";
  * so the reader always catches up.
  */
 const windowBytesMax = 4 * 1024 * 1024;
-/** The garbage collector copies each cached batch twice. With thousands of small ones, it pauses for 10 ms. */
-const windowBatchesMax = 128;
 
 /** The group's hard state is one byte. */
 const openState = Uint8Array.of(0);
@@ -25,7 +23,7 @@ class LocalLoglet implements Loglet, ReaderSource {
   readonly engine = "local";
   readonly #wal: WriteAheadLog;
   readonly #group: number;
-  readonly #window: RecordWindow = new RecordWindow(windowBytesMax, windowBatchesMax);
+  readonly #window: RecordWindow = new RecordWindow(windowBytesMax);
   readonly #readers: Readers = new Readers(this);
   #sealed: boolean;
   #sealing: Promise<void> | undefined;
