@@ -94,6 +94,17 @@ test(
   },
 );
 
+test("set-address changes the address of a stopped node", async () => {
+  const cluster = await prepare(temporaryDirectory());
+  await cluster.startNodes();
+  const [first, , moved] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];
+  await whenRegistryIsWritten(first);
+  await moved.server.stop("SIGTERM");
+  const address = `127.0.0.2:${moved.peerPort}`;
+  await operate(first.server.httpUrl, "set-address", `${moved.name}=${address}`);
+  await whenStatus(cluster, first, ({ nodes }) => nodes.find(({ name }) => name === moved.name)?.address === address);
+});
+
 test(
   "a replaced node with its old disk reports the reason, and joins with an empty disk",
   { timeout: 200_000 },

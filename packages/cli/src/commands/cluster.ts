@@ -59,7 +59,7 @@ function nodeCommands(): readonly Command[] {
     withRequest(
       named(
         "set-address",
-        "change a node's address, keeping its data and vote",
+        "change a stopped node's address, keeping its data and vote",
         "<NAME=HOST:PORT>",
         "the node's name and new peer address",
       ),
