@@ -152,7 +152,7 @@ async function expectStep({ nodes }: ChaosCluster, by: bigint): Promise<void> {
         await client.run(["EVAL", "return redis.call('INCR', KEYS[1])", 1, changedKey], {
           idempotencyKey: `step ${first}`,
         }),
-      ).toBe(first + 2n * by);
+      ).toBe(Number(first + 2n * by));
     } finally {
       await client.close();
     }
