@@ -1,4 +1,5 @@
 /** An operator removes nodes from real clusters, one after another, and kills each as soon as the command returns. */
+import { unknownNodeText } from "@quipu/cluster";
 import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -15,12 +16,17 @@ afterEach(() => {
 /** Repeats a command that has to wait for something, as an operator would. */
 async function operate({ server }: LocalNode, ...words: readonly string[]): Promise<void> {
   const endMs = performance.now() + 2 * startTimeoutMs;
+  const errors = new Set<string>();
   for (;;) {
     const { code, stderr } = await runCli(["cluster", ...words, "--endpoint", server.httpUrl]);
     if (code === 0) return;
     // Who leads is not the operator's business.
     expect(stderr).not.toMatch(/leads|is the leader|led the cluster/);
-    if (performance.now() > endMs) throw new Error(stderr);
+    // The answer of a node that has removed itself can be lost with its links.
+    const wasInDoubt = [...errors].some((error) => error.includes("[INDOUBT]"));
+    if (wasInDoubt && words[0] === "remove" && stderr.includes(unknownNodeText(words[1] ?? ""))) return;
+    errors.add(`exit code ${code}: ${stderr}`);
+    if (performance.now() > endMs) throw new Error([...errors].join(""));
   }
 }
 

@@ -65,7 +65,8 @@ describe.skipIf(postgresMissing() !== undefined)("a cluster in PostgreSQL", { ti
     await nodes.untilReady("n3", "n4");
     await books.check();
     await Promise.all(["n3", "n4"].map((name) => nodes.server(name).stop("SIGINT")));
-    expect(["n1", "n2", "n3", "n4"].flatMap((name) => warningsOf(nodes.server(name)))).toEqual([]);
+    const warnings = ["n1", "n2", "n3", "n4"].flatMap((name) => warningsOf(nodes.server(name)));
+    expect(warnings, warnings.join("\n")).toEqual([]);
   });
 
   test("waits while the database is away, evicts nobody, and goes on with its promoted standby", async () => {
