@@ -1,5 +1,4 @@
 /** An operator removes nodes from real clusters, one after another, and kills each as soon as the command returns. */
-import { unknownNodeText } from "@quipu/cluster";
 import { ChildServer, LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -22,9 +21,6 @@ async function operate({ server }: LocalNode, ...words: readonly string[]): Prom
     if (code === 0) return;
     // Who leads is not the operator's business.
     expect(stderr).not.toMatch(/leads|is the leader|led the cluster/);
-    // The answer of a node that has removed itself can be lost with its links.
-    const wasInDoubt = [...errors].some((error) => error.includes("[INDOUBT]"));
-    if (wasInDoubt && words[0] === "remove" && stderr.includes(unknownNodeText(words[1] ?? ""))) return;
     errors.add(`exit code ${code}: ${stderr}`);
     if (performance.now() > endMs) throw new Error([...errors].join(""));
   }
