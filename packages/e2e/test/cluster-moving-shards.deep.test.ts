@@ -3,7 +3,6 @@
  */
 import type { ClusterShardStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import { delay } from "@quipu/testkit/delay";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
@@ -56,8 +55,6 @@ test(
           isDone = typeof reply === "number";
         }
         wanted.set(key, (wanted.get(key) as number) + 1);
-        // Leave processor time for the moves.
-        await delay(30);
       }
     };
     const clients = Array.from({ length: 6 }, (_, number) => client(number));

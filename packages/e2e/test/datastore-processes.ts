@@ -4,7 +4,6 @@ import type { ClusterRequest, ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { type ChildServer, LocalCluster } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { TemporaryDirectory } from "@quipu/processes";
-import { delay } from "@quipu/testkit/delay";
 import { askCluster, fetchStatus, requestDocument } from "quipudb/admin/endpoint";
 import { type Client, connect, type Lock } from "quipudb-client";
 import { expect, onTestFinished } from "vitest";
@@ -116,8 +115,6 @@ export function warningsOf({ log }: ChildServer): readonly string[] {
 }
 
 const accounts = 40;
-/** The longest pause of a caller. Without pauses, the load would take all the processor time. */
-const pauseMsMax = 50;
 
 /** What clients had been told at one moment. */
 interface Acknowledged {
@@ -263,10 +260,8 @@ export class Books {
       this.#book("orders", 1n);
     };
     this.#callers = [add, add, transfer, transfer, transfer, job, order].map(async (call, at) => {
-      for (this.#calls[at] = 0; !this.#isStopped; this.#calls[at]++) {
+      for (this.#calls[at] = 0; !this.#isStopped; this.#calls[at]++)
         await call().catch((error: unknown) => this.#fail(call.name, error));
-        await delay(this.#random.below(pauseMsMax));
-      }
     });
   }
 
