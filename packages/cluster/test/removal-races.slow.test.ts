@@ -337,3 +337,19 @@ test("a drain does not wait for a successor in a log where all nodes vote", asyn
     "it still votes because no other node can take its place",
   );
 });
+
+test.each([
+  { through: 2, removed: 1, who: "the leader through a follower" },
+  { through: 1, removed: 1, who: "the leader through itself" },
+  { through: 2, removed: 2, who: "a follower through itself" },
+])("the removal of $who is answered, even if the answer is late", async (each) => {
+  const cluster = await started({ nodes: 3 });
+  const answer = cluster.request(each.through, { type: "remove", name: `n${each.removed}` });
+  // The answer has to pass the removed node, whose messages are lost for a second.
+  await cluster.until(() => [1, 2, 3].some((number) => stateOf(cluster, each.removed, number) === undefined));
+  cluster.host(each.removed).isCut = true;
+  await cluster.run(1_000);
+  cluster.host(each.removed).isCut = false;
+  expect(await cluster.result(answer)).toContain("you can stop its process");
+  await cluster.until(() => cluster.control(3).peers?.peers.length === 1);
+});

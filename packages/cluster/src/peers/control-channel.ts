@@ -55,6 +55,8 @@ type Onward = Extract<ControlMessage, { readonly kind: "onward" }>;
 const answerMsMax = 25_000;
 /** The interval at which an unanswered request is resent. A request or its answer is lost when a link breaks. */
 const repeatMs = 1_000;
+/** A node that has not repeated its request for this long has its answer, or has given up. */
+const askingMs = 3 * repeatMs;
 /** The maximum number of open requests, in each direction. Only operators cause them, so there are few. */
 const requestsOpenMax = 64;
 /** The maximum number of answers that are kept for repeated requests. Operators send only a few per minute. */
@@ -89,6 +91,8 @@ export class ControlChannel {
   /** The names of the peers to which each node has links, according to its latest report. */
   readonly #linksOf: Map<string, readonly string[]> = new Map();
   readonly #open: Map<number, OpenRequest> = new Map();
+  /** The monotonic time of the latest request from each node. */
+  readonly #askedMs: Map<string, number> = new Map();
   #transport: Pick<PeerLinks, "peers" | "sendControl"> | undefined;
   #nextRequest = 0;
   readonly #server: RpcServer<unknown, Answer>;
@@ -181,6 +185,12 @@ export class ControlChannel {
     });
   }
 
+  /** True while this node waits for an answer from the other one, or may still have to send one to it. */
+  isInCallWith(name: string): boolean {
+    const isAsking = this.#clock.monotonicMs() - (this.#askedMs.get(name) ?? -Infinity) < askingMs;
+    return isAsking || [...this.#open.values()].some(({ to }) => to === name);
+  }
+
   #tickLater(open: OpenRequest, wasGone: boolean): void {
     open.cancelTick = this.#clock.setTimer(repeatMs, () => {
       const isGone = this.#peer(open.to)?.reachable !== true;
@@ -226,6 +236,8 @@ export class ControlChannel {
         this.#takeOnward(from, message);
         return;
       case "request":
+        for (const name of this.#askedMs.keys()) if (!this.isInCallWith(name)) this.#askedMs.delete(name);
+        this.#askedMs.set(from, this.#clock.monotonicMs());
         this.#server.receive(`${from} ${message.id}`, message.rpc, {
           send: (rpc) => this.#send(from, { kind: "response", id: message.id, rpc }),
           execute: (request, reply) => void this.#execute(from, request).then(reply),

@@ -48,7 +48,7 @@ export class ClusterPeers {
     this.#options = options;
     this.#own = own;
     this.#control = new ControlChannel(own.name, options);
-    this.#registryController = new NodeRegistryController(options, own);
+    this.#registryController = new NodeRegistryController(options, own, (name) => this.#control.isInCallWith(name));
   }
 
   /** Listens for peers at `listen`, connects to the known ones, and starts the background work. A node in a datastore already has an `identity`, and may have its `secret` from there. */

@@ -40,6 +40,7 @@ import type { Topology } from "../topology/topology.ts";
 export class NodeRegistryController {
   readonly #context: NodeContext;
   readonly #own: OwnClusterSettings;
+  readonly #isInCallWith: (name: string) => boolean;
   /** Undefined until {@link start}. */
   #loop: Controller | undefined;
   #watch: { close(): void } | undefined;
@@ -64,7 +65,8 @@ export class NodeRegistryController {
   /** The JSON of the peers that were last given to the transport, to detect changes. */
   #chosen = "";
 
-  constructor(context: NodeContext, cluster: OwnClusterSettings) {
+  constructor(context: NodeContext, cluster: OwnClusterSettings, isInCallWith: (name: string) => boolean) {
+    this.#isInCallWith = isInCallWith;
     this.#context = context;
     this.#own = cluster;
     this.#addresses = new PeerAddresses(cluster.name, cluster.peers, context.clock);
@@ -135,7 +137,10 @@ export class NodeRegistryController {
     const peers = transport.peers();
     const reachable = new Set(peers.filter((peer) => peer.reachable).map((peer) => peer.name));
     const chosen = this.#addresses.choose(this.#known(), (name) => reachable.has(name));
-    const all = new Map([...chosen, ...this.#probed]);
+    // The answer to a removal may have to pass through the removed node, so its link stays open until then.
+    const inCall = peers.filter(({ name }) => this.#own.datastore === undefined && this.#isInCallWith(name));
+    const kept = inCall.flatMap(({ name, address }) => (chosen.has(name) ? [] : [[name, address] as const]));
+    const all = new Map([...chosen, ...kept, ...this.#probed]);
     const shown = JSON.stringify([...all]);
     if (shown !== this.#chosen) transport.setPeers(all);
     this.#chosen = shown;
@@ -219,7 +224,7 @@ export class NodeRegistryController {
       return this.#own.peers.has(name) ? undefined : `${name} is not in --cluster-peers`;
     }
     const known = nodeNamed(this.nodeRegistry, name);
-    if (known === undefined) return notInCluster(name);
+    if (known === undefined) return this.#isInCallWith(name) ? undefined : notInCluster(name);
     return node === 0 || node === known.node ? undefined : `${name} is node ${known.node}, not ${node}`;
   }
 
