@@ -73,6 +73,17 @@ test("a server goes on from a backup, with more shards; retries count once, and 
   await restored.close();
 });
 
+test("a backup fails if its endpoint moves to another cluster meanwhile", async () => {
+  const node = await openNodeIn(path.join(root, "moved"));
+  onTestFinished(() => node.close());
+  const source = new RemoteSource([`http://127.0.0.1:${node.endpoints.http.port}`], {});
+  const ours = await source.cluster();
+  vi.spyOn(source, "cluster")
+    .mockResolvedValueOnce(ours)
+    .mockResolvedValueOnce({ ...ours, cluster: "another" });
+  await expect(createBackup(source, files.create())).rejects.toThrow("a different cluster");
+});
+
 test("a backup tells the node when it has read the log", async () => {
   const node = await openNodeIn(path.join(root, "told"));
   const keepLog = vi.spyOn(NodeShards.prototype, "keepLog");

@@ -66,3 +66,37 @@ test.each([
   for (let round = 0; round < 2; round++)
     expect(await read()).toEqual(["n2", "n3", "n4", expect.stringContaining(advice)]);
 });
+
+/** Fakes single servers. `clusters` has the id of the cluster at each host, and may be changed later. */
+function serversOf(clusters: Record<string, string>): RemoteSource {
+  const fetched = vi.spyOn(globalThis, "fetch").mockImplementation((address) => {
+    const { hostname, pathname, searchParams } = address as URL;
+    const id = clusters[hostname];
+    if (pathname === "/v1/backup") return Promise.resolve(Response.json({ cluster: id }));
+    if (!pathname.includes("/backup/")) return Promise.resolve(Response.json({ cluster: null, lineage: { id } }));
+    if (searchParams.get("cluster") === id) return Promise.resolve(new Response(endFrame));
+    return Promise.resolve(Response.json({ code: "ABORTED" }, { status: 409 }));
+  });
+  onTestFinished(() => fetched.mockRestore());
+  return new RemoteSource(["https://n1:7380"], {});
+}
+
+test("after its endpoint has moved to another cluster, a source reads the one that it names", async () => {
+  const clusters = { n1: "old" };
+  const source = serversOf(clusters);
+  expect(await source.cluster()).toEqual({ cluster: "old" });
+  clusters.n1 = "new";
+  await expect(source.readApplied(0, 0).next()).rejects.toMatchObject({ code: "ABORTED" });
+  expect(await source.cluster()).toEqual({ cluster: "new" });
+  expect(await source.readApplied(0, 0).next()).toMatchObject({ done: true });
+});
+
+test("a source of one cluster never names another", async () => {
+  await expect(serversOf({ n1: "new" }).ofCluster("old").cluster()).rejects.toMatchObject({ code: "ABORTED" });
+});
+
+test("another cluster at the address of a node does not count as that node before a switchover", async () => {
+  const source = serversOf({ n1: "ours", n2: "ours", n3: "theirs" });
+  await source.ping("https://n2:7380");
+  await expect(source.ping("https://n3:7380")).rejects.toThrow("https://n3:7380 leads to a different cluster");
+});

@@ -48,7 +48,12 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
     const cutMs = Math.max(...[...states.values()].map(({ logTimeMs }) => logTimeMs));
     await writeLogs(source, sink, states, cutMs);
     for (const { releaseLog } of states.values()) releaseLog();
-    const after = (await source.cluster()).map;
+    const { cluster: answering, map: after } = await source.cluster();
+    if (answering !== cluster)
+      throw new QuipuError(
+        "ABORTED",
+        "the endpoint moved to a different cluster during the backup; create a new backup",
+      );
     if (after.epoch !== map.epoch || [map, after].some(({ splits = [] }) => splits.length > 0))
       throw changedMeanwhile();
     const description: BackupDescription = {

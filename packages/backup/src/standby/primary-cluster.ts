@@ -30,7 +30,7 @@ export interface PrimaryLink extends FollowedCluster {
   ofCluster(cluster: string): FollowedCluster;
   /** Returns the addresses of all nodes, by name. An address is undefined if the node has not reported it. */
   nodes(): Promise<ReadonlyMap<string, string | undefined>>;
-  /** Resolves if the node at this address answers. */
+  /** Resolves if a node of this cluster answers at this address. */
   ping(address: string): Promise<unknown>;
   /** Tells a node that the standby `by` replaces its cluster. Resolves when the node acknowledges no more changes. */
   retire(address: string, cluster: string, by: string | undefined): Promise<unknown>;

@@ -18,8 +18,10 @@ type StateHead = Omit<OpenedState, "chunks" | "releaseLog"> & { readonly keptLog
 export class RemoteSource implements FollowedCluster {
   readonly endpoints: readonly string[];
   readonly #environment: ClientEnvironment;
+  /** The id of the only cluster that this source may read, if there is one. */
+  readonly #required: string | undefined;
   /**
-   * The id of the cluster to read from: by default, the first one that an endpoint names. Every read carries it, because
+   * The id of the cluster to read from: the one that {@link cluster} has named last. Every read carries it, because
    * from this machine, the address that a node reports may lead to a different cluster.
    */
   #cluster: string | undefined;
@@ -37,7 +39,7 @@ export class RemoteSource implements FollowedCluster {
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
     this.endpoints = endpoints;
     this.#environment = environment;
-    this.#cluster = cluster;
+    [this.#required, this.#cluster] = [cluster, cluster];
   }
 
   /** Returns a source with the same endpoints that refuses to read from any cluster but this one. */
@@ -46,10 +48,15 @@ export class RemoteSource implements FollowedCluster {
   }
 
   async cluster(): ReturnType<FollowedCluster["cluster"]> {
-    const ask = (endpoint: string): Promise<unknown> =>
-      requestDocument(endpoint, "GET", "/v1/backup", this.#environment);
-    const found = (await this.#atAny(ask)) as Awaited<ReturnType<FollowedCluster["cluster"]>>;
-    this.#cluster ??= found.cluster;
+    type Found = Awaited<ReturnType<FollowedCluster["cluster"]>>;
+    const found = await this.#atAny(async (endpoint) => {
+      const named = (await requestDocument(endpoint, "GET", "/v1/backup", this.#environment)) as Found;
+      if (this.#required === undefined || named.cluster === this.#required) return named;
+      const what = `${endpoint} belongs to cluster ${named.cluster}, not ${this.#required}`;
+      throw new QuipuError("ABORTED", `${what}: it was restored, or it is a different node`);
+    });
+    if (found.cluster !== this.#cluster) this.#nodes.clear();
+    this.#cluster = found.cluster;
     return found;
   }
 
@@ -63,9 +70,13 @@ export class RemoteSource implements FollowedCluster {
     });
   }
 
-  /** Resolves if the node at this address answers. */
-  ping(address: string): Promise<unknown> {
-    return fetchStatus(address, this.#environment);
+  /** Resolves if a node of the same cluster as the endpoints answers at this address. */
+  async ping(address: string): Promise<void> {
+    const idAt = async (node: string): Promise<string | undefined> =>
+      (await fetchStatus(node, this.#environment)).lineage?.id;
+    const [found, expected] = await Promise.all([idAt(address), this.#atAny(idAt)]);
+    if (found === undefined) throw new QuipuError("NOT_READY", "it is still starting");
+    if (found !== expected) throw new QuipuError("ABORTED", `${address} leads to a different cluster`);
   }
 
   /** Tells the node at this address that the standby `by` replaces its cluster. */
