@@ -17,6 +17,7 @@ export class HeldPort {
   readonly bind: string;
   readonly port: number;
   readonly #listener: NetServer;
+  /** The open connections that were accepted before the handover. */
   readonly #waiting: Set<Socket>;
   #isHeld = true;
 
@@ -31,9 +32,9 @@ export class HeldPort {
   static async open(bind: string, port: number): Promise<HeldPort> {
     const waiting = new Set<Socket>();
     // Pause the sockets, so that no byte is read before the server exists.
-    const listener = createServer({ pauseOnConnect: true }, (socket) => {
+    const listener = createServer({ pauseOnConnect: true, noDelay: true }, (socket) => {
       waiting.add(socket);
-      socket.on("error", () => waiting.delete(socket));
+      socket.on("error", () => undefined).on("close", () => waiting.delete(socket));
     });
     listener.maxConnections = waitingMax;
     await listenOn(listener, portFlags, bind, port);
@@ -47,14 +48,17 @@ export class HeldPort {
    * reset the connections that this process has not accepted yet.
    */
   async handOver(server: Server): Promise<void> {
-    const waiting = [...this.#waiting];
-    this.#waiting.clear();
     this.#isHeld = false;
     await once(server.listen(this.#listener), "listening");
-    for (const socket of waiting) {
+    for (const socket of this.#waiting) {
       server.emit("connection", socket);
       socket.resume();
     }
+  }
+
+  /** Resolves when the connections that were handed over have closed. The server's own `close` does not count them. */
+  async drained(): Promise<void> {
+    await Promise.all([...this.#waiting].map((socket) => new Promise((resolve) => socket.once("close", resolve))));
   }
 
   /** Closes the port, unless it was handed over. */

@@ -4,7 +4,7 @@ import type { AddressInfo, Server } from "node:net";
 import { QuipuError } from "@quipu/core";
 
 /** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
-export function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
+function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
   const code = error instanceof Error && "code" in error ? error.code : undefined;
   if (code === "EADDRINUSE") {
     return new QuipuError(

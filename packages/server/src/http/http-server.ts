@@ -2,10 +2,8 @@
 import { QuipuError } from "@quipu/core";
 import { keyRuleRoutes } from "./key-rules.ts";
 import type { ServerResponse } from "node:http";
-import type { AddressInfo } from "node:net";
 import type { HeldPort } from "@quipu/platform/connections/held-port";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
-import { listenFailure } from "@quipu/platform/process/listen-failure";
 import { SendingTurns, type WatchedShards } from "@quipu/shard";
 import type { FastifyRequest } from "fastify";
 import { codeOf } from "../clients/http-problem.ts";
@@ -127,7 +125,6 @@ function routeOf(request: FastifyRequest): string {
 }
 
 export async function startHttpServer(options: HttpServerOptions, held: HeldPort): Promise<HttpServer> {
-  const { bind, port } = held;
   const application = await createHttpApplication(options);
   const unanswered = new Set<ServerResponse>();
   application.server.on("request", (_request, response: ServerResponse) => {
@@ -139,28 +136,24 @@ export async function startHttpServer(options: HttpServerOptions, held: HeldPort
     if (response.socket === null) response.once("socket", begin);
     else begin();
   });
-  try {
-    await held.handOver(application.server);
-  } catch (error) {
-    await application.close();
-    throw listenFailure(error, "--http-port", bind, port);
-  }
+  await held.handOver(application.server);
   return {
-    port: (application.server.address() as AddressInfo).port,
+    port: held.port,
     endClients() {
       const responses = [...unanswered];
       return () => {
         for (const response of responses) if (unanswered.has(response)) response.destroy();
       };
     },
-    close: () => close(application, options.closeWaitMs ?? closeWaitMsDefault),
+    close: () => close(application, held, options.closeWaitMs ?? closeWaitMsDefault),
   };
 }
 
-async function close(application: HttpApplication, waitMs: number): Promise<void> {
+async function close(application: HttpApplication, held: HeldPort, waitMs: number): Promise<void> {
   const timer = setTimeout(() => application.server.closeAllConnections(), waitMs);
   try {
     await application.close();
+    await held.drained();
   } finally {
     clearTimeout(timer);
   }
