@@ -219,11 +219,13 @@ function eventsOf(runtime: NodeRuntime, clock: NodePorts["clock"]): KeyEvents {
   return new KeyEvents({ shards: () => runtime.watched, replaced: () => runtime.replaced, clock });
 }
 
-function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
-  const { standbyOf, dataDirectory } = options.configuration;
-  if (standbyOf !== undefined) return openStandbyRuntime(options, standbyOf);
+async function openRuntime(options: RuntimeOptions): Promise<NodeRuntime> {
+  const { standbyOf, dataDirectory, cluster } = options.configuration;
+  if (standbyOf !== undefined) return await openStandbyRuntime(options, standbyOf);
   requireNoStandby(dataDirectory);
-  return openClusterRuntime(options);
+  // Loading this code blocks the process, for seconds if it has little CPU. Other nodes would take a member for dead.
+  if (cluster !== undefined) await import("../http/http-server.ts");
+  return await openClusterRuntime(options);
 }
 
 async function watchCapacity(
