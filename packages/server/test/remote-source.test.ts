@@ -84,11 +84,12 @@ function serversOf(clusters: Record<string, string>): RemoteSource {
 test("after its endpoint has moved to another cluster, a source reads the one that it names", async () => {
   const clusters = { n1: "old" };
   const source = serversOf(clusters);
+  const read = (): Promise<unknown> => source.readApplied(0, 0)[Symbol.asyncIterator]().next();
   expect(await source.cluster()).toEqual({ cluster: "old" });
   clusters.n1 = "new";
-  await expect(source.readApplied(0, 0).next()).rejects.toMatchObject({ code: "ABORTED" });
+  await expect(read()).rejects.toMatchObject({ code: "ABORTED" });
   expect(await source.cluster()).toEqual({ cluster: "new" });
-  expect(await source.readApplied(0, 0).next()).toMatchObject({ done: true });
+  expect(await read()).toMatchObject({ done: true });
 });
 
 test("a source of one cluster never names another", async () => {
