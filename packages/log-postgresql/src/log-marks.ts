@@ -30,6 +30,8 @@ export class LogMarks implements MarkStore {
 
   /** Reads the mark of a log. Returns undefined if the file is missing or incomplete. */
   load(log: string): Mark | undefined {
+    // A node is not told when a log ends. So each new log closes all files, and those in use are opened again.
+    this.close();
     try {
       const text = readFileSync(path.join(this.#directory, log), "utf8");
       const { number, chain } = /^(?<number>\d+) (?<chain>[0-9a-f]{32}) *\n$/.exec(text)?.groups ?? {};
