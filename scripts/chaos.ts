@@ -109,9 +109,7 @@ const print = (line: string): void => {
   lines.push(line);
   console.log(line);
 };
-// A crash loses what PostgreSQL has learned about its free space since the last checkpoint. With the default of five
-// minutes, the crashes here are so frequent that it would hardly ever save that, and each would make its files grow.
-const datastore = isInDatastore ? await startPostgres({ settings: ["checkpoint_timeout=30s"] }) : undefined;
+const datastore = isInDatastore ? await startPostgres() : undefined;
 const result = await (isEndurance ? runEndurance : runChaos)({
   directory,
   seed,
