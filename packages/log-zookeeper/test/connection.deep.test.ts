@@ -205,6 +205,22 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     watch?.close();
   });
 
+  test("on a new connection, reads wait behind a transaction, because the server may be lagging", async () => {
+    const { proxy, log } = await openBoth({ timeoutMs: 10_000 });
+    proxy.cut();
+    proxy.operations.length = 0;
+    await log.recent?.();
+    expect(proxy.operations.filter((each) => each !== opCode.ping)).toEqual([opCode.multi, opCode.multiRead]);
+  });
+
+  test("a server that went back in time is reached again, so that the loss can be noticed", async () => {
+    const { log } = await openBoth({ timeoutMs: 20_000 });
+    await ensemble.goBackAfter(async () => {
+      for (let i = 0; i < 100; i++) await appendTo(log, await log.head(), "x");
+    });
+    expect(await log.head()).toMatchObject({ nextBatch: 1 });
+  });
+
   test("a watcher hears of a seal, too", async () => {
     const { log, truth } = await openBoth();
     let isSealed = false;
@@ -236,7 +252,7 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
   test("close ends the session and its connection, also while there is none", async () => {
     const { proxy, service } = await openBoth();
     await service.close();
-    expect(proxy.lastOperation).toBe(opCode.closeSession);
+    expect(proxy.operations.at(-1)).toBe(opCode.closeSession);
     await expect.poll(() => proxy.connections, { timeout: 5_000, interval: 10 }).toBe(0);
     expect(proxy.sessions).toHaveLength(1);
     proxy.mode = "refuse";

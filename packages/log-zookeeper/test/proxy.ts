@@ -8,8 +8,8 @@ export class Proxy {
   mode: ProxyMode = "pass";
   /** Session numbers of the ConnectRequests that came by, 0 for a new session. */
   readonly sessions: bigint[] = [];
-  /** The code of the last operation that passed, or 0 if there was none. */
-  lastOperation = 0;
+  /** The codes of the operations that came by. */
+  readonly operations: number[] = [];
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #waiting: { readonly operation: number; readonly resolve: () => void }[] = [];
@@ -84,7 +84,7 @@ export class Proxy {
   #takeOperations(chunk: Buffer): void {
     for (let at = 0; at + 12 <= chunk.length; at += 4 + chunk.readInt32BE(at)) {
       const operation = chunk.readInt32BE(at + 8);
-      this.lastOperation = operation;
+      this.operations.push(operation);
       if (this.mode === "hold-requests") continue;
       for (const waiting of this.#waiting.filter((each) => each.operation === operation)) {
         this.mode = "drop-answers";

@@ -34,8 +34,6 @@ export type Reply<T> = { readonly done: true; readonly value: T } | { readonly d
 export interface ConnectionOptions {
   readonly endpoint: Endpoint;
   readonly session: SessionState;
-  /** The newest transaction that the session has seen; a server that is behind it refuses the connection. */
-  readonly lastSeen: bigint;
   /** `user:password`. */
   readonly credentials: string | undefined;
   /** The timeout for connecting, including the handshake. */
@@ -43,7 +41,7 @@ export interface ConnectionOptions {
   /** If an answer takes longer than this, the connection is closed: later requests cannot be answered either. */
   readonly answerTimeoutMs: number;
   readonly onOpen: (session: SessionState) => void;
-  readonly onSeen: (transaction: bigint) => void;
+  readonly onAnswer: () => void;
   /** A watched node was changed, created or removed. */
   readonly onEvent: (path: string) => void;
   /** Called once, whatever ended the connection. `sessionGone` is true if the session has ended too. */
@@ -88,7 +86,7 @@ export class Connection {
     this.#socket.on("data", (chunk: Buffer) => this.#take(chunk));
     this.#socket.once("error", (error) => this.end(error.message));
     this.#socket.once("close", () =>
-      // A server without a quorum, or one that is behind the session, accepts a connection and then closes it.
+      // A server without a quorum accepts a connection and then closes it.
       this.end(
         this.#isOpen ? "the connection closed" : "the server closed the connection before a session was established",
       ),
@@ -123,10 +121,13 @@ export class Connection {
     for (const { reject } of lost) reject(new Unanswered(shown, true));
   }
 
-  /** ConnectRequest: protocol version, last transaction seen, timeout, session, its password, read-only. */
+  /**
+   * ConnectRequest: protocol version, last transaction seen, timeout, session, its password, read-only. No transaction
+   * is named: servers that went back in time would refuse the connection, and the loss would look like an outage.
+   */
   #greet(): void {
     const { id, password, timeoutMs } = this.#options.session;
-    const writer = new JuteWriter(4).int(0).long(this.#options.lastSeen).int(timeoutMs).long(id);
+    const writer = new JuteWriter(4).int(0).long(0n).int(timeoutMs).long(id);
     const frame = writer.buffer(password).boolean(false).bytes();
     frame.writeInt32BE(frame.length - 4, 0);
     this.#socket.write(frame);
@@ -193,7 +194,7 @@ export class Connection {
 
   #takeReply(reader: JuteReader): void {
     const id = reader.int();
-    const transaction = reader.long();
+    reader.skip(8); // The server's newest transaction.
     const replyCode = reader.int();
     if (id === requestId.ping) return;
     if (id === requestId.event) return this.#takeEvent(reader);
@@ -213,7 +214,7 @@ export class Connection {
     }
     pending.answer(replyCode, reader);
     this.#pending.delete(id);
-    if (transaction > 0n) this.#options.onSeen(transaction);
+    this.#options.onAnswer();
   }
 
   /** WatcherEvent: type, state of the session, path. */

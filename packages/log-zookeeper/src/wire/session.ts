@@ -4,7 +4,7 @@
  * guarantees an order: a request of an earlier connection is executed before the new ones, or never.
  */
 import { Connection, type Endpoint, type Reply, type SessionState, Unanswered } from "./connection.ts";
-import { closeSession, type Request } from "./protocol.ts";
+import { anyVersion, closeSession, type Request, transaction } from "./protocol.ts";
 
 export interface SessionOptions {
   /** Tried in turn, beginning with a random one. */
@@ -42,7 +42,6 @@ export class Session {
   readonly #options: SessionOptions;
   readonly #waiting = new Set<Waiting>();
   #state: SessionState;
-  #lastSeen = 0n;
   /** Undefined between connection attempts. */
   #connection: Connection | undefined;
   #isConnected = false;
@@ -105,13 +104,11 @@ export class Session {
     this.#connection = new Connection({
       endpoint,
       session: this.#state,
-      lastSeen: this.#lastSeen,
       credentials,
       connectTimeoutMs,
       answerTimeoutMs: timeoutMs,
       onOpen: (state) => this.#opened(state),
-      onSeen: (transaction) => {
-        if (transaction > this.#lastSeen) this.#lastSeen = transaction;
+      onAnswer: () => {
         this.#failures = 0; // Reset here, not after the handshake, because a server may close every connection right after it.
       },
       onEvent,
@@ -125,6 +122,11 @@ export class Session {
     // Keep the id and password from the server, but the originally requested timeout.
     this.#state = { ...state, timeoutMs: this.#options.sessionTimeoutMs };
     this.#isConnected = true;
+    // This server may lag behind the previous one. It answers later requests only after it has applied this transaction,
+    // even a failed one, and so everything that was committed before.
+    connection
+      .send(transaction([{ type: "check", path: "/", version: anyVersion }], "everybody"))
+      .catch(() => undefined);
     this.#options.onConnected();
     for (const waiting of this.#takeWaiting()) waiting.send(connection);
   }
