@@ -46,7 +46,7 @@ autoscaling:
   #   keda       KEDA, by the metric quipu_nodes_wanted; with built-in replication, it only adds pods
   #   external   something else, such as deploy/helm/provider.sh
   mode: none
-  # For cpu and keda. In PostgreSQL, each pod opens up to four connections.
+  # For cpu and keda. In PostgreSQL, each pod opens up to five connections.
   maxReplicas: 9
   # For cpu: the target, in percent of resources.requests.cpu.
   cpuPercent: 70

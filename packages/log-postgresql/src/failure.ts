@@ -50,7 +50,7 @@ const advice: Readonly<Record<string, string>> = {
     "use the address of the primary, or turn default_transaction_read_only off; a full disk may have turned it on",
   "53100": "give the database more disk space; writes will then resume",
   "55000": "wait for the dump to finish loading; its last step is REFRESH MATERIALIZED VIEW",
-  "53300": "each node needs four connections: raise the limit, or use PgBouncer",
+  "53300": "each node needs five connections: raise the limit, or use PgBouncer",
 };
 
 const noTlsAdvice = "enable ssl on the server, or connect without encryption: sslmode=disable in the URL";

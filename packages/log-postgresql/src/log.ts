@@ -10,6 +10,7 @@ import type { FromServer, PostgresqlClient } from "./client.ts";
 import type { LogStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
 import { confirmed, isDurable, type Tables } from "./tables.ts";
+import type { Vacuum } from "./vacuum.ts";
 
 /** Maximum number of batches in one read, if they are small. */
 const readBatchesMax = 512;
@@ -27,6 +28,7 @@ interface BatchRow extends FromServer {
 
 export interface PostgresqlLogOptions extends Pick<PostgresqlOptions, "marks"> {
   readonly shared: LogStatements;
+  readonly vacuum: Vacuum;
   readonly client: PostgresqlClient;
   readonly tables: Tables;
   readonly name: string;
@@ -92,11 +94,12 @@ export class PostgresqlLog implements ExternalLog {
   }
 
   async trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void> {
-    const { client, name } = this.#options;
+    const { client, name, vacuum } = this.#options;
     await client.run("write", this.#statements.trim, [name, firstBatch, trimmedUpTo]);
     // Delete even if the log was already trimmed: the node that trimmed it may have failed before this step.
     for (;;) {
       const removed = await client.run("write", this.#statements.remove, [name, firstBatch, removedMax]);
+      if (removed.length > 0) vacuum.request();
       if (removed.length < removedMax) return;
     }
   }

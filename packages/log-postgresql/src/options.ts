@@ -34,6 +34,8 @@ export interface PostgresqlOptions {
   readonly connectTimeoutMs?: number;
   /** Maximum size of one value. Default: 1 MiB. */
   readonly valueBytesMax?: number;
+  /** The minimum time from a deletion to the vacuum that frees its space. Default: 5 s. */
+  readonly vacuumDelayMs?: number;
   readonly marks?: MarkStore;
   /** Called with the first head of a log, and whenever the server gains or loses its synchronous standby. */
   readonly onReplication?: (replication: Replication) => void;

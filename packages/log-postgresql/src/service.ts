@@ -9,6 +9,7 @@ import { type LogStatements, logStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
 import { claimSchema, replicationOf } from "./schema.ts";
 import { confirmed, isDurable, type Tables, tablesIn } from "./tables.ts";
+import { Vacuum } from "./vacuum.ts";
 
 /** An {@link ExternalService} that also knows whether the log is on a second disk. */
 export interface PostgresqlService extends ExternalService {
@@ -36,6 +37,7 @@ class Service implements PostgresqlService {
   readonly #client: PostgresqlClient;
   readonly #tables: Tables;
   readonly #shared: LogStatements;
+  readonly #vacuum: Vacuum;
   #provider: string | undefined;
   #ready: Promise<void> | undefined;
 
@@ -50,11 +52,12 @@ class Service implements PostgresqlService {
     this.#client = new PostgresqlClient(options);
     this.#tables = tablesIn(schema);
     this.#shared = logStatements(this.#client, this.#tables, options.clock);
+    this.#vacuum = new Vacuum(options, this.#tables);
     this.description = `postgresql ${this.#client.where}, schema ${schema}`;
     this.valueBytesMax = valueBytesMax;
     const values = { client: this.#client, tables: this.#tables, valueBytesMax, ready: () => this.#isOurs() };
     this.registers = registersOn(values);
-    this.blobs = blobsOn(values);
+    this.blobs = blobsOn(values, this.#vacuum);
   }
 
   get clockOffsetMs(): number | undefined {
@@ -92,6 +95,7 @@ class Service implements PostgresqlService {
       tables: this.#tables,
       name: checkedName(log),
       shared: this.#shared,
+      vacuum: this.#vacuum,
       ...(marks === undefined ? {} : { marks }),
       onReplication: (isReplicated) => this.#learn(isReplicated),
     });
@@ -106,11 +110,12 @@ class Service implements PostgresqlService {
     // Waits for appends in progress, and prevents new ones. Only the second statement sees the batches of the former.
     const allGone = `WITH gone AS (DELETE FROM ${logs} WHERE log = $1) ${batchesGone}`;
     for (const text of [allGone, batchesGone]) await this.#client.run("write", text, [checkedName(log)]);
+    this.#vacuum.request();
     this.#options.marks?.remove(log);
   }
 
   async close(): Promise<void> {
-    await this.#client.close();
+    await Promise.all([this.#client.close(), this.#vacuum.close()]);
     this.#options.marks?.close();
   }
 
@@ -188,7 +193,7 @@ function registersOn(options: ValuesOptions): MetadataStore {
   };
 }
 
-function blobsOn(options: ValuesOptions): BlobStore {
+function blobsOn(options: ValuesOptions, vacuum: Vacuum): BlobStore {
   const { client, tables, ready } = options;
   const table = tables.blobs;
   return {
@@ -209,6 +214,7 @@ function blobsOn(options: ValuesOptions): BlobStore {
     async remove(name) {
       await ready();
       await client.run("write", `DELETE FROM ${table} WHERE name = $1`, [name], "blobs");
+      vacuum.request();
     },
     async list(prefix) {
       await ready();

@@ -138,20 +138,27 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     ]);
   });
 
-  test("tables level off while batches are trimmed and blobs replaced", async () => {
-    const service = open({ schema: "level" });
+  test.each(["batches", "blobs"])("the table of %s levels off without autovacuum", async (table) => {
+    const schema = `level_${table}`;
+    const service = open({ schema, vacuumDelayMs: 10 });
     await service.createLog("a");
     const log = await service.openLog("a");
+    const numberOf = async (query: string): Promise<number> => Number((await ask(primary, query))[0]?.["n"]);
+    const vacuums = (): Promise<number> =>
+      numberOf(`SELECT pg_stat_get_vacuum_count('${schema}.${table}'::regclass) AS n`);
     const sizes: number[] = [];
     for (let round = 0; round < 8; round++) {
-      for (let i = 0; i < 20; i++)
-        await log.append(await log.head(), new Uint8Array(i * 2000), lsn(round * 20 + i + 2));
-      await log.trim(round * 20 + 21, lsn(round * 20 + 20));
-      await service.blobs.put(`chunk/${round}`, new Uint8Array(512 * 1024));
-      await service.blobs.remove(`chunk/${round - 1}`);
-      await ask(primary, "VACUUM level.batches, level.blobs");
-      const size = "SELECT pg_total_relation_size('level.batches') + pg_total_relation_size('level.blobs') AS size";
-      sizes.push(Number((await ask(primary, size))[0]?.["size"]));
+      const before = await vacuums();
+      if (table === "batches") {
+        for (let i = 0; i < 20; i++)
+          await log.append(await log.head(), new Uint8Array(i * 2000), lsn(round * 20 + i + 2));
+        await log.trim(round * 20 + 21, lsn(round * 20 + 20));
+      } else {
+        await service.blobs.put(`chunk/${round}`, new Uint8Array(512 * 1024));
+        await service.blobs.remove(`chunk/${round - 1}`);
+      }
+      await expect.poll(vacuums, { timeout: 20_000 }).toBeGreaterThan(before);
+      sizes.push(await numberOf(`SELECT pg_total_relation_size('${schema}.${table}') AS n`));
     }
     expect(sizes[7]).toBeLessThan(1.1 * (sizes[3] ?? 0));
   });
