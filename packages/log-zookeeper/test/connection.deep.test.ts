@@ -4,7 +4,7 @@
 import { createServer } from "node:net";
 import { lsn } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
-import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { opCode } from "../src/wire/protocol.ts";
 import { bytes, closeServices, newPrefix, openService, text } from "./harness.ts";
@@ -260,6 +260,17 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     const call = lonely.createLog("a").catch((error: unknown) => error);
     await lonely.close();
     expect(await call).toMatchObject({ code: "NOQUORUM", message: expect.stringContaining("closed") });
+  });
+
+  test("a server that requires a login is named as that, and not flooded with sessions", async () => {
+    const java = ["-Dzookeeper.enforce.auth.enabled=true", "-Dzookeeper.enforce.auth.schemes=digest"];
+    const guarded = await startZooKeeper({ java });
+    onTestFinished(() => guarded.stop());
+    const proxy = await Proxy.open(guarded.endpoints[0] as string);
+    proxies.push(proxy);
+    const service = openService({ endpoints: [proxy.endpoint], prefix: newPrefix(), timeoutMs });
+    await expect(service.listLogs()).rejects.toThrow("the server refused the session: authRequired");
+    expect(proxy.sessions.length).toBeLessThan(20);
   });
 
   test("a server that is not ZooKeeper causes NOQUORUM, and the message asks whether it is ZooKeeper", async () => {

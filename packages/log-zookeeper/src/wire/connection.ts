@@ -41,7 +41,6 @@ export interface ConnectionOptions {
   /** If an answer takes longer than this, the connection is closed: later requests cannot be answered either. */
   readonly answerTimeoutMs: number;
   readonly onOpen: (session: SessionState) => void;
-  readonly onAnswer: () => void;
   /** A watched node was changed, created or removed. */
   readonly onEvent: (path: string) => void;
   /** Called once, whatever ended the connection. `sessionGone` is true if the session has ended too. */
@@ -214,7 +213,6 @@ export class Connection {
     }
     pending.answer(replyCode, reader);
     this.#pending.delete(id);
-    this.#options.onAnswer();
   }
 
   /** WatcherEvent: type, state of the session, path. */

@@ -35,6 +35,7 @@ export const code = {
   invalidAcl: -114,
   authFailed: -115,
   sessionMoved: -118,
+  authRequired: -124,
   quotaExceeded: -125,
   throttled: -127,
 } as const;

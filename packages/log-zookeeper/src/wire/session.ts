@@ -4,7 +4,7 @@
  * guarantees an order: a request of an earlier connection is executed before the new ones, or never.
  */
 import { Connection, type Endpoint, type Reply, type SessionState, Unanswered } from "./connection.ts";
-import { anyVersion, closeSession, type Request, transaction } from "./protocol.ts";
+import { anyVersion, closeSession, codeName, type Request, transaction } from "./protocol.ts";
 
 export interface SessionOptions {
   /** Tried in turn, beginning with a random one. */
@@ -108,9 +108,6 @@ export class Session {
       connectTimeoutMs,
       answerTimeoutMs: timeoutMs,
       onOpen: (state) => this.#opened(state),
-      onAnswer: () => {
-        this.#failures = 0; // Reset here, not after the handshake, because a server may close every connection right after it.
-      },
       onEvent,
       onEnd: (cause, sessionGone) => this.#endedWith(cause, sessionGone),
     });
@@ -122,13 +119,24 @@ export class Session {
     // Keep the id and password from the server, but the originally requested timeout.
     this.#state = { ...state, timeoutMs: this.#options.sessionTimeoutMs };
     this.#isConnected = true;
-    // This server may lag behind the previous one. It answers later requests only after it has applied this transaction,
-    // even a failed one, and so everything that was committed before.
-    connection
-      .send(transaction([{ type: "check", path: "/", version: anyVersion }], "everybody"))
-      .catch(() => undefined);
+    this.#catchUp(connection);
     this.#options.onConnected();
     for (const waiting of this.#takeWaiting()) waiting.send(connection);
+  }
+
+  /**
+   * The server may lag behind the previous one. It answers later requests only after it has applied this transaction,
+   * even if the check fails, and so after everything that was committed before.
+   */
+  #catchUp(connection: Connection): void {
+    connection.send(transaction([{ type: "check", path: "/", version: anyVersion }], "everybody")).then(
+      (reply) => {
+        // The handshake proves less: a server may close every connection right after it.
+        if (reply.done) this.#failures = 0;
+        else connection.end(`the server refused the session: ${codeName(reply.code)}`);
+      },
+      () => undefined,
+    );
   }
 
   #endedWith(cause: string, sessionGone: boolean): void {
