@@ -131,7 +131,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
     expect(statements() - 200).toBe(20);
   });
 
-  test("blobs that hang leave connections for appends and heads, and a node has at most four", async () => {
+  test("blobs that hang leave connections for appends and heads, and all of them use at most four", async () => {
     const schema = newSchema();
     const service = open(schema, { endpoints: [`${primary}?application_name=counted`] });
     const [log] = (await openLogs(service, 1)) as [ExternalLog];

@@ -96,8 +96,35 @@ test("a source of one cluster never names another", async () => {
   await expect(serversOf({ n1: "new" }).ofCluster("old").cluster()).rejects.toMatchObject({ code: "ABORTED" });
 });
 
-test("another cluster at the address of a node does not count as that node before a switchover", async () => {
-  const source = serversOf({ n1: "ours", n2: "ours", n3: "theirs" });
-  await source.ping("https://n2:7380");
-  await expect(source.ping("https://n3:7380")).rejects.toThrow("https://n3:7380 leads to a different cluster");
+/** Fakes the statuses of a cluster. Its endpoint is a load balancer, at which n1 answers. `n2` is what answers for n2. */
+function behindBalancer(n2: object): RemoteSource {
+  const nodes = ["n1", "n2"].map((name) => ({ name, member: 1, http: { host: name, port: 7380 } }));
+  const fetched = vi.spyOn(globalThis, "fetch").mockImplementation((address) => {
+    const n1 = { cluster: { name: "n1", nodes }, lineage: { id: "ours" } };
+    return Promise.resolve(Response.json((address as URL).hostname === "n2" ? { ...n1, ...n2 } : n1));
+  });
+  onTestFinished(() => fetched.mockRestore());
+  return new RemoteSource(["https://balancer"], {});
+}
+
+test("a switchover asks each node at its own address, never through a load balancer", async () => {
+  const source = behindBalancer({ cluster: { name: "n2" } });
+  const nodes = [...(await source.nodes())];
+  expect(nodes).toEqual(["n1", "n2"].map((name) => [name, `https://${name}:7380`]));
+  for (const [name, address] of nodes) await source.ping(address ?? "", name);
+});
+
+test.each([
+  ["another cluster", { cluster: { name: "n2" }, lineage: { id: "theirs" } }, "leads to a different cluster"],
+  ["another node", {}, "https://n2:7380 leads to a different server"],
+  ["a standby", { cluster: null }, "https://n2:7380 leads to a different server"],
+  ["a starting node", { cluster: null, lineage: undefined }, "it is still starting"],
+])("before a switchover, %s at the address of a node does not count as that node", async (_, found, problem) => {
+  await expect(behindBalancer(found).ping("https://n2:7380", "n2")).rejects.toThrow(problem);
+});
+
+test("a single server counts as its own node before a switchover", async () => {
+  const source = serversOf({ n1: "ours" });
+  const [[name, address] = []] = await source.nodes();
+  await expect(source.ping(address ?? "", name ?? "")).resolves.toBeUndefined();
 });

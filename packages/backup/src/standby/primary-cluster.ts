@@ -30,8 +30,8 @@ export interface PrimaryLink extends FollowedCluster {
   ofCluster(cluster: string): FollowedCluster;
   /** Returns the addresses of all nodes, by name. An address is undefined if the node has not reported it. */
   nodes(): Promise<ReadonlyMap<string, string | undefined>>;
-  /** Resolves if a node of this cluster answers at this address. */
-  ping(address: string): Promise<unknown>;
+  /** Resolves if this node of the cluster, and no other server, answers at this address. */
+  ping(address: string, name: string): Promise<unknown>;
   /** Tells a node that the standby `by` replaces its cluster. Resolves when the node acknowledges no more changes. */
   retire(address: string, cluster: string, by: string | undefined): Promise<unknown>;
 }
@@ -92,7 +92,7 @@ export class PrimaryCluster {
   async retire(follower: Follower, cluster: string, by: string): Promise<void> {
     const { name } = this;
     const nodes = await this.#link.nodes();
-    const silent = await this.#atEach(nodes, answerMsMax, (address) => this.#link.ping(address));
+    const silent = await this.#atEach(nodes, answerMsMax, (address, node) => this.#link.ping(address, node));
     if (silent !== undefined) {
       const next =
         "Run the command again when that node is back or has left its cluster. On a datastore, it is evicted within seconds; with the built-in log, use quipu cluster remove";
@@ -154,11 +154,13 @@ export class PrimaryCluster {
   async #atEach(
     nodes: ReadonlyMap<string, string | undefined>,
     ms: number,
-    ask: (address: string) => Promise<unknown>,
+    ask: (address: string, name: string) => Promise<unknown>,
   ): Promise<string | undefined> {
     const problems = [...nodes].map(async ([name, address]) => {
       const failure =
-        address === undefined ? new Error("the other nodes cannot reach it") : await this.#within(ms, ask(address));
+        address === undefined
+          ? new Error("the other nodes cannot reach it")
+          : await this.#within(ms, ask(address, name));
       return failure === undefined ? undefined : `${name}: ${reasonOf(failure)}`;
     });
     return (await Promise.all(problems)).find((problem) => problem !== undefined);

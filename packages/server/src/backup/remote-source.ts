@@ -66,17 +66,21 @@ export class RemoteSource implements FollowedCluster {
       const { cluster } = await fetchStatus(endpoint, this.#environment);
       if (cluster === null || cluster.nodes.length <= 1) return new Map([[cluster?.name ?? endpoint, endpoint]]);
       const joined = cluster.nodes.filter(({ member }) => member !== null);
-      return new Map(joined.map((node) => [node.name, addressOf(node, cluster, endpoint)]));
+      // The endpoint may be a load balancer, so it does not stand for the node that has answered.
+      return new Map(joined.map((node) => [node.name, reportedAddressOf(node, endpoint)]));
     });
   }
 
-  /** Resolves if a node of the same cluster as the endpoints answers at this address. */
-  async ping(address: string): Promise<void> {
-    const idAt = async (node: string): Promise<string | undefined> =>
-      (await fetchStatus(node, this.#environment)).lineage?.id;
-    const [found, expected] = await Promise.all([idAt(address), this.#atAny(idAt)]);
-    if (found === undefined) throw new QuipuError("NOT_READY", "it is still starting");
-    if (found !== expected) throw new QuipuError("ABORTED", `${address} leads to a different cluster`);
+  /** Resolves if the node that {@link nodes} has listed under `name` answers at this address. */
+  async ping(address: string, name: string): Promise<void> {
+    const identify = async (node: string): Promise<{ readonly id: string; readonly name: string }> => {
+      const { lineage, cluster } = await fetchStatus(node, this.#environment);
+      if (lineage?.id === undefined) throw new QuipuError("NOT_READY", "it is still starting");
+      return { id: lineage.id, name: cluster?.name ?? node };
+    };
+    const [found, expected] = await Promise.all([identify(address), this.#atAny(identify)]);
+    if (found.id !== expected.id) throw new QuipuError("ABORTED", `${address} leads to a different cluster`);
+    if (found.name !== name) throw new QuipuError("ABORTED", `${address} leads to a different server`);
   }
 
   /** Tells the node at this address that the standby `by` replaces its cluster. */
@@ -234,8 +238,11 @@ function nodeFor({ cluster }: NodeStatus, shard: number, { endpoint, failed, unr
   throw new QuipuError("OVERLOADED", `no reachable node currently has shard ${shard}; see quipu status`);
 }
 
-function addressOf({ name, http }: Cluster["nodes"][number], cluster: Cluster, endpoint: string): string | undefined {
-  if (name === cluster.name) return endpoint;
+function addressOf(node: Cluster["nodes"][number], cluster: Cluster, endpoint: string): string | undefined {
+  return node.name === cluster.name ? endpoint : reportedAddressOf(node, endpoint);
+}
+
+function reportedAddressOf({ http }: Cluster["nodes"][number], endpoint: string): string | undefined {
   if (http === null) return undefined;
   return `${new URL(endpoint).protocol}//${http.host.includes(":") ? `[${http.host}]` : http.host}:${http.port}`;
 }
