@@ -26,14 +26,31 @@ export class KnownFiles {
   readonly #root: string;
   readonly #directories: Map<string, KnownDirectory> = new Map();
   readonly #open: Set<OpenFile> = new Set();
+  /** The calls in progress that open a file which will be watched. */
+  readonly #opening: Set<{ readonly name: string }> = new Set();
+  /** The names of each removal and rename in progress. */
+  readonly #changing: Set<readonly string[]> = new Set();
 
   constructor(root: string) {
     this.#root = root;
   }
 
-  opened(file: OpenFile): void {
-    this.#add(file.name);
-    this.#open.add(file);
+  /**
+   * Runs `action`, which opens a file. The file is watched unless this process removed or replaced it at the same time:
+   * nobody knows which of the two calls came first.
+   */
+  async open<File extends OpenFile>(name: string, action: () => Promise<File>): Promise<File> {
+    const call = { name };
+    if (![...this.#changing].some((names) => names.includes(name))) this.#opening.add(call);
+    try {
+      const file = await action();
+      if (!this.#opening.has(call)) return file;
+      this.#add(name);
+      this.#open.add(file);
+      return file;
+    } finally {
+      this.#opening.delete(call);
+    }
   }
 
   closed(file: OpenFile): void {
@@ -44,23 +61,30 @@ export class KnownFiles {
     return [...this.#open].some((file) => file.name === name);
   }
 
-  /** Call this before removing the file on the disk. */
-  removing(name: string): void {
-    this.#directories.get(path.dirname(name))?.names.delete(path.basename(name));
+  /** Runs `action`, which removes a file. */
+  remove(name: string, action: () => Promise<void>): Promise<void> {
+    this.#forget(name);
+    return this.#change([name], action);
   }
 
   /**
-   * Call this before renaming a file or a directory on the disk. Returns a function to call after the rename. A renamed
-   * directory is no longer tracked: it was set aside, and operators may delete it.
+   * Runs `action`, which renames a file or a directory. A renamed directory is no longer tracked: it was set aside, and
+   * operators may delete it.
    */
-  renaming(from: string, to: string): () => void {
+  async rename(from: string, to: string, action: () => Promise<void>): Promise<void> {
     const isFile = this.#isKnown(from);
-    this.removing(from);
+    this.#forget(from);
     this.#directories.delete(from);
-    for (const file of this.#open) if (file.name === to) this.#open.delete(file);
-    return () => {
-      if (isFile) this.#add(to);
-    };
+    await this.#change([from, to], action);
+    if (isFile) this.#add(to);
+  }
+
+  /** Stops watching the open files with these names, and runs the `action` that changes the names. */
+  async #change(names: readonly string[], action: () => Promise<void>): Promise<void> {
+    for (const files of [this.#opening, this.#open] as Set<{ readonly name: string }>[])
+      for (const file of files) if (names.includes(file.name)) files.delete(file);
+    this.#changing.add(names);
+    await action().finally(() => this.#changing.delete(names));
   }
 
   /** Returns a description of the first file that is missing or replaced, or undefined if all are in place. */
@@ -104,6 +128,10 @@ export class KnownFiles {
     const names = (this.#directories.get(directory)?.names ?? new Set()).add(path.basename(name));
     // No earlier search has looked for this file.
     this.#directories.set(directory, { names, watched: new WatchedPath(path.join(this.#root, directory)) });
+  }
+
+  #forget(name: string): void {
+    this.#directories.get(path.dirname(name))?.names.delete(path.basename(name));
   }
 
   #isKnown(name: string): boolean {

@@ -188,15 +188,16 @@ export class NodeDisk implements WatchedDisk {
 
   async open(name: string, options: { readonly create: "no" | "new" }): Promise<DiskFile> {
     const creation = options.create === "new" ? constants.O_CREAT | constants.O_EXCL : 0;
-    const descriptor = await this.#spare.withRoom(name, () =>
-      settle<number>(name, options.create === "new" ? "create" : "open", (done) =>
-        fs.open(this.#at(name), constants.O_RDWR | creation, fileMode, done),
-      ),
-    );
-    const { dev, ino } = fs.fstatSync(descriptor);
-    const file = { name, dev, ino };
-    this.#files.opened(file);
-    return new NodeDiskFile(descriptor, name, this.#timing, this.#spare, () => this.#files.closed(file));
+    const file = await this.#files.open(name, async () => {
+      const descriptor = await this.#spare.withRoom(name, () =>
+        settle<number>(name, options.create === "new" ? "create" : "open", (done) =>
+          fs.open(this.#at(name), constants.O_RDWR | creation, fileMode, done),
+        ),
+      );
+      const { dev, ino } = fs.fstatSync(descriptor);
+      return { name, dev, ino, descriptor };
+    });
+    return new NodeDiskFile(file.descriptor, name, this.#timing, this.#spare, () => this.#files.closed(file));
   }
 
   findLost(): Promise<string | undefined> {
@@ -228,12 +229,12 @@ export class NodeDisk implements WatchedDisk {
     );
   }
 
-  async rename(from: string, to: string): Promise<void> {
-    const renamed = this.#files.renaming(from, to);
-    await this.#spare.withRoom(to, () =>
-      settle<void>(to, "rename to", (done) => fs.rename(this.#at(from), this.#at(to), done as fs.NoParamCallback)),
+  rename(from: string, to: string): Promise<void> {
+    return this.#files.rename(from, to, () =>
+      this.#spare.withRoom(to, () =>
+        settle<void>(to, "rename to", (done) => fs.rename(this.#at(from), this.#at(to), done as fs.NoParamCallback)),
+      ),
     );
-    renamed();
   }
 
   /**
@@ -241,10 +242,11 @@ export class NodeDisk implements WatchedDisk {
    * the file open sees it shrink.
    */
   async remove(name: string): Promise<void> {
-    this.#files.removing(name);
     const large = this.#files.isOpen(name) ? undefined : await openIfLarge(this.#at(name));
     try {
-      await settle<void>(name, "remove", (done) => fs.unlink(this.#at(name), done as fs.NoParamCallback));
+      await this.#files.remove(name, () =>
+        settle<void>(name, "remove", (done) => fs.unlink(this.#at(name), done as fs.NoParamCallback)),
+      );
       if (large === undefined) return;
       // Otherwise a crash could bring the file back, shortened.
       await this.syncDirectory(path.dirname(name));
