@@ -130,7 +130,7 @@ if (problems.length === 0) {
   );
 } else {
   writeFileSync(path.join(directory, "history.json"), JSON.stringify(result.history));
-  writeFileSync(path.join(directory, "events.txt"), `${lines.join("\n")}\n`);
+  writeFileSync(path.join(directory, "events.txt"), `${[...lines, ...problems].join("\n")}\n`);
   for (const problem of problems) console.error(`PROBLEM: ${problem}`);
   console.error(`seed ${seed} FAILED; data, history.json and events.txt are in ${directory}`);
   const flags = `${isInDatastore ? " --datastore" : ""}${isEndurance ? " --endurance" : ""}`;

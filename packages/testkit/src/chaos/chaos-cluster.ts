@@ -237,8 +237,10 @@ export class ChaosCluster {
   #watch(node: LocalNode): void {
     void node.server.exited.then(({ code, signal, stdout, stderr }) => {
       if (this.#doomed.has(node.name)) return;
+      // The soak records only the first line.
+      const reason = /^quipu: .*/m.exec(stderr)?.[0] ?? "";
       this.surprises.push(
-        `${node.name} ended by itself (${signal ?? `code ${code}`}): ${stdout}${stderr.slice(-3000)}`,
+        `${node.name} ended by itself (${signal ?? `code ${code}`}): ${reason}\n${stdout}${stderr.slice(-3000)}`,
       );
     });
   }

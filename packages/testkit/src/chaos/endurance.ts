@@ -42,8 +42,9 @@ export async function runEndurance(options: Omit<ChaosOptions, "series" | "loadO
       // Two splits come first. Then splits and merges take turns.
       if (round % 2 === 0) yield round < 4 || round % 4 === 0 ? split : merge;
       yield { name: "no fault", weight: 0, run: () => (isWatched ? watch(cluster, samples) : delay(quietMs)) };
+      // A problem may end the run after any fault.
+      requestsPerSecond = Math.round(((ledger?.requests ?? 0) * 1000) / (performance.now() - startMs));
     }
-    requestsPerSecond = Math.round(((ledger?.requests ?? 0) * 1000) / (performance.now() - startMs));
   }
   const result = await runChaos({
     ...options,
