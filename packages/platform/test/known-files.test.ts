@@ -1,4 +1,4 @@
-/** A process never takes its own removal or replacement of a file for a loss, even if it opens that file at the same time. */
+/** A process may remove or replace a file while it opens it. That is no loss, and the open file stays readable. */
 import fs from "node:fs";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -66,4 +66,46 @@ test("a removed file that is still open does not count against a new one of its 
   fs.rmSync(`${directory}/file`);
   expect(await disk.findLost()).toBe("file is gone");
   await file.close();
+});
+
+describe("a large file stays readable after its removal", () => {
+  const bytes = 5 * 2 ** 20;
+  async function diskWithLarge(name: string): Promise<NodeDisk> {
+    const { disk, directory } = await diskWith();
+    fs.writeFileSync(`${directory}/${name}`, new Uint8Array(bytes));
+    return disk;
+  }
+
+  test("if an earlier open ends later", async () => {
+    const disk = await diskWithLarge("file");
+    const held = holdNext("open");
+    const opening = disk.open("file", { create: "no" });
+    const finish = await held;
+    await disk.remove("file");
+    finish();
+    const file = await opening;
+    expect(await file.size()).toBe(bytes);
+    await file.close();
+  });
+
+  test("if it was opened during the removal", async () => {
+    const disk = await diskWithLarge("file");
+    const held = holdNext("unlink");
+    const removing = disk.remove("file");
+    const finish = await held;
+    const file = await disk.open("file", { create: "no" });
+    finish();
+    await removing;
+    expect(await file.size()).toBe(bytes);
+    await file.close();
+  });
+
+  test("if it was opened under an earlier name", async () => {
+    const disk = await diskWithLarge("next");
+    const file = await disk.open("next", { create: "no" });
+    await disk.rename("next", "file");
+    await disk.remove("file");
+    expect(await file.size()).toBe(bytes);
+    await file.close();
+  });
 });

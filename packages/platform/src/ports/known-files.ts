@@ -9,11 +9,20 @@ import fs from "node:fs/promises";
 import path from "node:path";
 import { WatchedPath } from "./watched-path.ts";
 
-/** An open file. While it is open, no other file can get its inode number. */
-export interface OpenFile {
-  readonly name: string;
+/** Identifies a file. While it is open, no other file can get its inode number. */
+export interface Inode {
   readonly dev: number;
   readonly ino: number;
+}
+
+/** A file that this process has open, or is opening. */
+interface Use {
+  /** The name under which it was opened. */
+  readonly name: string;
+  /** Undefined until the file is open. */
+  inode: Inode | undefined;
+  /** False if this process has removed, renamed or replaced the file, so that the name need not lead to it. */
+  isWatched: boolean;
 }
 
 interface KnownDirectory {
@@ -25,9 +34,7 @@ interface KnownDirectory {
 export class KnownFiles {
   readonly #root: string;
   readonly #directories: Map<string, KnownDirectory> = new Map();
-  readonly #open: Set<OpenFile> = new Set();
-  /** The calls in progress that open a file which will be watched. */
-  readonly #opening: Set<{ readonly name: string }> = new Set();
+  readonly #uses: Set<Use> = new Set();
   /** The names of each removal and rename in progress. */
   readonly #changing: Set<readonly string[]> = new Set();
 
@@ -39,26 +46,26 @@ export class KnownFiles {
    * Runs `action`, which opens a file. The file is watched unless this process removed or replaced it at the same time:
    * nobody knows which of the two calls came first.
    */
-  async open<File extends OpenFile>(name: string, action: () => Promise<File>): Promise<File> {
-    const call = { name };
-    if (![...this.#changing].some((names) => names.includes(name))) this.#opening.add(call);
+  async open<File extends Inode>(
+    name: string,
+    action: () => Promise<File>,
+  ): Promise<{ readonly file: File; readonly onClose: () => void }> {
+    const use: Use = { name, inode: undefined, isWatched: ![...this.#changing].some((names) => names.includes(name)) };
+    this.#uses.add(use);
     try {
       const file = await action();
-      if (!this.#opening.has(call)) return file;
-      this.#add(name);
-      this.#open.add(file);
-      return file;
-    } finally {
-      this.#opening.delete(call);
+      use.inode = file;
+      if (use.isWatched) this.#add(name);
+      return { file, onClose: () => this.#uses.delete(use) };
+    } catch (error) {
+      this.#uses.delete(use);
+      throw error;
     }
   }
 
-  closed(file: OpenFile): void {
-    this.#open.delete(file);
-  }
-
-  isOpen(name: string): boolean {
-    return [...this.#open].some((file) => file.name === name);
+  /** True if a file is open, under any name, or an open of its `name` is in progress. */
+  isInUse(name: string, file: Inode): boolean {
+    return [...this.#uses].some((use) => (use.inode === undefined ? use.name === name : isSame(use.inode, file)));
   }
 
   /** Runs `action`, which removes a file. */
@@ -81,8 +88,7 @@ export class KnownFiles {
 
   /** Stops watching the open files with these names, and runs the `action` that changes the names. */
   async #change(names: readonly string[], action: () => Promise<void>): Promise<void> {
-    for (const files of [this.#opening, this.#open] as Set<{ readonly name: string }>[])
-      for (const file of files) if (names.includes(file.name)) files.delete(file);
+    for (const use of this.#uses) if (names.includes(use.name)) use.isWatched = false;
     this.#changing.add(names);
     await action().finally(() => this.#changing.delete(names));
   }
@@ -100,13 +106,14 @@ export class KnownFiles {
   }
 
   async #replacedIn(directory: string): Promise<string | undefined> {
-    for (const file of this.#open) {
-      if (path.dirname(file.name) !== directory) continue;
-      const found = await statOrMissing(path.join(this.#root, file.name));
-      const isSame = found !== undefined && found.ino === file.ino && found.dev === file.dev;
-      // Ignore a file that this process has closed, renamed or removed in the meantime.
-      if (isSame || !this.#open.has(file) || !this.#isKnown(file.name)) continue;
-      return found === undefined ? `${file.name} is gone` : `${file.name} was replaced by another file`;
+    for (const use of this.#uses) {
+      const { name, inode } = use;
+      if (inode === undefined || path.dirname(name) !== directory) continue;
+      const found = await statOrMissing(path.join(this.#root, name));
+      if (found !== undefined && isSame(found, inode)) continue;
+      // Ignore a file that this process has closed, renamed or removed, perhaps in the meantime.
+      if (!use.isWatched || !this.#uses.has(use) || !this.#isKnown(name)) continue;
+      return found === undefined ? `${name} is gone` : `${name} was replaced by another file`;
     }
     return undefined;
   }
@@ -139,11 +146,15 @@ export class KnownFiles {
   }
 }
 
+function isSame(left: Inode, right: Inode): boolean {
+  return left.ino === right.ino && left.dev === right.dev;
+}
+
 /** Error codes for a path that leads to nothing. Other codes, such as EIO, do not say whether the file exists. */
 const missingCodes: ReadonlySet<string> = new Set(["ENOENT", "ENOTDIR", "ESTALE", "ELOOP"]);
 
 /** Returns undefined if the path leads to nothing. Rejects if the disk cannot tell. */
-export async function statOrMissing(file: string): Promise<{ readonly dev: number; readonly ino: number } | undefined> {
+export async function statOrMissing(file: string): Promise<Inode | undefined> {
   return fs.stat(file).catch(undefinedIfMissing);
 }
 

@@ -188,16 +188,16 @@ export class NodeDisk implements WatchedDisk {
 
   async open(name: string, options: { readonly create: "no" | "new" }): Promise<DiskFile> {
     const creation = options.create === "new" ? constants.O_CREAT | constants.O_EXCL : 0;
-    const file = await this.#files.open(name, async () => {
+    const { file, onClose } = await this.#files.open(name, async () => {
       const descriptor = await this.#spare.withRoom(name, () =>
         settle<number>(name, options.create === "new" ? "create" : "open", (done) =>
           fs.open(this.#at(name), constants.O_RDWR | creation, fileMode, done),
         ),
       );
       const { dev, ino } = fs.fstatSync(descriptor);
-      return { name, dev, ino, descriptor };
+      return { dev, ino, descriptor };
     });
-    return new NodeDiskFile(file.descriptor, name, this.#timing, this.#spare, () => this.#files.closed(file));
+    return new NodeDiskFile(file.descriptor, name, this.#timing, this.#spare, onClose);
   }
 
   findLost(): Promise<string | undefined> {
@@ -242,12 +242,14 @@ export class NodeDisk implements WatchedDisk {
    * the file open sees it shrink.
    */
   async remove(name: string): Promise<void> {
-    const large = this.#files.isOpen(name) ? undefined : await openIfLarge(this.#at(name));
+    const large = await openIfLarge(this.#at(name));
     try {
       await this.#files.remove(name, () =>
         settle<void>(name, "remove", (done) => fs.unlink(this.#at(name), done as fs.NoParamCallback)),
       );
       if (large === undefined) return;
+      // Only now can no further open get this file. It must stay readable for those that did.
+      if (this.#files.isInUse(name, await large.stat())) return await large.close();
       // Otherwise a crash could bring the file back, shortened.
       await this.syncDirectory(path.dirname(name));
     } catch (error) {
