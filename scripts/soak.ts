@@ -94,7 +94,12 @@ const longSuites: readonly Suite[] = [
   {
     name: "all-tests",
     weight: 1,
-    run: () => new Child(root, ["--import", "tsx", "scripts/test.ts", "--all"]).run(signal),
+    async run() {
+      const startMs = performance.now();
+      const { failure, figures } = await new Child(root, ["--import", "tsx", "scripts/test.ts", "--all"]).run(signal);
+      const isLate = performance.now() - startMs > 60 * 60_000;
+      return { figures, failure: failure ?? (isLate ? "the tests passed, but took more than an hour" : undefined) };
+    },
     replay: () => "npm run test:all",
   },
 ];

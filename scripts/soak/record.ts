@@ -37,7 +37,13 @@ export function storeSeries(file: string, series: Series): void {
 }
 
 /** The product, its dependencies, and the code that generates and checks runs. */
-const testedPaths = [":(glob)packages/*/src/**", "packages/e2e/test/fuzz", "package-lock.json", ":!*.md"];
+const testedPaths = [
+  ":(glob)packages/*/src/**",
+  "packages/e2e/test/fuzz",
+  "scripts/chaos.ts",
+  "package-lock.json",
+  ":!*.md",
+];
 
 /**
  * Names the code under test: the last commit that changed it, with "-dirty" if it has uncommitted changes. So a series
