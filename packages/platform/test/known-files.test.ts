@@ -1,5 +1,6 @@
 /** A process may remove or replace a file while it opens it. That is no loss, and the open file stays readable. */
 import fs from "node:fs";
+import type { FileHandle } from "node:fs/promises";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { NodeDisk } from "../src/ports/node-disk.ts";
@@ -108,4 +109,16 @@ describe("a large file stays readable after its removal", () => {
     expect(await file.size()).toBe(bytes);
     await file.close();
   });
+});
+
+test("a large file can be removed on a file system that cannot stat a removed file, such as 9p", async () => {
+  const { disk, directory } = await diskWith();
+  fs.writeFileSync(`${directory}/file`, new Uint8Array(5 * 2 ** 20));
+  const handle = await fs.promises.open(`${directory}/file`);
+  await handle.close();
+  const spy = vi.spyOn(Object.getPrototypeOf(handle) as FileHandle, "stat");
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementation(() => fs.promises.stat(`${directory}/file`));
+  await disk.remove("file");
+  expect(fs.readdirSync(directory)).not.toContain("file");
 });

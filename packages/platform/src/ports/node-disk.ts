@@ -249,14 +249,14 @@ export class NodeDisk implements WatchedDisk {
       );
       if (large === undefined) return;
       // Only now can no further open get this file. It must stay readable for those that did.
-      if (this.#files.isInUse(name, await large.stat())) return await large.close();
+      if (this.#files.isInUse(name, large.stats)) return await large.file.close();
       // Otherwise a crash could bring the file back, shortened.
       await this.syncDirectory(path.dirname(name));
     } catch (error) {
-      await large?.close();
+      await large?.file.close();
       throw error;
     }
-    await new Promise<void>((resolve) => void freeInSteps(large, resolve));
+    await new Promise<void>((resolve) => void freeInSteps(large.file, resolve));
   }
 
   async syncDirectory(directory: string): Promise<void> {
@@ -283,9 +283,10 @@ const freedBytesAtOnce = 2 * 1024 * 1024;
 /** A removal waits for this much, so that the log on a full disk can use the space of its last segment at once. */
 const awaitedBytes = 64 * 1024 * 1024;
 
-function openIfLarge(file: string): Promise<FileHandle | undefined> {
-  return stat(file)
-    .then(({ size }) => (size > freedBytesAtOnce ? open(file, "r+") : undefined))
+/** Also returns the file's status, which some file systems no longer report after its removal. */
+function openIfLarge(location: string): Promise<{ file: FileHandle; stats: fs.Stats } | undefined> {
+  return stat(location)
+    .then(async (stats) => (stats.size > freedBytesAtOnce ? { file: await open(location, "r+"), stats } : undefined))
     .catch(() => undefined);
 }
 
