@@ -29,7 +29,7 @@ test.for(["with an own log", "in a datastore"])("each advice helps %s", async (k
   const isInDatastore = kind === "in a datastore";
   skip(isInDatastore && postgresMissing() !== undefined);
   const datastore = isInDatastore ? await untilTestEnds(startPostgres()) : undefined;
-  const cluster = await ChaosCluster.start(mkdtempSync(path.join(root, "cluster")), 3, datastore);
+  const cluster = await ChaosCluster.start(mkdtempSync(path.join(root, "cluster")), 3, { datastore });
   onTestFinished(() => cluster.dispose());
   await cluster.whenWhole();
   const [one, two, three] = cluster.nodes as readonly [LocalNode, LocalNode, LocalNode];

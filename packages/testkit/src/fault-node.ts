@@ -4,7 +4,7 @@
  */
 import { parseArgs } from "node:util";
 import { describeError, exitCodeOf } from "@quipu/platform/process/exit";
-import { type Command, eachKey, operationsOf } from "@quipu/state";
+import { type Command, defaultLimits, eachKey, operationsOf } from "@quipu/state";
 import { type SettingName, settingNames, settings } from "quipudb/config/settings";
 import { runNode } from "quipudb/node/run-node";
 import { z } from "zod";
@@ -57,6 +57,10 @@ function beforeApply(command: Command): void {
     });
   }
 }
+
+// Servers have no such setting. It is part of the state machine, so all nodes of a cluster need the same value.
+const holdRetentionMs = process.env["HOLD_RETENTION_MS"];
+if (holdRetentionMs !== undefined) Object.assign(defaultLimits, { holdRetentionMs: Number(holdRetentionMs) });
 
 const ports = Object.assign(new FaultPorts(), { beforeApply });
 process.on("message", (message: unknown) => {

@@ -20,6 +20,15 @@ const faultNode = fileURLToPath(new URL("../../dist/fault-node.js", import.meta.
 const timeoutMs = 90_000;
 const pollMs = 50;
 
+export interface ChaosClusterOptions {
+  /** The datastore of the cluster; the caller stops it. By default, the cluster has an own log. */
+  readonly datastore?: Postgres | undefined;
+  /** Returns the path of the `quipu` command for an initial member. By default, it runs `fault-node.ts`. */
+  readonly commandOf?: (node: string) => string;
+  /** Additional environment variables of all nodes. */
+  readonly environment?: Readonly<Record<string, string>>;
+}
+
 export class ChaosCluster {
   /** The datastore of the cluster. Undefined if it has an own log. */
   readonly datastore: Postgres | undefined;
@@ -51,13 +60,8 @@ export class ChaosCluster {
   /** False if the nodes run an installed `quipu` command, in which disks and clocks cannot fail. */
   #runsFaultNodes = true;
 
-  /** `commandOf` returns the path of the `quipu` command for an initial member. By default, it runs `fault-node.ts`. */
-  static async start(
-    directory: string,
-    nodes: number,
-    datastore?: Postgres,
-    commandOf?: (node: string) => string,
-  ): Promise<ChaosCluster> {
+  static async start(directory: string, nodes: number, options: ChaosClusterOptions = {}): Promise<ChaosCluster> {
+    const { datastore, commandOf, environment = {} } = options;
     const ports = new Map<string, number>();
     // One more than the initial members, for the added node.
     for (let index = 1; index <= nodes + 1; index++) ports.set(`n${index}`, await freePort());
@@ -66,6 +70,7 @@ export class ChaosCluster {
       directory,
       nodes,
       program: commandOf === undefined ? [process.execPath, faultNode] : (name) => [commandOf(name)],
+      environment,
       startTimeoutMs: timeoutMs,
       ...(datastore === undefined ? {} : { datastore: datastore.endpoints[0] as string }),
       extraArguments: ["--checkpoint-seconds", "1", ...(datastore === undefined ? [] : ["--shards", "3"])],
@@ -81,7 +86,7 @@ export class ChaosCluster {
     }
     const chaos = new ChaosCluster(cluster, directory, proxies, datastore);
     chaos.#runsFaultNodes = commandOf === undefined;
-    await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts);
+    await chaos.#prepareAddedNode(`n${nodes + 1}`, ports, peerPorts, environment);
     try {
       await Promise.all(cluster.nodes.map((node) => chaos.restart(node)));
     } catch (error) {
@@ -249,6 +254,7 @@ export class ChaosCluster {
     name: string,
     ports: ReadonlyMap<string, number>,
     peerPorts: ReadonlyMap<string, number>,
+    environment: Readonly<Record<string, string>>,
   ): Promise<void> {
     const dataDirectory = path.join(this.#directory, name);
     this.addedNodeAddress = { host: "127.0.0.1", port: ports.get(name) as number };
@@ -256,6 +262,7 @@ export class ChaosCluster {
     const server = await ChildServer.prepare({
       dataDirectory,
       program: [process.execPath, faultNode],
+      environment,
       startTimeoutMs: timeoutMs,
       extraArguments: [
         "--name",

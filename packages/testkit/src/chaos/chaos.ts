@@ -4,23 +4,18 @@
  */
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
-import type { Postgres } from "@quipu/processes";
 import { delay } from "../delay.ts";
 import { WriteGaps } from "../write-gaps.ts";
-import { ChaosCluster } from "./chaos-cluster.ts";
+import { ChaosCluster, type ChaosClusterOptions } from "./chaos-cluster.ts";
 import { drawFault, type Fault, faultsOf } from "./faults.ts";
 import { type RecordedOperation, Workload } from "./workload.ts";
 
-export interface ChaosOptions {
+export interface ChaosOptions extends ChaosClusterOptions {
   /** Directory for the nodes' data; the caller deletes it. */
   readonly directory: string;
   readonly seed: number;
   readonly seconds: number;
   readonly nodes: number;
-  /** The datastore of the cluster; the caller stops it. By default, the cluster has an own log. */
-  readonly datastore?: Postgres | undefined;
-  /** See {@link ChaosCluster.start}. */
-  readonly commandOf?: (node: string) => string;
   readonly print: (line: string) => void;
   /** The series of faults, instead of a random one. */
   readonly series?: readonly Fault[] | ((cluster: ChaosCluster) => Iterable<Fault>);
@@ -67,7 +62,7 @@ const progressMsMax = 60_000;
 
 /** Runs the chaos test. Failures after the cluster has started are returned in `problems`, not thrown. */
 export async function runChaos(options: ChaosOptions): Promise<ChaosResult> {
-  const cluster = await ChaosCluster.start(options.directory, options.nodes, options.datastore, options.commandOf);
+  const cluster = await ChaosCluster.start(options.directory, options.nodes, options);
   const run = new ChaosRun(cluster, options);
   try {
     await run.run();

@@ -2,16 +2,14 @@
  * An endurance run: the chaos test with a steady mixed load, while shards split and merge. In its first quarter any
  * process may be killed. After that the first node keeps running, so that a leak would show in its resources.
  */
-import { execFile } from "node:child_process";
-import { promisify } from "node:util";
 import type { LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { SeededRandom } from "@quipu/core";
 import { delay } from "../delay.ts";
 import type { ChaosCluster } from "./chaos-cluster.ts";
 import { type ChaosOptions, type ChaosResult, runChaos } from "./chaos.ts";
 import { drawFault, type Fault, faultsOf, kill } from "./faults.ts";
-import { Ledger } from "./ledger.ts";
-import { type Sample, sampleProcess, type Trend, trendsOf } from "./resources.ts";
+import { Ledger, patienceMs } from "./ledger.ts";
+import { type Sample, sampleDatabase, sampleProcess, type Trend, trendsOf } from "./resources.ts";
 
 export interface EnduranceResult extends ChaosResult {
   /** The average over the whole run, including its outages. */
@@ -24,7 +22,9 @@ const callsPerSecond = 500;
 const requestsPerSecondMin = 500;
 const quietMs = 10_000;
 
-export async function runEndurance(options: Omit<ChaosOptions, "series" | "loadOf">): Promise<EnduranceResult> {
+export async function runEndurance(
+  options: Omit<ChaosOptions, "series" | "loadOf" | "environment">,
+): Promise<EnduranceResult> {
   const samples: Sample[] = [];
   let ledger: Ledger | undefined;
   let startMs = 0;
@@ -48,6 +48,8 @@ export async function runEndurance(options: Omit<ChaosOptions, "series" | "loadO
   }
   const result = await runChaos({
     ...options,
+    // By default, an ended hold is remembered for an hour, so the state would grow until the end of the run.
+    environment: { HOLD_RETENTION_MS: String(patienceMs) },
     series,
     loadOf(nodes, gaps) {
       startMs = performance.now();
@@ -94,7 +96,5 @@ async function watch({ nodes, datastore }: ChaosCluster, samples: Sample[]): Pro
     if (server.pid !== undefined && server.isRunning) samples.push(sampleProcess(server.pid, dataDirectory));
   }
   if (datastore === undefined) return;
-  const query = "SELECT pg_database_size(current_database()) / 1048576.0";
-  const { stdout } = await promisify(execFile)("psql", ["-qAtX", datastore.endpoints[0] as string, "-c", query]);
-  samples.push({ "database (MiB)": Number(stdout) });
+  samples.push(await sampleDatabase(datastore.endpoints[0] as string));
 }

@@ -15,7 +15,7 @@ const paceMs = 5;
 const keyCounts = { hits: 10_000, stock: 100, account: 1_000, order: 1_000, credit: 1_000, script: 100 } as const;
 const addScript = "return redis.call('INCRBY', KEYS[1], ARGV[1])";
 /** Longer than any outage, so no hold expires and no idempotency key is forgotten while its call is in progress. */
-const patienceMs = 10 * 60_000;
+export const patienceMs = 10 * 60_000;
 /** Failures that change nothing, and that contention or a fault explains. */
 const passingCodes: readonly string[] = ["ABORTED", "OVERLOADED", "NOQUORUM"];
 

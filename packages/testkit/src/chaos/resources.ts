@@ -1,6 +1,8 @@
 /** Measures what a process uses over a long run, and judges whether that levels off. Needs Linux. */
+import { execFile } from "node:child_process";
 import { readdirSync, readFileSync, statSync } from "node:fs";
 import path from "node:path";
+import { promisify } from "node:util";
 
 /** Amounts by the name of the resource, which includes the unit. */
 export type Sample = Readonly<Record<string, number>>;
@@ -22,6 +24,20 @@ export function sampleProcess(pid: number, dataDirectory: string): Sample {
     "memory (MiB)": (Number(residentKibibytes) * 1024) / mebibyte,
     "disk (MiB)": bytesIn(dataDirectory) / mebibyte,
     "file descriptors": readdirSync(`/proc/${pid}/fd`).length,
+  };
+}
+
+/** The files of a PostgreSQL database never shrink, so they show its peak. The live rows show what the nodes keep. */
+export async function sampleDatabase(url: string): Promise<Sample> {
+  const query = `SELECT pg_database_size(current_database()),
+    (SELECT coalesce(sum(length(bytes) + length(chain) + length(log)), 0) FROM quipu.batches),
+    (SELECT coalesce(sum(length(value)), 0) FROM quipu.blobs)`;
+  const { stdout } = await promisify(execFile)("psql", ["-qAtX", url, "-c", query]);
+  const [files = Number.NaN, logs = Number.NaN, checkpoints = Number.NaN] = stdout.split("|").map(Number);
+  return {
+    "database (MiB)": files / mebibyte,
+    "its logs (MiB)": logs / mebibyte,
+    "its checkpoints (MiB)": checkpoints / mebibyte,
   };
 }
 
