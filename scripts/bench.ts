@@ -100,7 +100,7 @@ const groups = {
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
   datastore: [
     benchmarkDatastore,
-    "a cluster on PostgreSQL, beside plain SQL there (a target was missed when last measured)",
+    "a cluster on PostgreSQL, beside plain SQL there",
   ],
   "datastore-nodes": [benchmarkDatastoreNodes, "commits and statements of its nodes, and their replacement"],
   "datastore-start": [benchmarkDatastoreStart, "its start on an empty disk with ten million counters, beside Redis"],
