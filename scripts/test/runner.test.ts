@@ -19,8 +19,8 @@ describe("the deep tests", () => {
     for (const pattern of core) expect(files).toContainEqual(expect.stringMatching(pattern));
   });
 
-  test("a quick file takes part if it or one of its helpers scales its effort", () => {
-    expect(files).toContain("packages/log/test/write-ahead-log-crash.test.ts");
+  test("a quick or slow file takes part if it or one of its helpers scales its effort", () => {
+    expect(files).toContain("packages/log/test/write-ahead-log-crash.slow.test.ts");
     expect(files).toContain("packages/state/test/machine.property.test.ts");
     expect(files).not.toContain("packages/platform/test/free-port.test.ts");
   });

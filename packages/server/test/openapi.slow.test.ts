@@ -66,7 +66,7 @@ const examples: Readonly<Record<string, readonly Example[]>> = {
   getCounterAmounts: [key, { path: { key: "absent" }, status: 404 }],
   // Its answers have no end: see http-page.slow.test.ts.
   watchOverview: [{ query: { only: "all" }, status: 400 }],
-  // Its answers have no end: see http-events.test.ts.
+  // Its answers have no end: see http-events.slow.test.ts.
   watchCounters: [{ query: { key: "a", prefix: "b" }, status: 400 }],
   setCounter: [
     { ...key, headers: once, body: { value: "5", expiresInMs: "60000" } },

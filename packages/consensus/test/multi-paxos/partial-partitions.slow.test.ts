@@ -1,6 +1,6 @@
 /**
  * The partial partitions of OmniPaxos (EuroSys 2023): some member reaches a quorum, but many protocols do not make it
- * the leader, or replace it again. raft/partial-partitions.test.ts shows the behaviour of Raft with PreVote and
+ * the leader, or replace it again. raft/partial-partitions.slow.test.ts shows the behaviour of Raft with PreVote and
  * CheckQuorum in the same cases: it finds no leader if the only member that reaches a quorum has an old log. Here,
  * every case ends within four election timeouts with a leader that can choose values.
  */
