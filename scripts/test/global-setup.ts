@@ -1,4 +1,4 @@
-/** Gives a run of vitest a temporary directory of its own, and removes it at the end with whatever tests left there. */
+/** Sets up the environment of a run of vitest. Its temporary directory is removed at the end, with whatever tests left there. */
 import { chmodSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
@@ -13,6 +13,10 @@ export function setup(project: TestProject): (() => Promise<void>) | undefined {
   // PostgreSQL runs as another user if the tests run as root.
   chmodSync(directory, 0o1777);
   process.env["TMPDIR"] = directory;
+  // With this variable, each Node.js process spends over 100 ms on loading certificates. Only `npm install` needs them.
+  const { NODE_EXTRA_CA_CERTS: certificates } = process.env;
+  if (certificates !== undefined) process.env["TEST_REGISTRY_CA_CERTS"] = certificates;
+  delete process.env["NODE_EXTRA_CA_CERTS"];
   // After Ctrl-C, vitest exits normally but skips the teardown.
   process.once("exit", () => {
     killUsersOf(directory);

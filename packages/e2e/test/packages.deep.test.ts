@@ -22,6 +22,11 @@ async function run(program: string, words: readonly string[], options: ExecFileO
   return stdout.toString();
 }
 
+async function install(...words: readonly string[]): Promise<void> {
+  const env = { NODE_EXTRA_CA_CERTS: process.env["TEST_REGISTRY_CA_CERTS"], ...process.env };
+  await run("npm", ["install", "--prefer-offline", "--no-audit", "--no-fund", ...words], { env });
+}
+
 let server: ChildServer;
 
 beforeAll(async () => {
@@ -32,7 +37,7 @@ beforeAll(async () => {
     .split("\n")
     .map((file) => path.resolve(repository, file));
   writeFileSync(path.join(application, "package.json"), '{"name":"application","private":true,"type":"module"}');
-  await run("npm", ["install", "--prefer-offline", "--no-audit", "--no-fund", ...tarballs]);
+  await install(...tarballs);
   server = await ChildServer.start({
     dataDirectory: path.join(application, "server-data"),
     program: [path.join(application, "node_modules/.bin/quipudb")],
@@ -212,7 +217,7 @@ test("the tests in the guide to testing compile and pass, with any fake timers",
 
 test("the client runs in Bun and Deno", async () => {
   // Their npm packages contain the programs.
-  await run("npm", ["install", "--no-save", "--prefer-offline", "--no-audit", "--no-fund", "bun@1.5.0", "deno@2.9.6"]);
+  await install("--no-save", "bun@1.5.0", "deno@2.9.6");
   for (const words of [["bun"], ["deno", "run", "--allow-all"]]) {
     const [program = "", ...before] = words;
     const binary = path.join(application, "node_modules/.bin", program);
