@@ -104,7 +104,7 @@ test("a node is admitted while other registers change all the time", async () =>
 test("equal and invalid values are not written, and a full store is tried only once", async () => {
   const { cluster, topologyOf } = await started();
   const { host, group, metadata } = leaderOf(cluster);
-  for (let [key, bytes] = [0, 16_384]; bytes > 0; key++) {
+  for (let [key, bytes] = [0, 32_000]; bytes > 0; key++) {
     if ((await cluster.result(metadata.compareAndSet(`${key}`, 0, new Uint8Array(bytes)))) !== true) bytes >>= 1;
   }
   const [{ last }, topology] = [group.inspect(), topologyOf(host.number)];
