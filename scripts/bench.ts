@@ -98,7 +98,10 @@ const groups = {
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
   scale: [benchmarkScale, "1, 3 and 5 nodes, beside what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos beside Raft"],
-  datastore: [benchmarkDatastore, "a cluster on PostgreSQL, beside plain SQL there"],
+  datastore: [
+    benchmarkDatastore,
+    "a cluster on PostgreSQL, beside plain SQL there (a target was missed when last measured)",
+  ],
   "datastore-nodes": [benchmarkDatastoreNodes, "commits and statements of its nodes, and their replacement"],
   "datastore-start": [benchmarkDatastoreStart, "its start on an empty disk with ten million counters, beside Redis"],
   "engine-services": [
