@@ -103,6 +103,19 @@ test("a window that is held for long stays for two full periods after it became 
   expect(windowsOf(bench, "u")).toEqual([]);
 });
 
+test.each([0, 1, 999])("a held window without a rule keeps its periods, if its check is %d ms late", (lateMs) => {
+  const bench = withUsage();
+  bench.run(hold("a", 60_000, { u: 10 }));
+  bench.tick(1_000);
+  bench.run({ type: "adoptRules", database: null, list: { version: 2, rules: [] } });
+  bench.tick(2_000 + lateMs);
+  bench.run(settleWith("a", { u: 6 }));
+  for (const ms of [1_000 - lateMs, 999]) bench.tick(ms);
+  expect(windowsOf(bench, "u")).toEqual(["1000-2000 6 final"]);
+  bench.tick(1);
+  expect(windowsOf(bench, "u")).toEqual([]);
+});
+
 test.each<[string, Operation]>([
   ["DEL", remove("other", "u")],
   ["SET", set("u", "0")],

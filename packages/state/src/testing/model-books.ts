@@ -85,8 +85,11 @@ function checkWindowsOf(state: ModelState, database: number, key: string): void 
     const born = holdsIn(state, key, window.born).length > 0 ? window.born : undefined;
     const span = state.timesOf(database, key)?.at(logTimeMs);
     if (born === undefined && window.used === 0n) return { ...window, born };
-    if (span === undefined)
-      return { ...window, born, untilMs: logTimeMs + Math.max(window.endMs - window.startMs, 1_000) };
+    if (span === undefined) {
+      const lengthMs = Math.max(window.endMs - window.startMs, 1_000);
+      const periods = Math.floor((logTimeMs - window.untilMs) / lengthMs) + 1;
+      return { ...window, born, untilMs: window.untilMs + periods * lengthMs };
+    }
     const finalMs = Math.max(window.untilMs, span.startMs);
     return { ...window, born, untilMs: born === undefined ? keptUntilMs(state, database, key, finalMs) : span.endMs };
   });

@@ -138,8 +138,7 @@ export class ClosedWindows {
       if (!isHeld && window.used === 0) return window;
       const [rule, times] = [counters.rules.inherited(database, key), counters.periods.timesFor(database, key)];
       const next = isHeld ? window : { ...window, mark: null };
-      // Without a rule, one period is as long as the window was.
-      if (times === null) return { ...next, untilMs: logTimeMs + Math.max(window.endMs - window.startMs, 1_000) };
+      if (times === null) return { ...next, untilMs: periodEndWithoutRule(window, logTimeMs) };
       const { startMs, endMs } = times.at(logTimeMs);
       return { ...next, untilMs: isHeld ? endMs : keptUntilMs(rule, times, Math.max(untilMs, startMs)) };
     };
@@ -187,6 +186,15 @@ export function startingAfter(window: ClosedWindow, before: ClosedWindow | undef
   if (before === undefined || before.endMs <= window.startMs || before.untilMs <= Math.min(nowMs, window.endMs))
     return window;
   return { ...window, startMs: Math.min(before.endMs, window.endMs) };
+}
+
+/**
+ * Returns the end of the current period for a window that is due and has no rule. Periods are then as long as the window
+ * was, and count from the time at which it was due, so they don't depend on which record checks it.
+ */
+function periodEndWithoutRule({ startMs, endMs, untilMs }: ClosedWindow, nowMs: number): number {
+  const lengthMs = Math.max(endMs - startMs, 1_000);
+  return nowMs + lengthMs - ((nowMs - untilMs) % lengthMs);
 }
 
 /**
