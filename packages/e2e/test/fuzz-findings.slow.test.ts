@@ -64,6 +64,18 @@ test.each([
     ],
   })),
   {
+    name: "a script over shards that only reads leaves a held, ended grant alone",
+    steps: [
+      send(`Q.GRANT a trial 10 EXPIRES ${startMs + 3_000}`, "Q.HOLD e 600000 ADD a -4"),
+      sleep(4_000),
+      send("Q.GRANT a paid 10", "DECRBY a 6"),
+      sendRequests({
+        ...{ type: "script", name: "EVAL", call: "call" },
+        ...{ parts: [plain("GET", "a"), plain("GET", "b")], ending: "return r" },
+      }),
+    ],
+  },
+  {
     name: "both values of a key that MSET names twice are checked against its old value",
     steps: [send("SET c -5", "Q.BOUND c MIN 0", "MSET c 10 c -1 b 1", "MGET c b")],
   },

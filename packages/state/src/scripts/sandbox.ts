@@ -163,8 +163,13 @@ export class ScriptSandbox {
   }
 
   #hold(keys: readonly Loaded[], sign: 1 | -1): void {
-    for (const key of keys)
-      for (const amount of key.decoded.held) this.#state.counters.heldNames.change(key, amount, sign, 0);
+    const { counters } = this.#state;
+    for (const key of keys.filter(({ decoded }) => decoded.held.length > 0)) {
+      for (const amount of key.decoded.held) counters.heldNames.change(key, amount, sign, 0);
+      // An ended grant is due only if it has more than is held.
+      const id = counters.find(key.database, key.key);
+      if (id >= 0) counters.grants.reschedule(id);
+    }
   }
 
   #adoptRules(images: readonly KeyImage[]): void {
