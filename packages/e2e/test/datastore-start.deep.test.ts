@@ -1,6 +1,6 @@
 /** What a new user gets wrong with `quipu start --datastore`. Each error has a way out, and the test takes it. */
 import { execFileSync } from "node:child_process";
-import { mkdirSync, readdirSync } from "node:fs";
+import { copyFileSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { freePorts, type Postgres, postgresMissing, ServerProcess, startPostgres } from "@quipu/processes";
@@ -98,6 +98,26 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     const right = at(`${server}/postgres?${tls}&schema=counters`);
     expect(await count(right)).toBe(1);
     expect(right.stderr).not.toContain("p@ss");
+  });
+
+  test("keeps the authority in sslrootcert if its file is later truncated or removed", async () => {
+    await sql("CREATE ROLE renewing LOGIN PASSWORD 'secret'; CREATE SCHEMA renewing AUTHORIZATION renewing");
+    const file = path.join(root, "renewed.crt");
+    const url = `postgres://renewing@127.0.0.1:${postgres.ports[0]}/postgres?schema=renewing&sslmode=verify-full&sslrootcert=${file}`;
+    const started = (): ServerProcess => start(["--datastore", url], { QUIPU_DATASTORE_PASSWORD: "secret" });
+    await expectRefusal(started(), /renewed\.crt/);
+    copyFileSync(authority, file);
+    const server = started();
+    await untilSaid(server, /is ready/);
+    const spoils = [() => writeFileSync(file, "-----BEGIN CERTIFICATE-----\n"), () => rmSync(file)];
+    for (const [at, spoil] of spoils.entries()) {
+      spoil();
+      await sql("SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE usename = 'renewing'");
+      const add = (): Promise<unknown> =>
+        RawConnection.askOnce(ports[0] as number, "Q.ONCE", `${at}`, "INCR", "visits");
+      await expect.poll(add, { timeout: timeoutMs }).toBe(at + 1);
+    }
+    await untilSaid(server, /still using the old secret or certificate/);
   });
 
   test("waits at a wrong address, and ends on Ctrl-C while it waits for the database or for dead nodes", async () => {

@@ -141,10 +141,12 @@ async function newSchema(url: string, resources: DemoResources): Promise<string>
 /** Runs a statement on the first server of the URL that takes it. */
 async function execute(url: string, statement: string): Promise<void> {
   const { endpoints, text, password = process.env["QUIPU_DATASTORE_PASSWORD"] } = parseDatastoreUrl(url, "the URL");
+  const parameters = [...new URLSearchParams(url.split("?")[1])].filter(([name]) => name.startsWith("ssl"));
   const problems: string[] = [];
   for (const endpoint of endpoints) {
     const address = new URL(endpoint);
     address.password = encodeURIComponent(password ?? "");
+    for (const [name, value] of parameters) address.searchParams.set(name, value);
     // Makes `sslmode` mean what it does for psql and Quipu.
     address.searchParams.set("uselibpqcompat", "true");
     const client = new pg.Client({ connectionString: address.href, connectionTimeoutMillis: connectTimeoutMs });

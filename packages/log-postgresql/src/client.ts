@@ -2,7 +2,6 @@
  * Connections to the server that accepts writes. Each statement is a transaction of its own and leaves no state in its
  * session, so PgBouncer may run every statement on a different server connection.
  */
-import { readFileSync } from "node:fs";
 import { connect } from "node:net";
 import type { ConnectionOptions } from "node:tls";
 import { QuipuError } from "@quipu/core";
@@ -162,7 +161,7 @@ export class PostgresqlClient {
     const { connectTimeoutMs = connectTimeoutMsDefault } = this.#options;
     const [openedWith, present] = [this.#openedWith, (): Credentials => this.#credentials];
     let refused: string | undefined;
-    /** Reads the password and the certificates again for each connection. */
+    /** Uses the current password and certificates. The constructor must not throw, because the pool doesn't catch it. */
     class Connection extends pg.Client {
       constructor() {
         const credentials = present();
@@ -367,15 +366,16 @@ export async function cancelStatement(client: ClientBase, host: string, port: nu
 const sslModes = ["disable", "require", "verify-ca", "verify-full"] as const;
 type SslMode = (typeof sslModes)[number];
 
-const known: readonly string[] = ["sslmode", "sslrootcert", "sslcert", "sslkey", "channel_binding", "application_name"];
+const known: readonly string[] = ["sslmode", "channel_binding", "application_name"];
+/** For messages. The server handles the other parameters itself, and leaves them out of the endpoints. */
+const supported = `schema, ${known.join(", ")}, sslrootcert, sslcert, sslkey`;
 
 /** Throws INVALID_CONFIGURATION for an address that the client cannot use. */
 function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, "user" | "tls">): () => ClientConfig {
   const url = urlOf(endpoint);
   if (url.password !== "") throw invalid(endpoint, "contains a password; use the separate setting for it");
   for (const name of url.searchParams.keys()) {
-    if (!known.includes(name))
-      throw invalid(endpoint, `has the parameter ${name}; supported parameters: schema, ${known.join(", ")}`);
+    if (!known.includes(name)) throw invalid(endpoint, `has the parameter ${name}; supported parameters: ${supported}`);
   }
   const mode = url.searchParams.get("sslmode") ?? (tls === undefined ? "disable" : "verify-full");
   if (!isSslMode(mode)) throw invalid(endpoint, `has sslmode=${mode}; expected ${sslModes.join(", ")}`);
@@ -390,20 +390,10 @@ function parseEndpoint(endpoint: string, { user, tls }: Pick<PostgresqlOptions, 
     enableChannelBinding: ["prefer", "require"].includes(url.searchParams.get("channel_binding") ?? ""),
   };
   // A function that is called for each connection, because certificates are renewed while the process runs.
-  return () => ({ ...base, ssl: mode === "disable" ? false : tlsOptions(mode, url, tls?.()) });
+  return () => ({ ...base, ssl: mode === "disable" ? false : tlsOptions(mode, tls?.() ?? {}) });
 }
 
-function tlsOptions(mode: SslMode, { searchParams }: URL, tls: PostgresqlTls | undefined): ConnectionOptions {
-  const file = (name: string): string | undefined => {
-    const path = searchParams.get(name);
-    if (path === null) return undefined;
-    try {
-      return readFileSync(path, "utf8");
-    } catch (cause) {
-      throw new QuipuError("INVALID_CONFIGURATION", `postgresql: ${name}=${path} cannot be read`, { cause });
-    }
-  };
-  const [ca, cert, key] = [file("sslrootcert") ?? tls?.ca, file("sslcert") ?? tls?.cert, file("sslkey") ?? tls?.key];
+function tlsOptions(mode: SslMode, { ca, cert, key }: PostgresqlTls): ConnectionOptions {
   return {
     ...(ca === undefined ? {} : { ca }),
     ...(cert === undefined ? {} : { cert }),

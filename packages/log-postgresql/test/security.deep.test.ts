@@ -49,8 +49,12 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     return service;
   }
 
+  function trusting(name: string): Partial<PostgresqlOptions> {
+    return { tls: () => ({ ca: readFileSync(file(name), "utf8") }) };
+  }
+
   test("a role that owns the schema, and nothing else, can do everything", async () => {
-    const service = open(`?sslmode=verify-full&sslrootcert=${file("authority.crt")}`);
+    const service = open("?sslmode=verify-full", trusting("authority.crt"));
     await service.createLog("a");
     const log = await service.openLog("a");
     const head = await log.append(await log.head(), bytes("x"), lsn(2));
@@ -65,8 +69,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
   });
 
   test("certificates of --datastore-tls are checked by default; sslmode=require without an authority only encrypts", async () => {
-    const ca = readFileSync(file("authority.crt"), "utf8");
-    expect(await open("", { tls: () => ({ ca }) }).registers.get("none")).toBeUndefined();
+    expect(await open("", trusting("authority.crt")).registers.get("none")).toBeUndefined();
     expect(await open("?sslmode=require").registers.get("none")).toBeUndefined();
   });
 
@@ -96,11 +99,10 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     ],
     ["no password", "?sslmode=require", { user: undefined }, /password/],
     ["no TLS", "", {}, /pg_hba.conf rejects connection/],
-    ["a foreign authority", "?sslmode=verify-ca&sslrootcert=stranger.crt", {}, /certificate/],
+    ["a foreign authority", "?sslmode=verify-ca", trusting("stranger.crt"), /certificate/],
     ["a foreign schema", "?sslmode=require", { schema: "else" }, /permission denied for database/],
   ])("%s is INVALID_CONFIGURATION, with address and cause", async (_, query, options, cause) => {
-    const full = query.replace("stranger.crt", file("stranger.crt"));
-    const error = await open(full, options as Partial<PostgresqlOptions>)
+    const error = await open(query, options as Partial<PostgresqlOptions>)
       .createLog("a")
       .catch((reason: unknown) => reason);
     expect(error).toMatchObject({ code: "INVALID_CONFIGURATION", outcome: "definite" });

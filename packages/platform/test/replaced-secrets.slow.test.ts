@@ -52,7 +52,7 @@ function trustingBoth(issuer: TestCertificates): CertificateFiles {
 }
 
 async function dropOldAuthority(files: CertificateFiles): Promise<void> {
-  writeFileSync(path.join(files.directory, "ca.crt"), next.read("any", "ca.crt"));
+  writeFileSync(files.paths.ca as string, next.read("any", "ca.crt"));
   await watchedSecrets(files).check();
 }
 
@@ -145,7 +145,7 @@ test("a resting node reads its files only with its other rare work, and wakes fo
   expect([clock.runOut(secretCheckMs), clock.runOut(longRestMs)]).toEqual([0, 1]);
   await setImmediate();
   expect(monitor.activity.isResting).toBe(true);
-  writeFileSync(path.join(files.directory, "ca.crt"), next.read("any", "ca.crt"));
+  writeFileSync(files.paths.ca as string, next.read("any", "ca.crt"));
   clock.runOut(longRestMs);
   await setImmediate();
   await watch.check(1);

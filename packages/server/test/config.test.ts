@@ -215,10 +215,10 @@ describe("a cluster", () => {
   test("uses the certificates of --tls also between nodes, and reports missing files", async () => {
     const { directory } = await testCertificates(path.join(root, "certificates"), "n1", "n2");
     const cluster = load({ tls: directory("n1") });
-    expect(cluster?.tls?.directory).toBe(directory("n1"));
-    expect(load({ tls: directory("n1"), "peer-tls": directory("n2") })?.tls?.directory).toBe(directory("n2"));
+    expect(cluster?.tls?.paths.key).toContain(directory("n1"));
+    expect(load({ tls: directory("n1"), "peer-tls": directory("n2") })?.tls?.paths.key).toContain(directory("n2"));
     rmSync(path.join(directory("n1"), "ca.crt"));
-    expect(refusal({ ...flags, tls: directory("n1") }).message).toMatch(/has no ca\.crt/);
+    expect(refusal({ ...flags, tls: directory("n1") }).message).toMatch(/ca\.crt does not exist/);
   });
 
   test("reads name, addresses and secret, without the line break at the end of the secret file", () => {

@@ -1,6 +1,6 @@
 /**
- * The certificates of one purpose: files in one directory, under the names that Kubernetes and cert-manager give them.
- * They are read again while the server runs, so that a renewed certificate needs no restart.
+ * The certificates of one purpose: usually files in one directory, under the names that Kubernetes and cert-manager give
+ * them. They are read again while the server runs, so that a renewed certificate needs no restart.
  */
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -22,6 +22,15 @@ interface Pems {
   readonly ca: string | undefined;
 }
 
+/** The paths of the files. Those that are left out are not used. */
+export type CertificatePaths = { readonly [Part in keyof Pems]?: string };
+
+/** Returns the paths of the files in a directory of certificates. */
+export function certificatesInDirectory(directory: string): CertificatePaths {
+  const [certificate, key, ca] = [certificateName, keyName, authorityName].map((name) => path.join(directory, name));
+  return { certificate, key, ca } as CertificatePaths;
+}
+
 /** What the status and the metrics show. */
 interface Facts {
   readonly expiresAtMs: number | undefined;
@@ -40,7 +49,7 @@ export interface Required {
  * The contents of the certificate files. The getters return the newest contents, so read them for each new connection.
  */
 export class CertificateFiles extends SecretFiles {
-  readonly directory: string;
+  readonly paths: CertificatePaths;
   readonly setting: string;
   /** True if the other side may also connect without TLS. */
   readonly isOptional: boolean;
@@ -50,12 +59,12 @@ export class CertificateFiles extends SecretFiles {
   #facts: Facts;
 
   /**
-   * `setting` names the directory in messages, as in `--tls`.
+   * `files` is a directory, or the path of each file. `setting` names them in messages, as in `--tls`.
    * @throws QuipuError INVALID_CONFIGURATION
    */
-  constructor(directory: string, setting: string, required: Required, isOptional = false) {
+  constructor(files: string | CertificatePaths, setting: string, required: Required, isOptional = false) {
     super();
-    this.directory = directory;
+    this.paths = typeof files === "string" ? certificatesInDirectory(files) : files;
     this.isOptional = isOptional;
     this.setting = setting;
     this.#pems = this.#read(required);
@@ -97,14 +106,13 @@ export class CertificateFiles extends SecretFiles {
     const { certificate, ca } = this.#pems;
     this.#check(pems);
     if (isValidAt(certificate, nowMs) && !isValidAt(pems.certificate, nowMs)) {
-      throw this.#refuse(`${path.join(this.directory, certificateName)} has expired or is not valid yet`, undefined);
+      throw this.#refuse(`${this.paths.certificate} has expired or is not valid yet`, undefined);
     }
     // Other nodes may still have a certificate like the old one, and this node would lose its links to them.
     const isKept = isSigned(certificate, pems.ca) && isSigned(pems.certificate, pems.ca);
     if (this.isForNodes && !isKept && isSigned(certificate, ca)) {
-      const file = path.join(this.directory, authorityName);
       const todo = "keep both CAs in it until all nodes use certificates from the new one";
-      throw this.#refuse(`${file} lacks the CA of the old or the new certificate: ${todo}`, undefined);
+      throw this.#refuse(`${this.paths.ca} lacks the CA of the old or the new certificate: ${todo}`, undefined);
     }
     this.#pems = pems;
     this.#facts = factsOf(pems);
@@ -112,21 +120,17 @@ export class CertificateFiles extends SecretFiles {
   }
 
   #read({ certificate: needsCertificate, ca: needsCa }: Required): Pems {
-    const certificate = this.#readFile(certificateName, needsCertificate);
-    const key = this.#readFile(keyName, needsCertificate || certificate !== undefined);
-    return { certificate, key, ca: this.#readFile(authorityName, needsCa) };
+    const certificate = this.#readFile("certificate", needsCertificate);
+    const key = this.#readFile("key", needsCertificate || certificate !== undefined);
+    return { certificate, key, ca: this.#readFile("ca", needsCa) };
   }
 
-  #check({ certificate, key, ca }: Pems): void {
-    const files = [
-      [certificateName, certificate],
-      [keyName, key],
-      [authorityName, ca],
-    ] as const;
-    for (const [name, text] of files) {
-      if (text === undefined || isComplete(text, name === keyName ? "PRIVATE KEY" : "CERTIFICATE")) continue;
-      const file = path.join(this.directory, name);
-      throw this.#refuse(`${file} is empty, truncated, or not in PEM format: write it again`, undefined);
+  #check(pems: Pems): void {
+    const { certificate, key, ca } = pems;
+    for (const part of ["certificate", "key", "ca"] as const) {
+      const text = pems[part];
+      if (text === undefined || isComplete(text, part === "key" ? "PRIVATE KEY" : "CERTIFICATE")) continue;
+      throw this.#refuse(`${this.paths[part]} is empty, truncated, or not in PEM format: write it again`, undefined);
     }
     try {
       createSecureContext({ cert: certificate, key, ca });
@@ -137,14 +141,15 @@ export class CertificateFiles extends SecretFiles {
         key !== undefined &&
         !new X509Certificate(certificate).checkPrivateKey(createPrivateKey(key))
       )
-        throw new Error(`${keyName} is not the key for ${certificateName}`);
+        throw new Error(`${this.paths.key} is not the key for ${this.paths.certificate}`);
     } catch (error) {
-      throw this.#refuse(`the files in ${this.directory} are not usable: ${(error as Error).message}`, error);
+      throw this.#refuse(`the certificate files are not usable: ${(error as Error).message}`, error);
     }
   }
 
-  #readFile(name: string, isRequired: boolean): string | undefined {
-    const file = path.join(this.directory, name);
+  #readFile(part: keyof Pems, isRequired: boolean): string | undefined {
+    const file = this.paths[part];
+    if (file === undefined) return undefined;
     try {
       return readFileSync(file, "utf8");
     } catch (error) {

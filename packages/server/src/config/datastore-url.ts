@@ -6,7 +6,11 @@
  *     zookeeper://user:password@host:2181/prefix
  */
 import type { DatastoreKind } from "@quipu/core";
-import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import {
+  CertificateFiles,
+  type CertificatePaths,
+  certificatesInDirectory,
+} from "@quipu/platform/tls/certificate-files";
 import { SecretList } from "./secret-list.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
@@ -20,6 +24,8 @@ export interface DatastoreUrl {
   readonly prefix: string | undefined;
   readonly user: string | undefined;
   readonly password: string | undefined;
+  /** The files in `sslrootcert`, `sslcert` and `sslkey`. The endpoints lack these parameters. */
+  readonly certificates: CertificatePaths;
 }
 
 /** What a client needs to connect to a datastore. */
@@ -38,6 +44,7 @@ const schemes: Readonly<Record<string, { readonly engine: DatastoreKind; readonl
 
 /** `URL` cannot parse a list of hosts. */
 const urlPattern = /^([a-z]+):\/\/(?:([^:@/]*)(?::(.*))?@)?([^@/?#]+)(\/[^?#]*)?(?:\?([^#]*))?$/;
+const certificateParameters = { ca: "sslrootcert", certificate: "sslcert", key: "sslkey" } as const;
 const hostPattern = /^(\[[0-9A-Fa-f:.]+\]|[\w.%-]+)(?::(\d{1,5}))?$/;
 
 /** Throws INVALID_CONFIGURATION, whose message never shows the password. */
@@ -66,7 +73,7 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   };
   if (engine !== "postgresql") {
     if (query !== "") throw invalidConfiguration(`${where}: ${engine} URLs take no parameters`);
-    return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined };
+    return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined, certificates: {} };
   }
   // As in libpq, a plus sign is no space.
   const parameters = new URLSearchParams(query.replaceAll("+", "%2B"));
@@ -74,10 +81,16 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   parameters.delete("password");
   const prefix = parameters.get("schema") ?? undefined;
   parameters.delete("schema");
+  const certificates: Record<string, string> = {};
+  for (const [part, name] of Object.entries(certificateParameters)) {
+    const file = parameters.get(name);
+    if (file !== null) certificates[part] = file;
+    parameters.delete(name);
+  }
   const text = prefix === undefined ? common.text : `${common.text}?schema=${prefix}`;
   const rest = parameters.size === 0 ? "" : `?${parameters.toString()}`;
   const endpoints = servers.map((server) => `postgres://${login}${server}${path}${rest}`);
-  return { ...common, password: secret, text, endpoints, prefix };
+  return { ...common, password: secret, text, endpoints, prefix, certificates };
 }
 
 function parsePassword(line: string, where: string): string {
@@ -106,6 +119,16 @@ export function datastoreSettings(url: DatastoreUrl, secrets: DatastoreSecrets =
     endpoints,
     prefix,
     login: passwords && { name, passwords },
-    tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", { certificate: false, ca: true }),
+    tls: certificatesOf(url, tls),
   };
+}
+
+/** The files in the URL take precedence over those in the directory. */
+function certificatesOf({ certificates }: DatastoreUrl, directory: string | undefined): CertificateFiles | undefined {
+  const paths = { ...(directory !== undefined && certificatesInDirectory(directory)), ...certificates };
+  if (Object.keys(paths).length === 0) return undefined;
+  if ((paths.certificate === undefined) !== (paths.key === undefined))
+    throw invalidConfiguration("--datastore: a client certificate requires both sslcert and sslkey");
+  const setting = Object.keys(certificates).length === 0 ? "--datastore-tls" : "--datastore";
+  return new CertificateFiles(paths, setting, { certificate: certificates.certificate !== undefined, ca: true });
 }

@@ -184,7 +184,7 @@ function peerTls(
   if (directory !== undefined) return new CertificateFiles(directory, "--peer-tls", required, tlsOptional);
   if (tls === undefined || tls.files.ca !== undefined) return tls?.files;
   throw invalidConfiguration(
-    `--tls: ${tls.files.directory} has no ca.crt, which cluster nodes need to verify each other. Add it, or set ` +
+    `--tls: ${tls.files.paths.ca} does not exist, but cluster nodes need it to verify each other. Add it, or set ` +
       "--peer-tls (see quipu certificates create)",
   );
 }
