@@ -40,13 +40,14 @@ test("the status shows that the clock is not trusted yet; with --trust-clock it 
 
 test("`quipu status` explains the clock difference and what to do", () => {
   expect(clockText({ clockOffsetMs: 0, clockAheadMs: 0, clockBelievedInMs: null })).toBeUndefined();
+  expect(clockText({ clockOffsetMs: 600, clockAheadMs: 600, clockBelievedInMs: null })).toBeUndefined();
   expect(clockText({ clockOffsetMs: nightMs, clockAheadMs: nightMs, clockBelievedInMs: 41_200 })).toBe(
     "this machine's clock is 8 h 0 min ahead of log time, which governs expiry; " +
       "it will be trusted in 42 s if it runs steadily, or immediately after a start with --trust-clock. Until then, commands that depend on it are rejected",
   );
   expect(clockText({ clockOffsetMs: 90_000, clockAheadMs: 90_000, clockBelievedInMs: null })).toBe(
     "this machine's clock is 1 min 30 s ahead of log time, which governs expiry: " +
-      "it was changed while the server was running. Log time catches up slowly, and in a cluster only if most clocks agree",
+      "the server has just started, or the clock was changed. Log time catches up slowly, and in a cluster only if most clocks agree",
   );
 });
 

@@ -168,10 +168,10 @@ export function clockText({
     const behind = `this machine's clock is ${duration(-clockOffsetMs / 1000)} behind log time, which governs expiry`;
     return `${behind}: correct the clock. If it is right, a clock was ahead earlier, and EXAT and rule windows expire early until the gap closes, which takes ten times as long as the gap`;
   }
-  if (clockAheadMs === 0) return undefined;
+  if (clockAheadMs < 1_000) return undefined;
   const ahead = `this machine's clock is ${duration(clockAheadMs / 1000)} ahead of log time, which governs expiry`;
   if (clockBelievedInMs === null) {
-    return `${ahead}: it was changed while the server was running. Log time catches up slowly, and in a cluster only if most clocks agree`;
+    return `${ahead}: the server has just started, or the clock was changed. Log time catches up slowly, and in a cluster only if most clocks agree`;
   }
   const seconds = Math.ceil(clockBelievedInMs / 1000);
   return `${ahead}; it will be trusted in ${seconds} s if it runs steadily, or immediately after a start with --trust-clock. Until then, commands that depend on it are rejected`;
