@@ -31,8 +31,9 @@ function run(program: string, words: readonly string[], { date }: Source): void 
   try {
     execFileSync(program, words, { cwd: root, env, stdio: ["ignore", "ignore", "inherit"] });
   } catch (error) {
-    const advice = "scripts/install-peers.sh installs the tools that a release needs";
-    throw new Error(`${(error as Error).message}; ${advice}`, { cause: error });
+    const { code, message } = error as NodeJS.ErrnoException;
+    const advice = "CONTRIBUTING.md lists the tools that a release needs";
+    throw new Error(`${code === "ENOENT" ? `${program} is missing` : message}; ${advice}`, { cause: error });
   }
 }
 

@@ -11,7 +11,8 @@ image:
 
 # Required. An existing Secret, which the pods mount at /etc/quipu/secrets. Its keys:
 #   admin-secret         the admin token
-#   cluster-secret       with built-in replication: the secret that the nodes share
+#   cluster-secret       with built-in replication: the secret that the nodes share. In a datastore, the database stores
+#                        one unless you set settings.cluster-secret-file to /etc/quipu/secrets/cluster-secret
 #   datastore-password   in a datastore: the password of the user in the URL
 secretName: ""
 
