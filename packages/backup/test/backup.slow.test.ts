@@ -76,6 +76,27 @@ test("after a restore, a quota whose window has ended is refused until the clock
   expect(await other.read(1, "stock")).toBe("1:7");
 });
 
+test("a restore issues no daily number and no version of the lost changes again", async () => {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  const offsets = [{ fromMs: 0, offsetMs: 0 }];
+  const window = { unit: "day", count: 1, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 0 } as const;
+  const list = { version: 1, rules: [{ database: 0, prefix: bytes("stock"), onlyUp: true, window }] };
+  const versionIn = ({ machine }: ClusterNode): number =>
+    machine.lastChangeOf({ database: 0, key: bytes("stock") }).position.lsn;
+  await ask(cluster, cluster.host(1).up, { type: "adoptRules", database: null, list });
+  await cluster.add(1, "stock");
+  const [backup, other] = [await backUp(cluster, 1), new TestCluster(1)];
+  for (let lost = 0; lost < 50; lost++) await cluster.add(1, "stock");
+  other.clock.nowMs = cluster.clock.nowMs + dayMs;
+  other.isAlone = true;
+  await restoreInto(other, backup);
+  other.clock.advance(61_000);
+  await other.run(2_000);
+  expect.soft(await ask(other, other.host(1).up, once("next", 1))).toBe("1002");
+  expect(versionIn(other.host(1).up)).toBeGreaterThan(versionIn(cluster.host(1).up));
+});
+
 test("a restore with an ONLYUP rule has the shard in memory only once at a time", async () => {
   const cluster = new TestCluster(1);
   await cluster.startAll();

@@ -2,7 +2,7 @@
 import path from "node:path";
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { BackupFiles, RestoreChoice } from "@quipu/backup";
-import { type Command, type CounterMachine, systemDatabase } from "@quipu/state";
+import { type Command, type CounterMachine, fieldName, systemDatabase } from "@quipu/state";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
 import { locationOf } from "quipudb/backup/location";
@@ -56,6 +56,19 @@ test("a counter jumps ahead if it and its rule ONLYUP are only in the archive af
     notes: [],
   });
   expect(await restore(from, { at: secondMs(15), skip: 0 })).toMatchObject({ keys: 1, skipped: [] });
+});
+
+test("the report names a field of a hash, and a counter that its maximum has stopped", async () => {
+  const from = path.join(root, "capped");
+  const cluster = new WrittenCluster(from);
+  const rules = [{ database: 0, prefix: Buffer.from("seat"), onlyUp: true, maximum: 50 }];
+  cluster.apply(0, { type: "adoptRules", database: null, list: { version: 1, rules } });
+  cluster.apply(1, { type: "add", ...fieldName(0, Buffer.from("seats"), Buffer.from("hall")), delta: 7 });
+  await cluster.backUp();
+  expect(await restore(from, {})).toMatchObject({
+    skipped: [{ database: 0, key: "seats", field: "hall", from: "7", to: "50", target: "107" }],
+    notes: expect.arrayContaining([expect.stringContaining("seats hall at 50 instead of 107")]) as unknown,
+  });
 });
 
 test("a counter jumps ahead if its rule ONLYUP is only in a later backup", async () => {

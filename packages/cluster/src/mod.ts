@@ -39,7 +39,7 @@ export {
   type StoppedReplica,
   stoppedReplicas,
 } from "./peers/node-report.ts";
-export { firstPositionAbove, isLogBeginning } from "./topology/log-beginning.ts";
+export { firstPositionAboveLost, isLogBeginning } from "./topology/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { logStartAbove } from "./logs/stored-state.ts";
 export {

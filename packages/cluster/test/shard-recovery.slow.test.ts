@@ -7,6 +7,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { lostShards } from "../src/peers/node-report.ts";
 import { bytesOf } from "./counting.ts";
 import { askToRecover, fiveNodes, lose, placeShard, recover, write } from "./lost-shards.ts";
+import { wrongClock } from "./wrong-clock.ts";
 
 /** Counts once on all replicas, and twice more without n3. The old leader then writes a checkpoint. */
 async function countWithoutSurvivor(cluster: OperatedCluster): Promise<string> {
@@ -142,6 +143,25 @@ test("nodes join and leave while a shard is lost, and afterwards the planner rep
   }
   await lose(cluster, 3);
   expect(await cluster.count(1, key)).toBe("1:2");
+});
+
+test("an ONLYUP counter jumps in the window that most clocks show, even if the survivor's is a year ahead", async () => {
+  const cluster = await fiveNodes();
+  const { clock } = cluster;
+  const key = cluster.keyOf(1);
+  const [offsets, anchorMs] = [[{ fromMs: 0, offsetMs: 0 }], clock.wallMs() + 5_000];
+  const window = { unit: "day", count: 1, anchorMs, zone: "UTC", offsets, knownUntilMs: 0 } as const;
+  const list = { version: 1, rules: [{ database: 0, prefix: bytesOf(key), onlyUp: true, window }] };
+  await write(cluster, 4, 1, { type: "adoptRules", database: null, list });
+  expect(await cluster.count(1, key)).toBe("1:1");
+  await cluster.run(100);
+  await lose(cluster, 4, 5);
+  cluster.crash(3);
+  await cluster.result(cluster.start(3, false, { clock: wrongClock(cluster, () => 365 * 86_400_000) }));
+  await cluster.run(6_000);
+  await recover(cluster);
+  expect(await cluster.count(1, key)).toBe("1:1002");
+  expect(cluster.host(3).up.openShards?.of(1).machine.logTimeMs).toBeLessThan(clock.wallMs() + 1_000);
 });
 
 test("tokens, ONLYUP counters and versions jump, and sessions and locks end", async () => {

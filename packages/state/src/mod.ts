@@ -34,6 +34,7 @@ export {
   clientKeyOf,
   fieldName,
   fieldNameBytes,
+  fieldOf,
   firstFieldDatabase,
   writeFieldKey,
 } from "@quipu/tables/common/field-name";

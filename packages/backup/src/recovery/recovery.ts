@@ -2,7 +2,7 @@
  * Recovers from the permanent loss of a quorum: reads the data directories of
  * surviving nodes, and writes that of a new cluster with one node (docs/design/backup.md#recovery).
  */
-import { firstPositionAbove, readStoppedNode, type StoppedNode } from "@quipu/cluster";
+import { firstPositionAboveLost, readStoppedNode, type StoppedNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
 import { type Disk, invariant, InvariantViolation, QuipuError } from "@quipu/core";
 import { jumpOverLostChanges, type Jumps } from "@quipu/state";
@@ -98,9 +98,6 @@ function latestOf(first: StoppedNode, nodes: readonly StoppedNode[]): StoppedNod
     }, first);
 }
 
-/** Each split, merge or recovery of a shard makes positions leap ahead. The sources may have missed so many in a row. */
-const missedLeapsMax = 64;
-
 /**
  * Fills an empty data directory, and resolves to the id of its cluster. This uses up the plan. Rejects with
  * INVALID_CONFIGURATION if a shard is missing, or the directory is not empty. Unless the plan is complete, each shard jumps
@@ -119,8 +116,7 @@ export async function recoverInto(
   }
   const { store } = ports;
   const cluster = await NewCluster.begin(ports, first.identity);
-  let jumpsTo = Math.max(...shards.map(({ machine }) => machine.appliedLsn));
-  for (let leap = 0; leap <= missedLeapsMax; leap++) jumpsTo = firstPositionAbove(jumpsTo);
+  const jumpsTo = firstPositionAboveLost(Math.max(...shards.map(({ machine }) => machine.appliedLsn)));
   // A split child has a higher number than its parent, and is stored first.
   for (const { shard, machine, store: source } of shards.toReversed()) {
     machine.abandonMerge();

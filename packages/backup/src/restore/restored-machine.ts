@@ -2,7 +2,7 @@
  * Builds the state machine of a restored shard: loads its state, replays its log up to the cut, and prepares it to
  * resume at a later time.
  */
-import { fromStoredMap } from "@quipu/cluster";
+import { firstPositionAboveLost, fromStoredMap } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import {
@@ -33,13 +33,15 @@ import {
 import { mapOfCopies, type SlotClaim } from "../replay/map-of-copies.ts";
 import { type ApplyRecord, type BeginReplay, Replay, type ReplayOptions } from "../replay/replay.ts";
 
-/** The numbers and fencing tokens that were issued after the restored moment and must not be issued again. */
+/** The numbers, fencing tokens and versions that were issued after the restored moment and must not be issued again. */
 export interface GivenOut {
   readonly numbers: GivenNumbers;
   /** The ONLYUP counters of clusters that may belong to another application. */
   readonly unrelatedNumbers: GivenNumbers;
   /** The highest fencing token. */
   readonly token: number;
+  /** The highest log position of a related cluster. */
+  readonly position: number;
 }
 
 export interface RestoredMachinesOptions extends ReplayOptions {
@@ -54,7 +56,7 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly isComplete?: boolean | undefined;
   /** The numbers and tokens issued by the same cluster after this backup, or by other clusters. */
   readonly later?: GivenOut;
-  /** The current time in ms since the Unix epoch. Later restores skip more fencing tokens. */
+  /** The current time in ms since the Unix epoch. Counters jump in its window, and fencing tokens by its amount. */
   readonly nowMs?: number;
   /** Simulations only: leaves locks and fencing tokens as they are, which saves a store entry for each slot. */
   readonly keepsLocks?: boolean | undefined;
@@ -88,12 +90,13 @@ export interface RestoredMachine {
  * belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, initialMember, ageMs, skip } = options;
+  const { backup, initialMember, ageMs, skip, nowMs = 0 } = options;
   const { cutMs, shards } = backup.description;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
     skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
   const unchecked: LastChange[] = [];
+  const reached = Math.max(options.later?.position ?? 0, ...shards.map(({ position }) => position));
   const keepMs = backup.isChecked === true ? Infinity : cutMs - keptBeforeCutMs;
   for await (const { replay, late, mayHaveLateNumbers, lateByClock, lastChange } of replayed(options, cutMs, keepMs)) {
     const { shard, machine } = replay;
@@ -106,12 +109,13 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     const claim = claimIn(backup, replay);
     machine.abandonMerge();
     const writer = new RestoreWriter(machine, initialMember, machine.logTimeMs);
+    // Versions are positions, and a client may still have one from a lost change.
+    if (options.isComplete !== true) writer.jumpTo(firstPositionAboveLost(Math.max(reached, machine.appliedLsn)));
     writer.write(late);
     writer.write(restoredAttempts(machine));
     machine.postponeEnds(ageMs);
     // After a planned switchover, the holders still run, and no token has been issued that the copy lacks.
-    if (options.keepsLocks !== true && options.isComplete !== true)
-      machine.forgetLocks(options.later?.token, options.nowMs);
+    if (options.keepsLocks !== true && options.isComplete !== true) machine.forgetLocks(options.later?.token, nowMs);
     if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster, options.isComplete === true)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
     if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
@@ -119,7 +123,7 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
       if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
     }
-    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots }) : [];
+    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots, nowMs }) : [];
     yield { shard, machine, writer, skipped, claim, lateByClock };
   }
   await checkBeyondCut(unchecked, options);
@@ -187,20 +191,21 @@ async function numbersGiven(options: RestoredMachinesOptions): Promise<GivenNumb
 
 /**
  * Replays a backup to the ends of its logs and adds its ONLYUP counters to `numbers`. Resolves to the highest fencing
- * token.
+ * token and position.
  */
 async function noteGivenOut(
   numbers: Map<string, OnlyUpCounter>,
   options: Parameters<typeof replayed>[0],
-): Promise<number> {
-  let token = 0;
+): Promise<Pick<GivenOut, "token" | "position">> {
+  let [token, position] = [0, 0];
   for await (const { replay } of replayed(options, Infinity)) {
     const { machine } = replay;
     for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
     token = Math.max(token, machine.highestToken);
+    position = Math.max(position, machine.appliedLsn);
     await options.workspace?.drop(machine);
   }
-  return token;
+  return { token, position };
 }
 
 function noteNumber(numbers: Map<string, OnlyUpCounter>, counter: OnlyUpCounter): void {
@@ -217,17 +222,19 @@ function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boo
 /** Collects the numbers and fencing tokens that were issued in these backups. */
 export async function givenOutBy(backups: readonly LaterBackup[], options: ReplayOptions): Promise<GivenOut> {
   const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
-  let token = 0;
+  let [token, position] = [0, 0];
   for (const backup of backups) {
     const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
     try {
-      token = Math.max(token, await noteGivenOut(noted, { ...options, backup }));
+      const highest = await noteGivenOut(noted, { ...options, backup });
+      token = Math.max(token, highest.token);
+      if (backup.isUnrelated !== true) position = Math.max(position, highest.position);
     } catch (error) {
       backup.onFailure?.(error);
       throw error;
     }
   }
-  return { numbers, unrelatedNumbers, token };
+  return { numbers, unrelatedNumbers, token, position };
 }
 
 /**

@@ -11,6 +11,7 @@ import {
 } from "@quipu/backup";
 import { clusterText, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "@quipu/state";
 import { withConnection } from "quipudb/backup/datastore-connection";
 import { openLocation } from "quipudb/backup/location";
 import { type UserAccess, usersIn } from "quipudb/users/users";
@@ -55,7 +56,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     keys: report.keys,
     shards: report.shards,
     skipped,
-    notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped)],
+    notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
   printResult(output, result, () => textOf(result));
 }
@@ -123,14 +124,36 @@ type Result = Pick<RestoreReport, "keys" | "shards"> &
 
 interface SkippedTexts {
   readonly key: string;
+  /** Null unless the counter is a field of a hash. */
+  readonly field: string | null;
   readonly database: number;
   readonly from: string;
   readonly to: string;
+  readonly target: string;
   readonly hasRule: boolean;
 }
 
-function textsOf({ database, key, from, to, hasRule }: Skipped): SkippedTexts {
-  return { key: Buffer.from(key).toString(), database, from, to, hasRule };
+function textsOf({ database, key, ...numbers }: Skipped): SkippedTexts {
+  return {
+    key: Buffer.from(clientKeyOf(database, key)).toString(),
+    field: database < firstFieldDatabase ? null : Buffer.from(fieldOf(key)).toString(),
+    database: clientDatabaseOf(database),
+    ...numbers,
+  };
+}
+
+const nameOf = ({ key, field }: SkippedTexts): string => (field === null ? key : `${key} ${field}`);
+
+/** Warns about ONLYUP counters whose maximum has stopped their jump. */
+function cappedNotes(skipped: readonly SkippedTexts[]): readonly string[] {
+  const capped = skipped.filter(({ to, target }) => BigInt(to) < BigInt(target));
+  const [first] = capped;
+  if (first === undefined) return [];
+  return [
+    `${countOf(capped.length, "ONLYUP counter")} stopped at the maximum and will reject additions, such as ${nameOf(first)} ` +
+      `at ${first.to} instead of ${first.target}. If you raise the maximum or release a hold, make sure that the numbers ` +
+      "in between aren't issued again. If these counters measure usage, restore with --skip 0 instead.",
+  ];
 }
 
 /**
@@ -169,7 +192,7 @@ function skippedLines(skipped: readonly SkippedTexts[]): readonly string[] {
     ] as const;
     const rows = skipped
       .slice(0, skippedShownMax)
-      .map(({ key, from, to, hasRule }) => [key, from, to, hasRule ? "restored" : "missing"]);
+      .map((each) => [nameOf(each), each.from, each.to, each.hasRule ? "restored" : "missing"]);
     lines.push("", "These ONLYUP counters jumped ahead. The skipped numbers will not be issued:", "");
     lines.push(formatTable(columns, rows));
     const more = skipped.length - rows.length;
@@ -200,7 +223,8 @@ export async function runAdopt(
   const { keys, shards } = report;
   const [cluster, adopted] = [report.cluster, report.adopted].map(clusterText);
   const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
-  const [skipped, notes] = [report.skipped.map(textsOf), [...warnings, ...userNotes(users, [])]];
+  const skipped = report.skipped.map(textsOf);
+  const notes = [...warnings, ...userNotes(users, []), ...cappedNotes(skipped)];
   const lines = [
     `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,

@@ -4,7 +4,7 @@
  */
 import { invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
-import { splitState } from "@quipu/shard";
+import { splitState, type VotersClocks } from "@quipu/shard";
 import { ApplyFailure, CounterMachine, jumpOverLostChanges, type MachineOptions, recoveryWriter } from "@quipu/state";
 import { loadMachine, pausesOf, type StateStore, writeCheckpoint } from "@quipu/store";
 import { readOpenChain } from "../logs/surviving-log.ts";
@@ -16,6 +16,7 @@ export interface RecoveredStateOptions extends ClusterControllerContext {
   readonly store: StateStore;
   readonly random: Random;
   readonly machine: MachineOptions | undefined;
+  readonly votersClocks: VotersClocks | undefined;
   readonly isClosed: () => boolean;
 }
 
@@ -158,7 +159,11 @@ class RecoveredState {
   }
 
   async #adjust(machine: CounterMachine): Promise<void> {
-    const jumps = { ...this.#request, nowMs: this.#options.clock.wallMs() };
+    const { clock, votersClocks } = this.#options;
+    // The jumps may move log time, which one wrong clock must not do.
+    const [wallMs, baseMs] = [clock.wallMs(), clock.monotonicMs()];
+    const offsetMs = votersClocks?.medianOffsetMs(machine.logTimeMs - baseMs, wallMs - baseMs) ?? wallMs - baseMs;
+    const jumps = { ...this.#request, nowMs: Math.floor(baseMs + offsetMs) };
     const work = jumpOverLostChanges(machine, this.#map.slotsOf(this.#shard), jumps);
     while (work.next().done !== true) await this.#pause();
   }

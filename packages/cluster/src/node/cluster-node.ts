@@ -284,7 +284,7 @@ export class ClusterNode {
     this.#shards = shards;
     if (this.#isStopped) await this.stop();
     const started = shards.start();
-    this.#followTopology(backend, shards);
+    this.#followTopology(backend, shards, votersClocks);
     await started;
     // The process may stop before the first pass.
     await this.#featureLevel?.runNow();
@@ -332,7 +332,11 @@ export class ClusterNode {
   }
 
   /** Starts the controllers that make this node's logs, replicas and leaders follow the topology. */
-  #followTopology({ opening, member, hub }: LogBackend, shards: NodeShards): void {
+  #followTopology(
+    { opening, member, hub }: LogBackend,
+    shards: NodeShards,
+    votersClocks: WallClocks | undefined,
+  ): void {
     const [{ topology, engines: groups }, { datastore, settings, initialEngine }] = [opening, this.#options];
     const chainOf = (shard: number) => opening.chainOf(shard);
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
@@ -346,7 +350,10 @@ export class ClusterNode {
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
       singleNode.onFirst = (): void => shards.share();
-      this.#controllers.push(this.#followRecoveries(context), new LeaderSpread({ ...context, hub, metadata }));
+      this.#controllers.push(
+        this.#followRecoveries(context, votersClocks),
+        new LeaderSpread({ ...context, hub, metadata }),
+      );
       this.#controllers.push(
         new LogScrub({ ...context, ...this.#log.files, scrubber, onDamage: this.#options.onGivenUp }),
       );
@@ -363,10 +370,10 @@ export class ClusterNode {
     );
   }
 
-  #followRecoveries(context: ClusterControllerContext): RecoveryController {
+  #followRecoveries(context: ClusterControllerContext, votersClocks: WallClocks | undefined): RecoveryController {
     const [{ store, random }, { machine }] = [this.#options, shardExtras(this.#options)];
     const onChange = (): void => this.#remoteShards?.replaceRecovered();
-    return new RecoveryController({ ...context, store, random, machine, onChange });
+    return new RecoveryController({ ...context, store, random, machine, votersClocks, onChange });
   }
 
   #followMerges(opening: ClusterLogs, context: ClusterControllerContext): MergeController {

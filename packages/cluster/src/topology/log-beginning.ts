@@ -13,6 +13,14 @@ export function firstPositionAbove(parentPosition: number): number {
   return (Math.round(parentPosition / step) + 1) * step + 1;
 }
 
+/** Each split, merge or recovery of a shard makes positions leap ahead. A copy may have missed this many in a row. */
+const missedLeapsMax = 64;
+
+/** Returns a position above all that a cluster may have reached after its copy, whose highest position is given. */
+export function firstPositionAboveLost(position: number): number {
+  return firstPositionAbove(position) + missedLeapsMax * step;
+}
+
 /** True if a log that begins above this position has never had an earlier record. */
 export function isLogBeginning(position: number): boolean {
   return position % step === 0;

@@ -23,7 +23,7 @@ export interface Jumps {
   readonly jumpsTo: number;
   /** The amount by which ONLYUP counters jump ahead. */
   readonly skip: number;
-  /** The current time in ms since the Unix epoch. Later recoveries skip more fencing tokens. */
+  /** The current time in ms since the Unix epoch. Counters jump in its window, and fencing tokens by its amount. */
   readonly nowMs: number;
 }
 
@@ -43,7 +43,7 @@ export function* jumpOverLostChanges(
   if (machine.isFrozen) return;
   for (const invalidation = new Invalidation(); machine.search(invalidation);) yield;
   machine.forgetLocks(0, nowMs);
-  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots });
+  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs });
 }
 
 /**

@@ -18,7 +18,7 @@ const waitingMsMax = 1_000_000_000_000;
 export class RestoreWriter {
   readonly #machine: CounterMachine;
   readonly #writer: { readonly node: number; readonly incarnation: number };
-  readonly #stampMs: number;
+  #stampMs: number;
   #number = 0;
 
   constructor(machine: CounterMachine, node: number, stampMs: number) {
@@ -35,6 +35,13 @@ export class RestoreWriter {
   /** Moves the state to a later position, with an empty record. */
   jumpTo(position: number): void {
     this.#apply(position, []);
+  }
+
+  /** Moves log time to `timeMs`, if that is later, which ends what is due by then. */
+  advanceTo(timeMs: number): void {
+    if (timeMs <= this.#machine.logTimeMs) return;
+    this.#stampMs = timeMs;
+    this.jumpTo(this.#machine.appliedLsn + 1);
   }
 
   #apply(position: number, commands: readonly Command[]): void {
