@@ -2,6 +2,7 @@
  * Clocks that stay wrong on some nodes of a cluster: log time follows most of the voters, and runs at the normal speed.
  */
 import { bootstrapConfiguration, type MemberId, memberId } from "@quipu/consensus";
+import type { Clock } from "@quipu/core";
 import type { PeerMessage } from "@quipu/protocol";
 import { SlotSet } from "@quipu/routing";
 import { LogClock } from "@quipu/shard";
@@ -9,7 +10,6 @@ import { ManualClock, RecordingCaller } from "@quipu/shard/testing";
 import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
 import { WallClocks } from "../src/controllers/wall-clocks.ts";
-import { wrongClock } from "./wrong-clock.ts";
 
 const secondMs = 1_000;
 const minuteMs = 60 * secondMs;
@@ -150,6 +150,16 @@ describe("the majority of the clocks is right", () => {
     expect(Math.abs(clocks.aheadMs)).toBeLessThan(secondMs);
   });
 });
+
+/** Returns the clock of a node whose wall clock differs from the cluster's by `errorMs`. */
+function wrongClock({ clock }: TestCluster, errorMs: () => number): Clock {
+  return {
+    monotonicMs: () => clock.monotonicMs(),
+    wallMs: () => clock.wallMs() + errorMs(),
+    setTimer: (delayMs, callback) => clock.setTimer(delayMs, callback),
+    endOfTurn: (callback) => clock.endOfTurn(callback),
+  };
+}
 
 describe.each([1, 2, 3])("a new cluster whose first write comes through node %i", (wrong) => {
   test.each([-hourMs, hourMs])(
