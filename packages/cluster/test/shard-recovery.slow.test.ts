@@ -7,7 +7,6 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { lostShards } from "../src/peers/node-report.ts";
 import { bytesOf } from "./counting.ts";
 import { askToRecover, fiveNodes, lose, placeShard, recover, write } from "./lost-shards.ts";
-import { wrongClock } from "./wrong-clock.ts";
 
 /** Counts once on all replicas, and twice more without n3. The old leader then writes a checkpoint. */
 async function countWithoutSurvivor(cluster: OperatedCluster): Promise<string> {
@@ -157,7 +156,8 @@ test("an ONLYUP counter jumps in the window that most clocks show, even if the s
   await cluster.run(100);
   await lose(cluster, 4, 5);
   cluster.crash(3);
-  await cluster.result(cluster.start(3, false, { clock: wrongClock(cluster, () => 365 * 86_400_000) }));
+  cluster.aheadMsByHost.set(3, 365 * 86_400_000);
+  await cluster.result(cluster.start(3));
   await cluster.run(6_000);
   await recover(cluster);
   expect(await cluster.count(1, key)).toBe("1:1002");

@@ -38,6 +38,8 @@ export class OperatedCluster extends PlacedCluster {
   readonly mebibytesByHost: Map<number, number> = new Map();
   /** The highest feature level of the next process on a host, if it imitates an older version. */
   readonly featureLevelsByHost: Map<number, number> = new Map();
+  /** The time by which the wall clock of the next process on a host is ahead. */
+  readonly aheadMsByHost: Map<number, number> = new Map();
   /** The monitor of the nodes that start from now on. By default, each has its own. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
@@ -117,7 +119,8 @@ export class OperatedCluster extends PlacedCluster {
   async #start(number: number): Promise<void> {
     const host = this.host(number);
     const incarnation = { alive: true };
-    const clock = clockOfProcess(this.clock, incarnation);
+    const aheadMs = this.aheadMsByHost.get(number) ?? 0;
+    const clock = { ...clockOfProcess(this.clock, incarnation), wallMs: () => this.clock.wallMs() + aheadMs };
     const isInitial = this.#initialMembers.includes(number);
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const monitor = this.monitor ?? new ControllerMonitor(clock, () => undefined);
