@@ -5,11 +5,10 @@
  */
 import path from "node:path";
 import { defineConfig, type Plugin, type ViteUserConfig } from "vitest/config";
-import { simulatedPackages } from "./scripts/test/plan.ts";
 
 const slow = "packages/*/test/**/*.slow.test.ts";
 const deep = "packages/*/test/**/*.deep.test.ts";
-const simulations = `packages/{${simulatedPackages.join()}}/test/**/*.deep.test.ts`;
+const simulations = "packages/{backup,client,cluster,consensus,log,shard,simulator,state}/test/**/*.deep.test.ts";
 
 /**
  * Each of these gets a process of its own. The first replaces methods of the product's classes, and the next four the

@@ -3,7 +3,7 @@
  * tests.
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
- * - `npm run test:deep` runs the slow tests at a tenth, and the core of the deep tests at full effort (test/plan.ts).
+ * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
  * - `npm run test:all` runs every test at full effort, on the current long-term release of Node.js. CI has the oldest
  *   supported one. `TEST_NODE=24` runs any of the three on that version.
  *
@@ -16,7 +16,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { constants, setPriority, tmpdir } from "node:os";
 import path from "node:path";
 import { longTermNode, nodeDirectory } from "./test/node-versions.ts";
-import { deepFiles, isCore, isSimulated, testFiles } from "./test/plan.ts";
+import { deepFiles, isCore, testFiles } from "./test/plan.ts";
 import { type FileTime, overBudget, timeTable } from "./test/times.ts";
 
 /** The part of vitest's JSON report that we count. */
@@ -117,33 +117,27 @@ function searchPathFor(major: number): string {
 }
 
 /**
- * Returns the runs of vitest, in lanes that run side by side. Tests of real processes wait half of their time, for
- * elections and timeouts. The second lane uses that time, at a lower priority, so it does not slow those processes.
+ * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for
+ * elections and timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
  */
-function chooseLanes(depth: string, args: readonly string[]): readonly (readonly Run[])[] {
+function chooseRuns(depth: string, args: readonly string[]): readonly (readonly Run[])[] {
   const quick = ["--project=quick", "--project=isolated"];
   if (args.length > 0) return [[{ args }]];
+  if (depth === "--all") {
+    // These get only the processor time that the others leave, so their usual timeouts don't apply.
+    const others = ["--project=simulations", "--project=slow", ...quick, "--testTimeout=1800000"];
+    return [[{ args: ["--project=processes"] }, { args: others, isInBackground: true }]];
+  }
   if (depth === "--quick") return [[{ args: quick }]];
-  // These get only the processor time that the first lane leaves, so their usual timeouts don't apply.
-  const patient = "--testTimeout=1800000";
-  const others = ["--project=simulations", "--project=slow", ...quick, patient];
-  if (depth === "--all") return [[{ args: ["--project=processes"] }], [{ args: others, isInBackground: true }]];
   const files = deepFiles(root).filter(isCore);
-  const slow = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
-  const [simulated, real] = [slow.filter(isSimulated), slow.filter((file) => !isSimulated(file))];
+  const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
   return [
-    [{ args: ["--project=slow", ...real], effort: "0.1" }, { args: ["--project=processes", ...files] }],
+    [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1" }],
     [
-      { args: [...others, ...files], isInBackground: true },
-      { args: ["--project=slow", patient, ...simulated], effort: "0.1", isInBackground: true },
+      { args: ["--project=processes", ...files] },
+      { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true },
     ],
   ];
-}
-
-async function runLane(lane: readonly Run[], reportPrefix: string): Promise<Totals[]> {
-  const totals: Totals[] = [];
-  for (const run of lane) totals.push(await runTests(run, `${reportPrefix}-${totals.length}.json`));
-  return totals;
 }
 
 async function main(depth: string, args: readonly string[], directory: string): Promise<Totals> {
@@ -157,8 +151,11 @@ async function main(depth: string, args: readonly string[], directory: string): 
 
   const build = spawnSync("npm", ["run", "--silent", "build"], { cwd: root, stdio: "inherit" });
   if (build.status !== 0) return { ...nothing, failed: ["the build"] };
-  const lanes = chooseLanes(depth, args).map((lane, at) => runLane(lane, path.join(directory, `report-${at}`)));
-  const runs = (await Promise.all(lanes)).flat();
+  const runs: Totals[] = [];
+  for (const step of chooseRuns(depth, args)) {
+    const reportFile = (at: number): string => path.join(directory, `report-${runs.length + at}.json`);
+    runs.push(...(await Promise.all(step.map((run, at) => runTests(run, reportFile(at))))));
+  }
   const times = readTimes(timesFile);
   const problems = isBudgeted ? overBudget(times) : [];
   const skipped = runs.flatMap((run) => run.skipped);

@@ -41,13 +41,6 @@ export function isCore(file: string): boolean {
   return core.some((pattern) => pattern.test(file));
 }
 
-/** The packages whose tests run on simulated time, so that a busy machine only makes them take longer. */
-export const simulatedPackages = ["backup", "client", "cluster", "consensus", "log", "shard", "simulator", "state"];
-
-export function isSimulated(file: string): boolean {
-  return simulatedPackages.some((name) => file.startsWith(`packages/${name}/`));
-}
-
 function isDeep(file: string): boolean {
   return file.endsWith(".deep.test.ts");
 }
