@@ -4,8 +4,11 @@
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
- * - `npm run test:all` runs every test at full effort, on the current long-term release of Node.js. CI has the oldest
- *   supported one. `TEST_NODE=24` runs any of the three on that version.
+ *   Slow tests and simulations run on the current long-term release of Node.js, which needs a quarter less processor
+ *   time. Real processes run on the installed version, which in CI is the oldest supported one.
+ * - `npm run test:all` runs every test at full effort, on the long-term release.
+ *
+ * `TEST_NODE=24` runs all tests of any of the three on that version.
  *
  * Arguments go to vitest and select from all tests: `npm test -- packages/log -t "torn tail"`. The build comes first,
  * because the tests run on it.
@@ -48,6 +51,8 @@ interface Run {
   readonly isInBackground?: boolean;
   /** Replaces `TEST_EFFORT` for this run. */
   readonly effort?: string;
+  /** Replaces `PATH`, and with it the version of Node.js. */
+  readonly searchPath?: string | undefined;
 }
 
 const nothing: Totals = { passed: 0, failed: [], skipped: [] };
@@ -78,7 +83,7 @@ function inOneLine(error: string): string {
 }
 
 /** Runs vitest. A failure outside of all tests (an unhandled rejection, no test found) counts as one. */
-async function runTests({ args, isInBackground, effort }: Run, reportFile: string): Promise<Totals> {
+async function runTests({ args, isInBackground, effort, searchPath }: Run, reportFile: string): Promise<Totals> {
   const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${reportFile}`];
   // The default leaves one core to others: on two cores everything would run one after another.
   const workers = args.some((arg) => arg.startsWith("--maxWorkers")) ? [] : ["--maxWorkers=100%"];
@@ -86,7 +91,7 @@ async function runTests({ args, isInBackground, effort }: Run, reportFile: strin
   const stdout = isInBackground ? "pipe" : "inherit";
   const run = spawn(tool("vitest"), ["run", ...workers, ...reporters, ...args], {
     cwd: root,
-    env: { ...process.env, ...(effort === undefined ? {} : { TEST_EFFORT: effort }) },
+    env: { ...process.env, ...(effort && { TEST_EFFORT: effort }), ...(searchPath && { PATH: searchPath }) },
     stdio: ["inherit", stdout, "inherit"],
   });
   run.stdout?.pipe(process.stdout, { end: false });
@@ -116,6 +121,16 @@ function searchPathFor(major: number): string {
   return [nodeDirectory(root, major), process.env["PATH"]].join(path.delimiter);
 }
 
+/** Returns a `PATH` with the long-term release. Undefined if `TEST_NODE` has chosen a version, or it can't be installed. */
+function longTermPath(): string | undefined {
+  try {
+    return process.env["TEST_NODE"] ? undefined : searchPathFor(longTermNode);
+  } catch (error) {
+    console.log(`${(error as Error).message} The tests run on Node.js ${process.versions.node} instead.`);
+    return undefined;
+  }
+}
+
 /**
  * Returns the runs of vitest, in steps whose runs go side by side. Tests of real processes wait half of their time, for
  * elections and timeouts. The other tests use that time, at a lower priority, so they do not slow those processes.
@@ -131,11 +146,12 @@ function chooseRuns(depth: string, args: readonly string[]): readonly (readonly 
   if (depth === "--quick") return [[{ args: quick }]];
   const files = deepFiles(root).filter(isCore);
   const otherSlowFiles = testFiles(root).filter((file) => file.endsWith(".slow.test.ts") && !files.includes(file));
+  const searchPath = longTermPath();
   return [
-    [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1" }],
+    [{ args: ["--project=slow", ...otherSlowFiles], effort: "0.1", searchPath }],
     [
       { args: ["--project=processes", ...files] },
-      { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true },
+      { args: ["--project=simulations", "--project=slow", ...quick, ...files], isInBackground: true, searchPath },
     ],
   ];
 }
