@@ -30,6 +30,9 @@ async function expectRemembered(server: ChildServer): Promise<void> {
     "Q.SETTLE ended": expect.stringMatching(/HOLDENDED.*state=settled/) as unknown,
     "Q.GRANT credit:{acme} welcome 100": "[0,100]",
     "Q.GRANT credit:{initech} trial 5": "[0,0]",
+    "Q.REVOKE credit:{hooli} refunded": "[0,0,30,20,0,10,0,0]",
+    "Q.GRANT credit:{hooli} pending 20 STARTS 2036-01-01": "[0,0]",
+    "Q.SETTLE chat PART ADD tokens -20": expect.stringContaining("80") as unknown,
   };
   expect(await repliesOf(server, Object.keys(repeats))).toEqual(repeats);
 }

@@ -47,6 +47,9 @@ const first = [
   ...["Q.PERIOD use:{globex} EVERY month ZONE Asia/Tokyo", "INCR use:{globex}", "Q.GRANT credit:{acme} welcome 100"],
   // Once a grant is spent, only its receipt remembers the id.
   ...["Q.GRANT credit:{initech} trial 5", "DECRBY credit:{initech} 5"],
+  ...["Q.GRANT credit:{hooli} refunded 30", "DECRBY credit:{hooli} 10", "Q.REVOKE credit:{hooli} refunded"],
+  "Q.GRANT credit:{hooli} pending 20 STARTS 2036-01-01",
+  ...["SET tokens 100", "Q.HOLD chat 600000 ADD tokens -50", "Q.SETTLE chat PART ADD tokens -20"],
   ...[
     "SET a 50",
     "SET b 50",
@@ -76,7 +79,7 @@ const questions = [
     "scripted",
   ].map((key) => `GET ${key}`),
   ...["GET credit:{acme}", "GET in-session", "HMGET hash a b", "SCARD set", "ZSCORE ranking b", "Q.RULE LIST"],
-  ...["Q.RULE GET seats", "SELECT 1", "GET other-database"],
+  ...["GET tokens", "Q.RULE GET seats", "SELECT 1", "GET other-database"],
 ];
 
 /** The time after which everything is in a checkpoint, a second window has begun, and a standby has caught up. */
