@@ -93,7 +93,7 @@ test("a restore issues no daily number and no version of the lost changes again"
   await restoreInto(other, backup);
   other.clock.advance(61_000);
   await other.run(2_000);
-  expect.soft(await ask(other, other.host(1).up, once("next", 1))).toBe("1002");
+  expect.soft(await ask(other, other.host(1).up, once("next", 1))).toBe("1001");
   expect(versionIn(other.host(1).up)).toBeGreaterThan(versionIn(cluster.host(1).up));
 });
 
@@ -111,6 +111,18 @@ test("a restore with an ONLYUP rule has the shard in memory only once at a time"
   vi.restoreAllMocks();
   expect(skipped).toMatchObject([{ from: "1", to: "1001" }]);
   expect(firstDrop).toBeLessThan(secondLoad);
+});
+
+test("no counter jumps in a switchover that has every change", async () => {
+  const cluster = new TestCluster(1);
+  await cluster.startAll();
+  const list = { version: 1, rules: [{ database: 0, prefix: bytes("use"), onlyUp: true, maximum: 500 }] };
+  await ask(cluster, cluster.host(1).up, { type: "adoptRules", database: null, list });
+  await cluster.add(1, "use");
+  const [backup, other] = [await backUp(cluster, 1), new TestCluster(1)];
+  other.isAlone = true;
+  await restoreInto(other, backup, { isComplete: true });
+  expect(await other.read(1, "use")).toBe("1:1");
 });
 
 test("a disk that fails during a backup ends the node", async () => {

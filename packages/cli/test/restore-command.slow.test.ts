@@ -69,6 +69,7 @@ test("the report names a field of a hash, and a counter that its maximum has sto
     skipped: [{ database: 0, key: "seats", field: "hall", from: "7", to: "50", target: "107" }],
     notes: expect.arrayContaining([expect.stringContaining("seats hall at 50 instead of 107")]) as unknown,
   });
+  expect(await restoreText(from, {})).toContain("An ONLYUP counter that isn't listed starts at 0");
 });
 
 test("a counter jumps ahead if its rule ONLYUP is only in a later backup", async () => {

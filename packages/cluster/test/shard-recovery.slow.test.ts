@@ -160,7 +160,7 @@ test("an ONLYUP counter jumps in the window that most clocks show, even if the s
   await cluster.result(cluster.start(3));
   await cluster.run(6_000);
   await recover(cluster);
-  expect(await cluster.count(1, key)).toBe("1:1002");
+  expect(await cluster.count(1, key)).toBe("1:1001");
   expect(cluster.host(3).up.openShards?.of(1).machine.logTimeMs).toBeLessThan(clock.wallMs() + 1_000);
 });
 

@@ -42,7 +42,7 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
 const advice: Readonly<Record<string, string>> = {
   ENOTFOUND: "check the host in the URL",
   ECONNREFUSED: "check the host and port in the URL, and that the server is running",
-  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD or --datastore-password-file",
+  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD, or a server's --datastore-password-file",
   "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
   "3D000": "check the database in the URL, or create it",
   "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",

@@ -45,6 +45,11 @@ test("the parameter password is a password, and no parameter's value is shown", 
   expect(String(error)).not.toContain("hidden");
 });
 
+test("with sslmode=disable, the certificate files need not exist", () => {
+  const url = parseDatastoreUrl("postgres://quipu@db/shop?sslmode=disable&sslrootcert=gone.crt", "--datastore");
+  expect(datastoreSettings(url).tls).toBeUndefined();
+});
+
 test("an empty URL is called empty", () => {
   expect(() => loadConfiguration({ flags: { datastore: "" }, environment: {} })).toThrow("--datastore is empty");
 });

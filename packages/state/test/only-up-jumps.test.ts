@@ -2,13 +2,15 @@
 import { SlotSet, slotCount } from "@quipu/routing";
 import { fieldName } from "@quipu/tables/common/field-name";
 import { expect, test } from "vitest";
-import { recoveryWriter } from "../src/restore/lost-changes.ts";
+import { jumpOverLostChanges, recoveryWriter } from "../src/restore/lost-changes.ts";
 import { counterName, skipAhead, type Skipped } from "../src/restore/only-up.ts";
 import type { OnlyUpCounter } from "../src/searches/only-up-search.ts";
 import { bytes } from "./bench.ts";
 import { windowsOf, withUsage } from "./support/book-bench.ts";
 import { hold, settle, windowRule } from "./support/hold-commands.ts";
 import { add, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
+
+const slots = SlotSet.of([[0, slotCount - 1]]);
 
 /** Returns a shard at 1,000 ms, with windows of a second, in which `u` has issued 7 numbers. */
 function numbers(): ShardBench {
@@ -19,7 +21,7 @@ function numbers(): ShardBench {
 
 function jump(bench: ShardBench, skip: number, nowMs: number, ...later: readonly OnlyUpCounter[]): readonly Skipped[] {
   const { machine } = bench;
-  const [given, slots] = [new Map(later.map((each) => [counterName(each), each])), SlotSet.of([[0, slotCount - 1]])];
+  const given = new Map(later.map((each) => [counterName(each), each]));
   const skipped = skipAhead(machine, recoveryWriter(machine), skip, { given, slots, nowMs });
   Object.assign(bench, { lsn: machine.appliedLsn, timeMs: nowMs });
   return skipped;
@@ -28,18 +30,42 @@ function jump(bench: ShardBench, skip: number, nowMs: number, ...later: readonly
 test("a counter jumps in the current window, and the one before keeps its usage", () => {
   const bench = numbers();
   const created = { database: 0, key: bytes("u2"), value: 3, maximum: 100 };
-  expect(jump(bench, 10, 2_500, created)).toMatchObject([{ to: "17" }, { to: "13" }]);
-  expect([bench.run(add("u", 1)), bench.run(add("u2", 1))]).toEqual(["18", "14"]);
-  expect(windowsOf(bench, "u")).toEqual(["1000-2000 7 final", "2000-3000 18 open"]);
+  expect(jump(bench, 10, 2_500, created)).toMatchObject([{ to: "10" }, { to: "13" }]);
+  expect([bench.run(add("u", 1)), bench.run(add("u2", 1))]).toEqual(["11", "14"]);
+  expect(windowsOf(bench, "u")).toEqual(["1000-2000 7 final", "2000-3000 11 open"]);
 });
 
-test("so does a field of a hash", () => {
+test("so does one of which only closed windows are left", () => {
+  const bench = numbers();
+  bench.tick(1_000);
+  jump(bench, 10, 2_500);
+  expect(bench.run(add("u", 1))).toBe("11");
+});
+
+test("a recovery whose clock is days ahead ends no hold and no idempotency key", () => {
+  const bench = numbers();
+  const command = add("orders", 1);
+  const once = {
+    type: "once",
+    id: bytes("1"),
+    retentionMs: 60_000,
+    bornAtMs: null,
+    forgetsRefusals: true,
+    command,
+  } as const;
+  for (const each of [hold("a", 60_000, { stock: 5 }), once]) bench.run(each);
+  Array.from(jumpOverLostChanges(bench.machine, slots, { jumpsTo: 1_000, skip: 10, nowMs: 200_000_000 }));
+  bench.lsn = bench.machine.appliedLsn;
+  expect([bench.run(once), bench.run(settle("a"))]).toEqual(["1", ["SETTLED", "5"]]);
+});
+
+test("a field of a hash jumps in the current window", () => {
   const bench = new ShardBench();
   bench.run(windowRule("u", 1_000, { onlyUp: true }));
   const addToField = { type: "add", ...fieldName(0, bytes("uh"), bytes("f")), delta: 1 } as const;
   bench.run(addToField);
   jump(bench, 10, 2_500);
-  expect(bench.run(addToField)).toBe("12");
+  expect(bench.run(addToField)).toBe("11");
 });
 
 test("a jump stops below what is held, and the hold can still be settled", () => {
@@ -61,7 +87,7 @@ test("a jump stops at the restored maximum, even if that was raised later", () =
 test.each([
   { skip: 1_000, nowMs: 1_500, value: "100" },
   { skip: 10, nowMs: 1_500, value: "18" },
-  { skip: 10, nowMs: 2_500, value: "17" },
+  { skip: 10, nowMs: 2_500, value: "10" },
 ])("a jump by $skip at $nowMs ms waits for a transaction, and reaches $value", ({ skip, nowMs, value }) => {
   const bench = numbers();
   bench.step(prepare(1, [add("u", 1)]));

@@ -42,6 +42,8 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
+  /** True if the restored cluster has an ONLYUP rule. */
+  readonly hasOnlyUp: boolean;
   /** For each shard that has one, the first restored change that its writer's clock dates after the cut. */
   readonly lateByClock: readonly LateByClock[];
 }
@@ -95,7 +97,7 @@ async function restoreIn(
   const keysByShard = new Map<number, number>();
   const restored: Omit<RestoredMachine, "machine" | "writer">[] = [];
   // This is needed even if the backup has no ONLYUP rule, because one may have been added later.
-  const later = await givenOutBy(options.later ?? [], { clock, workspace });
+  const later = await givenOutBy(options.later ?? [], { clock, workspace, nowMs });
   const done = async (shard: number, machine: CounterMachine): Promise<void> => {
     await workspace.saveAs(machine, shard, created?.logStartAbove(shard, machine));
     const { epoch, featureLevel } = machine;
@@ -120,7 +122,9 @@ async function restoreIn(
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
   const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
-  return { store, map, states, featureLevel, report: { cutMs, shards: map.shards.length, keys, skipped, lateByClock } };
+  const hasOnlyUp = restored.some((each) => each.hasOnlyUp);
+  const report = { cutMs, shards: map.shards.length, keys, skipped, hasOnlyUp, lateByClock };
+  return { store, map, states, featureLevel, report };
 }
 
 // Splits restored shards into more shards, in the same way as a running cluster does (docs/design/sharding.md#splits).

@@ -50,7 +50,7 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly initialMember: number;
   /** The time that has passed since the cut. */
   readonly ageMs: number;
-  /** The amount by which counters with an ONLYUP rule jump ahead. */
+  /** The amount by which counters with an ONLYUP rule jump ahead, unless the backup is complete. */
   readonly skip: number;
   /** True in a planned switchover: the backup has every change that its cluster will ever acknowledge. */
   readonly isComplete?: boolean | undefined;
@@ -79,6 +79,8 @@ export interface RestoredMachine {
   /** Writes further changes to `machine`. */
   readonly writer: RestoreWriter;
   readonly skipped: readonly Skipped[];
+  /** True if an ONLYUP rule applies, so that counters of which nothing is known may have issued numbers. */
+  readonly hasOnlyUp: boolean;
   readonly claim: SlotClaim;
   /** The first restored change that its writer's clock dates after the cut, if any. */
   readonly lateByClock: LateByClock | undefined;
@@ -90,7 +92,8 @@ export interface RestoredMachine {
  * belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, initialMember, ageMs, skip, nowMs = 0 } = options;
+  const { backup, initialMember, ageMs, nowMs = 0 } = options;
+  const skip = options.isComplete === true ? 0 : options.skip;
   const { cutMs, shards } = backup.description;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
@@ -124,7 +127,8 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
       if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
     }
     const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots, nowMs }) : [];
-    yield { shard, machine, writer, skipped, claim, lateByClock };
+    const hasOnlyUp = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
+    yield { shard, machine, writer, skipped, hasOnlyUp, claim, lateByClock };
   }
   await checkBeyondCut(unchecked, options);
 }
@@ -195,12 +199,12 @@ async function numbersGiven(options: RestoredMachinesOptions): Promise<GivenNumb
  */
 async function noteGivenOut(
   numbers: Map<string, OnlyUpCounter>,
-  options: Parameters<typeof replayed>[0],
+  options: Parameters<typeof replayed>[0] & Pick<RestoredMachinesOptions, "nowMs">,
 ): Promise<Pick<GivenOut, "token" | "position">> {
   let [token, position] = [0, 0];
   for await (const { replay } of replayed(options, Infinity)) {
     const { machine } = replay;
-    for (const counter of onlyUpCounters(machine)) noteNumber(numbers, counter);
+    for (const counter of onlyUpCounters(machine, options.nowMs ?? 0)) noteNumber(numbers, counter);
     token = Math.max(token, machine.highestToken);
     position = Math.max(position, machine.appliedLsn);
     await options.workspace?.drop(machine);
@@ -220,7 +224,10 @@ function hasOnlyUpRule(machine: CounterMachine, { database, key }: KeyName): boo
 }
 
 /** Collects the numbers and fencing tokens that were issued in these backups. */
-export async function givenOutBy(backups: readonly LaterBackup[], options: ReplayOptions): Promise<GivenOut> {
+export async function givenOutBy(
+  backups: readonly LaterBackup[],
+  options: ReplayOptions & Pick<RestoredMachinesOptions, "nowMs">,
+): Promise<GivenOut> {
   const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
   let [token, position] = [0, 0];
   for (const backup of backups) {

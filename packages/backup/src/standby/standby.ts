@@ -5,7 +5,7 @@
 import { CallTimes } from "@quipu/cluster";
 import { type ErrorCode, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
-import { ApplyFailure } from "@quipu/state";
+import { ApplyFailure, clientKeyOf } from "@quipu/state";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupLog, timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -412,6 +412,16 @@ export class Standby {
     await this.#follower?.close(stopping());
     this.#follower = undefined;
     log.info({ keys, skipped: skipped.length }, "this cluster has taken over and is accepting writes");
+    const capped = skipped.filter(({ to, target }) => BigInt(to) < BigInt(target));
+    if (capped.length > 0) {
+      const examples = capped
+        .slice(0, 10)
+        .map((name) => new TextDecoder().decode(clientKeyOf(name.database, name.key)));
+      log.warn(
+        { count: capped.length, examples },
+        "ONLYUP counters jumped to their maximum, and will reject additions",
+      );
+    }
     this.#notifying = await notifyReplaced(this.#options);
     if (this.#isClosed) void this.#notifying?.close();
   }

@@ -156,7 +156,12 @@ function contents({ shards, lacking, skip }: Facts): readonly string[] {
     ...shards.flatMap(missingFrom),
     skip === null
       ? "These nodes have every replica and its log, so sessions and locks are kept, and nothing jumps ahead."
-      : `Sessions and locks are dropped. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip).`,
+      : `Sessions and locks are dropped. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip),`,
+    ...(skip === null
+      ? []
+      : [
+          `at most to their maximum. Those that reset jump in the window at ${new Date().toISOString()}, so this machine's clock must be right.`,
+        ]),
   ];
 }
 

@@ -58,7 +58,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     skipped,
     notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
-  printResult(output, result, () => textOf(result));
+  printResult(output, result, () => textOf(result, unknownCounterLines(report, options.skip)));
 }
 
 async function restoreChosen(
@@ -169,13 +169,23 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function textOf(result: Result): string {
+function unknownCounterLines({ hasOnlyUp }: Pick<RestoreReport, "hasOnlyUp">, skip: number): readonly string[] {
+  if (!hasOnlyUp || skip === 0) return [];
+  return [
+    "",
+    "An ONLYUP counter that isn't listed starts at 0. If one issued its first number, or its first since a reset, after " +
+      "the last backup or archived change, advance it with INCRBY before clients connect.",
+  ];
+}
+
+function textOf(result: Result, caveats: readonly string[]): string {
   const { cluster, backup, moment, keys, shards, skipped, notes } = result;
   const [place, flag] = "data" in result ? [result.data, "--data"] : [result.datastore, "--datastore"];
   return [
     `Restored ${countOf(keys, "key")} in ${countOf(shards, "shard")} to ${place}, as of ${moment} (backup ${backup}, cluster ${cluster}).`,
     ...notes,
     ...skippedLines(skipped),
+    ...caveats,
     "",
     `Next: make sure that the old cluster is stopped, then run: quipu start ${flag} …`,
   ].join("\n");
@@ -229,6 +239,7 @@ export async function runAdopt(
     `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
+    ...unknownCounterLines(report, options.skip),
     "",
     "Next: start the nodes without their old data directories: quipu start --datastore …",
   ];

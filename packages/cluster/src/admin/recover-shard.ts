@@ -197,7 +197,7 @@ function lossText(
     `shard ${shard} has no majority. Its best copy is on ${name} and ends at position ${position}${time}. If you recover from that copy:`,
     `- Lost: every later write that was acknowledged without ${name}, along with its idempotency key.`,
     `- Partly applied: later cross-shard transactions and holds, which the other shards keep.${open}`,
-    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip).`,
+    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip), at most to their maximum.`,
     ...shards.slice(1).map((child) => `- The same applies to shard ${child}, which is split from it.`),
     ...(split === undefined ? [] : ["- Its split is canceled."]),
     ...(merge?.phase === "copying" ? [`- It cancels ${ofMerge}.`] : []),

@@ -143,7 +143,8 @@ export class CertificateFiles extends SecretFiles {
       )
         throw new Error(`${this.paths.key} is not the key for ${this.paths.certificate}`);
     } catch (error) {
-      throw this.#refuse(`the certificate files are not usable: ${(error as Error).message}`, error);
+      const files = (["certificate", "key", "ca"] as const).flatMap((part) => (pems[part] && this.paths[part]) ?? []);
+      throw this.#refuse(`the files ${files.join(", ")} are not usable: ${(error as Error).message}`, error);
     }
   }
 

@@ -84,7 +84,7 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
   const certificates: Record<string, string> = {};
   for (const [part, name] of Object.entries(certificateParameters)) {
     const file = parameters.get(name);
-    if (file !== null) certificates[part] = file;
+    if (file !== null && parameters.get("sslmode") !== "disable") certificates[part] = file;
     parameters.delete(name);
   }
   const text = prefix === undefined ? common.text : `${common.text}?schema=${prefix}`;

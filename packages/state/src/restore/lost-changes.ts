@@ -43,7 +43,9 @@ export function* jumpOverLostChanges(
   if (machine.isFrozen) return;
   for (const invalidation = new Invalidation(); machine.search(invalidation);) yield;
   machine.forgetLocks(0, nowMs);
-  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs });
+  // `nowMs` may be wrong, and must not end an idempotency key or a hold.
+  const onLeap = (byMs: number): void => machine.postponeEnds(byMs);
+  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs, onLeap });
 }
 
 /**

@@ -21,11 +21,12 @@ export interface Skipped extends KeyName {
   readonly hasRule: boolean;
 }
 
-/** ONLYUP counters by database and key, each with the highest value that it has had. */
+/** ONLYUP counters by database and key, each with the highest value that it has had in its current window. */
 export type GivenNumbers = ReadonlyMap<string, OnlyUpCounter>;
 
-export function* onlyUpCounters(machine: CounterMachine): Generator<OnlyUpCounter, void> {
-  const search = new OnlyUpSearch();
+/** Yields the ONLYUP counters, each with its value in the window at `nowMs`. */
+export function* onlyUpCounters(machine: CounterMachine, nowMs: number): Generator<OnlyUpCounter, void> {
+  const search = new OnlyUpSearch(nowMs);
   for (let more = true; more;) {
     more = machine.search(search);
     yield* search.take();
@@ -43,6 +44,8 @@ interface SkipOptions {
   readonly slots: SlotSet;
   /** The current time in ms since the Unix epoch. */
   readonly nowMs: number;
+  /** Called before log time moves ahead by `byMs`. */
+  readonly onLeap?: (byMs: number) => void;
 }
 
 /**
@@ -54,9 +57,9 @@ export function skipAhead(
   machine: CounterMachine,
   writer: RestoreWriter,
   skip: number,
-  { given, slots, nowMs }: SkipOptions,
+  { given, slots, nowMs, onLeap }: SkipOptions,
 ): readonly Skipped[] {
-  const counters = [...onlyUpCounters(machine)];
+  const counters = [...onlyUpCounters(machine, nowMs)];
   const names = new Set(counters.map(counterName));
   // Add the counters that were created after the cut, such as next year's, or that got their rule after it.
   for (const [name, { database, key, maximum }] of given) {
@@ -70,7 +73,11 @@ export function skipAhead(
     const { database, key } = hashNameOf(name);
     return state.counters.periods.timesFor(database, key)?.at(nowMs).startMs ?? 0;
   };
-  writer.advanceTo(counters.reduce((latest, counter) => Math.max(latest, windowStartOf(counter)), 0));
+  const startMs = counters.reduce((latest, counter) => Math.max(latest, windowStartOf(counter)), 0);
+  if (startMs > machine.logTimeMs) {
+    onLeap?.(startMs - machine.logTimeMs);
+    writer.advanceTo(startMs);
+  }
   const jumps = counters.map((counter) => {
     const { database, key, value } = counter;
     const target = int64Saturate(BigInt(higher(value, given.get(counterName(counter))?.value ?? value)) + BigInt(skip));

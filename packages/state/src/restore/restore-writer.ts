@@ -37,9 +37,8 @@ export class RestoreWriter {
     this.#apply(position, []);
   }
 
-  /** Moves log time to `timeMs`, if that is later, which ends what is due by then. */
+  /** Moves log time ahead to `timeMs`, which ends what is due by then. */
   advanceTo(timeMs: number): void {
-    if (timeMs <= this.#machine.logTimeMs) return;
     this.#stampMs = timeMs;
     this.jumpTo(this.#machine.appliedLsn + 1);
   }

@@ -1,10 +1,13 @@
 /** Finds the counters that may only grow, in slices. A restore moves them ahead (docs/design/backup.md#backups). */
 import type { Int64 } from "@quipu/core";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
+import { clientDatabaseOf, isWindowDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
+import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 
 export interface OnlyUpCounter extends KeyName {
+  /** 0 if the counter has reset. */
   readonly value: Int64;
   /** Null if the counter has no maximum. */
   readonly maximum: Int64 | null;
@@ -16,6 +19,12 @@ const sliceEntries = 5_000;
 export class OnlyUpSearch {
   #found: OnlyUpCounter[] = [];
   #id = 0;
+  readonly #nowMs: number;
+
+  /** Counters whose window ends by `nowMs` count as reset. So do those of which only closed windows are left. */
+  constructor(nowMs: number) {
+    this.#nowMs = nowMs;
+  }
 
   /** Checks the next slice. Returns false when it has seen all counters. */
   scan(state: State): boolean {
@@ -24,13 +33,26 @@ export class OnlyUpSearch {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
-      if (!state.owns(id) || !counters.ruleOf(id).onlyUp) continue;
-      const value = counters.value(id);
-      if (typeof value === "object") continue;
-      const maximum = counters.bound(id, maximumEnd);
-      this.#found.push({ database: counters.database(id), key: counters.key(id), value, maximum });
+      if (!state.owns(id)) continue;
+      if (isWindowDatabase(counters.database(id))) this.#noteWindows(state, id);
+      else if (counters.ruleOf(id).onlyUp) this.#noteCounter(state, id);
     }
     return this.#id < counters.idLimit;
+  }
+
+  #noteCounter(state: State, id: number): void {
+    const { counters } = state;
+    const [stored, hash] = [counters.value(id), counters.fields.ownerOf(id)];
+    if (typeof stored === "object") return;
+    const endMs = expiresAt(state, hash < 0 ? id : hash);
+    const [value, maximum] = [endMs >= 0 && endMs <= this.#nowMs ? 0 : stored, counters.bound(id, maximumEnd)];
+    this.#found.push({ database: counters.database(id), key: counters.key(id), value, maximum });
+  }
+
+  #noteWindows({ counters }: State, id: number): void {
+    const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
+    const { onlyUp, maximum } = counters.rules.find(database, key);
+    if (onlyUp && counters.find(database, key) < 0) this.#found.push({ database, key, value: 0, maximum });
   }
 
   /** Returns the counters found since the last call. */
