@@ -337,6 +337,24 @@ test.each([
   expect(failed?.failure).toBeUndefined();
 });
 
+test.each([
+  ...["Q.NEWPERIOD a{t} p", "Q.PERIOD a{t} EVERY 45s", "Q.RULE SET a EVERY 45s KEEP 2", "Q.RULE DEL a"],
+  ...["Q.SETTLE {t}job", "Q.RELEASE {t}job", "Q.SETTLE other", "Q.RELEASE other", "INCR a{t}x", "FLUSHDB"],
+])("a held window meets a backlog and %s", async (line) => {
+  // The window closes in the pause, or has closed before it.
+  for (const beforeMs of [0, 40_000]) {
+    const steps = [
+      send("Q.RULE SET a EVERY 30s KEEP 20", "Q.HOLD {t}job 80000000 ADD a{t}x 4", "Q.HOLD other 80000000 ADD a{t}y 4"),
+      send("INCR a{t}x", "INCR a{t}y"),
+      sleep(beforeMs),
+      send(...Array.from({ length: 8 }, (_, at) => `SET {b}${at} 1 PX 400`)),
+      { ...send(line), pauseMs: 100_000 },
+    ];
+    const scenario = { shards: 4, isForRedis: false, limits: { expiriesPerRecordMax: 1 }, steps };
+    expect((await runScenario(scenario, { hasEnding: false }))?.failure).toBeUndefined();
+  }
+});
+
 async function startNode(shards: number): Promise<MemoryNode> {
   const node = new MemoryNode({
     shards,

@@ -146,8 +146,13 @@ function putPeriod(
   // More counters than this stay overdue, and close like those at the end of any window.
   const closesAtOnce = endMs <= state.logTimeMs && keys.length <= closedAtOnceMax;
   if (closesAtOnce) state.budget.spend(keys.length * closingSteps);
-  // A window that has ended must close under the period that it had.
+  const late = state.hasOverdue ? keysWithLateWindows(state, name, keys) : [];
+  // A window that has ended must close under the period that it had, and one that is due must be checked under it.
   const live = keys.filter((each) => removeExpiredKey(state, database, each) >= 0);
+  for (const each of late) {
+    const list = counters.find(windowDatabaseOf(database), each);
+    if (list >= 0 && counters.expiresAt(list) <= state.logTimeMs) counters.windows.end(list, state);
+  }
   const id = counters.ensure(periodDatabaseOf(database), key);
   counters.write(id, collectionValue, lsn, index);
   counters.setCollection(id, companionContent(packed));
@@ -159,6 +164,19 @@ function putPeriod(
   }
   state.noteOverdue();
   return true;
+}
+
+/** Returns the customer's keys whose closed windows are due, or may be once their counter closes. Throws OutOfSteps. */
+function keysWithLateWindows(
+  state: State,
+  { database, key: name }: KeyName,
+  keys: readonly Uint8Array[],
+): Uint8Array[] {
+  const { counters, budget, logTimeMs } = state;
+  const lists = entriesOf(state, name, windowDatabaseOf(database)).filter((id) => counters.expiresAt(id) <= logTimeMs);
+  const late = [...lists.map((id) => counters.key(id)), ...keys.filter((key) => findForRead(state, database, key) < 0)];
+  budget.spend(late.reduce((sum, key) => sum + (counters.windows.bytesOf({ database, key }) >> 3), 0));
+  return late;
 }
 
 /** True if one of these keys has ended, and stays only for a transaction that adds to it. */

@@ -128,7 +128,7 @@ export class ClosedWindows {
    * Handles a list that is due: drops the windows whose time is over, and starts that time for those that are no longer
    * held. It ignores intents. A transaction that has prepared the list replaces it, and it is then due again.
    */
-  end(id: number, { logTimeMs }: EndContext): void {
+  end(id: number, { logTimeMs }: Pick<EndContext, "logTimeMs">): void {
     const counters = this.#counters;
     const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
     const checked = (window: ClosedWindow): ClosedWindow => {
