@@ -4,8 +4,8 @@
  *
  * - `npm test` runs the quick tests at a tenth of their effort, and checks their processor time (test/times.ts).
  * - `npm run test:deep` runs the slow tests at a tenth, then the core of the deep tests at full effort (test/plan.ts).
- *   Slow tests and simulations run on the current long-term release of Node.js, which needs a quarter less processor
- *   time. Real processes run on the installed version, which in CI is the oldest supported one.
+ *   Slow tests and simulations run on the current long-term release of Node.js, on which simulations are faster.
+ *   Real processes run on the installed version, which in CI is the oldest supported one.
  * - `npm run test:all` runs every test at full effort, on the long-term release.
  *
  * `TEST_NODE=24` runs all tests of any of the three on that version.
