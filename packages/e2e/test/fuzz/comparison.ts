@@ -60,16 +60,6 @@ export function isFailedScript({ request, reply }: Answered): boolean {
   return request.type === "script" && isError(reply) && !/^(RETURNED|NOSCRIPT)/.test(reply.text);
 }
 
-/** Leaves out of closed windows how long they are kept, and those without usage, which stay only while they are held. */
-export function withoutRetention(keys: readonly StoredKey[]): readonly StoredKey[] {
-  return keys.flatMap((each) => {
-    if (each.companion !== "windows") return each;
-    const windows = (each.value ?? "").split(" ").map((window) => window.split(",").slice(0, 4));
-    const value = windows.filter(([, , used]) => used !== "0").join(" ");
-    return value === "" ? [] : { ...each, value, expiresAtMs: -1 };
-  });
-}
-
 /** Describes a key that is not the same in both lists. Expiry times may differ by `toleranceMs`. */
 export function differingKey(
   ours: readonly StoredKey[],

@@ -2,15 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { CounterMachine, type CounterFailpoint } from "@quipu/state";
 import { heldUnderNames, type StoredEntry, type StoredKey } from "@quipu/state/testing";
-import {
-  type Answered,
-  type Difference,
-  differences,
-  differingKey,
-  innermost,
-  isFailedScript,
-  withoutRetention,
-} from "./comparison.ts";
+import { type Answered, type Difference, differences, differingKey, innermost, isFailedScript } from "./comparison.ts";
 import type { Coverage } from "./coverage.ts";
 import { Failure } from "./failure.ts";
 import {
@@ -123,8 +115,6 @@ class CheckedNode {
   readonly node: MemoryNode;
   /** The messages that the last step has published, sorted. */
   messages: readonly string[] = [];
-  /** True if more was due at the start of the last step than its records could end. */
-  metBacklog = false;
   readonly #name: string;
   readonly #hasLittleRoom: boolean;
   readonly #coverage: Coverage | undefined;
@@ -150,13 +140,11 @@ class CheckedNode {
     if (!node.isConnected(client))
       for (const each of [this.#databases, this.#protocols, this.#watched, this.#positioned]) each.delete(client);
     const [before, beforeMs] = [node.entries, node.nowMs];
-    this.metBacklog = false;
     if (pauseMs > 0) {
       node.pause(pauseMs);
       // Otherwise a read would not see the new time.
       await this.#writeEverywhere();
-      this.metBacklog = node.machines.some((machine) => machine.hasMoreToEnd);
-      if (this.metBacklog) this.#coverage?.count("requests that meet a backlog");
+      if (node.machines.some((machine) => machine.hasMoreToEnd)) this.#coverage?.count("requests that meet a backlog");
     }
     const linesByRequest = requests.map((request) => linesOf(request).map((words) => withTokens(words, node.tokens)));
     const lines = linesByRequest.flat();
@@ -333,11 +321,6 @@ class Run {
   readonly #redis: RedisPeer | undefined;
   /** False after a known difference has given the nodes different states, and if several shards have more room. */
   #areNodesAlike: boolean;
-  /**
-   * True if the current step met a backlog and may have ended a hold. A held window may then be checked before the step on
-   * one node and after it on the other, which decides from which period it is kept (docs/design/books.md#closed-windows).
-   */
-  #metLateCheck = false;
   #client = "admin";
   readonly #context: Context;
 
@@ -396,7 +379,6 @@ class Run {
 
   async step(step: Step): Promise<void> {
     const { coverage } = this.#options;
-    this.#metLateCheck = false;
     if (step.type === "send") await this.#sendInPieces(step);
     else if (step.type === "sleep") this.transcript.push(`# ${step.ms} ms pass`);
     else if (step.type === "split") {
@@ -425,12 +407,7 @@ class Run {
   #compareStates(): void {
     const messages = this.#both.map((each) => each.messages.join());
     if (messages[0] !== messages[1]) throw new Failure("shards", "the messages differ", messages.map(abridged));
-    const [sharded, single] = [storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node)];
-    let key = differingKey(sharded, single, 0);
-    if (key !== undefined && this.#metLateCheck) {
-      this.#areNodesAlike = false;
-      key = differingKey(withoutRetention(sharded), withoutRetention(single), 0);
-    }
+    const key = differingKey(storedKeysOf(this.#sharded.node), storedKeysOf(this.#single.node), 0);
     if (key !== undefined)
       throw new Failure("shards", "the keys differ", [`one shard: ${key[1]}`, `several:   ${key[0]}`]);
     const [one = "", several = ""] = this.#both.map(({ node }) => node.machines.flatMap(heldUnderNames).sort().join());
@@ -486,10 +463,8 @@ class Run {
     if (step.requests.length > 1) this.transcript.push(`# ${step.requests.length} requests in a pipeline`);
     const lines = step.requests.flatMap(linesOf);
     this.transcript.push(...lines.map((words) => printed(withTokens(words, this.#sharded.node.tokens))));
-    const endsHold = step.requests.flatMap(treeOf).some((part) => /^q\.(settle|release)$/.test(headOf(part)));
     const single = await this.#single.send(step);
     const sharded = await this.#sharded.send(step);
-    this.#metLateCheck ||= endsHold && this.#both.some((each) => each.metBacklog);
     if (this.#areNodesAlike) {
       this.#areNodesAlike = this.#compare("shards", step, sharded, single);
       this.#options.coverage?.count("steps compared between one shard and several");
