@@ -337,8 +337,11 @@ test.each([
   expect(failed?.failure).toBeUndefined();
 });
 
-/** Sends the line while a held window is overdue, which closes in the pause or has closed before it. */
-async function failureUnderBacklog(line: string): Promise<string | undefined> {
+test.each([
+  ...["Q.NEWPERIOD a{t} p", "Q.PERIOD a{t} EVERY 45s", "Q.RULE SET a EVERY 45s KEEP 2", "Q.RULE DEL a"],
+  ...["Q.SETTLE {t}job", "Q.RELEASE {t}job", "Q.SETTLE other", "Q.RELEASE other", "INCR a{t}x", "FLUSHDB"],
+])("a held window meets a backlog and %s", async (line) => {
+  // The window closes in the pause, or has closed before it.
   for (const beforeMs of [0, 40_000]) {
     const steps = [
       send("Q.RULE SET a EVERY 30s KEEP 20", "Q.HOLD {t}job 80000000 ADD a{t}x 4", "Q.HOLD other 80000000 ADD a{t}y 4"),
@@ -348,24 +351,24 @@ async function failureUnderBacklog(line: string): Promise<string | undefined> {
       { ...send(line), pauseMs: 100_000 },
     ];
     const scenario = { shards: 4, isForRedis: false, limits: { expiriesPerRecordMax: 1 }, steps };
-    const failed = await runScenario(scenario, { hasEnding: false });
-    if (failed !== undefined) return failed.failure.kind;
+    expect((await runScenario(scenario, { hasEnding: false }))?.failure).toBeUndefined();
   }
-  return undefined;
-}
-
-test.each([
-  ...["Q.NEWPERIOD a{t} p", "Q.PERIOD a{t} EVERY 45s", "Q.RULE SET a EVERY 45s KEEP 2", "Q.RULE DEL a"],
-  ...["INCR a{t}x", "FLUSHDB"],
-])("a held window meets a backlog and %s", async (line) => {
-  expect(await failureUnderBacklog(line)).toBeUndefined();
 });
 
-// Move these to the test above once the fault is fixed (docs/design/books.md#closed-windows).
-test.each(["Q.SETTLE {t}job", "Q.RELEASE {t}job", "Q.SETTLE other", "Q.RELEASE other"])(
-  "open fault: a backlog changes how long a window is kept after %s",
+test.each(["Q.CUSTOMER {t}", "Q.WINDOWS a{t}x", "Q.WINDOWSCAN 0 MATCH a* COUNT 100", "Q.INFO a{t}x"])(
+  "%s shows the current period even if nothing was written in it",
   async (line) => {
-    expect(await failureUnderBacklog(line)).toBe("shards: the keys differ");
+    const node = await startNode(1);
+    const ask = async (text: string): Promise<string> =>
+      (await node.send("admin", [text.split(" ")]))?.map(shown).join() ?? "no reply";
+    await ask("Q.RULE SET a EVERY minute KEEP 3");
+    await node.sleepUntil(node.nowMs + 180_000);
+    for (const each of ["Q.PERIOD a{t} EVERY minute", "INCR a{t}x"]) await ask(each);
+    for (const ms of [65_000, 60_000]) await node.sleepUntil(node.nowMs + ms);
+    const whileIdle = await ask(line);
+    await ask("INCR b");
+    expect(whileIdle).toMatch(/\d{13}/);
+    expect(whileIdle).toBe(await ask(line));
   },
 );
 

@@ -1,5 +1,5 @@
 /** The windows that a rule with KEEP leaves behind. */
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
@@ -135,6 +135,28 @@ test("windows that wait for their turn to close lose nothing", () => {
   expect(new Set(keys.map((key) => windowsOf(bench, key).join()))).toEqual(
     new Set(["1000-2000 5 final,2000-3000 1 open"]),
   );
+});
+
+describe.each([2_000, 3_000])("with a backlog at %d, a window stays for two full periods after", (atMs) => {
+  test.each<[string, Operation | undefined]>([
+    ["a settlement", settleWith("a", { uz: 0 })],
+    ["a release", release("a")],
+    ["the expiry of its hold", undefined],
+  ])("%s", (_, operation) => {
+    const bench = withUsage({}, { expiriesPerRecordMax: 1 });
+    for (const each of [add("uz", 5), hold("a", operation ? 9_000 : atMs - 500, { uz: 10 })]) bench.run(each);
+    bench.tick(atMs - 1_100);
+    for (let number = 0; number < 8; number++)
+      bench.run({ ...set(`b${number}`, "1"), expiry: { type: "in", ms: 1 } } as Operation);
+    bench.tick(600);
+    if (operation) bench.run(operation);
+    expect(bench.machine.hasMoreToEnd).toBe(true);
+    while (bench.machine.hasMoreToEnd) bench.tick(0);
+    for (const ms of [500, 1_999]) bench.tick(ms);
+    expect(windowsOf(bench, "uz")).toEqual(["1000-2000 5 final"]);
+    bench.tick(1);
+    expect(windowsOf(bench, "uz")).toEqual([]);
+  });
 });
 
 test.each([true, false])("a window is not final while a transaction may add to it; commit: %s", (commit) => {

@@ -121,6 +121,7 @@ export class State implements EndContext, Meta {
   readonly flushes: number[] = Array<number>(databaseCount).fill(0);
   expiredKeys = 0;
   stayed = 0;
+  costAhead = 0;
   readonly shortageEnds: ShortageEnds = { memoryMs: 0, diskMs: 0 };
   /** Steps that the present command or read may still take. */
   readonly budget: Budget;
@@ -234,6 +235,10 @@ export class State implements EndContext, Meta {
     const { intents, counters } = this;
     if (intents.size === 0) return false;
     return intents.find(counters.database(key), counters.key(key))?.isOwned === true;
+  }
+
+  get isAmending(): boolean {
+    return this.context.pinnedMs !== undefined;
   }
 
   nameHasIntent(database: number, name: Uint8Array): boolean {

@@ -20,11 +20,11 @@ export function endSome(
 ): boolean {
   let spent = 0;
   while (spent < share && expiry.nextMs <= untilMs) {
-    const { stayed } = state;
+    const { stayed, costAhead } = state;
     const cost = table.costOf?.(expiry.nextId) ?? 1;
     table.end(expiry.nextId, state);
     state.holds.moveClosed();
-    if (state.stayed === stayed) spent += cost;
+    if (state.stayed === stayed) spent += cost + (state.costAhead - costAhead);
   }
   state.budget.worked(spent * stepsPerKey);
   state.hasMoreToEnd ||= expiry.nextMs <= state.logTimeMs;

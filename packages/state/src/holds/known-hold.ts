@@ -32,14 +32,8 @@ export function findHold(state: State, name: KeyName & MayHaveExpired): FoundHol
   const { mayCostSteps } = state.counters.grants;
   const id = mayCostSteps || name.hasExpired ? holds.find(name.database, name.key) : -1;
   if (id >= 0 && mayCostSteps) state.budget.spend(holds.grantStepsOf(id));
-  if (id >= 0 && name.hasExpired && holds.isOpen(id) && holds.isPart(id)) expirePart(state, id, state.clockMs);
+  if (id >= 0 && name.hasExpired && holds.isOpen(id) && holds.isPart(id)) holds.expire(id, state.clockMs, state);
   return holds.lookUp(name.database, name.key, endHoldIfDue(state, name));
-}
-
-/** Ends an open part whose primary entry has expired. */
-export function expirePart({ holds }: State, id: number, atMs: number): void {
-  holds.giveBack(id, holds.content(id).amounts);
-  holds.close(id, holdExpired, atMs);
 }
 
 /** True if the command goes to all parts of the hold, and tells them correctly whether it has expired. */

@@ -99,7 +99,10 @@ function settle(
   const { database, key: name, indexes } = operation;
   const [{ holds }, { id, state: before, openedAtMs }, held] = [state, hold, content.amounts];
   const found = held.map((amount) => holds.counterOf(database, amount.key, amount));
-  if (found.includes(-1)) spendOnClosedWindows(state, database, held);
+  if (found.includes(-1)) {
+    spendOnClosedWindows(state, database, held);
+    holds.catchUpWindows(database, held, state);
+  }
   if (before === holdOpen) holds.giveBack(id, held, found);
   else if (state.hasOverdue) endGrantsOf(state, database, wanted);
   const isOpen = before === holdOpen || state.failpoint === "late-settle-without-room";

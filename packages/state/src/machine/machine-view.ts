@@ -32,9 +32,6 @@ import { dirtyCountOf, hashChanges, hashPendingCountOf, stateHashOf } from "./ch
 import { nextTickMs } from "./end-due.ts";
 import { lookUpFor, ReadAhead } from "./read-ahead.ts";
 
-/** The reads that need the current time. Log time would not do, because it stops while no record is written. */
-const readsTime: ReadonlySet<ReadOperation["type"]> = new Set(["timeToLive", "readScript", "info", "holdsList"]);
-
 export abstract class MachineView {
   protected readonly state: State;
   readonly #readAhead: ReadAhead;
@@ -384,13 +381,13 @@ export abstract class MachineView {
     const ofRecords = retained.lookups;
     retained.lookups = lookups ?? ofRecords;
     retained.isReading = true;
-    const nowMs = readsTime.has(operation.type) ? this.presentMs : state.logTimeMs;
     state.budget.begin(this.stepsOfReads());
     state.context.unloggedRead = ++this.#reads;
     const { doubtedMs } = state.context;
     state.doubt(this.#doubtedMs());
     try {
-      const outcome = evaluateRead(state, operation, state.limits.readBytesMax, nowMs);
+      // Log time would not do, because it stops while no record is written.
+      const outcome = evaluateRead(state, operation, state.limits.readBytesMax, () => this.presentMs);
       // Reads of the system database do not count, because the cluster reads its own documents all the time.
       if (operation.database !== systemDatabase) this.lookups.count(operation, outcome);
       return outcome;

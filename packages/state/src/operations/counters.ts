@@ -506,7 +506,7 @@ export const info: ReadKind<Info> = {
   evaluate(state, { database, key }, _, nowMs) {
     const { counters } = state;
     const id = findForRead(state, database, key);
-    const balance = id < 0 ? balanceOfMissing(state, { database, key }, nowMs) : balanceOf(state, id);
+    const balance = id < 0 ? balanceOfMissing(state, { database, key }, nowMs()) : balanceOf(state, id);
     if (id < 0 && usedEnd(balance) === minimumEnd) return nil;
     const isInteger = id < 0 || counters.isInteger(id);
     if (id >= 0) state.budget.spend(state.counters.grants.stepsOf(id));

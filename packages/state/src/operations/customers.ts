@@ -44,8 +44,8 @@ export const customer: ReadKind<Customer> = {
   opcode: 97,
   mode: "read",
   encoding: { ...keyFields, range: rangeCodec },
-  evaluate(state, operation, bytesMax, nowMs) {
-    const [{ counters }, { database, key: name, range }] = [state, operation];
+  evaluate(state, operation, bytesMax, readClock) {
+    const [{ counters }, { database, key: name, range }, nowMs] = [state, operation, readClock()];
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
     const ids = [database, ruleDatabaseOf(database), windowDatabaseOf(database)].flatMap((each) =>
       entriesOf(state, name, each),
@@ -62,7 +62,7 @@ export const customer: ReadKind<Customer> = {
       const fields = {
         ...describeWindows(each, holdIds),
         type: textOutcome(type),
-        info: isCounter ? info.evaluate(state, { type: "info", database, key: each.key }, bytesMax, nowMs) : nil,
+        info: isCounter ? info.evaluate(state, { type: "info", database, key: each.key }, bytesMax, () => nowMs) : nil,
       };
       return array(resultItems("customerKey", fields));
     });

@@ -138,7 +138,7 @@ export const scan: ReadKind<Scan> = {
   evaluate: (state, operation, bytesMax, nowMs) =>
     operation.range === undefined
       ? scanFrom(state, operation, bytesMax)
-      : scanWindows(state, operation, operation.range, bytesMax, nowMs),
+      : scanWindows(state, operation, operation.range, bytesMax, nowMs()),
 };
 
 const noPage = { ids: [], end: positionEnd };

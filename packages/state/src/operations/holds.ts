@@ -30,6 +30,7 @@ import {
   bookedOf,
   grantReceipt,
   type HoldContent,
+  type HeldAmount,
   holdExpired,
   holdOpen,
   holdReleased,
@@ -54,7 +55,6 @@ import {
 } from "../holds/commands.ts";
 import {
   endedHold,
-  expirePart,
   findHold,
   forbiddenHold,
   holdStepsMax,
@@ -213,12 +213,24 @@ export const release: WriteKind<Release> = {
     const content = found.content();
     if (isTooWideForBatch(content, operation)) return failure("CROSS_SLOT");
     if (!isAsAssumed(found, content.spread, operation)) return spreadHold(key);
-    // A counter that was removed meanwhile gets nothing back.
-    const count = isOpen ? holds.giveBack(found.id, content.amounts) : 0;
+    const count = isOpen ? giveBackAll(state, found.id, content.amounts) : 0;
     holds.finish(operation, found, holdReleased, state.clockMs);
     return integer(count);
   },
 };
+
+/** Returns the number of counters that still exist, and so get something back. Throws OutOfSteps. */
+function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): number {
+  const { holds, counters, budget } = state;
+  const database = holds.database(id);
+  // The steps are the same without a backlog, so that it changes no reply.
+  for (const amount of amounts) {
+    const size = counters.windows.bytesOf({ database, key: amount.key });
+    if (size > 0 && holds.hasGonePortion(database, amount)) budget.spend(size >> 3);
+  }
+  holds.catchUpWindows(database, amounts, state);
+  return holds.giveBack(id, amounts);
+}
 
 /** Extends a hold. `key` is the id of the hold. */
 export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
@@ -287,7 +299,7 @@ export const followPrimary: WriteKind<FollowPrimary> = {
     if (id < 0 || holds.state(id) !== holdOpen) return ok;
     if (!holds.isPart(id)) return failure("INVALID_ARGUMENT");
     if (isOpen) holds.extend(id, endAt(expiresAtMs));
-    else expirePart(state, id, Math.min(expiresAtMs, state.clockMs));
+    else holds.expire(id, Math.min(expiresAtMs, state.clockMs), state);
     return ok;
   },
 };
@@ -412,7 +424,7 @@ export const holdsList: ReadKind<HoldsList> = {
     const items: OutcomeValue[] = [];
     const { counter } = operation;
     let bytesLeft = bytesMax;
-    for (const id of oldest(state, operation, nowMs)) {
+    for (const id of oldest(state, operation, nowMs())) {
       const item = describeHold(state, id, (key) => counter === null || compareBytes(key, counter) === 0);
       const size = outcomeBytes(item);
       state.budget.spend(size >> 2);

@@ -115,7 +115,7 @@ export const timeToLive: ReadKind<TimeToLive> = {
     if (timeMs < 0) return integer(noExpiry);
     // An expired key may still exist until the next record, or while it has an intent. Its remaining time is then 0,
     // because negative numbers have other meanings.
-    const ms = absolute ? timeMs : Math.max(0, timeMs - nowMs);
+    const ms = absolute ? timeMs : Math.max(0, timeMs - nowMs());
     return integer(unit === "ms" ? ms : Math.floor((ms + 500) / 1000));
   },
   hits: (outcome) => (outcome.type === "integer" && outcome.value === noKey ? 0 : 1),

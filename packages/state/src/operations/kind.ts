@@ -81,9 +81,9 @@ export interface ReadKind<Operation extends { readonly type: string }> extends K
   /**
    * Returns the outcome of the read. If that would have more than `bytesMax` bytes, returns VALUE_TOO_LARGE without
    * building it; the only other errors are TOO_MANY_STEPS and NO_SCRIPT. The outcome must not depend on the order or
-   * layout of tables. `nowMs` is the current time, for the remaining time of keys.
+   * layout of tables. `nowMs` returns the current time. It may read a clock, so call it at most once.
    */
-  evaluate(state: State, operation: Operation, bytesMax: number, nowMs: number): OutcomeValue;
+  evaluate(state: State, operation: Operation, bytesMax: number, nowMs: () => number): OutcomeValue;
   /**
    * The number of its keys that exist, for INFO's hits and misses. Without this function, the operation does not count
    * there.

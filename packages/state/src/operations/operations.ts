@@ -279,7 +279,7 @@ function outcomeOf(state: State, operation: Operation): OutcomeValue {
     return refusal === undefined ? applyWrite(state, operation, kind) : failure(refusal);
   }
   if (state.hasOverdue) spendOnDueGrants(state, operation);
-  const outcome = kind.evaluate(state, operation, state.context.outcomeBytesLeft, state.commandTimeMs);
+  const outcome = kind.evaluate(state, operation, state.context.outcomeBytesLeft, () => state.commandTimeMs);
   return outcome.type === "error" || state.context.takesOutcome(outcome) ? outcome : failure("VALUE_TOO_LARGE");
 }
 
@@ -391,7 +391,7 @@ export function evaluateRead(
   state: State,
   operation: ReadOperation,
   bytesMax: number,
-  nowMs: number = state.logTimeMs,
+  nowMs: () => number = () => state.logTimeMs,
 ): OutcomeValue {
   const kind = kindOf(operation) as ReadKind<Operation>;
   if (state.context.doubtedMs !== 0 && isInDoubt(state, operation)) return timeInDoubt;

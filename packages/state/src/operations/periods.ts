@@ -149,10 +149,7 @@ function putPeriod(
   const late = state.hasOverdue ? keysWithLateWindows(state, name, keys) : [];
   // A window that has ended must close under the period that it had, and one that is due must be checked under it.
   const live = keys.filter((each) => removeExpiredKey(state, database, each) >= 0);
-  for (const each of late) {
-    const list = counters.find(windowDatabaseOf(database), each);
-    if (list >= 0 && counters.expiresAt(list) <= state.logTimeMs) counters.windows.end(list, state);
-  }
+  for (const each of late) counters.windows.checkIfDue({ database, key: each }, state);
   const id = counters.ensure(periodDatabaseOf(database), key);
   counters.write(id, collectionValue, lsn, index);
   counters.setCollection(id, companionContent(packed));

@@ -85,7 +85,7 @@ export const readScript: ReadKind<ReadScript> = {
   on: "anything",
   keys: allKeys,
   encoding: callFields,
-  evaluate: (state, operation, bytesMax, nowMs) => runnerOf(state).read(operation, bytesMax, nowMs),
+  evaluate: (state, operation, bytesMax, nowMs) => runnerOf(state).read(operation, bytesMax, nowMs()),
 };
 
 export type ScriptOperation = RunScript | ReadScript;

@@ -38,7 +38,7 @@ export const windows: ReadKind<Windows> = {
   encoding: { ...keyFields, range: rangeCodec },
   evaluate(state, operation, _, nowMs) {
     if (operation.database >= systemDatabase) return failure("INVALID_ARGUMENT");
-    const found = windowsOf(state, operation, operation.range, nowMs);
+    const found = windowsOf(state, operation, operation.range, nowMs());
     return array(resultItems("keyWindows", describeWindows(found, holdsInClosed(state, [found]))));
   },
 };

@@ -335,7 +335,8 @@ export class StateScriptRunner implements ScriptRunner {
       }
     });
     let outcome: OutcomeValue;
-    if (run.nowMs !== undefined && isReading) outcome = evaluateRead(state, operation, replyBytesMax, run.nowMs);
+    const { nowMs } = run;
+    if (nowMs !== undefined && isReading) outcome = evaluateRead(state, operation, replyBytesMax, () => nowMs);
     else {
       // All operations of a script share the script's index in the record.
       state.index -= 1;

@@ -40,6 +40,7 @@ interface Counters extends WindowCounters {
   write(id: number, value: Uint8Array, lsn: number, index: number): void;
   setCollection(id: number, collection: Collection): void;
   drop(id: number): void;
+  end(id: number, context: EndContext): void;
 }
 
 /** Closing a window takes as long as ending this many keys. */
@@ -128,7 +129,7 @@ export class ClosedWindows {
    * Handles a list that is due: drops the windows whose time is over, and starts that time for those that are no longer
    * held. It ignores intents. A transaction that has prepared the list replaces it, and it is then due again.
    */
-  end(id: number, { logTimeMs }: Pick<EndContext, "logTimeMs">): void {
+  end(id: number, { logTimeMs }: EndContext): void {
     const counters = this.#counters;
     const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
     const checked = (window: ClosedWindow): ClosedWindow => {
@@ -150,6 +151,25 @@ export class ClosedWindows {
       return before !== undefined && before.untilMs <= logTimeMs ? startingAfter(window, before, logTimeMs) : window;
     });
     this.#put(id, staying);
+  }
+
+  /** Closes the window of a key ahead of a backlog, unless a transaction keeps it open. */
+  closeIfDue({ database, key }: KeyName, context: EndContext): void {
+    const id = this.#counters.find(database, key);
+    if (id >= 0 && this.isKept(id) && !context.hasIntent(id) && !context.isAmending) this.#endIfDue(id, context);
+  }
+
+  /** Handles the list of a key ahead of a backlog: see {@link ClosedWindows.end}. */
+  checkIfDue({ database, key }: KeyName, context: EndContext): void {
+    const id = this.#counters.find(windowDatabaseOf(database), key);
+    if (id >= 0) this.#endIfDue(id, context);
+  }
+
+  #endIfDue(id: number, context: EndContext): void {
+    const dueMs = this.#counters.expiresAt(id);
+    if (dueMs < 0 || dueMs > context.logTimeMs) return;
+    context.costAhead += Math.ceil(this.costOf(id));
+    this.#counters.end(id, context);
   }
 
   #put(id: number, windows: readonly ClosedWindow[]): void {

@@ -302,6 +302,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return portion.mark !== null && this.counterOf(database, key, portion) < 0;
   }
 
+  /** True if any portion of the amount {@link HoldStore.isGone}. */
+  hasGonePortion(database: number, amount: HeldAmount): boolean {
+    return portionsOf(amount).some((portion) => this.isGone(database, amount.key, portion));
+  }
+
   /** Adds an open hold, which takes its amounts. There must be none with this name, open or ended. */
   add(database: number, name: Uint8Array, hold: NewHold, found?: FoundCounters): void {
     const id = this.#insert(database, name, holdOpen, hold);
@@ -521,8 +526,29 @@ export class HoldStore implements EndingTable, TrackedEntries {
       return this.expiry.setAside(id);
     }
     const endedAtMs = this.expiresAtMs(id) + (context.clockMs - context.logTimeMs);
-    this.giveBack(id, this.content(id).amounts);
-    this.close(id, holdExpired, endedAtMs);
+    this.expire(id, endedAtMs, context);
+  }
+
+  /** Gives back the amounts of an open hold, and marks it as expired at the clock time `atMs`. */
+  expire(id: number, atMs: number, context: EndContext): void {
+    const { amounts } = this.content(id);
+    this.catchUpWindows(this.database(id), amounts, context);
+    this.giveBack(id, amounts);
+    this.close(id, holdExpired, atMs);
+  }
+
+  /**
+   * Closes and checks the overdue windows in which these amounts are held. Call it before they are given back. Otherwise a
+   * backlog would make such a window look final since the start of the period, and it would be dropped a period early.
+   */
+  catchUpWindows(database: number, amounts: readonly HeldAmount[], context: EndContext): void {
+    const counters = this.#counters;
+    if (counters.expiry.nextMs > context.logTimeMs) return;
+    for (const amount of amounts) {
+      const name = { database, key: amount.key };
+      counters.windows.closeIfDue(name, context);
+      if (this.hasGonePortion(database, amount)) counters.windows.checkIfDue(name, context);
+    }
   }
 
   #noteOverdue(id: number): void {

@@ -42,6 +42,10 @@ export interface EndContext {
   expiredKeys: number;
   /** Incremented for each entry that is due, but stays. */
   stayed: number;
+  /** Grows by the work, in keys, of ending entries ahead of their turn. */
+  costAhead: number;
+  /** True while a transaction is amended. Its keys must stay, although they have no intents for that moment. */
+  readonly isAmending: boolean;
   /** True if the counter with this id is a copy for a merge. */
   isImported(key: number): boolean;
   /** True if a cross-shard transaction has an intent on a key. `key` is its id among the counters. */
