@@ -146,8 +146,7 @@ describe.each([2_000, 3_000])("with a backlog at %d, a window stays for two full
     const bench = withUsage({}, { expiriesPerRecordMax: 1 });
     for (const each of [add("uz", 5), hold("a", operation ? 9_000 : atMs - 500, { uz: 10 })]) bench.run(each);
     bench.tick(atMs - 1_100);
-    for (let number = 0; number < 8; number++)
-      bench.run({ ...set(`b${number}`, "1"), expiry: { type: "in", ms: 1 } } as Operation);
+    for (let number = 0; number < 8; number++) bench.run(set(`b${number}`, "1", 1));
     bench.tick(600);
     if (operation) bench.run(operation);
     expect(bench.machine.hasMoreToEnd).toBe(true);
