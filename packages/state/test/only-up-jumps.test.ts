@@ -59,6 +59,18 @@ test("a recovery whose clock is days ahead ends no hold and no idempotency key",
   expect([bench.run(once), bench.run(settle("a"))]).toEqual(["1", ["SETTLED", "5"]]);
 });
 
+test("the leap of a recovery doesn't end a hold that a transaction has prepared", () => {
+  const bench = withUsage({ onlyUp: true });
+  bench.run(add("u", 7));
+  bench.step(prepare(1, [hold("a", 60_000, { stock: 5 })]));
+  Array.from(jumpOverLostChanges(bench.machine, slots, { jumpsTo: 1_000, skip: 10, nowMs: 200_000_000 }));
+  bench.lsn = bench.machine.appliedLsn;
+  for (const each of [bench.restored(), bench]) {
+    each.step(finish(1, true));
+    expect(each.run(settle("a"))).toEqual(["SETTLED", "5"]);
+  }
+});
+
 test("a field of a hash jumps in the current window", () => {
   const bench = new ShardBench();
   bench.run(windowRule("u", 1_000, { onlyUp: true }));

@@ -680,6 +680,7 @@ export class CounterMachine extends MachineView {
     invariant(!this.#inRecord && byMs >= 0, `ends move by ${byMs} ms`);
     this.state.retained.postpone(byMs);
     this.state.holds.postpone(byMs);
+    this.state.branches.changeHolds((image) => this.state.holds.postponedImage(image, byMs));
     // The nodes that were short of room are gone.
     Object.assign(this.state.shortageEnds, { memoryMs: 0, diskMs: 0 });
   }

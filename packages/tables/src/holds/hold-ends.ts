@@ -93,16 +93,20 @@ export class HoldEnds {
     hash.double(this.of(id).clockMs);
     hash.double(this.of(id).lifetimeMs);
   }
-
-  write(id: number, writer: ByteWriter): void {
-    writer.varint(this.timeOf(id));
-    if (!this.hasTwoTimes(id)) return;
-    writer.varint(this.of(id).clockMs);
-    writer.varint(this.of(id).lifetimeMs);
-  }
 }
 
-/** Reads what {@link HoldEnds.write} has written. */
+export function postponed({ logTimeMs, clockMs, lifetimeMs }: HoldEnd, byMs: number): HoldEnd {
+  return { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs };
+}
+
+export function writeHoldEnd(writer: ByteWriter, { logTimeMs, clockMs, lifetimeMs }: HoldEnd): void {
+  writer.varint(logTimeMs);
+  if (clockMs <= logTimeMs) return;
+  writer.varint(clockMs);
+  writer.varint(lifetimeMs);
+}
+
+/** Reads what {@link writeHoldEnd} has written. */
 export function readHoldEnd(reader: ByteReader, hasTwoTimes: boolean): HoldEnd {
   const logTimeMs = reader.varint();
   return hasTwoTimes ? { logTimeMs, clockMs: reader.varint(), lifetimeMs: reader.varint() } : endAt(logTimeMs);

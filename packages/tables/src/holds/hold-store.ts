@@ -23,7 +23,7 @@ import type { EndContext, Ending, EndingTable } from "../storage/state-table.ts"
 import type { TableMerge } from "../storage/table-merge.ts";
 import type { SplitChild, TableSplit } from "../storage/table-split.ts";
 import { ClosedHolds, type ShardOfHolds } from "./closed-holds.ts";
-import { endAt, type HoldEnd, HoldEnds, readHoldEnd } from "./hold-ends.ts";
+import { endAt, type HoldEnd, HoldEnds, postponed, readHoldEnd, writeHoldEnd } from "./hold-ends.ts";
 import {
   type FoundHold,
   grantReceipt,
@@ -444,10 +444,20 @@ export class HoldStore implements EndingTable, TrackedEntries {
   /** Postpones the ends of open holds by `byMs`. */
   postpone(byMs: number): void {
     for (let id = 0; id < this.idLimit; id++) {
-      if (!this.isPresent(id)) continue;
-      const { logTimeMs, clockMs, lifetimeMs } = this.#ends.of(id);
-      this.extend(id, { logTimeMs: logTimeMs + byMs, clockMs: clockMs + byMs, lifetimeMs });
+      if (this.isPresent(id)) this.extend(id, postponed(this.#ends.of(id), byMs));
     }
+  }
+
+  /** Returns the image of an entry with an end that is `byMs` later. */
+  postponedImage(image: Uint8Array, byMs: number): Uint8Array {
+    const [reader, writer] = [this.#reader, this.#writer];
+    reader.reset(image);
+    const { hasTwoTimes } = readHead(reader);
+    writer.reset();
+    writer.raw(image.subarray(0, reader.position));
+    writeHoldEnd(writer, postponed(readHoldEnd(reader, hasTwoTimes), byMs));
+    writer.raw(image.subarray(reader.position));
+    return writer.copy();
   }
 
   /** Settles or releases a hold, whose amounts were given back. A retained one gets an entry, which will hide it. */
@@ -661,7 +671,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     writer.u32(this.#words.word(id, fieldLow));
     writer.u32(this.#words.word(id, fieldHigh));
     writer.varint(this.openedAtMs(id));
-    this.#ends.write(id, writer);
+    writeHoldEnd(writer, this.#ends.of(id));
     return writer;
   }
 
@@ -688,12 +698,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
     name: Uint8Array,
     reader: ByteReader,
   ): { readonly id: number; readonly amounts: readonly HeldAmount[] } {
-    const user = readOwnerPrefix(reader);
-    const first = reader.u8();
-    const state = holdStateOf(first & ~twoTimesFlag);
-    const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
-    const openedAtMs = reader.varint();
-    const end = readHoldEnd(reader, (first & twoTimesFlag) !== 0);
+    const { user, state, fingerprint, openedAtMs, hasTwoTimes } = readHead(reader);
+    const end = readHoldEnd(reader, hasTwoTimes);
     const id = this.#insert(database, name, state, { openedAtMs, fingerprint, user });
     const start = reader.position;
     const content = this.hasContent(id) ? holdContentCodec.read(reader) : undefined;
@@ -724,6 +730,21 @@ export class HoldStore implements EndingTable, TrackedEntries {
   forget(id: number): void {
     this.#table.remove(id);
   }
+}
+
+interface Head extends Pick<NewHold, "user" | "fingerprint" | "openedAtMs"> {
+  readonly state: HoldState;
+  readonly hasTwoTimes: boolean;
+}
+
+/** Reads the fields of a stored entry that come before its end. */
+function readHead(reader: ByteReader): Head {
+  const user = readOwnerPrefix(reader);
+  const first = reader.u8();
+  const state = holdStateOf(first & ~twoTimesFlag);
+  const fingerprint = { low: reader.u32() | 0, high: reader.u32() | 0 };
+  const openedAtMs = reader.varint();
+  return { user, state, fingerprint, openedAtMs, hasTwoTimes: (first & twoTimesFlag) !== 0 };
 }
 
 interface Change {

@@ -134,6 +134,20 @@ export class BranchStore implements EndingTable {
     }
   }
 
+  /** Replaces the image of each hold that a commit would store. */
+  changeHolds(change: (image: Uint8Array) => Uint8Array): void {
+    for (const branch of this.all()) {
+      this.beforeChange(branch);
+      for (const slot of branch.slots) {
+        slot.reservations = slot.reservations.map((each) =>
+          each.mode === "write"
+            ? { ...each, holds: each.holds.map(({ name, image }) => ({ name, image: change(image) })) }
+            : each,
+        );
+      }
+    }
+  }
+
   /** Call this before any change of the branch. */
   beforeChange(branch: Branch): void {
     for (const { entry } of branch.slots) this.entries.beforeChange(entry);
