@@ -355,6 +355,29 @@ test.each([
   }
 });
 
+test.each([
+  ["'SADD', KEYS[1], 'a', 'b', 'c'", "set"],
+  ["'HGETALL', KEYS[1]", "hash"],
+])("a script that meets a collection's limit leaves the steps to later commands: %s", async (call, key) => {
+  const script = plain("EVAL", `return redis.pcall(${call})`, "2", key, "c");
+  const requests = [{ type: "multi", parts: [script, plain("HVALS", "b")] }] as const;
+  const steps = [send("HSET hash a 1 b 2"), { type: "send", client: "admin", requests } as const];
+  const scenario = { shards: 4, isForRedis: false, limits: { membersMax: 2, hashFieldsReadMax: 1 }, steps };
+  expect((await runScenario(scenario, { hasEnding: false }))?.failure).toBeUndefined();
+});
+
+describe.each([31_000, 100_000])("after a pause of %d ms", (pauseMs) => {
+  test.each(["Q.WINDOWS a{t}x", "Q.CUSTOMER {t}", "Q.ERASE a{t}"])("a backlog doesn't change %s", async (line) => {
+    const steps = [
+      send("Q.RULE SET a EVERY 30s KEEP 2", "INCR a{t}x"),
+      send(...Array.from({ length: 24 }, (_, at) => `SET {b}${at} 1 PX 400`)),
+      { ...send(line), pauseMs },
+    ];
+    const scenario = { shards: 4, isForRedis: false, limits: { expiriesPerRecordMax: 1 }, steps };
+    expect((await runScenario(scenario, { hasEnding: false }))?.failure).toBeUndefined();
+  });
+});
+
 test.each(["Q.CUSTOMER {t}", "Q.WINDOWS a{t}x", "Q.WINDOWSCAN 0 MATCH a* COUNT 100", "Q.INFO a{t}x"])(
   "%s shows the current period even if nothing was written in it",
   async (line) => {

@@ -130,7 +130,8 @@ test("windows that wait for their turn to close lose nothing", () => {
   const keys = Array.from({ length: 50 }, (_, number) => `u${number}`);
   for (const key of keys) bench.run(add(key, 5));
   bench.tick(1_000);
-  expect(new Set(keys.flatMap((key) => windowsOf(bench, key)))).toContain("1000-2000 5 closed");
+  expect(bench.machine.hasMoreToEnd).toBe(true);
+  expect(new Set(keys.map((key) => windowsOf(bench, key).join()))).toEqual(new Set(["1000-2000 5 final"]));
   for (const key of keys) expect(bench.run(add(key, 1))).toBe("1");
   expect(new Set(keys.map((key) => windowsOf(bench, key).join()))).toEqual(
     new Set(["1000-2000 5 final,2000-3000 1 open"]),

@@ -10,7 +10,9 @@
  */
 import type { ByteReader } from "@quipu/core";
 import { clientDatabaseOf, clientKeyOf, firstFieldDatabase } from "@quipu/tables/common/field-name";
+import type { KeyName } from "@quipu/tables/common/keys";
 import { readRun } from "@quipu/tables/common/run-layout";
+import type { ClosedWindow } from "@quipu/tables/counters/closed-windows";
 import { enterWindow, hasEnded } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { endDueGrants } from "./grant-ends.ts";
@@ -36,6 +38,12 @@ export function findForRead(
 ): number {
   const id = state.counters.find(database, bytes, start, end);
   return state.hasOverdue && id >= 0 && isOverdue(state, id) ? -1 : id;
+}
+
+/** Returns the closed windows of a key as if nothing were overdue, the oldest first. */
+export function closedWindowsForRead(state: State, name: KeyName): readonly ClosedWindow[] {
+  const id = state.hasOverdue ? state.counters.find(name.database, name.key) : -1;
+  return state.counters.windows.upToDate(name, id >= 0 && isOverdue(state, id) ? id : -1, state.logTimeMs);
 }
 
 /**

@@ -7,6 +7,7 @@ import { type ClosedWindow, startingAfter } from "@quipu/tables/counters/closed-
 import { idOfPart, portionsOf } from "@quipu/tables/holds/hold";
 import { keptSinceMs } from "@quipu/tables/rules/kept-since";
 import type { State } from "@quipu/tables/state";
+import { closedWindowsForRead, findForRead } from "./overdue.ts";
 
 /** Selects the windows that end after `afterMs`, and no later than `untilMs`. So ranges that touch share no window. */
 export interface WindowRange {
@@ -42,7 +43,7 @@ const windowSteps = 20;
 export function windowsOf(state: State, { database, key }: KeyName, range: WindowRange, nowMs: number): KeyWindows {
   const [{ counters, logTimeMs, budget }, name] = [state, { database, key }];
   budget.spend(keySteps + counters.rules.keptSince.length + (counters.windows.bytesOf(name) >> 3));
-  const stored = counters.windows.of(name);
+  const stored = closedWindowsForRead(state, name);
   const windows: ListedWindow[] = [];
   // The fields are named one by one, because spreading objects was much of the time of a large scan.
   const list = (
@@ -54,15 +55,15 @@ export function windowsOf(state: State, { database, key }: KeyName, range: Windo
       windows.push({ startMs, endMs, used, limit, mark, holds, state: listedAs });
   };
   for (const [at, window] of stored.entries()) {
-    const holds = window.mark === null ? 0 : counters.outliving.count(name, window.mark);
-    const isGone = window.mark === null ? window.untilMs <= logTimeMs : holds === 0 && window.used === 0;
-    if (!isGone) list(startingAfter(window, stored[at - 1], logTimeMs), holds, holds > 0 ? "closed" : "final");
+    const holds = counters.windows.holdsIn(name, window);
+    if (window.used !== 0 || holds > 0)
+      list(startingAfter(window, stored[at - 1], logTimeMs), holds, holds > 0 ? "closed" : "final");
   }
-  const id = counters.find(database, key);
+  const id = findForRead(state, database, key);
   if (id >= 0 && counters.windows.isKept(id)) {
     const window = startingAfter(counters.windows.windowOf(id), stored.at(-1), logTimeMs);
     const holds = counters.held.holdsByMark(id);
-    // Its counter may outlast it for a moment, if very many end together, or if a transaction is about to add to it.
+    // Its counter may outlast it for a moment, if a transaction is about to add to it.
     if (window.used !== 0 || holds > 0) list(window, holds, window.endMs > logTimeMs ? "open" : "closed");
   }
   budget.spend(windows.length * windowSteps);

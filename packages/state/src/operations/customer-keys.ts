@@ -11,7 +11,7 @@ import { type CustomerProblem, failure, type OutcomeValue, refusedName } from "@
 import { isCustomerName, isOfCustomer, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import { type Span, WindowTimes } from "@quipu/tables/rules/window";
 import type { State } from "@quipu/tables/state";
-import { findForRead } from "../access/overdue.ts";
+import { closedWindowsForRead, findForRead } from "../access/overdue.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import { oneKey } from "./kind.ts";
 
@@ -87,13 +87,8 @@ export function keysOf({ counters }: State, ids: readonly number[], { database }
 
 /** False if all that the key has is due to be removed. */
 export function isKnown(state: State, { database, key }: KeyName): boolean {
-  const { counters, logTimeMs } = state;
-  if (findForRead(state, database, key) >= 0 || counters.keyRules.idOf(database, key) >= 0) return true;
-  const id = counters.find(database, key);
-  if (id >= 0 && counters.windows.isKept(id) && counters.value(id) !== 0) return true;
-  return counters.windows
-    .of({ database, key })
-    .some(({ mark, used, untilMs }) => (mark === null ? untilMs > logTimeMs : used !== 0));
+  if (findForRead(state, database, key) >= 0 || state.counters.keyRules.idOf(database, key) >= 0) return true;
+  return closedWindowsForRead(state, { database, key }).some(({ used }) => used !== 0);
 }
 
 export function spanOf(stored: StoredPeriod, timeMs: number): Span {

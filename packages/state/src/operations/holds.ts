@@ -223,7 +223,7 @@ export const release: WriteKind<Release> = {
 function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): number {
   const { holds, counters, budget } = state;
   const database = holds.database(id);
-  // The steps are the same without a backlog, so that it changes no reply.
+  // As in a settlement, a list costs steps whether or not it is due.
   for (const amount of amounts) {
     const size = counters.windows.bytesOf({ database, key: amount.key });
     if (size > 0 && holds.hasGonePortion(database, amount)) budget.spend(size >> 3);

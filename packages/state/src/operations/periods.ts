@@ -32,7 +32,7 @@ import {
 import { hasEnded } from "@quipu/tables/rules/window-entry";
 import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 import type { State } from "@quipu/tables/state";
-import { findForRead, removeExpiredKey } from "../access/overdue.ts";
+import { closedWindowsForRead, findForRead, removeExpiredKey } from "../access/overdue.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import type { WriteKind } from "./kind.ts";
 import {
@@ -117,20 +117,10 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
 function outlastsOverdue(state: State, name: KeyName): boolean {
   const { counters, logTimeMs } = state;
   if (!state.hasOverdue || findForRead(state, name.database, name.key) >= 0) return true;
-  const id = counters.find(name.database, name.key);
-  if (id >= 0 && counters.windows.isKept(id)) {
-    const { mark, used, untilMs } = counters.windows.windowOf(id);
-    if (mark !== null || (used !== 0 && untilMs > logTimeMs)) return true;
-  }
   const list = counters.find(windowDatabaseOf(name.database), name.key);
-  if (list < 0 || counters.expiresAt(list) > logTimeMs) return list >= 0;
+  if (list >= 0 && counters.expiresAt(list) > logTimeMs) return true;
   state.budget.spend(counters.windows.bytesOf(name) >> 3);
-  return counters.windows
-    .of(name)
-    .some(
-      ({ mark, used, untilMs }) =>
-        untilMs > logTimeMs || (mark !== null && (used !== 0 || counters.outliving.count(name, mark) > 0)),
-    );
+  return closedWindowsForRead(state, name).length > 0;
 }
 
 /** Stores the period, and moves the end of the customer's live counters to `endMs`. Returns false if there is no room. Throws OutOfSteps. */

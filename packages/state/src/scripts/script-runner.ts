@@ -402,8 +402,8 @@ function stepsOfArguments({ keys, args }: ScriptCall): number {
 /** Returns the steps for the data that a command has read or copied. */
 function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
   if (outcome.type === "error") {
-    // The command has paid for its work up to this member.
-    if (outcome.detail?.type === "collection" && outcome.detail.problem === "longMember") return 0;
+    // A command that meets the limit of a collection has paid for its work up to there.
+    if (outcome.detail?.type === "collection" || outcome.detail?.type === "largeHash") return 0;
     // Both errors use up all steps: a script must not catch TOO_MANY_STEPS, and VALUE_TOO_LARGE comes after much work.
     return outcome.code === "TOO_MANY_STEPS" || outcome.code === "VALUE_TOO_LARGE" ? Infinity : 0;
   }

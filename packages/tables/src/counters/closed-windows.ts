@@ -48,6 +48,8 @@ const closingCost = 4;
 /** Changing a list takes as long again for each of this many bytes. */
 const costBytes = 64;
 
+const isEmpty = ({ used, mark }: ClosedWindow): boolean => used === 0 && mark === null;
+
 export class ClosedWindows {
   readonly #counters: Counters;
 
@@ -96,7 +98,7 @@ export class ClosedWindows {
   close(id: number): void {
     const counters = this.#counters;
     const window = this.windowOf(id);
-    if (window.used === 0 && window.mark === null) return;
+    if (isEmpty(window)) return;
     const entry = counters.ensure(windowDatabaseOf(counters.database(id)), counters.key(id));
     const before = counters.collections.get(entry);
     // The first command after midnight does this, so it does not decode the list.
@@ -130,12 +132,37 @@ export class ClosedWindows {
    * held. It ignores intents. A transaction that has prepared the list replaces it, and it is then due again.
    */
   end(id: number, { logTimeMs }: EndContext): void {
+    const name = { database: clientDatabaseOf(this.#counters.database(id)), key: this.#counters.key(id) };
+    this.#put(id, this.#afterCheck(name, this.#listIn(id), logTimeMs));
+  }
+
+  /**
+   * Returns the windows that a key has once the backlog is gone, and changes nothing. `overdue` is its counter if that is
+   * only waiting to be removed, or -1.
+   */
+  upToDate(name: KeyName, overdue: number, logTimeMs: number): readonly ClosedWindow[] {
+    const closing = overdue >= 0 && this.isKept(overdue) ? this.windowOf(overdue) : undefined;
+    const all = closing === undefined || isEmpty(closing) ? this.of(name) : [...this.of(name), closing];
+    return all.some(({ untilMs }) => untilMs <= logTimeMs) ? this.#afterCheck(name, all, logTimeMs) : all;
+  }
+
+  /** Returns the number of open holds in a window, whose counter may still exist. */
+  holdsIn(name: KeyName, { mark }: ClosedWindow): number {
+    if (mark === null) return 0;
     const counters = this.#counters;
-    const [database, key] = [clientDatabaseOf(counters.database(id)), counters.key(id)];
+    const id = counters.find(name.database, name.key);
+    const own = id < 0 ? null : counters.heldMark(id);
+    return own !== null && samePosition(own, mark)
+      ? counters.held.holdsByMark(id)
+      : counters.outliving.count(name, mark);
+  }
+
+  #afterCheck(name: KeyName, windows: readonly ClosedWindow[], logTimeMs: number): readonly ClosedWindow[] {
+    const [counters, { database, key }] = [this.#counters, name];
     const checked = (window: ClosedWindow): ClosedWindow => {
       const { mark, untilMs } = window;
       if (mark === null || untilMs > logTimeMs) return window;
-      const isHeld = counters.outliving.count({ database, key }, mark) > 0;
+      const isHeld = this.holdsIn(name, window) > 0;
       if (!isHeld && window.used === 0) return window;
       const [rule, times] = [counters.rules.inherited(database, key), counters.periods.timesFor(database, key)];
       const next = isHeld ? window : { ...window, mark: null };
@@ -143,14 +170,13 @@ export class ClosedWindows {
       const { startMs, endMs } = times.at(logTimeMs);
       return { ...next, untilMs: isHeld ? endMs : keptUntilMs(rule, times, Math.max(untilMs, startMs)) };
     };
-    const all = this.#listIn(id).map(checked);
-    const staying = all.flatMap((window, at) => {
+    const all = windows.map(checked);
+    return all.flatMap((window, at) => {
       const before = all[at - 1];
       if (window.untilMs <= logTimeMs) return [];
       // A window keeps the start that reads have shown while the one before was there.
       return before !== undefined && before.untilMs <= logTimeMs ? startingAfter(window, before, logTimeMs) : window;
     });
-    this.#put(id, staying);
   }
 
   /** Closes the window of a key ahead of a backlog, unless a transaction keeps it open. */
