@@ -84,6 +84,10 @@ describe.skipIf(!hasRedis())("known differences (skipped where redis-server 7.0 
     expect(await failureBesideRedis(send("HSET h f 1"), script, send("GET a"))).toBeUndefined();
   });
 
+  test("APPEND beyond the limit of a value is one of them", async () => {
+    expect(await failureBesideRedis(send(`SET a ${"a".repeat(2 ** 20)}`), send("APPEND a 7"))).toBeUndefined();
+  });
+
   // The generator seldom gives a command too many arguments.
   test.each(comparedCommands)("$name has no other difference with 0 to 8 arguments", async ({ name }) => {
     const steps = Array.from({ length: 9 }, (_, count) => send(name.replace("|", " ") + " 1000000".repeat(count)));

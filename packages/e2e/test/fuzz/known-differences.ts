@@ -247,7 +247,7 @@ const errors = about("Errors", [
     matches: (difference) => {
       const { request, reply, expected } = difference;
       const isTooLong = request.type === "script" || Number(expected.text) > defaultLimits.valueBytesMax;
-      if (has(difference, "append") && isTooLong && fails(reply, /^ERR The value is longer/)) return true;
+      if (has(difference, "append") && isTooLong && fails(reply, /^ERR The value or reply is longer/)) return true;
       const words = treeOf(request).flatMap((part) => (part.type === "plain" ? part.words : []));
       const [longest = 0, second = 0] = words.map(({ length }) => length).toSorted((left, right) => right - left);
       if (longest > defaultLimits.keyBytesMax && fails(reply, /key that is not in KEYS/)) return true;
