@@ -3,6 +3,7 @@ import { describe, expect, test } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
+import { WindowSearch } from "../src/searches/window-search.ts";
 import { Bench, bytes } from "./bench.ts";
 import { windowsOf, withUsage } from "./support/book-bench.ts";
 import { hold, release, settleWith, windowRule } from "./support/hold-commands.ts";
@@ -157,6 +158,42 @@ describe.each([2_000, 3_000])("with a backlog at %d, a window stays for two full
     bench.tick(1);
     expect(windowsOf(bench, "uz")).toEqual([]);
   });
+});
+
+describe("if a shorter window ends before its rule has reached the counter", () => {
+  function finishRule(bench: Bench): void {
+    const search = new WindowSearch();
+    while (bench.machine.search(search));
+    for (const { key } of search.take()) bench.run({ type: "enterWindows", database: 0, keys: [key] });
+    bench.run({ type: "settleWindows", database: null, version: 2 });
+  }
+
+  test("its usage doesn't move to a later window that ends with the old one", () => {
+    const bench = withUsage();
+    for (const each of [add("u", 5), windowRule("u", 500, { keep: 2 }, 2)]) bench.run(each);
+    bench.tick(600);
+    finishRule(bench);
+    expect([bench.get("u"), windowsOf(bench, "u")]).toEqual([null, ["1000-1500 5 final"]]);
+  });
+
+  test("it stays for two full periods after the expiry of its hold", () => {
+    const bench = withUsage();
+    for (const each of [add("u", 5), hold("a", 300, { u: 1 }), windowRule("u", 250, { keep: 2 }, 2)]) bench.run(each);
+    bench.tick(300);
+    finishRule(bench);
+    for (const ms of [200, 499]) bench.tick(ms);
+    expect(windowsOf(bench, "u")).toEqual(["1000-1250 5 final"]);
+  });
+});
+
+test("an amendment that doesn't name all counters of its hold leaves the overdue ones alone", () => {
+  const bench = withUsage({}, { expiriesPerRecordMax: 1 });
+  bench.run(hold("{t}a", 9_000, { "u{t}x": 2, "u{t}y": 3 }));
+  bench.step(prepare(1, [add("u{t}x", 1)]));
+  for (let number = 0; number < 8; number++) bench.run(set(`b${number}`, "1", 1));
+  bench.tick(1_000);
+  const amendment = { ...prepare(1, [release("{t}a"), add("u{t}x", 1)]), type: "amend", atMs: 1_000 } as const;
+  expect(JSON.stringify(bench.step(amendment))).toContain("ABORTED");
 });
 
 test.each([true, false])("a window is not final while a transaction may add to it; commit: %s", (commit) => {

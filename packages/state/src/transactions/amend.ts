@@ -9,7 +9,7 @@ import { removeOverdueOfAll } from "../apply/apply-transaction.ts";
 import type { AmendCommand } from "../record/step-commands.ts";
 import { expireIfDue, fence, settle } from "./finish.ts";
 import { needsOfWork } from "./needs.ts";
-import { vote } from "./prepare.ts";
+import { areAllNamed, vote } from "./prepare.ts";
 import { stallOf } from "./stall.ts";
 
 /** After any answer but "prepared", the coordinator has to abort the transaction. */
@@ -22,7 +22,7 @@ export function applyAmendment(state: State, step: AmendCommand): StepAnswer {
   if (needs === undefined) return { type: "failed", code: "INVALID_ARGUMENT" };
   const keys = notReserved(branch, needs);
   if (keys.length > 0 && stallOf(state, { keys, everything: false }) !== undefined) return { type: "die" };
-  if (state.hasOverdue) removeOverdueOfAll(state, step.work);
+  if (state.hasOverdue && areAllNamed(state, step.work, needs)) removeOverdueOfAll(state, step.work);
   const reservations = branch.slots.flatMap((slot) => slot.reservations);
   state.context.pinnedMs = step.atMs;
   state.branches.beforeChange(branch);

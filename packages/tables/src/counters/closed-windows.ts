@@ -11,7 +11,7 @@ import { clientDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/
 import { type KeyName, type Position, samePosition } from "../common/keys.ts";
 import { type EffectiveRule, keepsWindows } from "../rules/rule-set.ts";
 import { dayMs, lengthMsOf, type WindowTimes } from "../rules/window.ts";
-import { type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
+import { hasEnded, type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
 import type { EndContext } from "../storage/state-table.ts";
 import type { HeldTotals, OutlivingHolds } from "./held-counters.ts";
 
@@ -182,18 +182,17 @@ export class ClosedWindows {
   /** Closes the window of a key ahead of a backlog, unless a transaction keeps it open. */
   closeIfDue({ database, key }: KeyName, context: EndContext): void {
     const id = this.#counters.find(database, key);
-    if (id >= 0 && this.isKept(id) && !context.hasIntent(id) && !context.isAmending) this.#endIfDue(id, context);
+    if (id < 0 || !this.isKept(id) || context.hasIntent(id) || context.isAmending) return;
+    if (hasEnded({ counters: this.#counters, logTimeMs: context.logTimeMs }, id)) this.#endAhead(id, context);
   }
 
   /** Handles the list of a key ahead of a backlog: see {@link ClosedWindows.end}. */
   checkIfDue({ database, key }: KeyName, context: EndContext): void {
     const id = this.#counters.find(windowDatabaseOf(database), key);
-    if (id >= 0) this.#endIfDue(id, context);
+    if (id >= 0 && this.#counters.expiresAt(id) <= context.logTimeMs) this.#endAhead(id, context);
   }
 
-  #endIfDue(id: number, context: EndContext): void {
-    const dueMs = this.#counters.expiresAt(id);
-    if (dueMs < 0 || dueMs > context.logTimeMs) return;
+  #endAhead(id: number, context: EndContext): void {
     context.costAhead += Math.ceil(this.costOf(id));
     this.#counters.end(id, context);
   }

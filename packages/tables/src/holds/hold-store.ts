@@ -553,7 +553,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
    */
   catchUpWindows(database: number, amounts: readonly HeldAmount[], context: EndContext): void {
     const counters = this.#counters;
-    if (counters.expiry.nextMs > context.logTimeMs) return;
+    if (counters.expiry.nextMs > context.logTimeMs && counters.rules.areWindowsSettled) return;
     for (const amount of amounts) {
       const name = { database, key: amount.key };
       counters.windows.closeIfDue(name, context);

@@ -81,7 +81,8 @@ function wasUsedSinceRule(counters: WindowCounters, id: number): boolean {
 export function lacksWindow(now: Now, id: number): boolean {
   if (now.counters.rules.areWindowsSettled) return false;
   const expiresAtMs = expiryByRule(now, id);
-  return expiresAtMs !== undefined && now.counters.expiresAt(id) !== expiresAtMs;
+  // A key that has ended can have the right expiry by chance, if its old window ends together with the current one.
+  return expiresAtMs !== undefined && (now.counters.expiresAt(id) !== expiresAtMs || hasEnded(now, id));
 }
 
 /** Gives the key the end of the present window, if it lacks one. */
