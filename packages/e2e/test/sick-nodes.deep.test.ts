@@ -48,6 +48,10 @@ test.for(["with an own log", "in a datastore"])("each advice helps %s", async (k
     expect(await count(node)).toBeTypeOf("number");
   };
 
+  // A node takes its shortest round trip for the distance, and those during a start can be as slow as the fault.
+  const nearPeers = async (): Promise<number | undefined> =>
+    (await cluster.status(one))?.cluster?.nodes.filter(({ roundTripMs }) => (roundTripMs ?? Infinity) < 50).length;
+  await expect.poll(nearPeers, patiently).toBe(2);
   for (const other of [two, three]) {
     cluster.proxyOf(one).set(other.name, { ...openLink, delayMs: 200 });
     cluster.proxyOf(other).set(one.name, { ...openLink, delayMs: 200 });
