@@ -32,10 +32,15 @@ async function connectionTo({ respPort }: ChildServer): Promise<RawConnection> {
   return connection;
 }
 
-/** Adds keys until one is refused. Resolves to those that were accepted, and the refusal. */
-async function fill(connection: RawConnection, mebibytesMax: number): Promise<[readonly string[], string]> {
+/** Adds keys after the `existing` ones until one is refused. Resolves to all that then exist, and the refusal. */
+async function fill(
+  connection: RawConnection,
+  mebibytesMax: number,
+  existing = 0,
+): Promise<[readonly string[], string]> {
   const keys = keysOf(16 * mebibytesMax);
   for (const [at, key] of keys.entries()) {
+    if (at < existing) continue;
     const reply = await connection.ask("SET", key, value);
     if (reply instanceof RawError) return [keys.slice(0, at), reply.text];
   }
@@ -190,8 +195,18 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       expect(await ask(first, "INCR", "visits")).toBe(2);
       await first.stop("SIGKILL");
       const second = await startServer(...flags);
-      expect(await ask(second, "DEL", ...keys)).toBe(keys.length);
-      await expect.poll(() => second.log, patiently).toContain("the datastore has free space again");
+      // A checkpoint may have freed some room since the refusal.
+      const connection = await connectionTo(second);
+      let all = keys;
+      const logAfterFilling = async (): Promise<string> => {
+        [all] = await fill(connection, 1.5 * roomMebibytes, all.length);
+        return second.log;
+      };
+      await expect.poll(logAfterFilling, patiently).toContain("the datastore is nearly full");
+      expect(await ask(second, "DEL", ...all)).toBe(all.length);
+      await expect
+        .poll(() => second.log, patiently)
+        .toMatch(/the datastore has free space again(?!.*"msg":"the datastore is nearly full)/s);
       await expect.poll(() => ask(second, "SET", "new", value), patiently).toBe("OK");
       expect(await ask(second, "INCR", "visits")).toBe(3);
     });

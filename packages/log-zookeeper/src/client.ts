@@ -32,6 +32,8 @@ const pauseMs = 20;
 export class Client {
   /** The endpoints, as readable text. */
   readonly where: string;
+  /** The total size of the values that this client has written, or may have. */
+  writtenBytes = 0;
   readonly #options: ClientOptions;
   readonly #session: Session;
   readonly #access: Access;
@@ -126,7 +128,7 @@ export class Client {
    */
   createWithRetry(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
-      this.#codeOf(path, await this.#session.ask(create(path, value, this.#access))),
+      this.#codeOf(path, await this.#counted(value.length, this.#session.ask(create(path, value, this.#access)))),
     );
   }
 
@@ -136,7 +138,7 @@ export class Client {
    */
   setWithRetry(path: string, value: Uint8Array): Promise<number> {
     return this.#insist("write", async () =>
-      this.#codeOf(path, await this.#session.ask(setData(path, value, anyVersion))),
+      this.#codeOf(path, await this.#counted(value.length, this.#session.ask(setData(path, value, anyVersion)))),
     );
   }
 
@@ -205,8 +207,14 @@ export class Client {
     throw this.#refusal(path, reply.value.code);
   }
 
+  /** Counts a write when it has ended, so that a measurement that it causes includes it. */
+  #counted<T>(bytes: number, write: Promise<T>): Promise<T> {
+    return write.finally(() => (this.writtenBytes += bytes));
+  }
+
   async #transact(operations: readonly Operation[]): Promise<TransactionResult> {
-    const reply = await this.#session.ask(transaction(operations, this.#access));
+    const bytes = operations.reduce((sum, each) => sum + ("value" in each ? each.value.length : 0), 0);
+    const reply = await this.#counted(bytes, this.#session.ask(transaction(operations, this.#access)));
     const first = operations[0]?.path ?? "";
     if (!reply.done) throw this.#refusal(first, reply.code);
     const result = reply.value;

@@ -39,7 +39,7 @@ export interface ZooKeeperOptions {
   readonly appendsMax?: number;
   /** The size that the data should stay below: a quarter of the servers' heap. Default: 256 MiB. */
   readonly bytesMax?: number;
-  /** The size of the data is measured at most this often, and only while somebody asks for `room`; default 10,000. */
+  /** While somebody asks for `room`, the data is measured this often, and after large writes; default 10,000. */
   readonly measureIntervalMs?: number;
 }
 
@@ -59,6 +59,8 @@ const appendsMaxDefault = 1_000_000_000;
  * large value can take twice its size there, and the server needs as much again for its own work.
  */
 const bytesMaxDefault = 256 * 1024 * 1024;
+/** The share of that size after which a writer measures again. Ten seconds of writes can exhaust the servers' heap. */
+const unmeasuredShareMax = 1 / 64;
 /** If several clients create the prefix at once, all but one check again. */
 const prepareAttemptsMax = 5;
 
@@ -99,13 +101,16 @@ class ZooKeeperService implements ExternalService {
     this.description = `${this.#client.where}, prefix ${prefix}`;
     const ready = (): Promise<Client> => this.#ready();
     this.#bytesMax = options.bytesMax ?? bytesMaxDefault;
-    this.#usage = new Usage(ready, this.#layout, options.measureIntervalMs ?? 10_000);
+    this.#usage = new Usage(ready, this.#layout, {
+      ms: options.measureIntervalMs ?? 10_000,
+      bytes: unmeasuredShareMax * this.#bytesMax,
+    });
     this.registers = new ZooKeeperRegisters(ready, this.#layout, this.valueBytesMax);
     this.blobs = new ZooKeeperBlobs(ready, this.#layout, this.valueBytesMax);
   }
 
   get room(): ExternalService["room"] {
-    const { usedBytes } = this.#usage;
+    const usedBytes = this.#usage.usedBytes(this.#client.writtenBytes);
     return usedBytes === undefined ? undefined : { usedBytes, bytesMax: this.#bytesMax };
   }
 

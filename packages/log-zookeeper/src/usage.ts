@@ -11,24 +11,31 @@ const nodeBytes = 400;
 /** The number of batches of a log whose size is asked for. */
 const samplesMax = 32;
 
+/** The pause between two measurements. It ends with the time or with the writes of this client, whichever comes first. */
+interface Interval {
+  readonly ms: number;
+  readonly bytes: number;
+}
+
 export class Usage {
   readonly #client: () => Promise<Client>;
   readonly #layout: Layout;
-  readonly #intervalMs: number;
+  readonly #interval: Interval;
   /** The sizes in the last measurement, by a key that changes with the content. Blobs are taken to keep their size. */
   #sizes: ReadonlyMap<string, number> = new Map();
   #usedBytes: number | undefined;
-  #dueAtMs = 0;
+  #due: Interval = { ms: 0, bytes: 0 };
 
-  constructor(client: () => Promise<Client>, layout: Layout, intervalMs: number) {
+  constructor(client: () => Promise<Client>, layout: Layout, interval: Interval) {
     this.#client = client;
     this.#layout = layout;
-    this.#intervalMs = intervalMs;
+    this.#interval = interval;
   }
 
-  /** The result of the last measurement. Starts the next one if it is due. */
-  get usedBytes(): number | undefined {
-    if (performance.now() >= this.#dueAtMs) void this.#measureInBackground();
+  /** Returns the last measurement, and starts the next one if it is due. `writtenBytes` is the client's total. */
+  usedBytes(writtenBytes: number): number | undefined {
+    if (performance.now() >= this.#due.ms || writtenBytes >= this.#due.bytes)
+      void this.#measureInBackground(writtenBytes);
     return this.#usedBytes;
   }
 
@@ -46,15 +53,15 @@ export class Usage {
     this.#usedBytes = Math.round(sizes.reduce((sum, [, bytes]) => sum + bytes, 0));
   }
 
-  async #measureInBackground(): Promise<void> {
-    this.#dueAtMs = Infinity;
+  async #measureInBackground(writtenBytes: number): Promise<void> {
+    this.#due = { ms: Infinity, bytes: Infinity };
     try {
       await this.measure();
     } catch (error) {
       // The last result stays. The logs report an ensemble that is unreachable or damaged.
       if (!(error instanceof QuipuError)) throw error;
     }
-    this.#dueAtMs = performance.now() + this.#intervalMs;
+    this.#due = { ms: performance.now() + this.#interval.ms, bytes: writtenBytes + this.#interval.bytes };
   }
 
   async #measureLog(client: Client, paths: LogPaths): Promise<readonly [key: string, bytes: number]> {

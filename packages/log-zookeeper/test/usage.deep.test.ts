@@ -28,6 +28,21 @@ describe.skipIf(zooKeeperMissing() !== undefined)("zookeeper, the data as a whol
     expect(reader.room?.usedBytes).toBe(100_000);
   });
 
+  test.each(["batches", "blobs"])(
+    "a client that writes many %s measures again before the interval is over",
+    async (kind) => {
+      const place = { endpoints: ensemble.endpoints, prefix: newPrefix(), timeoutMs: 20_000 };
+      const service = openService({ ...place, bytesMax: 5_000_000, measureIntervalMs: Infinity });
+      const usedBytes = (): number | undefined => service.room?.usedBytes;
+      await service.createLog("a");
+      const log = await service.openLog("a");
+      await expect.poll(usedBytes, { timeout: 20_000 }).toBe(0);
+      if (kind === "blobs") await service.blobs.put("chunk/1", new Uint8Array(99_600));
+      else await log.append(await log.head(), new Uint8Array(99_600), lsn(2));
+      await expect.poll(usedBytes, { timeout: 20_000 }).toBe(100_000);
+    },
+  );
+
   test("the fingerprint survives a restart, and differs for the same nodes created again", async () => {
     const place = { endpoints: ensemble.endpoints, prefix: newPrefix(), timeoutMs: 20_000 };
     const fingerprint = await openService(place).fingerprint();
