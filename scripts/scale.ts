@@ -92,7 +92,7 @@ function draw(lines: readonly Line[]): void {
   writeFileSync(file, drawChart(nodes, { title: "additions per second", ticks: rates }, all));
 }
 
-/** Returns the column "beside three" of a group's table in docs/benchmarks.md. */
+/** Returns the column "vs. three nodes" of a group's table in docs/benchmarks.md. */
 function measuredBy(group: string): Line["points"] {
   const rows = readSection(group).matchAll(/^\| (\d+) \|[^|]+\| ([\d.]+) /gm);
   return [...rows].map(([, nodes, ratio]) => [Number(nodes), Number(ratio)]);

@@ -43,7 +43,7 @@ export function verdict(ratio: number, target: number): string {
 }
 
 export function heading(title: string, theirs: string): void {
-  print(`\n### ${title}\n\n| what | ours, per s: median (range) | ${theirs} | ratio | target |\n|---|--:|--:|--:|--:|`);
+  print(`\n### ${title}\n\n| workload | Quipu, per second | ${theirs} | ratio | target |\n|---|--:|--:|--:|--:|`);
 }
 
 /** Prints a comparison. `target` is the lowest ratio, as "0.8" or "≥ 5", or the lowest rate, as "≥ 30k/s". */

@@ -36,7 +36,7 @@ const variants = [
   { name: "one server", nodes: 1, shards: 1, isTagged: true, target: "≥ 1.5" },
   { name: "three nodes, one shard", nodes: 3, shards: 1, isTagged: true, target: "≥ 0.5" },
   { name: "three nodes, three shards, with a hash tag", nodes: 3, shards: 3, isTagged: true, target: "≥ 0.8" },
-  { name: "the same without a hash tag", nodes: 3, shards: 3, isTagged: false, target: "≥ 0.3" },
+  { name: "three nodes, three shards, without a hash tag", nodes: 3, shards: 3, isTagged: false, target: "≥ 0.3" },
 ] as const;
 
 export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<void> {
@@ -58,7 +58,12 @@ export async function benchmarkBudgets({ pairs, scale }: BenchOptions): Promise<
           return await interleaved(pairs, ofOurs, () => jobsPerSecond(theirs, count, seconds));
         };
         row(name, await compare(ours), target);
-        if (!isTagged) row("the same as four separate holds", await compare({ ...ours, run: ours.runSeparately }), "–");
+        if (!isTagged)
+          row(
+            "three nodes, three shards, four separate holds",
+            await compare({ ...ours, run: ours.runSeparately }),
+            "–",
+          );
         await ours.close();
       } finally {
         await cluster.stop();
@@ -81,7 +86,7 @@ const sumOfCsv = `http.get(process.argv[1], (input) => {
 export async function benchmarkBudgetEnds({ scale }: BenchOptions): Promise<void> {
   const count = 1_000_000 * scale;
   print(`\n### ${count} that end in the same millisecond, on one server\n`);
-  print("| what | longest wait of an addition in the next 15 s, ms (goal: 100) | in the 5 s before |\n|---|--:|--:|");
+  print("| event | longest wait of an addition in the next 15 s, ms (goal: 100) | in the 5 s before |\n|---|--:|--:|");
   const windows = (more: string) => async (port: number, endMs: number) => {
     await fill(port, 1, () => `Q.RULE SET c: EVERY day FROM ${new Date(endMs).toISOString().slice(0, 16)}${more}\r\n`);
     await fill(port, count, (at) => `INCR c:${at}\r\n`);

@@ -11,14 +11,14 @@ async function load(kind: Kind, port: number, callers: number, keys: number, sca
 }
 
 export async function benchmarkClients({ quipu, redis, pairs, scale }: SingleServers): Promise<void> {
-  heading("Node clients, closed loop, every counter read back and equal", "theirs");
+  heading("Node clients, closed loop, every counter read back and equal", "other system");
   for (const callers of [64, 1024]) {
     for (const keys of [1, 100_000]) {
       const rate = async (kind: Kind, port: number): Promise<number> =>
         (await load(kind, port, callers, keys, scale)).requestsPerSecond;
       const where = `${callers} callers, ${keys} counter(s)`;
       row(
-        `ioredis on ours / ioredis on redis, ${where}`,
+        `ioredis on Quipu / ioredis on redis, ${where}`,
         await interleaved(
           pairs,
           () => rate("ioredis", quipu.port),
@@ -27,7 +27,7 @@ export async function benchmarkClients({ quipu, redis, pairs, scale }: SingleSer
         "1.0",
       );
       row(
-        `SDK with sessions / ioredis on ours, ${where}`,
+        `SDK with sessions / ioredis on Quipu, ${where}`,
         await interleaved(
           pairs,
           () => rate("sdk", quipu.port),

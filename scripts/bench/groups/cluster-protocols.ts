@@ -78,10 +78,10 @@ async function servers(cluster: QuipuCluster): Promise<readonly { readonly name:
   const leader = await cluster.leader();
   if (leader === undefined) throw new Error("the nodes do not agree on a leader");
   const [follower] = await cluster.followers();
-  const leaderHandler = { name: "the leader's server", port: cluster.port(leader) };
+  const leaderHandler = { name: "through the leader", port: cluster.port(leader) };
   return follower === undefined
     ? [leaderHandler]
-    : [leaderHandler, { name: "a follower's server", port: cluster.port(follower) }];
+    : [leaderHandler, { name: "through a follower", port: cluster.port(follower) }];
 }
 
 /** Returns a multiple of the pipeline depth, because redis-benchmark sends only complete pipelines. */

@@ -85,7 +85,7 @@ async function contendWith(others: readonly Rival[], options: BenchOptions): Pro
   const cluster = await startCluster(options.nodes);
   const aloneRows: string[] = [];
   try {
-    heading(`SDK on ${cluster.name}, closed loop, one client process`, "theirs");
+    heading(`SDK on ${cluster.name}, closed loop, one client process`, "other system");
     aloneRows.push(await aloneRow(cluster, "sdk", "< 1", options));
     for (const rival of others) {
       const peer = await rival.start();

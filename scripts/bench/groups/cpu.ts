@@ -6,7 +6,7 @@ import { cpuSecondsOf } from "../process-usage.ts";
 import { type BenchServer, requestsOf, type SingleServers } from "./single-servers.ts";
 
 export async function benchmarkCpu({ quipu, redis, pairs, scale }: SingleServers): Promise<void> {
-  print("\n### CPU seconds of the server per million increments\n\n| load | ours | redis |\n|---|--:|--:|");
+  print("\n### CPU seconds of the server per million increments\n\n| load | Quipu | Redis |\n|---|--:|--:|");
   for (const depth of [1, 16, 64]) {
     const requests = requestsOf(depth, scale);
     const load = ["-t", "incr", "-c", "50", "-P", String(depth), "-n", requests];

@@ -47,13 +47,13 @@ export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions):
     row("jobs: hold and settle four counters", await interleaved(pairs, jobs(ours), jobs(theirs)), "≥ 3");
     await Promise.all([ours.close(), theirs.close()]);
     const single = await compare(1, 1000, "p50Ms");
-    print("\n| one caller, p50, ms | ours | one UPDATE | ratio | target |\n|---|--:|--:|--:|--:|");
+    print("\n| one caller, p50, ms | Quipu | one UPDATE | ratio | target |\n|---|--:|--:|--:|--:|");
     print(`| | ${withRange(single.ours, 2)} | ${withRange(single.theirs, 2)} | ${atMost(single.ratio, 2)} |`);
   });
 }
 
 export async function benchmarkDatastoreNodes(options: BenchOptions): Promise<void> {
-  print("\n### Nodes on PostgreSQL\n\n| what | median (range) | target |\n|---|--:|--:|");
+  print("\n### Nodes on PostgreSQL\n\n| measurement | median (range) | target |\n|---|--:|--:|");
   await onPostgres(async (postgres, start) => {
     const [three, six] = [await start(3), await start(6)];
     for (const cluster of [three, six]) await cluster.giveEachNodeAShard(2);
@@ -135,7 +135,7 @@ export async function benchmarkDatastoreStart({ pairs, scale }: BenchOptions): P
         () => redis.kill(0).then(() => timed(() => redis.restart(0), theirPort)),
       );
       print(`\n### Start after kill -9, ${count.toLocaleString("en")} counters\n`);
-      print("| ours on an empty disk, s | Redis from its own disk | ratio | target |\n|--:|--:|--:|--:|");
+      print("| Quipu on an empty disk, s | Redis from its own disk | ratio | target |\n|--:|--:|--:|--:|");
       print(`| ${withRange(ours, 1)} | ${withRange(theirs, 1)} | ${atMost(ratio, 1.5)} |`);
     });
   } finally {

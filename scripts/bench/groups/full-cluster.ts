@@ -48,8 +48,8 @@ async function measure(log: string, { scale }: BenchOptions, datastore?: string)
   });
   try {
     const filler = new Filler(cluster, Math.round(keyBytes / scale));
-    print(`\n### Full nodes of ${memoryMebibytes} MiB get more nodes, with ${log}\n`);
-    print("| nodes | keys | beside three | last refusal, s | highest RSS, MiB |\n|---|--:|--:|--:|--:|");
+    print(`\n### Growing a full cluster of ${memoryMebibytes} MiB nodes, using ${log}\n`);
+    print("| nodes | keys | vs. three nodes | last rejection, s | peak RSS, MiB |\n|---|--:|--:|--:|--:|");
     await filler.fill();
     const ofThree = filler.keys;
     print(`| 3 | ${ofThree} | | | ${await peakOf(cluster.nodes)} |`);
@@ -63,11 +63,11 @@ async function measure(log: string, { scale }: BenchOptions, datastore?: string)
     const [restarted] = cluster.nodes as readonly [LocalNode];
     await restarted.server.stop("SIGKILL");
     await restarted.server.restart();
-    await printRecovered("after a restart of one", cluster, filler.keys);
+    await printRecovered("after restarting one node", cluster, filler.keys);
     await Promise.all(cluster.nodes.map(({ server }) => server.stop("SIGTERM")));
     for (const [index, node] of cluster.nodes.entries()) damage(node, (index + 1) / (cluster.nodes.length + 2));
     await Promise.all(cluster.nodes.map(({ server }) => server.restart()));
-    await printRecovered("after a repair of all", cluster, filler.keys);
+    await printRecovered("after repairing all nodes", cluster, filler.keys);
   } finally {
     await cluster.stop("SIGKILL");
     directory.remove();

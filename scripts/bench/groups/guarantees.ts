@@ -5,7 +5,7 @@ import { fill } from "../fill.ts";
 import { rate, requestsOf, type SingleServers } from "./single-servers.ts";
 
 export async function benchmarkBounds({ quipu, pairs, scale }: SingleServers): Promise<void> {
-  heading("Bounded counters", "ours, not bounded");
+  heading("Bounded counters", "without bounds");
   const keys = 100_000;
   await fill(
     quipu.port,
@@ -28,7 +28,7 @@ export async function benchmarkBounds({ quipu, pairs, scale }: SingleServers): P
 }
 
 export async function benchmarkOnce({ quipu, pairs, scale }: SingleServers): Promise<void> {
-  heading("Idempotency keys", "ours, plain INCR");
+  heading("Idempotency keys", "plain INCR");
   const common = ["-c", "50", "-P", "16", "-r", "999999999999", "-n", String(Math.round(300_000 * scale))];
   const once = [...common, "Q.ONCE", "id:__rand_int__", "INCR", "once-counter"];
   const summary = await interleaved(

@@ -15,7 +15,7 @@ const lookPauseMs = 500;
 
 export async function benchmarkHandOvers({ minutes, systems: names }: BenchOptions): Promise<void> {
   print(`\n### A healthy cluster at full load for ${minutes} minutes: the SDK with ${load.callers} callers\n`);
-  print("| | additions per s | times that a node was not ready | hand-overs | goal |\n|---|--:|--:|--:|--:|");
+  print("| | increments per second | times a node became unready | leader changes | goal |\n|---|--:|--:|--:|--:|");
   for (const { name, title, missing } of systems) {
     if (name === "etcd" || names?.includes(name) === false) continue;
     if (missing() !== undefined) {

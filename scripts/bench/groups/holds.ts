@@ -14,7 +14,7 @@ const callers = 64;
 const secondsPerRun = 3;
 
 export async function benchmarkHolds(options: BenchOptions): Promise<void> {
-  heading("Hold and settle, 64 callers, pairs of requests", "theirs");
+  heading("Hold and settle, 64 callers, pairs of requests", "other system");
   await beside(await startCluster(1), await startRedisWithReplicas(0), "redis-holds", ["≥ 1.0", "≥ 1.0"], options);
   await beside(await startCluster(3), await startPostgresWithReplica(), "postgres-holds", ["≥ 5", "–"], options);
 }

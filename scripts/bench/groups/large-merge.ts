@@ -44,7 +44,7 @@ export async function benchmarkLargeMerge({ pairs, scale }: BenchOptions): Promi
     const of = (field: keyof (typeof rounds)[number], digits: number): string =>
       withRange(spread(rounds.map((round) => round[field])), digits);
     print(`\n### Two shards with ${counters} counters each are merged, on three nodes: median (range)\n`);
-    print("| what | | target |\n|---|--:|--:|");
+    print("| measurement | | target |\n|---|--:|--:|");
     print(`| the merge takes, s | ${of("seconds", 1)} | – |`);
     print(`| adds meanwhile, beside those before | ${of("rate", 2)} | – |`);
     print(`| longest wait of an add without a merge, ms | ${of("calmMs", 0)} | – |`);

@@ -171,16 +171,16 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
   try {
     const [quipu, redis] = [await servers.addFirst(), await servers.add("redis")];
     print(
-      `\n### ${count.toLocaleString("en")} counters\n\n| what | ours | Redis | ratio | target |\n|---|--:|--:|--:|--:|`,
+      `\n### ${count.toLocaleString("en")} counters\n\n| measurement | Quipu | Redis | ratio | target |\n|---|--:|--:|--:|--:|`,
     );
     const create = (index: number): string => `INCRBY ${keyOf(index)} ${1 + (index % 1000)}\r\n`;
     const memory = [await bytesForEach(quipu, count, create), await bytesForEach(redis, count, create)] as const;
-    compare("memory for each, bytes", [[memory[0].resting, memory[1].resting]], "≤ 1");
-    compare("with the buffers of a load at full speed", [[memory[0].busy, memory[1].busy]], "–");
+    compare("memory per key, bytes", [[memory[0].resting, memory[1].resting]], "≤ 1");
+    compare("including buffers at full load", [[memory[0].busy, memory[1].busy]], "–");
     await underLoad(quipu, redis, { count, pairs, location: servers.at("backup") });
     const restart = (server: Server): Promise<number> => server.kill().then(() => server.start(count));
     const starts = await times(pairs, async (): Promise<Pair> => [await restart(quipu), await restart(redis)]);
-    compare("start after kill -9, s", starts, "≤ 0.7");
+    compare("restart after kill -9, s", starts, "≤ 0.7");
     const copy = async (server: Server): Promise<number> => {
       const seconds = await server.start(count);
       await server.kill();
@@ -189,11 +189,11 @@ export async function benchmarkLargeState({ pairs, scale }: BenchOptions): Promi
     const restored = await servers.add("quipu");
     const { seconds } = await runCommand(["restore", "--from", servers.at("backup"), "--data", restored.directory]);
     const redisStart = spread(starts.map(([, theirs]) => theirs)).median;
-    compare("restore and start, beside a start, s", [[seconds + (await copy(restored)), redisStart]], "≤ 2");
+    compare("restore and start vs. a Redis restart, s", [[seconds + (await copy(restored)), redisStart]], "≤ 2");
     const joined = await copy(await servers.add("quipu", "--join", `127.0.0.1:${quipu.ports.peer}`));
     await quipu.kill();
     const replica = await servers.add("redis", "--replicaof", "127.0.0.1", redis.ports.resp, "--appendonly", "no");
-    compare("a new replica, s", [[joined, await copy(replica)]], "≤ 2");
+    compare("adding a replica, s", [[joined, await copy(replica)]], "≤ 2");
   } finally {
     await servers.close();
   }
@@ -228,8 +228,8 @@ async function underLoad(
     );
   const wait = (): Promise<void> => pause(steadyMs);
   const steady = await times(pairs, () => both(wait, wait));
-  row("p99 of 10,000 adds a second, ms", steady, "p99Ms", "≤ 2");
-  row("the slowest of them, ms", steady, "maxMs", "–");
+  row("p99 at 10,000 increments per second, ms", steady, "p99Ms", "≤ 2");
+  row("maximum latency at that rate, ms", steady, "maxMs", "–");
   const saves = await times(pairs, () => {
     rmSync(location, { recursive: true, force: true });
     return both(
@@ -237,15 +237,15 @@ async function underLoad(
       () => redis.ask("BGSAVE").then(() => untilSaved(redis)),
     );
   });
-  row("a backup under that load, beside BGSAVE, s", saves, "seconds", "≤ 2");
-  row("p99 meanwhile, ms", saves, "p99Ms", "≤ 2");
+  row("backup at that rate vs. BGSAVE, s", saves, "seconds", "≤ 2");
+  row("p99 during the backup, ms", saves, "p99Ms", "≤ 2");
   const wholeBytes = bytesIn(location);
   await backUp(quipu, location);
   const beforeBytes = bytesIn(location);
   await fill(quipu.ports.resp, Math.round(count / 100), add);
   await backUp(quipu, location);
   compare(
-    "a backup after 1 % has changed, beside our first, MB",
+    "backup after 1% changed vs. Quipu's full backup, MB",
     [[(bytesIn(location) - beforeBytes) / 1e6, wholeBytes / 1e6]],
     "≤ 0.1",
   );
@@ -283,11 +283,11 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
     const full = await servers.addFirst();
     const { busy, resting: bytes } = await bytesForEach(full, count, send);
     print(
-      `\n### ${count.toLocaleString("en")} idempotency keys\n\n| what | ours | beside | ratio | target |\n|---|--:|--:|--:|--:|`,
+      `\n### ${count.toLocaleString("en")} idempotency keys\n\n| measurement | Quipu | baseline | ratio | target |\n|---|--:|--:|--:|--:|`,
     );
-    print(`| memory for each, bytes | ${bytes.toFixed(1)} | | | ≤ 8${bytes > 8 ? ": **missed**" : ""} |`);
-    print(`| with the buffers of a load at full speed | ${busy.toFixed(1)} | | | – |`);
-    print(`| disk for each, bytes | ${(bytesIn(full.directory) / count).toFixed(0)} | | | – |`);
+    print(`| memory per key, bytes | ${bytes.toFixed(1)} | | | ≤ 8${bytes > 8 ? ": **missed**" : ""} |`);
+    print(`| including buffers at full load | ${busy.toFixed(1)} | | | – |`);
+    print(`| disk per key, bytes | ${(bytesIn(full.directory) / count).toFixed(0)} | | | – |`);
     const rates = await times(pairs, async (): Promise<Pair> => {
       const empty = await servers.addFirst();
       await empty.start();
@@ -296,9 +296,9 @@ export async function benchmarkManyRetries({ pairs, scale }: BenchOptions): Prom
       await empty.kill();
       return [await rate(full, timed), theirs];
     });
-    compare("Q.ONCE, thousands a second, beside an empty server", rates, "≥ 0.7");
+    compare("Q.ONCE vs. an empty server, thousands per second", rates, "≥ 0.7");
     await full.kill();
-    print(`| start after kill -9, s | ${(await full.start(countersOfRetries)).toFixed(1)} | | | – |`);
+    print(`| restart after kill -9, s | ${(await full.start(countersOfRetries)).toFixed(1)} | | | – |`);
     for (let trial = 0; trial < 1_000; trial++) {
       const index = Math.floor(Math.random() * count);
       const reply = await full.ask(...requestOf(index));

@@ -66,6 +66,6 @@ export async function benchmarkSortedSets({ quipu, redis, scale }: SingleServers
     bytes.push(Math.round(((await filled(count)) - before) / count));
   }
   const [ours = 0, theirs = 0] = bytes;
-  print("\n### Resident memory of a sorted set with ten members of 16 bytes, and an expiry\n");
+  print("\n### Resident memory of a sorted set with ten 16-byte members and a TTL\n");
   print(`Quipu ${ours} bytes, Redis ${theirs} bytes: ${(ours / theirs).toFixed(2)} × (goal: at most 2).`);
 }

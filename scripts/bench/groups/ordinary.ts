@@ -80,8 +80,10 @@ export async function benchmarkOrdinary(options: BenchOptions): Promise<void> {
     await Promise.all(checkouts.map((each) => warm(each, warmUpSeconds.quipu)));
     await warm(bare, warmUpSeconds.bare);
 
-    print(`\n### An ordinary day of three nodes, with ${connections} connections: median (range)\n`);
-    print("| load | figure | Quipu | beside | its figure | ratio | target | stolen cores, at most | rounds repeated |");
+    print(`\n### Three nodes with ${connections} connections: median (range)\n`);
+    print(
+      "| load | metric | Quipu | baseline | its result | ratio | target | max. CPU steal, cores | rounds repeated |",
+    );
     print("|---|---|--:|---|--:|--:|--:|--:|--:|");
     const idle = await idleTogether([...checkouts, etcd], options);
     if (beside !== undefined) printRows("idle", "the other checkout", idle, 1, [["cores"]]);
@@ -89,7 +91,7 @@ export async function benchmarkOrdinary(options: BenchOptions): Promise<void> {
 
     const compare = async (floor: Peer, perSecond: number, disk: string, targets: Targets): Promise<void> => {
       const rounds = await inTurns([quipu, floor], perSecond, options);
-      printRows(`${perSecond.toLocaleString("en")} adds a second${disk}`, floor.name, rounds, 1, targets);
+      printRows(`${perSecond.toLocaleString("en")} increments/s${disk}`, floor.name, rounds, 1, targets);
     };
     await compare(bare, 2000, "", [["cores"], ...latencyTargets]);
     await compare(bare, 200, "", [["cores", 1.5], ...latencyTargets, ["megabytes", 2]]);

@@ -42,19 +42,19 @@ const measures: readonly Measure[] = [
     goal: ({ goals }) => atMost(goals?.gapMsMax, "", ({ sdkGapMs, othersGapMs }) => Math.max(sdkGapMs, othersGapMs)),
   },
   {
-    title: "p50 of the SDK, ms: before → after 10 s",
+    title: "SDK p50 latency, ms: before the fault → 10 s into it",
     cell: ({ beforeMs, afterMs }) =>
       `${beforeMs.toFixed(1)} → ` +
       (Number.isNaN(afterMs) ? "no write" : `${afterMs.toFixed(1)} (${(afterMs / beforeMs).toFixed(2)} ×)`),
     goal: ({ goals }) => atMost(goals?.slowdownMax, " ×", ({ beforeMs, afterMs }) => afterMs / beforeMs),
   },
   {
-    title: "Refused or failed requests: the SDK; clients of the other nodes",
+    title: "Rejected or failed requests: the SDK; clients of the other nodes",
     cell: ({ sdkErrors, othersErrors }) => `${sdkErrors.length}; ${othersErrors.length}`,
-    goal: ({ goals }) => atMost(goals?.refusedMax, " at the other nodes", ({ othersErrors }) => othersErrors.length),
+    goal: ({ goals }) => atMost(goals?.refusedMax, " on the other nodes", ({ othersErrors }) => othersErrors.length),
   },
   {
-    title: "Time until `quipu status` at both other nodes names the node, s",
+    title: "Time until `quipu status` on both other nodes reports the node, s",
     cell: ({ namedMs }) => {
       if (namedMs === undefined) return "–";
       return namedMs === Infinity ? `not in ${watchedMs / 1000} s` : seconds(namedMs);
@@ -62,9 +62,9 @@ const measures: readonly Measure[] = [
     goal: ({ goals }) => atMost(goals?.namedSecondsMax, "", ({ namedMs = Infinity }) => namedMs / 1000),
   },
   {
-    title: "Changes of leader, s after the fault",
+    title: "Leader changes, seconds after the fault",
     cell: ({ changesMs, leadsAtEnd }) =>
-      `${changesMs.map(seconds).join(", ") || "none"}${leadsAtEnd ? "; the node leads" : ""}`,
+      `${changesMs.map(seconds).join(", ") || "none"}${leadsAtEnd ? "; still the leader" : ""}`,
     goal: () => undefined,
   },
 ];

@@ -61,7 +61,7 @@ async function compareSizes(
   replicas: number,
   { pairs, scale }: BenchOptions,
 ): Promise<void> {
-  print(`\n### Additions of nodes that have ${coresPerNode} cores each, with ${log}: median (range)\n`);
+  print(`\n### Increments on nodes with ${coresPerNode} cores each, using ${log}: median (range)\n`);
   try {
     new CpuQuota("probe").remove();
   } catch (error) {
@@ -79,7 +79,7 @@ async function compareSizes(
     }
     const runs = sites.map((site) => () => measure(site, secondsPerRun * scale));
     const { rounds, stolenCores, repeated } = await undisturbedRounds(pairs, runs);
-    print("| nodes | per second | beside three | target | part of the quota used | in the last run |");
+    print("| nodes | per second | vs. three nodes | target | share of CPU quota used | layout in the last run |");
     print("|--:|--:|--:|--:|--:|---|");
     for (const [at, nodes] of nodeCounts.entries()) {
       const all = rounds.map((round) => ({ ...(round[at] as Run), ofThree: (round[0] as Run).perSecond }));
@@ -89,7 +89,7 @@ async function compareSizes(
       const cells = [nodes, thousands(rate), withRange(ratio, 2), goal, withRange(used, 2), all.at(-1)?.layout];
       print(`| ${cells.join(" | ")} |`);
     }
-    print(`\nThe host stole at most ${stolenCores.toFixed(2)} cores. Rounds repeated because of it: ${repeated}.`);
+    print(`\nCPU steal was at most ${stolenCores.toFixed(2)} cores. Rounds repeated because of it: ${repeated}.`);
   } finally {
     for (const { cluster, quotas } of sites) {
       await cluster.stop();

@@ -23,7 +23,7 @@ type Variant = readonly [what: string, load: Partial<TransferLoad>, target: stri
 export async function benchmarkTransfers(options: BenchOptions): Promise<void> {
   await compare({ client: "postgres", peer: await startPostgresWithReplica() }, options, [
     ["accounts on all shards", {}, "≥ 1.5"],
-    ["the same with ioredis and MULTI", { client: "redis" }, "≥ 1.2"],
+    ["accounts on all shards, with ioredis and MULTI", { client: "redis" }, "≥ 1.2"],
     ["all accounts on one shard", { tag: "{one}" }, "≥ 30k/s"],
   ]);
 }

@@ -76,7 +76,7 @@ export async function startCluster(
     for (const { name, server } of cluster.nodes) servers.set(name, server);
   }
   const on = engine === undefined ? "" : ` on ${engine.name}`;
-  const name = nodes === 1 ? `quipu, a single process${on}` : `quipu, ${nodes} nodes${on}`;
+  const name = nodes === 1 ? `Quipu, a single process${on}` : `Quipu, ${nodes} nodes${on}`;
   const cluster = new QuipuCluster(name, directory, servers);
   try {
     // Start them together: a cluster is bootstrapped only when all its listed nodes run.
