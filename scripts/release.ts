@@ -8,6 +8,7 @@ import { parseArgs } from "node:util";
 import { version } from "@quipu/core";
 import { toolPath } from "@quipu/processes";
 import { type BundledPackage, bundledListName } from "./packages/licenses.ts";
+import { removeDeadLinks } from "./packages/readme.ts";
 import { type Artifact, billOfMaterials, type LockFile } from "./release/bill-of-materials.ts";
 import { git, readSource, type Source } from "./release/source.ts";
 
@@ -58,7 +59,9 @@ function pack(work: string, source: Source): readonly Package[] {
   run(process.execPath, ["--import", "tsx", "scripts/packages.ts", work], source);
   const wheel = ["wheel", "--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--wheel-dir", work];
   const python = process.env["PYTHON"] ?? "/usr/bin/python3";
-  run(python, ["-m", "pip", ...wheel, copyForPacking("python", work, source)], source);
+  const project = copyForPacking("python", work, source);
+  removeDeadLinks(project);
+  run(python, ["-m", "pip", ...wheel, project], source);
   run(toolPath("helm"), ["package", "--destination", work, copyForPacking("deploy/helm/quipu", work, source)], source);
   const bundled = readJson(`packages/server/bundle/${bundledListName}`) as readonly BundledPackage[];
   const required = [{ name: "redis", license: "MIT" }];

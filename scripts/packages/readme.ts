@@ -1,4 +1,4 @@
-/** Prepares the documents of an npm package, without the parts that need a clone of the repository. */
+/** Prepares the documents of a package, without the parts that need a clone of the repository. */
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 

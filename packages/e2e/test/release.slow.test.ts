@@ -46,6 +46,12 @@ test.skipIf(toolsMissing("helm"))("a release lists its files and components, and
   for (const { name, version: its, licenses } of components.filter((each) => bundled.has(each.name)))
     expect(notices).toContain(`\n${name} ${its} (${licenses[0].license?.id ?? licenses[0].expression})\n`);
 
+  // PyPI shows the README without the repository around it.
+  run("/usr/bin/python3", "-m", "zipfile", "--extract", `quipudb-${version}-py3-none-any.whl`, "wheel");
+  const description = run("cat", `wheel/quipudb-${version}.dist-info/METADATA`);
+  expect(description).toContain("# quipudb for Python");
+  expect(description).not.toContain("](../");
+
   expect(release("second", ["--dry-run"], { TZ: "Asia/Tokyo" })).toMatchObject({ status: 0 });
   expect(readFileSync(path.join(directory, "second/SHA256SUMS"), "utf8")).toBe(sums);
 });
