@@ -13,8 +13,22 @@ jobs:
   ci:
     uses: ./.github/workflows/ci.yml
 
+  # CI leaves out the tests of upgrades, secrets, the packages and the operators' pages.
+  all-tests:
+    runs-on: ubuntu-latest
+    timeout-minutes: 120
+    container:
+      image: node:20-bookworm
+      options: --init --privileged
+    steps:
+      - uses: actions/checkout@v5
+      - uses: ./.github/actions/setup
+      - run: scripts/install-peers.sh --all
+      - run: npm ci
+      - run: npm run test:all
+
   release:
-    needs: ci
+    needs: [ci, all-tests]
     runs-on: ubuntu-latest
     timeout-minutes: 20
     container: node:20-bookworm
