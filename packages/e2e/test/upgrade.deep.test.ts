@@ -169,8 +169,12 @@ function contentOf(data: string): Readonly<Record<string, string>> {
 }
 
 describe("a single server", { timeout }, () => {
-  const prepare = (version: Version, data: string): Promise<ChildServer> =>
-    ChildServer.prepare({ dataDirectory: path.join(directory, data), program: [commandOf(versions[version])] });
+  const prepare = (version: Version, data: string, ...extraArguments: readonly string[]): Promise<ChildServer> =>
+    ChildServer.prepare({
+      dataDirectory: path.join(directory, data),
+      program: [commandOf(versions[version])],
+      extraArguments,
+    });
 
   /** Starts the server, runs `work`, adds 1 to the changed key, and stops it. Resolves to the value. */
   async function add(version: Version, data: string, work?: (endpoint: readonly string[]) => Promise<void>) {
@@ -223,6 +227,31 @@ describe("a single server", { timeout }, () => {
       expect(await quipu("next", "cluster", "upgrade", ...endpoint)).toContain("There is no upgrade to finish");
     await expectRefused("current", "restored-finished", "this version of Quipu is too old");
     expect(await add("far", "restored-finished", isFinished)).toBe(5);
+  });
+
+  test("returns to the old version after the finish, by restoring an earlier moment", async () => {
+    expect(await add("current", "archived")).toBe(1);
+    const archive = path.join(directory, "archive");
+    const server = await prepare("next", "archived", "--archive", archive);
+    onTestFinished(() => server.killNow());
+    await server.restart();
+    const endpoint = ["--endpoint", server.httpUrl];
+    const increment = (): Promise<unknown> => RawConnection.askOnce(server.respPort, "INCR", changedKey);
+    await backUp(archive, endpoint);
+    expect(await increment()).toBe(2);
+    expect(await quipu("next", "cluster", "upgrade", ...endpoint)).toContain("--finish");
+    const beforeFinish = new Date().toISOString();
+    expect(await quipu("next", "cluster", "upgrade", "--finish", ...endpoint)).toContain("The upgrade is finished");
+    expect(await increment()).toBe(4);
+    await backUp(archive, endpoint);
+    await server.stop("SIGTERM");
+
+    const restore = (data: string, ...words: readonly string[]): Promise<string> =>
+      quipu("next", "restore", "--from", archive, "--data", data, ...words);
+    expect(await restore("rolled-back", "--at", beforeFinish)).not.toContain("failed: ");
+    expect(await add("current", "rolled-back")).toBe(3);
+    expect(await restore("latest")).not.toContain("failed: ");
+    await expectRefused("current", "latest", "this version of Quipu is too old");
   });
 });
 
