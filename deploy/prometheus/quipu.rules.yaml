@@ -30,13 +30,13 @@ groups:
           summary: "Shard {{ $labels.shard }} has no leader on {{ $labels.instance }}"
           runbook_url: docs/operate/runbooks.md#quipunoleader
 
-      - alert: QuipuRefusesChanges
+      - alert: QuipuWritesRejected
         expr: quipu_node_accepts_changes == 0
         for: 1m
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} is not accepting changes"
-          runbook_url: docs/operate/runbooks.md#quipurefuseschanges
+          runbook_url: docs/operate/runbooks.md#quipuwritesrejected
 
       - alert: QuipuShardStalled
         expr: quipu_shard_stalled == 1
@@ -82,13 +82,13 @@ groups:
           summary: "{{ $labels.instance }} reaches {{ $labels.node }} only through a third node"
           runbook_url: docs/operate/runbooks.md#quipunoderelayed
 
-      - alert: QuipuFollowerLags
+      - alert: QuipuFollowerLagging
         expr: quipu_follower_lag_records > 1000
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.node }} is {{ $value }} records behind in shard {{ $labels.shard }}"
-          runbook_url: docs/operate/runbooks.md#quipufollowerlags
+          runbook_url: docs/operate/runbooks.md#quipufollowerlagging
 
       - alert: QuipuDiskNearlyFull
         expr: quipu_disk_free_bytes / quipu_disk_size_bytes < 0.1
@@ -114,7 +114,7 @@ groups:
           summary: "The p99 commit latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           runbook_url: docs/operate/runbooks.md#quipuwritesslow
 
-      - alert: QuipuRefusals
+      - alert: QuipuRequestErrors
         # Only server-side errors. Others, such as OUT_OF_BOUNDS (sold out), are normal replies.
         expr: >-
           sum by (instance, code) (rate(quipu_errors_total{
@@ -123,15 +123,15 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is failing {{ $value | humanize }} requests per second with {{ $labels.code }}"
-          runbook_url: docs/operate/runbooks.md#quipurefusals
+          runbook_url: docs/operate/runbooks.md#quipurequesterrors
 
-      - alert: QuipuLoginsRefused
+      - alert: QuipuLoginFailures
         expr: rate(quipu_login_failures_total[5m]) > 0.2
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is rejecting {{ $value | humanize }} logins per second"
-          runbook_url: docs/operate/runbooks.md#quipuloginsrefused
+          runbook_url: docs/operate/runbooks.md#quipuloginfailures
 
       - alert: QuipuConnectionsNearLimit
         # One user gets at most three quarters.
@@ -142,13 +142,13 @@ groups:
           summary: "{{ $labels.instance }} is at {{ $value | humanizePercentage }} of its connection limit"
           runbook_url: docs/operate/runbooks.md#quipuconnectionsnearlimit
 
-      - alert: QuipuCertificateEnds
+      - alert: QuipuCertificateExpiring
         expr: quipu_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "The certificate for {{ $labels.use }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          runbook_url: docs/operate/runbooks.md#quipucertificateends
+          runbook_url: docs/operate/runbooks.md#quipucertificateexpiring
 
       - alert: QuipuStatesDiverged
         expr: increase(quipu_state_divergences_total[1h]) > 0 or quipu_state_disputed == 1

@@ -90,7 +90,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
   const at = ({ server }: Pick<LocalNode, "server">): Alert["labels"] => ({ instance: hostOf(server.httpUrl) });
 
   test("the certificate ends soon, and all else is well", async () => {
-    await raised("QuipuCertificateEnds", { ...at(small), use: "clients" });
+    await raised("QuipuCertificateExpiring", { ...at(small), use: "clients" });
     await cluster.until("no other alert", async () => {
       const up = await prometheus.query("quipu_node_accepts_changes == 1");
       const names = new Set((await prometheus.alerts()).map(({ labels }) => labels["alertname"]));
@@ -129,7 +129,7 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
   test("wrong tokens, too many connections", async () => {
     // A connection that does not log in is closed after some seconds.
     const guessing = setInterval(() => small.connect().end("AUTH admin wrong\r\n"), 200);
-    await raised("QuipuLoginsRefused", at(small)).finally(() => clearInterval(guessing));
+    await raised("QuipuLoginFailures", at(small)).finally(() => clearInterval(guessing));
     for (let index = 0; index < 40; index++) small.connect().write(`AUTH ${secret}\r\n`);
     await raised("QuipuConnectionsNearLimit", at(small));
   });
@@ -195,7 +195,9 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     stopped.server.signal("SIGSTOP");
     const connection = await RawConnection.open(leader.server.respPort);
     let isRaised = false;
-    const raising = raised("QuipuFollowerLags", { ...at(leader), node: stopped.name }).finally(() => (isRaised = true));
+    const raising = raised("QuipuFollowerLagging", { ...at(leader), node: stopped.name }).finally(
+      () => (isRaised = true),
+    );
     // One at a time: each is a record of its own.
     while (!isRaised) await connection.ask("INCR", "lag");
     await raising;
@@ -236,10 +238,10 @@ describe.skipIf(isMissing)("a cluster of three nodes and a single server", () =>
     await cluster.kill(second);
     await raised("QuipuNoMajority", at(leader));
     await raised("QuipuNoLeader", { ...at(leader), shard: "0" });
-    await raised("QuipuRefusesChanges", at(leader));
+    await raised("QuipuWritesRejected", at(leader));
     const writing = setInterval(() => void write(leader, "refused").catch(() => undefined), 50);
     try {
-      await raised("QuipuRefusals", { ...at(leader), code: "NOQUORUM" });
+      await raised("QuipuRequestErrors", { ...at(leader), code: "NOQUORUM" });
     } finally {
       clearInterval(writing);
     }
