@@ -1,6 +1,9 @@
 /** A cluster in a datastore: its nodes come and go by themselves, and the datastore alone has every acknowledged change. */
+import { SeededRandom } from "@quipu/core";
+import { isMetadataLog } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
+import { ModelEnsemble } from "@quipu/simulator";
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import { assert, describe, expect, test } from "vitest";
 import { MustRejoin } from "../src/datastore/membership.ts";
@@ -416,6 +419,25 @@ describe("the datastore", () => {
     expect(published(cluster, 0).checkpoints).toEqual([]);
     room.usedBytes = 70;
     await cluster.until(() => published(cluster, 0).checkpoints.length === 1, 1_000);
+  });
+
+  test("loses its whole log if it is too full to take another record, and has everything afterward", async () => {
+    const cluster = new DatastoreCluster(2, { settings: {} });
+    const limit = { clock: cluster.clock, random: new SeededRandom(7), bytesMax: Infinity };
+    cluster.datastore = new ModelEnsemble(limit);
+    await cluster.startEach(1);
+    await countTimes(cluster, 1, "k", 10);
+    const logs = [...cluster.datastore.logs].flatMap(([name, log]) => (isMetadataLog(name) ? [] : [log]));
+    limit.bytesMax = 1;
+    await cluster.until(() => logs.every(({ bytes }) => bytes === 0), 20_000);
+    const { lastUpload } = published(cluster, 0);
+    await cluster.run(20_000);
+    expect(published(cluster, 0).lastUpload).toBe(lastUpload);
+
+    limit.bytesMax = 2 ** 30;
+    cluster.lose(1);
+    await cluster.startEach(2);
+    expect(await cluster.count(2, "k")).toMatch(/\b11$/);
   });
 
   test("does not keep the records of a merged shard, and a node that starts later serves its keys", async () => {

@@ -211,6 +211,25 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       expect(await ask(second, "INCR", "visits")).toBe(3);
     });
 
+    test("outlasts writers that overwrite large values as fast as they can", async () => {
+      const server = await startServer(...(await datastoreFlags(await startService())));
+      const [writers, keysEach] = [16, 10];
+      const overwrite = async (writer: number): Promise<void> => {
+        const connection = await connectionTo(server);
+        // Together, they write as much as the datastore has room for. The checkpoints come on top of that.
+        for (let at = 0; at < roomMebibytes; at++) {
+          const write = async (): Promise<string> => {
+            const reply = await connection.ask("SET", `large:${writer}:${at % keysEach}`, `${at} ${value}`);
+            return reply instanceof RawError ? reply.text : "OK";
+          };
+          await expect.poll(write, patiently).toBe("OK");
+        }
+      };
+      await Promise.all(Array.from({ length: writers }, (_, writer) => overwrite(writer)));
+      const last = roomMebibytes - 1;
+      expect(await ask(server, "GET", `large:0:${last % keysEach}`)).toBe(`${last} ${value}`);
+    });
+
     test("refuses a switchover and a restore that do not fit, and stays usable", async () => {
       const [url, own] = await Promise.all([startService(), startServer()]);
       const [small, large] = [path.join(root, `small-${scheme}`), path.join(root, `large-${scheme}`)];

@@ -9,7 +9,7 @@
  * `r`, `s` and `t` form one range, so a single request reads them at one moment.
  */
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
-import type { ExternalLog, LogHead } from "@quipu/log";
+import { type ExternalLog, isMetadataLog, type LogHead } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
 import {
   bytesOf,
@@ -60,8 +60,7 @@ export class EtcdLog implements ExternalLog {
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
     await this.#quota.count(batch.length);
-    // Publishing a checkpoint, which frees room, needs the metadata.
-    if (!this.#name.startsWith("metadata-")) this.#quota.checkRoom();
+    if (!isMetadataLog(this.#name)) this.#quota.checkRoom();
     const key = this.#batchKey(at.nextBatch);
     const head = headNote(this.#name, at.nextBatch + 1, tail);
     const reply = await this.#client.call<TxnReply>("write", "/v3/kv/txn", {

@@ -28,6 +28,11 @@ export type ClientOptions = Omit<SessionOptions, "onEvent" | "onConnected">;
 
 /** Pause between two attempts of an idempotent request; most of the waiting is for a connection. */
 const pauseMs = 20;
+/**
+ * Each server keeps up to three copies of its last 500 transactions in its heap, whatever their size. So a large write is
+ * followed by empty ones, which keep the average below this.
+ */
+const averageTransactionBytes = 32 * 1024;
 
 export class Client {
   /** The endpoints, as readable text. */
@@ -209,7 +214,12 @@ export class Client {
 
   /** Counts a write when it has ended, so that a measurement that it causes includes it. */
   #counted<T>(bytes: number, write: Promise<T>): Promise<T> {
-    return write.finally(() => (this.writtenBytes += bytes));
+    return write.finally(() => {
+      this.writtenBytes += bytes;
+      // Their outcome doesn't matter, and the next request reports a lost connection.
+      for (let left = bytes; left > averageTransactionBytes; left -= averageTransactionBytes)
+        this.#barrier("/").catch(() => undefined);
+    });
   }
 
   async #transact(operations: readonly Operation[]): Promise<TransactionResult> {

@@ -26,6 +26,8 @@ export interface LogLimits {
   readonly valueBytesMax: number;
   /** Maximum number of appends in the lifetime of a log; at half of it the log reports `needsRollover`. */
   readonly appendsMax: number;
+  /** Returns true while the service has no room for another batch of this log. */
+  readonly isFull: () => boolean;
 }
 
 /** The maximum number of removals in one transaction. This many easily fit in one request. */
@@ -106,6 +108,10 @@ export class ZooKeeperLog implements ExternalLog {
         "LOG_FULL",
         `${head} has reached its limit of ${version} changes: continue in another log`,
       );
+    }
+    if (this.#limits.isFull()) {
+      const advice = "check with quipu status why no checkpoint is published";
+      throw this.#client.error("LOG_FULL", `the logs have reached their size limit: ${advice}`);
     }
     const result = await this.#client.transact([
       { type: "check", path: open, version: unsealedVersion },

@@ -1,6 +1,6 @@
 /** ZooKeeper as the service for external logs: its options, and the creation and check of the prefix. */
 import { invariant, QuipuError } from "@quipu/core";
-import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
+import { type BlobStore, type ExternalLog, type ExternalService, isMetadataLog, type MetadataStore } from "@quipu/log";
 import { Client } from "./client.ts";
 import {
   blobBuckets,
@@ -158,6 +158,8 @@ class ZooKeeperService implements ExternalService {
     return new ZooKeeperLog(client, this.#layout.format, pathsOf(this.#layout, name), {
       valueBytesMax: this.valueBytesMax,
       appendsMax: this.#appendsMax,
+      // Blobs don't count: ZooKeeper has no quota to raise, and only a deletion in the log makes a checkpoint smaller.
+      isFull: () => !isMetadataLog(name) && this.#usage.logBytes >= this.#bytesMax,
     });
   }
 

@@ -18,6 +18,8 @@ interface Interval {
 }
 
 export class Usage {
+  /** The part of the last measurement that the logs take. */
+  logBytes = 0;
   readonly #client: () => Promise<Client>;
   readonly #layout: Layout;
   readonly #interval: Interval;
@@ -50,7 +52,8 @@ export class Usage {
       ...names.map((name) => this.#measureLog(client, pathsOf(this.#layout, name))),
     ]);
     this.#sizes = new Map(sizes);
-    this.#usedBytes = Math.round(sizes.reduce((sum, [, bytes]) => sum + bytes, 0));
+    this.#usedBytes = totalOf(sizes);
+    this.logBytes = totalOf(sizes.slice(paths.length));
   }
 
   async #measureInBackground(writtenBytes: number): Promise<void> {
@@ -74,6 +77,10 @@ export class Usage {
     const sample = Array.from({ length }, (_, i) => paths.batch(nextBatch - 1 - Math.floor((i * count) / length)));
     return [key, this.#sizes.get(key) ?? ((await sizeOf(client, sample)) * count) / length];
   }
+}
+
+function totalOf(sizes: readonly (readonly [key: string, bytes: number])[]): number {
+  return Math.round(sizes.reduce((sum, [, bytes]) => sum + bytes, 0));
 }
 
 async function sizeOf(client: Client, paths: readonly string[]): Promise<number> {

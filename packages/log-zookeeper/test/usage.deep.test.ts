@@ -43,6 +43,31 @@ describe.skipIf(zooKeeperMissing() !== undefined)("zookeeper, the data as a whol
     },
   );
 
+  test("logs that reach the limit refuse appends until they are trimmed, but the metadata and blobs still work", async () => {
+    const service = openService({ endpoints: ensemble.endpoints, prefix: newPrefix(), bytesMax: 50_000 });
+    const append = async (name: string): Promise<unknown> => {
+      await service.createLog(name);
+      const log = await service.openLog(name);
+      const head = await log.head();
+      await service.measureRoom?.();
+      return await log.append(head, new Uint8Array(30_000), lsn(head.tail + 1));
+    };
+    await service.blobs.put("chunk/1", new Uint8Array(60_000));
+    await append("a");
+    await append("a");
+    await expect(append("a")).rejects.toMatchObject({ code: "LOG_FULL" });
+    await append("metadata-a");
+    await service.blobs.put("chunk/2", new Uint8Array(60_000));
+    await (await service.openLog("a")).trim(3, lsn(2));
+    expect(await append("a")).toMatchObject({ tail: 4 });
+  });
+
+  test("a server with a heap of 96 MB survives 200 large writes that replace each other", async () => {
+    const { blobs } = openService({ endpoints: ensemble.endpoints, prefix: newPrefix(), timeoutMs: 20_000 });
+    for (let at = 0; at < 200; at++) await blobs.put("chunk/1", new Uint8Array(500_000).fill(at));
+    expect((await blobs.get("chunk/1"))?.[0]).toBe(199);
+  }, 120_000);
+
   test("the fingerprint survives a restart, and differs for the same nodes created again", async () => {
     const place = { endpoints: ensemble.endpoints, prefix: newPrefix(), timeoutMs: 20_000 };
     const fingerprint = await openService(place).fingerprint();

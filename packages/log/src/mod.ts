@@ -63,7 +63,13 @@ export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } fr
 export { bootstrapStart, joiningStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
 export { type GroupPlacement, learnersToPromote } from "./engines/group/next-members.ts";
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";
-export type { BlobStore, ExternalLog, ExternalService, LogHead } from "./engines/external/service.ts";
+export {
+  type BlobStore,
+  type ExternalLog,
+  type ExternalService,
+  isMetadataLog,
+  type LogHead,
+} from "./engines/external/service.ts";
 export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
 export { KnownBatch, LogRewound, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
 export type { ExternalFailpoint } from "./engines/external/failpoint.ts";

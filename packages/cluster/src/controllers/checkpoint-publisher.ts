@@ -11,7 +11,14 @@ import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
 import { storedRecords } from "../datastore/stored-logs.ts";
 import { nodeNumbered } from "../topology/node-registry.ts";
 import type { Published } from "../topology/published.ts";
-import { mayPublish, needsRepair, publishedOf, reportLogDamage, uploadsInUse } from "../topology/publishing.ts";
+import {
+  mayPublish,
+  needsRepair,
+  publishedOf,
+  reportLogDamage,
+  trimLimitOf,
+  uploadsInUse,
+} from "../topology/publishing.ts";
 import { liveShards, noWrites } from "../topology/state.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
@@ -42,8 +49,10 @@ const defaultSettings: PublishingSettings = {
  */
 const ownLogShare = 1 / 8;
 const otherLogShare = 1 / 2;
-/** The pause between two checkpoints while the datastore is that full. Only they free the room of logs and deleted keys. */
-const fullPauseMs = 30_000;
+/** The pause between two checkpoints while the datastore is nearly full. Only they free the room of logs and deleted keys. */
+const nearlyFullPauseMs = 30_000;
+/** The same while it is over its limit, and writes are slow or refused. */
+const fullPauseMs = 5_000;
 /** The time after which the leader takes over from a former one that is still uploading. */
 const uploadMsMax = 600_000;
 /** A byte from the datastore costs about this many times as much as one from the node's disk, so it is scrubbed less often. */
@@ -234,14 +243,13 @@ export class CheckpointPublisher {
     if (applied.position >= (published.damagedUpTo ?? Infinity) && applied.position !== newest?.position) return true;
     if (isFrozen) return false;
     if (newest !== undefined && newest.upload === tracked.damagedUpload) return true;
+    // A full datastore may take no more records. Then only a second checkpoint at the same position frees its log.
+    if (trimLimitOf(published) < applied.position && this.#needsRoom(tracked)) return true;
     if (applied.position === newest?.position) return false;
     // After a split or a merge, a new node should not have to repeat it.
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
     // A later version may no longer read a state of the previous level.
     if (machine.featureLevel > (newest?.featureLevel ?? Infinity)) return true;
-    const { datastore, clock } = this.#options;
-    const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
-    if (usedBytes >= datastoreShareMax * bytesMax && clock.monotonicMs() - tracked.seenMs >= fullPauseMs) return true;
     const { logBytesMin, logRecordsMin } = this.#settings;
     const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
     const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);
@@ -250,6 +258,14 @@ export class CheckpointPublisher {
       applied.position - (newest?.position ?? 0),
     ];
     return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
+  }
+
+  /** True if the datastore is nearly full, and the shard's last checkpoint was long enough ago. */
+  #needsRoom({ seenMs }: Tracked): boolean {
+    const { datastore, clock } = this.#options;
+    const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
+    if (usedBytes < datastoreShareMax * bytesMax) return false;
+    return clock.monotonicMs() - seenMs >= (usedBytes < bytesMax ? nearlyFullPauseMs : fullPauseMs);
   }
 
   async #publish(shard: number, replica: Shard, upload: number, tracked: Tracked): Promise<void> {
@@ -270,9 +286,10 @@ export class CheckpointPublisher {
       const { position, totalBytes: bytes } = snapshot.bytes;
       const memoryBytes = Math.ceil(machine.memoryBytes + machine.filterBytes);
       tracked.ownUpload = upload;
-      const replaced = begun.checkpoints.at(-1);
-      await topology.change({ type: "publishCheckpoint", ...own, position, epoch, featureLevel, bytes, memoryBytes });
-      if (replaced !== undefined && replaced.upload === tracked.damagedUpload) this.#options.scrubber.countRepair();
+      const isRepair = (begun.checkpoints.at(-1)?.upload ?? 0) === tracked.damagedUpload;
+      const checkpoint = { position, epoch, featureLevel, bytes, memoryBytes };
+      await topology.change({ type: "publishCheckpoint", ...own, ...checkpoint, isRepair });
+      if (isRepair) this.#options.scrubber.countRepair();
     } finally {
       snapshot.bytes.close();
     }

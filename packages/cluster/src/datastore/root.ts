@@ -69,10 +69,6 @@ export function metadataLogOf({ cluster }: Root): string {
   return `metadata-${clusterText(cluster)}`;
 }
 
-export function isMetadataLog(log: string): boolean {
-  return log.startsWith("metadata-");
-}
-
 /**
  * Returns the prefix of a cluster's blobs and other registers. All names of an imported cluster have its id, so that it
  * shares none with the cluster that it replaces, or with another attempt.

@@ -1,7 +1,7 @@
 /** Makes a process a node of the cluster in a datastore: it creates that if necessary, enters it, and links to its peers. */
 import { generationMax } from "@quipu/consensus";
 import type { Disk, PeerAddress, QuipuError } from "@quipu/core";
-import { LogRewound } from "@quipu/log";
+import { isMetadataLog, LogRewound } from "@quipu/log";
 import { featureLevelMax as ownLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { drawCluster } from "../bootstrap/protocol.ts";
@@ -15,7 +15,7 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { forgetSavedSecret, isMetadataLog, openRoot } from "../datastore/root.ts";
+import { forgetSavedSecret, openRoot } from "../datastore/root.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";

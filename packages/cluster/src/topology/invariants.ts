@@ -93,7 +93,7 @@ function judgePublished(state: TopologyState, shard: number): Verdicts {
       (own.nodes.join() === other.nodes.join() && !isMoving(own) && state.map?.mergeOf(shard) === undefined),
     "T12, its checkpoints ascend, and only a registered node uploads":
       (newer === undefined ||
-        (older !== undefined && older.position < newer.position && older.upload < newer.upload)) &&
+        (older !== undefined && older.position <= newer.position && older.upload < newer.upload)) &&
       checkpoints.every(({ upload }) => upload <= lastUpload) &&
       (uploader === undefined || state.nodes.includes(uploader)),
   };

@@ -16,7 +16,7 @@ import { busy, noWrites, type TopologyState, type TopologyWrites } from "./state
 /** Each has no effect unless `upload` is the next upload, or the one that `node` is writing. */
 export type PublishingChange = { readonly shard: number; readonly node: number; readonly upload: number } & (
   | { readonly type: "beginUpload" | "abandonUpload" }
-  | ({ readonly type: "publishCheckpoint" } & PublishedCheckpoint)
+  | ({ readonly type: "publishCheckpoint"; readonly isRepair?: boolean } & PublishedCheckpoint)
 );
 
 /** Asks for checkpoints past a damaged part of the log. It has no effect if both are past it already. */
@@ -43,8 +43,8 @@ export function changePublishing(state: TopologyState, change: PublishingChange)
   const published = new Map<number, Published>([[shard, { ...present, uploader: undefined }]]);
   if (change.type !== "publishCheckpoint" || !mayPublish(present, change)) return { published };
   const { position, epoch, featureLevel, bytes, memoryBytes } = change;
-  // One at the same position takes the place of a damaged one.
-  const older = present.checkpoints.filter((each) => each.position < position);
+  // A repair at the same position takes the place of the damaged checkpoint.
+  const older = present.checkpoints.filter((each) => each.position < position || change.isRepair !== true);
   const checkpoints = [...older.slice(-1), { upload, position, epoch, featureLevel, bytes, memoryBytes }];
   const next = { checkpoints, lastUpload: upload, child: present.child };
   const { damagedUpTo = 0 } = present;

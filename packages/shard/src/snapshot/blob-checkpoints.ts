@@ -42,8 +42,11 @@ export interface UploadManifest extends SnapshotIdentity {
   readonly logStart: Uint8Array;
 }
 
-/** The maximum size of a chunk, even if the datastore accepts more: a large request delays the appends of all nodes. */
-const chunkBytesMax = 512 * 1024;
+/**
+ * The maximum size of a chunk, even if the datastore accepts more: a large request delays the appends of all nodes. From
+ * 512 KiB on, a value takes a whole MiB in ZooKeeper's default heap.
+ */
+const chunkBytesMax = 500 * 1024;
 /** A shared file is read again after this time. Otherwise all later checkpoints would inherit its damage. */
 const checkIntervalMs = 3_600_000;
 /** The number of cached chunks. A reader's chunks rarely begin where the stored ones do, so it needs each one twice. */

@@ -4,6 +4,7 @@
  */
 import { type TopologyState, topologyIn, violationsOf } from "@quipu/cluster";
 import { ByteReader } from "@quipu/core";
+import { isMetadataLog } from "@quipu/log";
 import type { Effects } from "../effects.ts";
 import type { ModelEnsemble } from "../external/model-service.ts";
 import { check } from "../failure.ts";
@@ -25,7 +26,6 @@ interface Manifest {
 
 /** The magic number, the checksum and the id of a batch. */
 const batchHeaderBytes = 24;
-const metadataLogs = "metadata-";
 
 export class DatastoreChecker {
   /** The topology as of the last record in the metadata log. */
@@ -72,7 +72,7 @@ export class DatastoreChecker {
     const known = this.#records.get(log) ?? [];
     this.#records.set(log, known);
     known.splice(first - 1, Infinity, ...records);
-    if (!log.startsWith(metadataLogs)) return false;
+    if (!isMetadataLog(log)) return false;
     for (const record of records) {
       this.#options.chains.metadata.apply(record);
       const violations = violationsOf(this.topology);
@@ -90,7 +90,7 @@ export class DatastoreChecker {
   checkComplete(datastore: ModelEnsemble): void {
     const { position, chunks } = this.#metadataCheckpoint;
     for (let chunk = 0; chunk < chunks; chunk++) blobOf(datastore, `metadata/${position}/${chunk}`);
-    for (const log of this.#records.keys()) if (log.startsWith(metadataLogs)) checkLog(datastore, log, position + 1);
+    for (const log of this.#records.keys()) if (isMetadataLog(log)) checkLog(datastore, log, position + 1);
     for (const shard of this.topology.map?.shards ?? []) this.#checkShard(datastore, shard);
   }
 

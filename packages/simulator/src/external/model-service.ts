@@ -9,6 +9,7 @@ import {
   type ExternalLog,
   type ExternalFailpoint,
   type ExternalService,
+  isMetadataLog,
   KnownBatch,
   type LogHead,
   LogRewound,
@@ -150,7 +151,7 @@ export class ModelEnsemble {
   }
 
   checkSpace(log: string, more: number): void {
-    const isOverLimit = !log.startsWith("metadata-") && this.usedBytes + more > (this.options.bytesMax ?? Infinity);
+    const isOverLimit = !isMetadataLog(log) && this.usedBytes + more > (this.options.bytesMax ?? Infinity);
     if (this.isFull || isOverLimit) throw new QuipuError("LOG_FULL", "model: no space");
   }
 }

@@ -16,6 +16,7 @@ import { LogRewound } from "./known-batch.ts";
 import { backOffMs } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
+import type { Throttle } from "./throttle.ts";
 
 export interface AppendsOptions {
   readonly log: ExternalLog;
@@ -26,6 +27,7 @@ export interface AppendsOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
+  readonly throttle: Throttle | undefined;
   readonly exchange: BatchExchange;
   readonly onRefusal: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
@@ -139,6 +141,11 @@ export class Appends {
       await Promise.resolve();
       let failures = 0;
       while (this.#closed === undefined && this.#queue.length > 0) {
+        const throttledMs = this.#options.throttle?.waitMs() ?? 0;
+        if (throttledMs > 0) {
+          await this.#holdBack(throttledMs);
+          continue;
+        }
         await this.#awaitTurn();
         const result = await this.#step();
         failures = result === "unreachable" ? failures + 1 : 0;
@@ -149,6 +156,17 @@ export class Appends {
     } finally {
       this.#isRunning = false;
     }
+  }
+
+  /** Refuses the appends that would wait too long for the throttle, and lets the others wait. */
+  async #holdBack(waitMs: number): Promise<void> {
+    const { clock, settings, follower } = this.#options;
+    const oldestMs = clock.monotonicMs() + waitMs - settings.throttledMsMax;
+    const late = this.#queue.filter(({ sinceMs }) => sinceMs < oldestMs);
+    this.#queue = this.#queue.slice(late.length);
+    const text = "the datastore is nearly full, so writes are limited until a checkpoint frees space; retry later";
+    this.#refuse(late, new QuipuError("OVERLOADED", text));
+    if (this.#queue.length > 0) await follower.pauses.pause(waitMs);
   }
 
   /** Sends one batch and waits for its outcome. */
@@ -241,6 +259,7 @@ export class Appends {
       if (head !== undefined) {
         this.#requireNoRival(sent);
         this.#ownToken = head.token;
+        this.#options.throttle?.count(sent.bytes.length);
         this.#options.exchange.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
         // The follower has skipped the batch before this answer came.

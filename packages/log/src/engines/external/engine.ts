@@ -8,8 +8,9 @@ import { LogRewound } from "./known-batch.ts";
 import { ExternalLoglet } from "./loglet.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import { PollTicks } from "./poll-ticks.ts";
-import type { ExternalLog, ExternalService, LogHead } from "./service.ts";
+import { type ExternalLog, type ExternalService, isMetadataLog, type LogHead } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
+import { Throttle } from "./throttle.ts";
 
 export interface ExternalEngineOptions {
   /** The caller closes the service, after the loglets. */
@@ -41,6 +42,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
   const { service, clock, random, failpoint, onRewind } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   const ticks = new PollTicks(clock, settings.pollMs);
+  const throttle = new Throttle(service, clock);
   /** The actions are idempotent, so an attempt without an answer is simply retried. */
   const untilReached = async <Result>(action: () => Promise<Result>): Promise<Result> => {
     const pauses = new Pauses(clock);
@@ -75,6 +77,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
         engine: service.engine,
         describe: `${service.description}, log ${name}`,
         valueBytesMax: service.valueBytesMax,
+        throttle: isMetadataLog(name) ? undefined : throttle,
         onDamage: (error) => options.onDamage?.(error, parameters),
         onHeadRead: (read) => options.onHeadRead?.(name, read),
         onRefusal: (error) => options.onRefusal?.(error),

@@ -10,6 +10,7 @@ import { backOffMs } from "./pauses.ts";
 import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
+import type { Throttle } from "./throttle.ts";
 
 export interface ExternalLogletOptions {
   readonly log: ExternalLog;
@@ -26,6 +27,7 @@ export interface ExternalLogletOptions {
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
   readonly ticks: PollTicks;
+  readonly throttle: Throttle | undefined;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
   readonly onHeadRead: (read: Promise<unknown>) => void;

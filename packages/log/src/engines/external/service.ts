@@ -12,11 +12,16 @@
  * - `LOG_APPEND_UNKNOWN` (unknown): no answer came; the write may be done, or may still happen. Only for writes.
  * - `LOG_CORRUPT`: the log's keys were removed, or hold data that the driver did not write. Nothing was overwritten.
  * - `LOG_FULL` (definite): the service refuses more data (etcd's quota). Near its limit, a service still accepts
- *   what frees room: appends to logs named `metadata-*`, blobs, registers, trims and removals.
+ *   what frees room: appends to the log of the metadata, blobs, registers, trims and removals.
  * - `INVALID_CONFIGURATION`: the service refuses the user, password, certificate or prefix.
  */
 import type { Lsn } from "@quipu/core";
 import type { MetadataStore } from "../../loglet.ts";
+
+/** True for the log of a cluster's metadata. It is never held back, because a checkpoint is published in it. */
+export function isMetadataLog(log: string): boolean {
+  return log.startsWith("metadata-");
+}
 
 /** One cluster of one service, with one key prefix. */
 export interface ExternalService {

@@ -10,6 +10,8 @@ export interface ExternalEngineSettings {
   readonly tailsMax: number;
   /** While the service is unreachable, an append, tail or seal fails after this time. */
   readonly deadlineMs: number;
+  /** While the service is nearly full, an append fails instead of waiting longer than this. */
+  readonly throttledMsMax: number;
   /** The interval at which the driver reads the head when no hint arrives. */
   readonly pollMs: number;
   /** Pause between attempts while the service is unreachable. */
@@ -41,6 +43,8 @@ export const externalEngineSettings: ExternalEngineSettings = {
   // Longer than an election of etcd or ZooKeeper, and well below the 10 s that a replica gives a request, so that
   // callers get a definite error for what was not done.
   deadlineMs: 6_000,
+  // Well below the time after which another node stops waiting for the one that writes for it.
+  throttledMsMax: 2_000,
   // Five requests per second are no load for a service; a reader that got no hint is at most this late.
   pollMs: 200,
   retryMs: 50,

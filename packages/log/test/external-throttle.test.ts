@@ -1,0 +1,49 @@
+/** The datastore driver slows its appends as the service fills up. */
+import { QuipuError } from "@quipu/core";
+import { expect, test } from "vitest";
+import type { Loglet } from "../src/mod.ts";
+import { TestService } from "./external-harness.ts";
+
+const [kibibyte, mebibyte] = [2 ** 10, 2 ** 20];
+
+/** Opens logs of one node, on a service of 256 MiB that reports this much as free. */
+async function withRoom(freeBytes: number) {
+  const model = new TestService({ valueBytesMax: mebibyte });
+  const room = { usedBytes: 256 * mebibyte - freeBytes, bytesMax: 256 * mebibyte };
+  const service = Object.defineProperty(model.cluster.connect(), "room", { value: room });
+  const engine = model.engine({ service });
+  const open = async (log: string): Promise<Loglet> => {
+    await service.createLog(log);
+    return await engine.open(JSON.stringify({ log }));
+  };
+  /** Appends to each of the logs in turn, and returns the seconds that it took. */
+  const secondsFor = async (logs: readonly Loglet[], bytes: number): Promise<number> => {
+    const startMs = model.clock.monotonicMs();
+    for (let left = bytes; left > 0; left -= logs.length * 64 * kibibyte)
+      for (const log of logs) await log.append([new Uint8Array(64 * kibibyte)]);
+    return Math.round((model.clock.monotonicMs() - startMs) / 1000);
+  };
+  return { room, open, secondsFor };
+}
+
+test.each([
+  { free: 200, seconds: 0 },
+  { free: 84, seconds: 3 },
+  { free: 64, seconds: 15 },
+  { free: -100, seconds: 15 },
+])("with $free MiB free, the logs of a node together take $seconds s for 4 MiB", async ({ free, seconds }) => {
+  const { open, secondsFor } = await withRoom(free * mebibyte);
+  expect(await secondsFor([await open("a"), await open("b")], 4 * mebibyte)).toBe(seconds);
+});
+
+test("an append that would wait too long is refused, but not one of the metadata, and not once there is room", async () => {
+  const { room, open, secondsFor } = await withRoom(0);
+  const [log, metadata] = [await open("a"), await open("metadata-a")];
+  await log.append([new Uint8Array(900 * kibibyte)]);
+  const refusal = await log.append([new Uint8Array(1)]).catch((error: unknown) => error);
+  expect(refusal).toBeInstanceOf(QuipuError);
+  expect(refusal).toMatchObject({ code: "OVERLOADED", outcome: "definite" });
+  expect(await secondsFor([metadata], 4 * mebibyte)).toBe(0);
+  room.usedBytes = 0;
+  expect(await log.append([new Uint8Array(1)])).toEqual({ first: 2, last: 2 });
+});
