@@ -1,6 +1,6 @@
 /** The operations that add a node, change its address, and make it a voter. */
 import { nodeOf } from "@quipu/consensus";
-import { formatAddress, type PeerAddress } from "@quipu/core";
+import { formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { nodeNamed } from "../topology/node-registry.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
@@ -27,7 +27,7 @@ export const addNode: AdminOperation<AddRequest> = {
   },
 };
 
-/** Changes the address of a node. It keeps its disk and its vote. */
+/** Changes the address of a stopped node. It keeps its disk and its vote. */
 export interface MoveRequest {
   readonly type: "move";
   readonly name: string;
@@ -40,6 +40,13 @@ export const moveNode: AdminOperation<MoveRequest> = {
   runsOn: ["cluster"],
   async run({ name, address }, admin) {
     admin.requireLeader();
+    const { node, address: present } = admin.registered(name);
+    // The leader stores the address of every node that is connected, even a sick one, which would undo the change.
+    const isConnected = [admin.node.member, ...admin.node.reachable].some((member) => nodeOf(member) === node);
+    if (isConnected && !isSameAddress(address, present)) {
+      const advice = `Stop it first, and then start it at ${formatAddress(address)}`;
+      throw refuse(`${name} is running at ${formatAddress(present)}, so its address was not changed. ${advice}`);
+    }
     await admin.topology.change({ type: "moveNode", name, address });
     return { text: `the address of ${name} is now ${formatAddress(address)}; it keeps its data and its vote` };
   },
