@@ -107,6 +107,26 @@ describe("a script", () => {
     expect(await client.ask("EXISTS long {long}hash")).toBe(":1\r\n");
   });
 
+  const tooLong = "-ERR The value or reply is longer than the limit.";
+
+  test("gets the usual error for an APPEND beyond the limit, and can catch it", async () => {
+    const client = await open();
+    await client.ask(`EVAL "return redis.call('SET', KEYS[1], string.rep('x', 2^20))" 1 long`);
+    expect(await client.ask("APPEND long x")).toContain(tooLong);
+    expect(await client.ask(`EVAL "return redis.call('APPEND', KEYS[1], 'x')" 1 long`)).toContain(tooLong);
+    const caught = "redis.pcall('APPEND', KEYS[1], 'x') return redis.call('STRLEN', KEYS[1])";
+    expect(await client.ask(`EVAL "${caught}" 1 long`)).toBe(":1048576\r\n");
+    const endless = "while true do redis.pcall('APPEND', KEYS[1], 'x') end";
+    expect(await client.ask(`EVAL "${endless}" 1 long`)).toContain("too many steps");
+  });
+
+  test.each(["EVAL", "EVAL_RO"])("ends with the usual error if a command's reply is too long (%s)", async (name) => {
+    const client = await open();
+    await client.ask(`EVAL "return redis.call('SET', KEYS[1], string.rep('x', 2^20))" 1 long`);
+    const script = "local t = {} for i = 1, 99 do t[i] = KEYS[1] end redis.pcall('MGET', unpack(t)) return 1";
+    expect(await client.ask(`${name} "${script}" 1 long`)).toContain(tooLong);
+  });
+
   test("that came by EVAL leaves room for SCRIPT LOAD, and its connection remembers the last ones", async () => {
     const client = await open();
     const sourceOf = (number: number): string => `return ${number} --${"x".repeat(65_000)}`;

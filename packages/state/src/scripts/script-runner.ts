@@ -345,6 +345,7 @@ export class StateScriptRunner implements ScriptRunner {
       if (!isReading) this.onWrite?.(operation);
     }
     if (isTimeInDoubt(outcome)) throw new TimeInDoubt();
+    if (isReplyTooLong(operation, outcome)) throw new ReplyTooLong();
     runtime.spend(stepsOfOutcome(operation, outcome));
     return outcome;
   }
@@ -399,14 +400,19 @@ function stepsOfArguments({ keys, args }: ScriptCall): number {
   return steps;
 }
 
+/**
+ * True if the reply to a command has no room. It may have copied megabytes without paying for them, so the script must not
+ * catch the error and try again. A command that meets the limit of a string or a collection has paid for its work.
+ */
+function isReplyTooLong(operation: Operation, outcome: OutcomeValue): boolean {
+  if (outcome.type !== "error" || outcome.code !== "VALUE_TOO_LARGE") return false;
+  return outcome.detail === undefined && operation.type !== "append";
+}
+
 /** Returns the steps for the data that a command has read or copied. */
 function stepsOfOutcome(operation: Operation, outcome: OutcomeValue): number {
-  if (outcome.type === "error") {
-    // A command that meets the limit of a collection has paid for its work up to there.
-    if (outcome.detail?.type === "collection" || outcome.detail?.type === "largeHash") return 0;
-    // Both errors use up all steps: a script must not catch TOO_MANY_STEPS, and VALUE_TOO_LARGE comes after much work.
-    return outcome.code === "TOO_MANY_STEPS" || outcome.code === "VALUE_TOO_LARGE" ? Infinity : 0;
-  }
+  // A script must not catch TOO_MANY_STEPS.
+  if (outcome.type === "error") return outcome.code === "TOO_MANY_STEPS" ? Infinity : 0;
   if (operation.type === "append" && outcome.type === "integer") return Number(outcome.value) >> 3;
   return (outcomeBytes(outcome) >> 3) + (outcome.type === "array" ? outcome.items.length * itemSteps : 0);
 }
@@ -494,6 +500,7 @@ function oneLine(text: string): string {
   return textOfC(text).replace(/[\r\n]/g, " ");
 }
 
+/** Ends a script whose reply, or the reply to one of its commands, is too long. The script cannot catch it. */
 class ReplyTooLong extends Error {}
 
 /** Writes the reply of a value. */
