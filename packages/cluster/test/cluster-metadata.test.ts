@@ -1,9 +1,10 @@
 /** The metadata store of a cluster, on a log in memory. */
+import { crc32 } from "node:zlib";
 import { SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, memoryMetadataStore, type MetadataStore } from "@quipu/log";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
-import { ClusterMetadata } from "../src/metadata/cluster-metadata.ts";
+import { ClusterMetadata, type ClusterMetadataOptions } from "../src/metadata/cluster-metadata.ts";
 
 const value = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -36,4 +37,26 @@ test("a conflict is reported only after this node has stored the newer value", a
   letGo();
   expect(await asked).toBe(false);
   expect(new TextDecoder().decode(two.known("chain")?.value)).toBe("a");
+});
+
+test("a member stops if it is sent a state of a later format, instead of asking again forever", async () => {
+  const engine = memoryEngine();
+  let [needState, transfer] = [(_source: number, _atLeast: number): void => undefined, 0];
+  const replication = { onSnapshotNeeded: (handler: typeof needState) => (needState = handler) };
+  const handlers = new Map<string, (from: number, message: object) => void>();
+  const fatal: unknown[] = [];
+  await ClusterMetadata.open({
+    log: Object.assign(await engine.open(await engine.prepare()), { replication }),
+    file: memoryMetadataStore(),
+    link: {
+      send: (_to: number, request: { readonly transfer: number }) => ({ transfer } = request),
+      handle: handlers.set.bind(handlers),
+    },
+    random: new SeededRandom(1),
+    onFatal: (error: unknown) => fatal.push(error),
+  } as unknown as ClusterMetadataOptions);
+  needState(2, 1);
+  const data = Uint8Array.of(2);
+  handlers.get("snapshotChunk")?.(2, { transfer, data, checksum: crc32(data) });
+  expect(fatal).toMatchObject([{ code: "VERSION_TOO_OLD" }]);
 });

@@ -87,4 +87,4 @@ export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";
 export { clusterHeader, ClusterPin, formatLineage, type Lineage, lineageHeader, parseLineage } from "./lineage.ts";
 export { version } from "./version.ts";
 export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";
-export { requireSupported, versionError, type VersionRange } from "./versions.ts";
+export { isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";

@@ -32,3 +32,8 @@ export function versionError(what: string, found: number, supported: VersionRang
     `${text}. Run an older version, and finish each upgrade before starting the next`,
   );
 }
+
+/** True for the errors of {@link requireSupported}. The data is intact, so nothing may repair or replace it. */
+export function isVersionError(error: unknown): boolean {
+  return error instanceof QuipuError && (error.code === "VERSION_TOO_OLD" || error.code === "VERSION_TOO_NEW");
+}

@@ -1,6 +1,6 @@
 /** Logs, registers and blobs on etcd, under one key prefix. */
 import { crc32 } from "node:zlib";
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
 import { EtcdClient } from "./client.ts";
 import { checkHead, EtcdLog, headNote } from "./log.ts";
@@ -292,9 +292,12 @@ function checkedName(name: string, lengthMin = 1): string {
   throw new QuipuError("INVALID_ARGUMENT", `invalid name of a register or blob: ${name.slice(0, 100)}`);
 }
 
-// The stored form of registers and blobs: "QLV", version 1, a CRC-32 of the key and the bytes, and the bytes.
+// The stored form of registers and blobs: "QLV", version 1, a CRC-32 of the key and the bytes, and the bytes. A later
+// version must include its number in the checksum: if the checksum of version 1 is right, another number is damage.
 
-const magic = Buffer.from([0x51, 0x4c, 0x56, 1]);
+const version = 1;
+const letters = Buffer.from("QLV");
+const magic = Buffer.from([...letters, version]);
 /** The size of the envelope: magic number and checksum. */
 const envelopeBytes = 8;
 
@@ -306,11 +309,15 @@ function wrap(key: string, bytes: Uint8Array): Uint8Array {
   return wrapped;
 }
 
-/** Throws LOG_CORRUPT, naming the key, unless {@link wrap} could have produced the value for it. */
+/** Reverses {@link wrap}. Throws VERSION_TOO_OLD for a later version, and otherwise LOG_CORRUPT, naming the key. */
 function unwrap(key: string, wrapped: Uint8Array): Uint8Array {
   const buffer = Buffer.from(wrapped.buffer, wrapped.byteOffset, wrapped.length);
   const bytes = buffer.subarray(envelopeBytes);
-  const isWhole = buffer.length >= envelopeBytes && buffer.subarray(0, magic.length).equals(magic);
-  if (isWhole && buffer.readUInt32LE(magic.length) === crc32(bytes, crc32(key))) return bytes;
+  if (buffer.length >= envelopeBytes && buffer.subarray(0, letters.length).equals(letters)) {
+    const found = buffer.readUInt8(letters.length);
+    const hasChecksum = buffer.readUInt32LE(magic.length) === crc32(bytes, crc32(key));
+    if (hasChecksum && found === version) return bytes;
+    if (!hasChecksum && found > version) requireSupported(`etcd key ${key} has format`, found, version);
+  }
   throw notOurs(key, "its value was not written by Quipu, or is damaged");
 }

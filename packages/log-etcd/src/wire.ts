@@ -2,7 +2,7 @@
  * The part of etcd's JSON API that is used here. Bytes are base64, 64-bit numbers are text, and fields that are 0 or
  * empty are omitted.
  */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, requireSupported } from "@quipu/core";
 
 export interface KeyValue {
   readonly key: string;
@@ -125,15 +125,23 @@ export function writeNote(kind: string, fields: Readonly<Record<string, string |
   return JSON.stringify({ quipu: kind, format, ...fields });
 }
 
-/** Throws LOG_CORRUPT, naming the key, unless {@link writeNote} could have produced the value for this kind. */
+/**
+ * Throws LOG_CORRUPT, naming the key, unless the value is a note of this kind. Throws VERSION_TOO_OLD or VERSION_TOO_NEW
+ * if it has another format.
+ */
 export function readNote(key: string, kind: string, bytes: Uint8Array): Readonly<Record<string, unknown>> {
+  const note = parseNote(bytes);
+  if (note?.["quipu"] !== kind) throw notOurs(key, `its value is not a Quipu ${kind}`);
+  requireSupported(`etcd key ${key} has format`, numberOf(key, note, "format", 1), format);
+  return note;
+}
+
+function parseNote(bytes: Uint8Array): Readonly<Record<string, unknown>> | null {
   try {
-    const note = JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes)) as Record<string, unknown> | null;
-    if (note?.["quipu"] === kind && note["format"] === format) return note;
+    return JSON.parse(new TextDecoder("utf-8", { fatal: true }).decode(bytes)) as Record<string, unknown> | null;
   } catch {
-    // Reported below.
+    return null;
   }
-  throw notOurs(key, `its value is not a Quipu ${kind} of format ${format}`);
 }
 
 /** Returns a numeric field of a note. Throws LOG_CORRUPT if it is invalid or below `least`. */

@@ -49,6 +49,24 @@ describe.skipIf(etcdMissing() !== undefined)("keys of etcd", () => {
       expect(await get(`${prefix}theirs`)).toBe("precious");
     }));
 
+  test("a prefix of a later format is VERSION_TOO_OLD, and nothing is written there", () =>
+    withNode(async ({ service }, prefix) => {
+      await put(`${prefix}format`, JSON.stringify({ quipu: "cluster", format: 2 }));
+      await expect(service.blobs.put("a", record("x"))).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
+      expect(await get(`${prefix}blob/a`)).toBeUndefined();
+    }));
+
+  test("a value of a later format is VERSION_TOO_OLD, but one in which only the version has changed is damaged", () =>
+    withNode(async ({ service }, prefix) => {
+      await service.blobs.put("a", record("x"));
+      const key = `${prefix}blob/a`;
+      const value = Buffer.from((await get(key)) ?? "", "latin1").fill(3, 3, 4);
+      await ask(members.endpoints[0] ?? "", "/v3/kv/put", { key: encode(key), value: value.toString("base64") });
+      await expect(service.blobs.get("a")).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+      await put(key, "QLV\u0002 and a new layout");
+      await expect(service.blobs.get("a")).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
+    }));
+
   test("a log is not made where other keys are, is made twice without harm, and is gone after it was removed", () =>
     withNode(async ({ service }, prefix) => {
       await service.createLog("a");

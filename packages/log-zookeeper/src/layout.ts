@@ -20,7 +20,8 @@ import { lsn, type Lsn } from "@quipu/core";
 const encoder = new TextEncoder();
 const text = (value: Uint8Array): string => Buffer.from(value).toString("latin1");
 
-export const formatValue: Uint8Array = encoder.encode("quipu zookeeper 1");
+export const formatVersion = 1;
+export const formatValue: Uint8Array = encoder.encode(`quipu zookeeper ${formatVersion}`);
 export const logValue: Uint8Array = encoder.encode("log");
 export const openValue: Uint8Array = encoder.encode("open");
 export const sealedValue: Uint8Array = encoder.encode("sealed");
@@ -111,6 +112,12 @@ export function unescapeName(escaped: string): string | undefined {
   } catch {
     return undefined;
   }
+}
+
+/** Returns the version in the format node, or undefined for a value that no version of Quipu wrote. */
+export function decodeFormat(value: Uint8Array): number | undefined {
+  const digits = /^quipu zookeeper (\d+)$/.exec(text(value))?.[1];
+  return digits === undefined ? undefined : Number(digits);
 }
 
 export function encodeHead(nextBatch: number, tail: Lsn): Uint8Array {

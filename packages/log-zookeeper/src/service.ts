@@ -1,12 +1,13 @@
 /** ZooKeeper as the service for external logs: its options, and the creation and check of the prefix. */
-import { invariant, QuipuError } from "@quipu/core";
+import { invariant, QuipuError, requireSupported } from "@quipu/core";
 import { type BlobStore, type ExternalLog, type ExternalService, isMetadataLog, type MetadataStore } from "@quipu/log";
 import { Client } from "./client.ts";
 import {
   blobBuckets,
   blobPath,
+  decodeFormat,
   formatValue,
-  isSame,
+  formatVersion,
   type Layout,
   layoutOf,
   noValue,
@@ -177,11 +178,11 @@ class ZooKeeperService implements ExternalService {
     for (let attempt = 0; attempt < prepareAttemptsMax; attempt++) {
       const [found, foundPrefix] = await this.#client.readSeen([format, prefix]);
       if (found !== undefined) {
-        if (isSame(found.value, formatValue)) return this.#client;
-        throw this.#client.error(
-          "LOG_CORRUPT",
-          `${format} shows that ${prefix} does not belong to Quipu, or has another version`,
-        );
+        const version = decodeFormat(found.value);
+        if (version === undefined)
+          throw this.#client.error("LOG_CORRUPT", `${format} shows that ${prefix} does not belong to Quipu`);
+        requireSupported(`${this.description} has format`, version, formatVersion);
+        return this.#client;
       }
       if (foundPrefix !== undefined && foundPrefix.children > 0) {
         throw this.#client.error("LOG_CORRUPT", `${prefix} has nodes that Quipu did not create: ${format} is missing`);

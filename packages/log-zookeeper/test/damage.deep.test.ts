@@ -150,15 +150,22 @@ describe.skipIf(missing !== undefined)(`zookeeper, one server${missing === undef
     expect(await stranger.get(`${at}/e/theirs`)).toBe("theirs");
   });
 
-  test("a prefix with nodes of others is LOG_CORRUPT, and so is one of another format; nothing is written there", async () => {
+  test("a prefix with nodes of others is LOG_CORRUPT, one of a later format is VERSION_TOO_OLD; nothing is written there", async () => {
     const prefix = newPrefix();
     await stranger.create(prefix, "");
     await stranger.create(`${prefix}/app`, "theirs");
     await expect(serviceAt(prefix).createLog("a")).rejects.toMatchObject(corrupt(prefix));
     expect(await stranger.children(prefix)).toEqual(["app"]);
     await stranger.create(`${prefix}/format`, "quipu zookeeper 2");
-    await expect(serviceAt(prefix).registers.get("a")).rejects.toMatchObject(corrupt(`${prefix}/format`));
+    await expect(serviceAt(prefix).registers.get("a")).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
     expect([...(await stranger.children(prefix))].sort()).toEqual(["app", "format"]);
+  });
+
+  test("a format node of another program is LOG_CORRUPT", async () => {
+    const prefix = newPrefix();
+    await stranger.create(prefix, "");
+    await stranger.create(`${prefix}/format`, "theirs 2");
+    await expect(serviceAt(prefix).registers.get("a")).rejects.toMatchObject(corrupt(`${prefix}/format`));
   });
 
   test("an empty prefix that an administrator has made is taken", async () => {

@@ -1,7 +1,7 @@
-/** Bootstrapping the chain of a log: the first loglet is discarded only if the chain does not name it. */
+/** The stored chain of a log: its format is checked, and the first loglet is discarded only if it is not named. */
 import { lsn } from "@quipu/core";
 import { expect, test } from "vitest";
-import { encodeChain, bootstrappedChain } from "../src/virtual-log/chain.ts";
+import { bootstrappedChain, decodeChain, encodeChain } from "../src/virtual-log/chain.ts";
 import { createChain, type VirtualLogOptions } from "../src/virtual-log/virtual-log.ts";
 
 test.each([
@@ -22,4 +22,10 @@ test.each([
     initialEngine: "test",
   } as unknown as VirtualLogOptions);
   expect(discarded).toEqual(expected);
+});
+
+test("a chain of a later format is VERSION_TOO_OLD, even if its segments can be read", () => {
+  const stored = { format: 2, segments: [{ base: 1, engine: "test", parameters: "" }] };
+  const decode = () => decodeChain("chain", 1, new TextEncoder().encode(JSON.stringify(stored)));
+  expect(decode).toThrow(expect.objectContaining({ code: "VERSION_TOO_OLD" }) as Error);
 });

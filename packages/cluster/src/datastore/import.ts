@@ -31,7 +31,6 @@ import {
   newRoot,
   refuse,
   removeNamed,
-  requireFormat,
   type Root,
   rootRegister,
   unfinished,
@@ -119,7 +118,6 @@ export async function replaceCluster<States extends ShardStates>(
   const { service } = options;
   const found = await findRoot(service);
   if (found === undefined) throw refuse(`${service.description} has no cluster to adopt. Check --datastore`);
-  requireFormat(service, found);
   const adopts =
     found.phase === "importing" ? found.imported?.adopts : { cluster: found.cluster, imported: found.imported && {} };
   if (adopts === undefined) throw unfinished(service, found);

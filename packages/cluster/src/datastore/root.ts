@@ -34,8 +34,8 @@ interface Imported {
   readonly standbyOf?: string | undefined;
 }
 
-const rootSchema: z.ZodType<Root> = z.object({
-  format: z.number().int(),
+const formatSchema = z.object({ format: z.number().int() });
+const rootSchema: z.ZodType<Root> = formatSchema.extend({
   cluster: z.number().int().min(1),
   secret: z.string().optional(),
   fingerprint: z.string(),
@@ -60,8 +60,13 @@ export interface RootOptions {
   readonly cachedCluster?: number | undefined;
 }
 
-export function rootRegister({ registers }: ExternalService): SharedRegister<Root> {
-  return new SharedRegister(registers, "cluster", rootSchema);
+/** Its members throw VERSION_TOO_OLD or VERSION_TOO_NEW for a root of another format, whatever its other fields are. */
+export function rootRegister({ registers, description }: ExternalService): SharedRegister<Root> {
+  const parse = (json: unknown): Root => {
+    requireSupported(`${description} has format`, formatSchema.parse(json).format, format);
+    return rootSchema.parse(json);
+  };
+  return new SharedRegister(registers, "cluster", { parse });
 }
 
 /** Returns the name of the log of a cluster's metadata. */
@@ -96,7 +101,6 @@ export async function openRoot(options: RootOptions): Promise<Root> {
     throw refuse(`${what}. Check --datastore. If it is correct, ${next}`);
   }
   const root = found ?? (await createRoot(options));
-  requireFormat(service, root);
   const refusal = refusalOf(service, root);
   if (refusal !== undefined) throw refusal;
   if (root.fingerprint !== (await service.fingerprint())) {
@@ -119,10 +123,6 @@ export async function forgetSavedSecret(
 ): Promise<void> {
   if (secret === undefined || !secrets.includes(secret)) return;
   await rootRegister(service).change((now) => (now?.secret === secret ? { ...now, secret: undefined } : now));
-}
-
-export function requireFormat({ description }: ExternalService, root: Root): void {
-  requireSupported(`${description} has format`, root.format, format);
 }
 
 /** Returns the reason why no node may run on a datastore with this root, if there is one. */

@@ -8,7 +8,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, isVersionError, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogGap, MetadataStore } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import type { ControllerMonitor, ShardLink } from "@quipu/shard";
@@ -151,9 +151,10 @@ export class ClusterMetadata extends MetadataLog {
     if (transfer !== this.#transfer || crc32(data) !== checksum || this.#isStoring) return;
     let state: MetadataState;
     try {
-      state = decodeState("the registers of another member", data);
-    } catch {
-      return; // The state will be requested again.
+      state = decodeState("the metadata of another member", data);
+    } catch (error) {
+      if (isVersionError(error)) this.#options.onFatal(error);
+      return; // Otherwise, the state will be requested again.
     }
     if (state.position <= this.applied) return;
     this.#transfer = undefined;

@@ -7,7 +7,7 @@
  * - State: u8 format, f64 position, encoded log start (`logStart`), count, and for each register its key, varint
  *   version and value.
  */
-import { ByteReader, ByteWriter, DecodeError, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, QuipuError, requireSupported } from "@quipu/core";
 import type { Register } from "@quipu/log";
 import { shardsMax } from "@quipu/routing";
 
@@ -64,11 +64,10 @@ export function encodeCommand({ id, versions, values }: MetadataCommand): Uint8A
 
 /**
  * Decodes a command. Throws LOG_CORRUPT if the bytes are invalid, since a node that skipped them would diverge from the
- * others.
+ * others. Throws VERSION_TOO_OLD or VERSION_TOO_NEW for another format.
  */
 export function decodeCommand(position: number, bytes: Uint8Array): MetadataCommand {
-  return decoded(`the metadata record at ${position}`, bytes, (reader) => {
-    if (reader.u8() !== commandFormat) throw new DecodeError("another format");
+  return decoded(`the metadata record at ${position}`, commandFormat, bytes, (reader) => {
     const [id, versions, values] = [reader.f64(), new Map<string, number>(), new Map<string, Uint8Array | undefined>()];
     for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--) versions.set(text(reader), reader.varint());
     for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--)
@@ -113,10 +112,9 @@ export function encodeState({ position, logStart, registers }: MetadataState): U
   return writer.copy();
 }
 
-/** Decodes a state, or throws LOG_CORRUPT. `where` names the source in the error message. */
+/** Decodes a state, or throws like {@link decodeCommand}. `where` names the source in the error message. */
 export function decodeState(where: string, bytes: Uint8Array): MetadataState {
-  return decoded(where, bytes, (reader) => {
-    if (reader.u8() !== stateFormat) throw new DecodeError("another format");
+  return decoded(where, stateFormat, bytes, (reader) => {
     const position = reader.f64();
     const logStart = reader.bytes().slice();
     const registers = new Map<string, Register>();
@@ -138,10 +136,16 @@ function text(reader: ByteReader): string {
   return new TextDecoder("utf8", { fatal: true }).decode(reader.bytes());
 }
 
-function decoded<Result>(where: string, bytes: Uint8Array, read: (reader: ByteReader) => Result): Result {
+function decoded<Result>(
+  where: string,
+  format: number,
+  bytes: Uint8Array,
+  read: (reader: ByteReader) => Result,
+): Result {
   const reader = new ByteReader();
   reader.reset(bytes);
   try {
+    requireSupported(`${where} has format`, reader.u8(), format);
     const result = read(reader);
     if (reader.remaining > 0) throw new DecodeError("bytes after the end");
     return result;

@@ -1,11 +1,11 @@
 /** Reads and changes a register that nodes share, in the metadata group or in a datastore, as a typed value, which is stored as JSON. */
-import { QuipuError } from "@quipu/core";
+import { isVersionError, QuipuError } from "@quipu/core";
 import type { MetadataStore, Register } from "@quipu/log";
 import { attemptsMax, isSame, metadataFull } from "./transaction.ts";
 
 /** Converts the JSON form of a value. A zod schema is such a format. */
 interface RegisterFormat<Value> {
-  /** Throws if `json` is invalid. */
+  /** Throws if `json` is invalid. VERSION_TOO_OLD and VERSION_TOO_NEW reach the reader unchanged. */
   parse(json: unknown): Value;
 }
 
@@ -78,6 +78,7 @@ export function decodeRegister<Value>(
     decoded.set(stored, value);
     return value;
   } catch (cause) {
+    if (isVersionError(cause)) throw cause;
     throw new QuipuError("LOG_CORRUPT", `the register ${key} cannot be decoded`, { cause });
   }
 }

@@ -1,6 +1,8 @@
 /** The chain of a virtual log as a value: its encoding in the metadata store, and its allowed changes. */
-import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { invariant, lsn, type Lsn, QuipuError, requireSupported } from "@quipu/core";
 import type { Chain, LogletName } from "../loglet.ts";
+
+const format = 1;
 
 /** The stored form; the version is that of the register. */
 interface StoredChain {
@@ -15,10 +17,10 @@ interface StoredSegment extends LogletName {
 }
 
 export function encodeChain({ segments, next }: Chain): Uint8Array {
-  return new TextEncoder().encode(JSON.stringify({ format: 1, segments, next }));
+  return new TextEncoder().encode(JSON.stringify({ format, segments, next }));
 }
 
-/** Throws LOG_CORRUPT if the bytes are not a valid chain. */
+/** Throws LOG_CORRUPT if the bytes are not a valid chain, and VERSION_TOO_OLD or VERSION_TOO_NEW for another format. */
 export function decodeChain(key: string, version: number, bytes: Uint8Array): Chain {
   let stored: unknown;
   try {
@@ -26,6 +28,8 @@ export function decodeChain(key: string, version: number, bytes: Uint8Array): Ch
   } catch (error) {
     throw new QuipuError("LOG_CORRUPT", `the chain ${key} is not JSON`, { cause: error });
   }
+  const found = (stored as { readonly format?: unknown } | null)?.format;
+  if (typeof found === "number") requireSupported(`the chain ${key} has format`, found, format);
   if (!isStoredChain(stored)) throw new QuipuError("LOG_CORRUPT", `the chain ${key} has no segments`);
   const fault = chainFault(stored.segments);
   if (fault !== undefined) throw new QuipuError("LOG_CORRUPT", `the chain ${key}: ${fault}`);

@@ -8,8 +8,10 @@
  *
  * The checksum covers the name of the log, so that a batch of another log is detected. Each batch gets a new random id,
  * by which a writer that got no answer recognizes its own batch.
+ *
+ * A later version must include its number in the checksum: if the checksum of version 1 is right, another number is damage.
  */
-import { ByteReader, ByteWriter, DecodeError, type Random } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, type QuipuError, type Random, versionError } from "@quipu/core";
 import { crc32 } from "node:zlib";
 
 /** One batch, stored in the log or about to be written. */
@@ -24,8 +26,10 @@ export interface Batch {
   readonly records: readonly Uint8Array[];
 }
 
-/** "QLB" and version 1. */
-const magic = 0x01_42_4c_51;
+const version = 1;
+/** "QLB". */
+const letters = 0x42_4c_51;
+const magic = (version << 24) | letters;
 const idWords = 4;
 /** Magic, checksum, id and the three numbers at their maximum length. */
 const headerBytesMax = 4 + 4 + 16 + 3 * 8;
@@ -76,7 +80,7 @@ export function encodeBatch(batch: Batch, seed: number): Uint8Array {
 export function decodeBatch(bytes: Uint8Array, seed: number): Batch {
   const reader = new ByteReader();
   reader.reset(bytes);
-  if (reader.u32() !== magic) throw new DecodeError("not a batch, or of an unsupported version");
+  if (reader.u32() !== magic) throw new DecodeError("not a batch");
   if (reader.u32() !== crc32(bytes.subarray(8), seed)) throw new DecodeError("wrong checksum");
   const id = Array.from({ length: idWords }, () => reader.u32().toString(16).padStart(8, "0")).join("");
   const number = reader.varint();
@@ -88,4 +92,15 @@ export function decodeBatch(bytes: Uint8Array, seed: number): Batch {
   const records = lengths.map((length) => bytes.subarray(at, (at += length)));
   if (at !== bytes.length) throw new DecodeError(`the content ends at byte ${at} of ${bytes.length}`);
   return { id, number, first, records };
+}
+
+/** Returns VERSION_TOO_OLD if a later version, and not damage, is why the bytes do not decode. `what` names the batch. */
+export function batchVersionError(what: string, bytes: Uint8Array, seed: number): QuipuError | undefined {
+  if (bytes.length < 8) return undefined;
+  const reader = new ByteReader();
+  reader.reset(bytes);
+  const [start, checksum] = [reader.u32(), reader.u32()];
+  const found = start >>> 24;
+  const isLater = (start & 0xff_ff_ff) === letters && found > version && checksum !== crc32(bytes.subarray(8), seed);
+  return isLater ? versionError(`${what} has format`, found, version) : undefined;
 }

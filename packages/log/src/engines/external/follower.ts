@@ -3,11 +3,11 @@
  * readers in order. Batches that this node appended are delivered without a read. Readers have been given everything
  * below `end`. Damaged batches are a gap for them, and the log goes on above it.
  */
-import { type Clock, DecodeError, invariant, lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, DecodeError, invariant, isVersionError, lsn, QuipuError, type Random } from "@quipu/core";
 import type { LogGap } from "../../loglet.ts";
 import { RecordWindow } from "../../record-window.ts";
 import { Readers, type ReaderSource } from "../reader.ts";
-import { type Batch, checksumSeed, decodeBatch } from "./batch.ts";
+import { type Batch, batchVersionError, checksumSeed, decodeBatch } from "./batch.ts";
 import { BatchIndex } from "./batch-index.ts";
 import { Heads } from "./heads.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
@@ -28,7 +28,7 @@ export interface FollowerOptions {
   readonly onHeadRead: (read: Promise<unknown>) => void;
   /** Called after a batch was delivered. */
   readonly onBatch: (batch: Batch) => void;
-  /** Called if the log as a whole is damaged, or a reader threw. Delivery stops. */
+  /** Called if the log as a whole is damaged or of another version, or a reader threw. Delivery stops. */
   readonly onFailure: (error: unknown) => void;
 }
 
@@ -285,7 +285,7 @@ export class Follower implements ReaderSource {
         failures = 0;
         this.#failure = undefined;
       } catch (error) {
-        if (isBugOrDamage(error)) this.fail(error);
+        if (isPermanent(error)) this.fail(error);
         failures += 1;
         const text = error instanceof Error ? error.message : String(error);
         this.#failure = { sinceMs: this.#failure?.sinceMs ?? this.#polledAtMs, text };
@@ -360,7 +360,7 @@ export class Follower implements ReaderSource {
         this.#take(batch);
       }
     } catch (error) {
-      if (isBugOrDamage(error)) this.fail(error);
+      if (isPermanent(error)) this.fail(error);
       throw error;
     }
   }
@@ -392,8 +392,9 @@ export class Follower implements ReaderSource {
   }
 }
 
-function isBugOrDamage(error: unknown): boolean {
-  return !(error instanceof QuipuError) || error.code === "LOG_CORRUPT";
+/** True for a bug, damage, or data of another version. Reading again would not help. */
+function isPermanent(error: unknown): boolean {
+  return !(error instanceof QuipuError) || error.code === "LOG_CORRUPT" || isVersionError(error);
 }
 
 /** True for transient errors: the service may be reachable again later. */
@@ -433,7 +434,7 @@ class BatchReader {
 
   /**
    * Returns batches from number `from` on. An empty result means that `from` was trimmed, which the newest head
-   * confirms, or that it is not written yet. Rejects with {@link DamagedBatch}, or with the service's error.
+   * confirms, or that it is not written yet. Rejects with {@link DamagedBatch}, VERSION_TOO_OLD, or the service's error.
    */
   async read(from: number, bytesMax: number): Promise<readonly Batch[]> {
     const { log, heads, describe } = this.#options;
@@ -538,8 +539,9 @@ class BatchReader {
       if (batch.number !== number) throw new DecodeError(`it is batch ${batch.number}`);
       return batch;
     } catch (error) {
-      if (error instanceof DecodeError) throw new DamagedBatch(describe, number, error.message, error);
-      throw error;
+      if (!(error instanceof DecodeError)) throw error;
+      const unsupported = batchVersionError(`${describe}, batch ${number}`, bytes, checksumSeed);
+      throw unsupported ?? new DamagedBatch(describe, number, error.message, error);
     }
   }
 }
