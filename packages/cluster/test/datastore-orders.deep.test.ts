@@ -176,7 +176,8 @@ function* events(world: World, scenario: Scenario): Iterable<readonly [string, W
     if (isWritten) {
       const epoch = shard === parent && scenario.splits && position >= splitAt ? 2 : 1;
       const checkpoint = { shard, node, upload, position, epoch, bytes: 0, memoryBytes: 0 };
-      yield* make({ ...world, uploads: others }, { type: "publishCheckpoint", ...checkpoint }, scenario);
+      for (const isRepair of [true, false])
+        yield* make({ ...world, uploads: others }, { type: "publishCheckpoint", ...checkpoint, isRepair }, scenario);
     } else {
       const chunks = base === undefined ? [name] : [name, `${shard}/${base}`];
       const written = {
@@ -242,8 +243,8 @@ const uploads: Scenario = { splits: false, uploadsLeft: 3, evictionsLeft: 2, mov
 const splits: Scenario = { splits: true, uploadsLeft: 2, evictionsLeft: 2, movesLeft: 1 };
 
 test.each([
-  ["three uploads, and the loss of all nodes", 14_110, uploads],
-  ["a split, two uploads, a move, and the loss of all nodes", 58_961, splits],
+  ["three uploads, and the loss of all nodes", 16_148, uploads],
+  ["a split, two uploads, a move, and the loss of all nodes", 60_441, splits],
 ])("%s: %i states", (_, states, scenario) => {
   expect(explore(scenario)).toBe(states);
 });

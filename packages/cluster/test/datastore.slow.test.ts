@@ -421,6 +421,18 @@ describe("the datastore", () => {
     await cluster.until(() => published(cluster, 0).checkpoints.length === 1, 1_000);
   });
 
+  test("keeps the older checkpoint of an idle shard while it still takes records", async () => {
+    const cluster = new DatastoreCluster(1);
+    const room = { usedBytes: 0, bytesMax: 100 };
+    cluster.wrap = (service) => Object.defineProperty(service, "room", { value: room });
+    await cluster.startEach(1);
+    await countTimes(cluster, 1, "k", 10);
+    room.usedBytes = 70;
+    await cluster.run(100_000);
+    const [older, newer] = published(cluster, 0).checkpoints;
+    expect(older?.position).toBeLessThan(newer?.position ?? 0);
+  });
+
   test("loses its whole log if it is too full to take another record, and has everything afterward", async () => {
     const cluster = new DatastoreCluster(2, { settings: {} });
     const limit = { clock: cluster.clock, random: new SeededRandom(7), bytesMax: Infinity };

@@ -48,6 +48,8 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       const options = { endpoints: members.endpoints, quotaBytes: 12 * mebibyte, compactAfterMs: 0 };
       const { service, engine } = makeNode({ ...options, checkIntervalMs: 50, onPressure: (now) => seen.push(now) });
       const log = await engine.open(await engine.prepare());
+      // Appends are slow this close to the limit, so blobs take most of the room.
+      for (let i = 0; i < 28; i++) await service.blobs.put(`first-${i}`, new Uint8Array(256 * 1024));
       const fill = async (): Promise<void> => {
         for (let i = 0; i < 100; i++) {
           await log.append([new Uint8Array(256 * 1024)]);

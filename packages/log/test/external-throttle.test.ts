@@ -36,6 +36,13 @@ test.each([
   expect(await secondsFor([await open("a"), await open("b")], 4 * mebibyte)).toBe(seconds);
 });
 
+test("logs that append at the same moment don't all pass, which would hold up later appends for long", async () => {
+  const { open } = await withRoom(0);
+  const logs = await Promise.all(["a", "b", "c", "d"].map(open));
+  const outcomes = await Promise.allSettled(logs.map((log) => log.append([new Uint8Array(900 * kibibyte)])));
+  expect(outcomes.filter(({ status }) => status === "fulfilled")).toHaveLength(1);
+});
+
 test("an append that would wait too long is refused, but not one of the metadata, and not once there is room", async () => {
   const { room, open, secondsFor } = await withRoom(0);
   const [log, metadata] = [await open("a"), await open("metadata-a")];

@@ -243,13 +243,17 @@ export class CheckpointPublisher {
     if (applied.position >= (published.damagedUpTo ?? Infinity) && applied.position !== newest?.position) return true;
     if (isFrozen) return false;
     if (newest !== undefined && newest.upload === tracked.damagedUpload) return true;
+    const { datastore, clock } = this.#options;
+    const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
+    const pauseMs = clock.monotonicMs() - tracked.seenMs;
     // A full datastore may take no more records. Then only a second checkpoint at the same position frees its log.
-    if (trimLimitOf(published) < applied.position && this.#needsRoom(tracked)) return true;
+    if (usedBytes >= bytesMax && pauseMs >= fullPauseMs && trimLimitOf(published) < applied.position) return true;
     if (applied.position === newest?.position) return false;
     // After a split or a merge, a new node should not have to repeat it.
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
     // A later version may no longer read a state of the previous level.
     if (machine.featureLevel > (newest?.featureLevel ?? Infinity)) return true;
+    if (usedBytes >= datastoreShareMax * bytesMax && pauseMs >= nearlyFullPauseMs) return true;
     const { logBytesMin, logRecordsMin } = this.#settings;
     const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
     const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);
@@ -258,14 +262,6 @@ export class CheckpointPublisher {
       applied.position - (newest?.position ?? 0),
     ];
     return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
-  }
-
-  /** True if the datastore is nearly full, and the shard's last checkpoint was long enough ago. */
-  #needsRoom({ seenMs }: Tracked): boolean {
-    const { datastore, clock } = this.#options;
-    const { usedBytes = 0, bytesMax = Infinity } = datastore.service.room ?? {};
-    if (usedBytes < datastoreShareMax * bytesMax) return false;
-    return clock.monotonicMs() - seenMs >= (usedBytes < bytesMax ? nearlyFullPauseMs : fullPauseMs);
   }
 
   async #publish(shard: number, replica: Shard, upload: number, tracked: Tracked): Promise<void> {

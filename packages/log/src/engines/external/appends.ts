@@ -56,7 +56,7 @@ interface Sent {
 
 /**
  * The result of a step: the batch is in the log; another writer's batch came first; the service is unreachable; the log
- * refuses writes.
+ * or the throttle refuses writes.
  */
 type Result = "appended" | "moved" | "unreachable" | "refused";
 
@@ -141,11 +141,6 @@ export class Appends {
       await Promise.resolve();
       let failures = 0;
       while (this.#closed === undefined && this.#queue.length > 0) {
-        const throttledMs = this.#options.throttle?.waitMs() ?? 0;
-        if (throttledMs > 0) {
-          await this.#holdBack(throttledMs);
-          continue;
-        }
         await this.#awaitTurn();
         const result = await this.#step();
         failures = result === "unreachable" ? failures + 1 : 0;
@@ -159,7 +154,7 @@ export class Appends {
   }
 
   /** Refuses the appends that would wait too long for the throttle, and lets the others wait. */
-  async #holdBack(waitMs: number): Promise<void> {
+  async #holdBack(waitMs: number): Promise<"refused"> {
     const { clock, settings, follower } = this.#options;
     const oldestMs = clock.monotonicMs() + waitMs - settings.throttledMsMax;
     const late = this.#queue.filter(({ sinceMs }) => sinceMs < oldestMs);
@@ -167,11 +162,12 @@ export class Appends {
     const text = "the datastore is nearly full, so writes are limited until a checkpoint frees space; retry later";
     this.#refuse(late, new QuipuError("OVERLOADED", text));
     if (this.#queue.length > 0) await follower.pauses.pause(waitMs);
+    return "refused";
   }
 
   /** Sends one batch and waits for its outcome. */
   async #step(): Promise<Result> {
-    const { follower } = this.#options;
+    const { follower, throttle } = this.#options;
     if (this.#mustReadHead || !follower.isAtHead) {
       try {
         await (this.#lostNumber === undefined ? follower.refresh() : follower.refreshBeyond(this.#lostNumber));
@@ -197,7 +193,11 @@ export class Appends {
       }
       if (this.#queue.length === 0) return "refused";
     }
+    // No await may come between these steps, because all logs of the node share the throttle.
+    const throttledMs = throttle?.waitMs() ?? 0;
+    if (throttledMs > 0) return await this.#holdBack(throttledMs);
     const sent = this.#take(at);
+    throttle?.count(sent.bytes.length);
     this.#sent = sent;
     try {
       return await this.#seeThrough(sent);
@@ -259,7 +259,6 @@ export class Appends {
       if (head !== undefined) {
         this.#requireNoRival(sent);
         this.#ownToken = head.token;
-        this.#options.throttle?.count(sent.bytes.length);
         this.#options.exchange.onWritten(sent.bytes, head.token);
         follower.appended(sent.batch, head);
         // The follower has skipped the batch before this answer came.

@@ -37,7 +37,7 @@ export class Throttle {
     return Math.max(0, Math.floor(this.#aheadBytes / bytesPerMs - burstMs));
   }
 
-  /** Counts a batch that was written. */
+  /** Counts a batch that is sent. */
   count(bytes: number): void {
     this.#aheadBytes += bytes;
   }
