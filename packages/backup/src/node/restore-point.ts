@@ -113,7 +113,7 @@ export class RestorePointWatch {
     const backup = await this.#newestBackup();
     if (backup === undefined) {
       const problem =
-        "this node finds no backup of the cluster there; all nodes must see the same files and use the same key";
+        "this node finds no backup of the cluster there yet; if that lasts, check that all nodes see the same files and use the same key";
       return { restorableMs: undefined, lastBackupMs: undefined, problem };
     }
     const archive = new ArchiveFiles({ ...this.#location, cluster: this.#cluster.id });

@@ -171,7 +171,7 @@ export const tours: readonly Tour[] = [
     prepare: async (site) => site.write("quipu.yaml", blocksOf("configuration.md", "yaml")[0]?.text ?? ""),
     before: {
       "user add office": (site) =>
-        site.run("export QUIPU_ENDPOINT=https://10.0.0.1:7380 QUIPU_CA_FILE=certificates/ca.crt"),
+        site.run('export QUIPU_ENDPOINT=https://10.0.0.1:7380 QUIPU_CA_FILE="$PWD/certificates/ca.crt"'),
     },
   },
 ];

@@ -428,7 +428,7 @@ class ClusterRuntime implements NodeRuntime {
     // has marked the root.
     const onDamage = (error: QuipuError): void => {
       if (error instanceof LogRewound) log.error({ error: error.message }, "a log in the datastore is damaged");
-      else if (this.#start.hasServed) this.#fatal(new MustRejoin(`a log is damaged: ${error.message}`, error));
+      else if (this.#start.hasServed) this.#fatal(new MustRejoin(`a log can't be read: ${error.message}`, error));
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {
