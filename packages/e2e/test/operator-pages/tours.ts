@@ -108,6 +108,7 @@ export const tours: readonly Tour[] = [
       "quipu restore": (site) => site.stop("SIGTERM"),
     },
     async check(site) {
+      await site.run("export QUIPU_DATASTORE_PASSWORD_FILE=db-password");
       for (const place of ["shop?schema=restored", "drill"]) {
         const secrets = "--admin-secret-file admin-secret --cluster-secret-file cluster-secret";
         await site.run(`quipu start --datastore postgres://quipu@localhost/${place} ${secrets}`);
