@@ -37,6 +37,7 @@ export function drawDatastoreSwarm(random: Random, drawn: ClusterSwarm): Partial
     losesAllNodes: !losesBatches && random.chance(4, 5),
     minorityStaysDead: drawn.minorityStaysDead && !grows,
     restartUsMax: pick(50_000, 500_000, 2_000_000),
+    isOverLimit: random.chance(1, 4),
   };
   // With both at their worst, hardly any node would finish its start.
   return { ...swarm, isServiceHarsh: drawn.isServiceHarsh && swarm.serviceFaultPercent <= 5 };

@@ -78,6 +78,7 @@ const onService: Favours = {
   switches: 0,
   isInDatastore: true,
   losesAllNodes: false,
+  isOverLimit: false,
   serviceFaultPercent: 100,
   isServiceHarsh: true,
   thinkUs: 20_000,

@@ -88,6 +88,7 @@ export class ClusterService {
         }),
       onRemoval: checkComplete,
       hasStandby: swarm.losesBatches,
+      ...(swarm.isOverLimit ? { room: { usedBytes: 1, bytesMax: 1 } } : {}),
     });
   }
 

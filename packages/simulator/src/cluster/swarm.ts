@@ -88,6 +88,8 @@ export interface ClusterSwarm extends FaultRates, WorkloadShape, NetworkRates, C
   readonly namesNodes: boolean;
   /** In a datastore: the timeouts of suspicions and evictions, in percent of the real ones. */
   readonly membershipPercent: number;
+  /** In a datastore: true if it reports that it has no room, so that idle shards publish again and lose their logs. */
+  readonly isOverLimit: boolean;
   /** In a datastore: true if all nodes and their disks are lost at once, several times ({@link TotalLoss}). */
   readonly losesAllNodes: boolean;
   /** The number of nodes. 1 means a single node with a log on its own disk ({@link drawLoneSwarm}). */
@@ -342,7 +344,7 @@ export function drawClusterSwarm(random: Random): ClusterSwarm {
 }
 
 const sameForAllClusters = {
-  ...{ isInDatastore: false, namesNodes: false, membershipPercent: 100, losesAllNodes: false },
+  ...{ isInDatastore: false, namesNodes: false, membershipPercent: 100, losesAllNodes: false, isOverLimit: false },
   serviceFaultPercent: 100,
   hardStateBytesMax: 1_024,
   queuedItemsMax: 1_000_000,

@@ -58,6 +58,8 @@ export interface ModelServiceOptions {
   readonly valueBytesMax?: number;
   /** The capacity of all logs together. Appends beyond it fail with LOG_FULL, except those of the metadata. */
   readonly bytesMax?: number;
+  /** The room that it reports without `bytesMax`. Nothing is refused for it. */
+  readonly room?: ExternalService["room"];
   /** Called when a log has got a batch. */
   readonly onBatch?: (log: string, batch: Uint8Array) => void;
   /** Called when a log was trimmed or removed, or a blob was removed. */
@@ -192,8 +194,8 @@ class ModelService implements ExternalService {
   }
 
   get room(): ExternalService["room"] {
-    const { bytesMax } = this.ensemble.options;
-    return bytesMax === undefined ? undefined : { usedBytes: this.ensemble.usedBytes, bytesMax };
+    const { bytesMax, room } = this.ensemble.options;
+    return bytesMax === undefined ? room : { usedBytes: this.ensemble.usedBytes, bytesMax };
   }
 
   fingerprint(): Promise<string> {
