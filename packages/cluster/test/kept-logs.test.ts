@@ -2,7 +2,7 @@
 import { defaultSnapshotSettings } from "@quipu/shard";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, test } from "vitest";
-import { KeptLogs } from "../src/shards/node-shards.ts";
+import { KeptLogs } from "../src/shards/kept-logs.ts";
 
 test("a standby that asks for the same position for ever gets no new allowance, until it makes progress", () => {
   const [kept, clock] = [new KeptLogs(() => false), new ManualClock()];
