@@ -34,6 +34,12 @@ const fencedOnce: Request = {
   inner: { type: "wrapper", words: ["Q.FENCE", "f", "1"], inner: plain("INCR", "b") },
 };
 
+const failingScriptOnce: Request = {
+  type: "wrapper",
+  words: ["Q.ONCE", "4"],
+  inner: plain("EVAL", "redis.call('HLEN', KEYS[1]) redis.call('RENAME', KEYS[2], KEYS[1])", "2", "c", "b"),
+};
+
 // Of four shards, `b` and `f` are on the first, `c` on the second, `d` on the third, and `a` and `e` on the last.
 test.each([
   ...["Q.ERASE a{t}", "Q.NEWPERIOD a{t} p1", "Q.PERIOD a{t} EVERY day", "Q.CUSTOMER a{t}"].map((line) => ({
@@ -332,6 +338,15 @@ test.each([
       return { name: `a script that changes no key publishes: ${[...words, ending].join(" ")}`, steps: [step, step] };
     }),
   ),
+  {
+    name: "after a restart, a failed script over shards is forgotten too",
+    steps: [
+      sendRequests(failingScriptOnce, plain("SET", "c", "0")),
+      { type: "restart", hasCheckpoint: false } as const,
+      sleep(4_000_000),
+      sendRequests(failingScriptOnce),
+    ],
+  },
 ])("$name", async ({ steps }) => {
   const failed = await runScenario({ shards: 4, isForRedis: false, steps }, { hasEnding: false });
   expect(failed?.failure).toBeUndefined();

@@ -69,6 +69,8 @@ const positionWaitMs = 5_000;
  * that.
  */
 const tidyingMs = 300;
+/** If a restart has ended the coordinator, the shards store the replies within this time. */
+const recoveryMs = 10_000;
 
 const asksToWait = (request: Request): boolean =>
   linesOf(request).some((words) => words.some((word) => /^(WAIT|Q\.AWAIT)$/.test(word)));
@@ -394,14 +396,25 @@ class Run {
       coverage?.count(step.hasCheckpoint ? "loaded checkpoints" : "replays");
     }
     const ms = step.type === "sleep" ? step.ms : 0;
-    if (ms > tidyingMs) await this.#sleep(tidyingMs);
+    const tidiedMs = ms > tidyingMs ? await this.#tidy(ms) : 0;
     const { node } = this.#single;
-    const untilMs = node.nowMs + (ms > tidyingMs ? ms - tidyingMs : ms);
+    const untilMs = node.nowMs + ms - tidiedMs;
     // The parts of a hold end a moment after it. If the clock jumped over both, they would keep closed windows for longer.
     while (node.nextHoldEndMs > node.nowMs && node.nextHoldEndMs < untilMs)
       await this.#sleep(node.nextHoldEndMs - node.nowMs);
     await this.#sleep(Math.max(0, untilMs - node.nowMs));
     if (this.#areNodesAlike) this.#compareStates();
+  }
+
+  /** Lets transactions over shards store their replies before the clock jumps by `jumpMs`. Returns the ms it has slept. */
+  async #tidy(jumpMs: number): Promise<number> {
+    const hasPendingReplies = (): boolean => this.#sharded.node.machines.some((each) => each.hasPendingReplies);
+    let ms = 0;
+    do {
+      await this.#sleep(tidyingMs);
+      ms += tidyingMs;
+    } while (hasPendingReplies() && ms + tidyingMs <= Math.min(jumpMs, recoveryMs));
+    return ms;
   }
 
   #compareStates(): void {
@@ -453,7 +466,7 @@ class Run {
     const { pauseMs = 0 } = step;
     if (pauseMs > 0) {
       // As before a long sleep.
-      await this.#sleep(tidyingMs);
+      await this.#tidy(pauseMs);
       this.transcript.push(`# the node is paused for ${pauseMs} ms`);
       // The amounts of an expired hold come back when a record has ended it, and each shard has records of its own.
       this.#areNodesAlike &&= this.#single.node.nextHoldEndMs > this.#single.node.nowMs + pauseMs;

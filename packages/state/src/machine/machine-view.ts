@@ -365,6 +365,11 @@ export abstract class MachineView {
     return this.state.branches.size > 0 || this.state.decisions.size > 0;
   }
 
+  /** True if a transaction over shards has yet to store its reply under its idempotency key. */
+  get hasPendingReplies(): boolean {
+    return this.state.pendingReplies.size > 0;
+  }
+
   /** Transactions over shards that are not complete here, in no order. Do not change the machine while you iterate. */
   get transactions(): Iterable<TransactionInProgress> {
     return transactionsInProgress(this.state);

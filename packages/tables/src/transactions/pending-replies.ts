@@ -35,6 +35,10 @@ export class PendingReplies {
     this.#seed = seed;
   }
 
+  get size(): number {
+    return this.#table?.size ?? 0;
+  }
+
   /** Returns the pending reply for the id `bytes[start, end)` in the scope of `slot`, if any. */
   get(slot: number, bytes: Uint8Array, start: number = 0, end: number = bytes.length): PendingReply | undefined {
     if (this.#table === undefined || this.#table.size === 0) return undefined;
