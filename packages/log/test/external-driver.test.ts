@@ -274,6 +274,30 @@ test("only whole batches are trimmed", async () => {
   expect(logOf(cluster).head()).toMatchObject({ firstBatch: 3, trimmedUpTo: 4 });
 });
 
+test("a trim that finds the service down fails, so that its caller repeats it", async () => {
+  const cluster = new TestService();
+  const { log } = await open(cluster, await cluster.engine().prepare());
+  await log.append([record("a")]);
+  cluster.cluster.isDown = true;
+  await expect(log.trim(lsn(1))).rejects.toMatchObject({ code: "NOQUORUM" });
+  cluster.cluster.isDown = false;
+  await log.trim(lsn(1));
+  expect(logOf(cluster).head()).toMatchObject({ firstBatch: 2, trimmedUpTo: 1 });
+});
+
+test("a node repeats the last trim once, because its author may have died before it deleted the batches", async () => {
+  const cluster = new TestService();
+  const parameters = await cluster.engine().prepare();
+  const author = await open(cluster, parameters);
+  await author.log.append([record("a")]);
+  await author.log.trim(lsn(1));
+  const counted = counting(cluster.cluster.connect());
+  const { log } = await open(cluster, parameters, { service: counted.service });
+  await log.trim(lsn(1));
+  await log.trim(lsn(1));
+  expect(counted.trims).toEqual([[2, 1]]);
+});
+
 test("callers of tail that wait share one look at the head; those who call later need another", async () => {
   const cluster = new TestService({ faults: { delayMsMax: 3 } });
   const counted = counting(cluster.cluster.connect());
@@ -366,13 +390,14 @@ interface Counted {
   heads: number;
   reads: number;
   appends: number;
+  readonly trims: Parameters<ExternalLog["trim"]>[];
   readonly service: ExternalService;
 }
 
 /** The service, with its calls counted. */
 function counting(service: ExternalService): Counted {
   const counted: Counted = {
-    ...{ heads: 0, reads: 0, appends: 0 },
+    ...{ heads: 0, reads: 0, appends: 0, trims: [] },
     service: Object.assign(Object.create(service) as ExternalService, {
       openLog: async (name: string) => {
         const log = await service.openLog(name);
@@ -381,7 +406,7 @@ function counting(service: ExternalService): Counted {
           append: (...call: Parameters<typeof log.append>) => (counted.appends++, log.append(...call)),
           read: (...call: Parameters<typeof log.read>) => (counted.reads++, log.read(...call)),
           seal: () => log.seal(),
-          trim: (...call: Parameters<typeof log.trim>) => log.trim(...call),
+          trim: (...call: Parameters<typeof log.trim>) => (counted.trims.push(call), log.trim(...call)),
           watch: log.watch?.bind(log),
         };
       },

@@ -129,13 +129,16 @@ export class DatastoreLog implements ShardLog {
   }
 
   /** The empty loglet stays, because a node that has not heard of the merge yet would take a missing one for damage. */
-  async emptySegment({ parameters }: LogletName): Promise<void> {
-    const loglet = await this.#options.datastore.engine.open(parameters);
-    try {
-      await loglet?.trim(lsn((await loglet.tail()).tail - 1));
-    } finally {
-      await loglet?.close();
-    }
+  emptySegment({ parameters }: LogletName): Promise<void> {
+    const { datastore } = this.#options;
+    return datastore.untilAnswered(async () => {
+      const loglet = await datastore.engine.open(parameters);
+      try {
+        await loglet?.trim(lsn((await loglet.tail()).tail - 1));
+      } finally {
+        await loglet?.close();
+      }
+    });
   }
 
   async close(): Promise<void> {

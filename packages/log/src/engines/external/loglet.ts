@@ -47,6 +47,8 @@ export class ExternalLoglet implements Loglet {
   readonly #appends: Appends;
   /** The number of waiting callers of `tail`. */
   #tails = 0;
+  /** This handle has seen the service delete all batches below this number. */
+  #deletedBelow = 1;
   /** The reason why this handle is closed; undefined while it is open. */
   #closed: QuipuError | undefined;
 
@@ -105,34 +107,35 @@ export class ExternalLoglet implements Loglet {
     return this.#follower.readers.add(from, onDelivery);
   }
 
-  /**
-   * Trims whole batches only. If the service is unreachable or full, nothing is trimmed; the next trim includes these
-   * positions.
-   */
-  async trim(upTo: Lsn): Promise<void> {
+  /** Trims whole batches only. Rejects if the service is full or stays unreachable; a repeated call finishes the work. */
+  trim(upTo: Lsn): Promise<void> {
+    return this.#untilReached(() => this.#trim(upTo));
+  }
+
+  async #trim(upTo: Lsn): Promise<void> {
     const { heads, batches } = this.#follower;
-    try {
-      if (upTo >= this.#follower.end) await this.#follower.refresh();
-      if (this.#closed !== undefined) throw this.#closed;
-      invariant(upTo < this.#follower.end, `trim to ${upTo}, but the tail is ${this.#follower.end}`);
-      if (upTo <= heads.newest.trimmedUpTo) return;
-      let firstBatch = this.#follower.nextBatch;
-      let trimmedUpTo: number = upTo;
-      if (upTo + 1 < this.#follower.end) {
-        const found = await batches.find(upTo + 1);
-        const first = found === undefined ? undefined : await batches.firstIntact(found, found + 1);
-        if (first === undefined) return;
-        firstBatch = first.number;
-        trimmedUpTo = first.first - 1;
-      }
-      if (firstBatch <= heads.newest.firstBatch) return;
-      await this.#options.log.trim(firstBatch, lsn(trimmedUpTo));
-      // An append in flight may use the old head; its condition fails and it retries. Later appends use the new head.
-      await heads.fresh();
-    } catch (error) {
-      const isFull = error instanceof QuipuError && error.code === "LOG_FULL";
-      if (!isUnreachable(error) && !isFull) throw error;
+    if (upTo >= this.#follower.end) await this.#follower.refresh();
+    if (this.#closed !== undefined) throw this.#closed;
+    invariant(upTo < this.#follower.end, `trim to ${upTo}, but the tail is ${this.#follower.end}`);
+    let firstBatch = this.#follower.nextBatch;
+    let trimmedUpTo: number = upTo;
+    if (upTo <= heads.newest.trimmedUpTo) {
+      // A service moves the head first and deletes afterwards, so the head doesn't show that the batches are gone.
+      ({ firstBatch, trimmedUpTo } = heads.newest);
+    } else if (upTo + 1 < this.#follower.end) {
+      const found = await batches.find(upTo + 1);
+      const first = found === undefined ? undefined : await batches.firstIntact(found, found + 1);
+      if (first === undefined) return;
+      firstBatch = first.number;
+      trimmedUpTo = first.first - 1;
     }
+    if (firstBatch <= this.#deletedBelow) return;
+    // If the service was restored from a snapshot meanwhile, this fails. The restored copy still needs these batches.
+    await heads.fresh();
+    await this.#options.log.trim(firstBatch, lsn(trimmedUpTo));
+    this.#deletedBelow = Math.max(this.#deletedBelow, firstBatch);
+    // An append in flight may use the old head; its condition fails and it retries. Later appends use the new head.
+    await heads.fresh();
   }
 
   async seal(): Promise<void> {
