@@ -1,5 +1,5 @@
 /** A cluster in a datastore: its nodes come and go by themselves, and the datastore alone has every acknowledged change. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { isMetadataLog } from "@quipu/log";
 import { SlotSet } from "@quipu/routing";
 import { RecordingCaller } from "@quipu/shard/testing";
@@ -452,6 +452,24 @@ describe("the datastore", () => {
     expect(await cluster.count(2, "k")).toMatch(/\b11$/);
   });
 
+  test.each([
+    ["on the leader", 0],
+    ["on another replica", 1],
+  ])("does not stay full for an archiver %s that makes no progress", async (_, isOther) => {
+    const cluster = new DatastoreCluster(2, { settings: {} });
+    const limit = { clock: cluster.clock, random: new SeededRandom(7), bytesMax: 2 ** 30 };
+    cluster.datastore = new ModelEnsemble(limit);
+    await cluster.startEach(1, 2);
+    await cluster.until(() => [1, 2].every((host) => cluster.host(host).up.openShards?.find(0)?.isServing === true));
+    cluster.host(1 + isOther).up.openShards?.keepLog(0, 1, "archiver");
+    await countTimes(cluster, 1, "k", 10);
+    const logs = [...cluster.datastore.logs].flatMap(([name, log]) => (isMetadataLog(name) ? [] : [log]));
+    limit.bytesMax = 1;
+    await cluster.run(30_000);
+    expect(logs.some(({ bytes }) => bytes > 0)).toBe(true);
+    await cluster.until(() => logs.every(({ bytes }) => bytes === 0), 60_000);
+  });
+
   test("does not keep the records of a merged shard, and a node that starts later serves its keys", async () => {
     const cluster = new DatastoreCluster(3, { shards: 2 });
     await cluster.startEach(1, 2);
@@ -466,6 +484,29 @@ describe("the datastore", () => {
     expect(head?.trimmedUpTo).toBe(Number(head?.tail) - 1);
     await cluster.startEach(3);
     expect(await cluster.count(3, key)).toMatch(/\b4$/);
+    cluster.allFine();
+  });
+
+  test("drops the records of a merged shard even if the first trims fail", async () => {
+    const cluster = new DatastoreCluster(1, { shards: 2 });
+    let isRefusing = true;
+    cluster.wrap = (service) =>
+      Object.assign(Object.create(service) as typeof service, {
+        openLog: async (name: string) => {
+          const log = await service.openLog(name);
+          const trim = log?.trim.bind(log);
+          if (log === undefined || trim === undefined) return log;
+          log.trim = (...call) => (isRefusing ? Promise.reject(new QuipuError("NOQUORUM", "down")) : trim(...call));
+          return log;
+        },
+      });
+    await cluster.startEach(1);
+    await countTimes(cluster, 1, cluster.keyOf(1), 3);
+    const { log } = JSON.parse(cluster.host(1).up.logOf(1).segment?.parameters ?? "") as { readonly log: string };
+    expect(await cluster.operate(1, { type: "mergeShards", shard: 1, into: 0 })).toContain("no longer exists");
+    await cluster.run(60_000);
+    isRefusing = false;
+    await cluster.until(() => cluster.datastore.logs.get(log)?.bytes === 0, 10_000);
     cluster.allFine();
   });
 

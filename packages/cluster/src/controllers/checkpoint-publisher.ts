@@ -7,7 +7,7 @@ import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type BlobCheckpoints, Controller, type Shard } from "@quipu/shard";
 import type { Scrubber } from "@quipu/store";
-import { type Datastore, datastoreShareMax } from "../datastore/datastore.ts";
+import type { Datastore } from "../datastore/datastore.ts";
 import { storedRecords } from "../datastore/stored-logs.ts";
 import { nodeNumbered } from "../topology/node-registry.ts";
 import type { Published } from "../topology/published.ts";
@@ -253,7 +253,7 @@ export class CheckpointPublisher {
     if (published.parent !== undefined || epoch > (newest?.epoch ?? 1)) return true;
     // A later version may no longer read a state of the previous level.
     if (machine.featureLevel > (newest?.featureLevel ?? Infinity)) return true;
-    if (usedBytes >= datastoreShareMax * bytesMax && pauseMs >= nearlyFullPauseMs) return true;
+    if (datastore.isNearlyFull && pauseMs >= nearlyFullPauseMs) return true;
     const { logBytesMin, logRecordsMin } = this.#settings;
     const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
     const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);

@@ -149,6 +149,12 @@ export class Datastore {
     return untilAnswered({ ...this.#options, isStopped: () => this.#isClosed || this.#options.isStopped() }, action);
   }
 
+  /** True if the service has a size limit, and {@link datastoreShareMax} of it is used. */
+  get isNearlyFull(): boolean {
+    const { room } = this.service;
+    return room !== undefined && room.usedBytes >= datastoreShareMax * room.bytesMax;
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true;
     await this.metadata.close();

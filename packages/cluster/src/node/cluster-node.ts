@@ -279,6 +279,7 @@ export class ClusterNode {
         ...this.#optionsInDatastore,
       },
       trimLimitOf: (shard) => this.#datastore?.chainOf(shard).trimLimit ?? Infinity,
+      isNearlyFull: () => this.#datastore?.datastore.isNearlyFull === true,
       observeLog,
     });
     this.#shards = shards;

@@ -2,17 +2,41 @@
 import type { Clock } from "@quipu/core";
 import { defaultSnapshotSettings } from "@quipu/shard";
 
+export interface KeptLogsOptions {
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  /** Returns true if an archive needs the logs of new shards from their beginning. */
+  readonly isArchived: () => boolean;
+  /** Returns true if the logs are in a datastore that is running out of space. */
+  readonly isNearlyFull: () => boolean;
+}
+
+/** How far a replica has applied its log. */
+export interface AppliedLog {
+  readonly position: number;
+  /** The total size of the applied records. */
+  readonly recordBytes: number;
+}
+
 interface KeptLog {
   readonly position: number;
   /** The total size of the records that the replica had applied when the log began to be kept. */
   readonly recordBytesBefore: number;
   /** The size of later records from which the log is no longer kept. Default: 128 MiB. */
   readonly bytesMax?: number | undefined;
+  /** True for a backup, which keeps one position throughout and ends by itself. Other readers move theirs forward. */
+  readonly isFixed?: boolean | undefined;
   readonly isAbandoned?: (() => boolean) | undefined;
+  /** The time since which this position has kept records in a nearly full datastore. */
+  blocksSinceMs?: number | undefined;
 }
 
 /** The time for which a standby cluster may be away, as for a restart, and still continue from its position. */
 const absenceMsMax = 30_000;
+/**
+ * The time for which a reader that makes no progress may keep records in a nearly full datastore. The size limit is no
+ * help there, because a full datastore takes no more records.
+ */
+const blockingMsMax = 60_000;
 
 export class KeptLogs {
   /** The shards for which the archiver has named a position. Another reader's position says nothing about its needs. */
@@ -24,12 +48,13 @@ export class KeptLogs {
   #standbyPositionCount = 0;
   /** By shard, the lowest position from which a standby cluster has read recently. */
   readonly #standbyPositions = new Map<number, number>();
-  readonly #isArchived: () => boolean;
+  readonly #options: KeptLogsOptions;
   readonly #kept = new Map<number, Set<KeptLog>>();
+  /** By shard, the whole log, as it is kept for readers that have yet to name a position. */
+  readonly #keptWhole = new Map<number, KeptLog>();
 
-  /** `isArchived` returns true if an archive needs the logs of new shards from their beginning. */
-  constructor(isArchived: () => boolean) {
-    this.#isArchived = isArchived;
+  constructor(options: KeptLogsOptions) {
+    this.#options = options;
   }
 
   /** Keeps the shard's log above a position until the returned function is called. */
@@ -40,13 +65,18 @@ export class KeptLogs {
   }
 
   /** Keeps the log above `position` for a while, because a standby cluster is reading from there and will return. */
-  expectAgain(shard: number, position: number, recordBytesBefore: number, clock: Pick<Clock, "setTimer">): void {
+  expectAgain(shard: number, position: number, recordBytesBefore: number): void {
     if (position >= (this.#standbyPositions.get(shard) ?? Infinity)) return;
     this.#standbyPositions.set(shard, position);
     // A standby that makes no progress gets no new allowance, or the log would grow until it refuses writes.
     const earlier = [...(this.#kept.get(shard) ?? [])].find((kept) => kept.position === position);
-    const release = this.add(shard, { position, recordBytesBefore: earlier?.recordBytesBefore ?? recordBytesBefore });
+    const release = this.add(shard, {
+      position,
+      recordBytesBefore: earlier?.recordBytesBefore ?? recordBytesBefore,
+      blocksSinceMs: earlier?.blocksSinceMs,
+    });
     this.#standbyPositionCount += 1;
+    const { clock } = this.#options;
     // After this time, the standby's next request sets a newer position.
     clock.setTimer(absenceMsMax, () => this.#standbyPositions.delete(shard));
     clock.setTimer(2 * absenceMsMax, () => {
@@ -56,25 +86,43 @@ export class KeptLogs {
   }
 
   /**
-   * Returns the position up to which the shard's log may be trimmed. A reader that is too far behind is ignored, and
-   * will find a gap.
+   * Returns the position up to which the shard's log may be trimmed. A reader that is too far behind, or is stuck while
+   * the datastore is nearly full, is ignored and will find a gap.
    */
-  limitOf(shard: number, recordBytes: number): number {
-    const awaitsArchiver = this.#isArchived() && !this.knownToArchiver.has(shard);
+  limitOf(shard: number, applied: AppliedLog): number {
+    const awaitsArchiver = this.#options.isArchived() && !this.knownToArchiver.has(shard);
     const awaitsStandby = this.#standbyPositionCount > 0 && !this.#kept.has(shard);
-    if ((awaitsArchiver || awaitsStandby) && recordBytes <= defaultSnapshotSettings.heldLogBytesMax) return 0;
-    return this.readersLimitOf(shard, recordBytes);
+    if (awaitsArchiver || awaitsStandby) {
+      const whole = this.#keptWhole.get(shard) ?? { position: 0, recordBytesBefore: 0 };
+      this.#keptWhole.set(shard, whole);
+      if (this.#holds(whole, applied)) return 0;
+    }
+    return this.readersLimitOf(shard, applied);
   }
 
   /** Like {@link limitOf}, but only for readers that have named a position. Those that may come can use another node. */
-  readersLimitOf(shard: number, recordBytes: number): number {
+  readersLimitOf(shard: number, applied: AppliedLog): number {
     let limit = Infinity;
     const ofShard = this.#kept.get(shard);
-    for (const kept of ofShard ?? []) if (kept.isAbandoned?.() === true) ofShard?.delete(kept);
-    for (const { position, recordBytesBefore, bytesMax = defaultSnapshotSettings.heldLogBytesMax } of ofShard ?? []) {
-      const isShort = recordBytes - recordBytesBefore <= bytesMax;
-      if (isShort) limit = Math.min(limit, position);
+    for (const kept of ofShard ?? []) {
+      if (kept.isAbandoned?.() === true) ofShard?.delete(kept);
+      else if (this.#holds(kept, applied)) limit = Math.min(limit, kept.position);
     }
     return limit;
+  }
+
+  #holds(kept: KeptLog, applied: AppliedLog): boolean {
+    const { recordBytesBefore, bytesMax = defaultSnapshotSettings.heldLogBytesMax } = kept;
+    return applied.recordBytes - recordBytesBefore <= bytesMax && !this.#blocksForTooLong(kept, applied);
+  }
+
+  /** Once true, it stays true even if the trim frees space, because the reader's records are gone by then. */
+  #blocksForTooLong(kept: KeptLog, applied: AppliedLog): boolean {
+    const { clock, isNearlyFull } = this.#options;
+    const nowMs = clock.monotonicMs();
+    if (nowMs - (kept.blocksSinceMs ?? nowMs) >= blockingMsMax) return true;
+    const isBlocking = kept.isFixed !== true && kept.position < applied.position && isNearlyFull();
+    kept.blocksSinceMs = isBlocking ? (kept.blocksSinceMs ?? nowMs) : undefined;
+    return false;
   }
 }

@@ -29,7 +29,7 @@ import {
 import type { StateStore } from "@quipu/store";
 import { firstPositionAbove } from "../topology/log-beginning.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
-import { KeptLogs } from "./kept-logs.ts";
+import { type AppliedLog, KeptLogs } from "./kept-logs.ts";
 import type { RemoteShards } from "./remote-shards.ts";
 import {
   buffersRequests,
@@ -55,6 +55,8 @@ export interface NodeShardsOptions {
   readonly logStartOf: (shard: number) => number;
   /** See {@link ShardOptions.trimLimit}. */
   readonly trimLimitOf: (shard: number) => number;
+  /** True if the logs are in a datastore that is running out of space. */
+  readonly isNearlyFull: () => boolean;
   /** True if the shard's replica is still empty or about to be removed. The node does not wait for it at the start. */
   readonly isElsewhere: (shard: number) => boolean;
   /** True if this node should have a replica of the shard. */
@@ -100,7 +102,7 @@ export class NodeShards implements ShardSet {
   #isStepping = false;
   /** Set while the node starts. */
   #afterStep: (() => void) | undefined;
-  readonly #keptLogs = new KeptLogs(() => this.#archiver !== undefined || this.#options.isArchived?.() === true);
+  readonly #keptLogs: KeptLogs;
   #archiver: ArchiveNeeds | undefined;
   /** The time at which the node began to serve. */
   #startedMs = Infinity;
@@ -108,7 +110,9 @@ export class NodeShards implements ShardSet {
 
   constructor(options: NodeShardsOptions) {
     this.#options = options;
-    const { map, logs, common } = options;
+    const { map, logs, common, isNearlyFull } = options;
+    const isArchived = (): boolean => this.#archiver !== undefined || options.isArchived?.() === true;
+    this.#keptLogs = new KeptLogs({ clock: common.clock, isArchived, isNearlyFull });
     this.#state = startingShards(map, new Map([...logs.keys()].map((shard) => [shard, !options.isElsewhere(shard)])));
     this.#map = this.#state.map;
     this.#clusterMap = map;
@@ -501,7 +505,7 @@ export class NodeShards implements ShardSet {
 
   /**
    * Keeps the records above `position` from being trimmed, until the returned function is called, `isAbandoned` returns
-   * true, or they exceed the size limit.
+   * true, or they exceed the limits of {@link KeptLogs}.
    */
   keepLog(shard: number, position: number, reader: "archiver" | "backup", isAbandoned?: () => boolean): () => void {
     if (reader === "archiver") this.#keptLogs.knownToArchiver.add(shard);
@@ -509,8 +513,9 @@ export class NodeShards implements ShardSet {
     const bytesMax = reader === "backup" ? this.#options.common.snapshots?.heldLogBytesMax : undefined;
     return this.#keptLogs.add(shard, {
       position,
-      recordBytesBefore: this.#recordBytesOf(shard),
+      recordBytesBefore: this.#appliedOf(shard).recordBytes,
       bytesMax,
+      isFixed: reader === "backup",
       isAbandoned,
     });
   }
@@ -519,17 +524,18 @@ export class NodeShards implements ShardSet {
    * Keeps the records above `position` for a while, because a standby cluster is reading from there and will return.
    */
   expectAgain(shard: number, position: number): void {
-    this.#keptLogs.expectAgain(shard, position, this.#recordBytesOf(shard), this.#options.common.clock);
+    this.#keptLogs.expectAgain(shard, position, this.#appliedOf(shard).recordBytes);
   }
 
   /** Returns the position above which this node's readers need the log. Infinity if they have all that it has applied. */
   keptAbove(shard: number): number {
-    const limit = this.#keptLogs.readersLimitOf(shard, this.#recordBytesOf(shard));
-    return limit < (this.#shards.get(shard)?.applied?.position ?? 0) ? limit : Infinity;
+    const applied = this.#appliedOf(shard);
+    const limit = this.#keptLogs.readersLimitOf(shard, applied);
+    return limit < applied.position ? limit : Infinity;
   }
 
-  #recordBytesOf(shard: number): number {
-    return this.#shards.get(shard)?.applied?.recordBytes ?? 0;
+  #appliedOf(shard: number): AppliedLog {
+    return this.#shards.get(shard)?.applied ?? { position: 0, recordBytes: 0 };
   }
 
   #newEvents(): NodeShards["events"] {
@@ -567,7 +573,7 @@ export class NodeShards implements ShardSet {
       store: this.#options.store,
       link: linkOf(shard),
       checkpointLink: this.#options.checkpointLinkOf?.(shard),
-      trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#recordBytesOf(shard))),
+      trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#appliedOf(shard))),
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
         this.#options.onRecord?.();
