@@ -117,6 +117,15 @@ test("the last checkpoint does not wait for trims", async () => {
   await checkpointer.retire();
 });
 
+test("a stop without a last checkpoint does not wait for trims either", async () => {
+  const world = new World();
+  world.log.isSilent = true;
+  world.checkpointer.start();
+  world.write("a");
+  await world.interval();
+  await expect(world.checkpointer.retire()).resolves.toBeUndefined();
+});
+
 test("the last checkpoint does not wait for the child of a split that comes after its start", async () => {
   const world = new World();
   world.write("a");

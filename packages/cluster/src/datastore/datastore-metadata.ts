@@ -89,11 +89,11 @@ export class DatastoreMetadata extends MetadataLog {
       found && found.position >= position ? found : own,
     );
     this.#checkpointed = newest.position;
-    // Nodes that are only a moment behind should not need the checkpoint.
-    await log.trim(lsn(previous));
     for (const name of await blobs.list(prefix + blobPrefix))
       if (Number.parseInt(name.slice(prefix.length + blobPrefix.length), 10) < newest.position)
         await blobs.remove(name);
+    // Nodes that are only a moment behind should not need the checkpoint.
+    await log.trim(lsn(previous));
   }
 
   /**

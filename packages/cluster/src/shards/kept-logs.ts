@@ -116,7 +116,7 @@ export class KeptLogs {
     return applied.recordBytes - recordBytesBefore <= bytesMax && !this.#blocksForTooLong(kept, applied);
   }
 
-  /** Once true, it stays true even if the trim frees space, because the reader's records are gone by then. */
+  /** Once true, it stays true. Otherwise the same position would fill the datastore again after each trim. */
   #blocksForTooLong(kept: KeptLog, applied: AppliedLog): boolean {
     const { clock, isNearlyFull } = this.#options;
     const nowMs = clock.monotonicMs();

@@ -283,6 +283,7 @@ export class Checkpointer {
   async retire(): Promise<void> {
     this.#phase = { type: "retired" };
     this.#cancelTimer?.();
+    this.#leaveTrim?.();
     await this.#compactor.stop();
     while (this.#running !== undefined) await this.#running;
     this.#inherited.release();
