@@ -370,6 +370,15 @@ test.each([
   }
 });
 
+test.each([send("DBSIZE"), multi("DBSIZE", "INCR a")])(
+  "DBSIZE may count expired keys that one shard removes later than several (%#)",
+  async (count) => {
+    const steps = [send("SET a 1 PX 400", "SET c 1 PX 400", "SET d 1 PX 400"), { ...count, pauseMs: 60_000 }];
+    const scenario = { shards: 4, isForRedis: false, limits: { expiriesPerRecordMax: 1 }, steps };
+    expect((await runScenario(scenario, { hasEnding: false }))?.failure).toBeUndefined();
+  },
+);
+
 test.each([
   ["'SADD', KEYS[1], 'a', 'b', 'c'", "set"],
   ["'HGETALL', KEYS[1]", "hash"],

@@ -408,8 +408,7 @@ class Generator {
     const totals = (): Words => amountsOf(keys, 1 + this.#random.below(12));
     const [usage, credit, customer] = [usageKeys, creditKeys, ["{t}", "a{t}", "a{t}"]].map((all) => this.#pick(all));
     const [grant, other] = [this.#pick(["p1", "p2", "p3", "p4"]), this.#pick(usageKeys)];
-    // DBSIZE also counts the keys of a backlog, which differs between the nodes.
-    const [soon, listing] = [this.#values.soon(), this.#values.isTight ? "KEYS *" : "DBSIZE"];
+    const [soon, listing] = [this.#values.soon(), this.#pick(["KEYS *", "DBSIZE"])];
     const line = this.#pick([
       ...[` PART ${totals().join(" ")}`, ` PART ${totals().join(" ")}`].map((rest) => `Q.SETTLE ${id}${rest}`),
       ...[totals(), totals()].map((each) => `Q.GROW ${id} ${each.join(" ")}`),

@@ -13,6 +13,8 @@ import { session } from "./values.ts";
 export interface Context {
   /** See `Scenario.isLarge`. */
   readonly isLarge: boolean;
+  /** A record removes so few expired keys that others wait behind them. */
+  readonly hasBacklogs: boolean;
   /** The scenario has a field or a value of a hash that is too long for Redis to keep the order. */
   readonly hasLongFields: boolean;
 }
@@ -156,6 +158,12 @@ const fromShards: readonly KnownDifference[] = [
       (!is(difference, "hscan sscan") && differInChoiceOfKeys(difference)) || differInRandomFields(difference),
     subject: "Different results",
     text: "Key order, scan cursors and random choices differ.",
+  },
+  {
+    from: "shards",
+    subject: "Different results",
+    text: "As in Redis, `DBSIZE` counts expired keys until they're removed. Each shard removes them at its own pace.",
+    matches: (difference, { hasBacklogs }) => hasBacklogs && is(difference, "dbsize") && bothSucceed(difference),
   },
   {
     from: "shards",

@@ -331,6 +331,7 @@ class Run {
     this.#areNodesAlike = !hasLittleRoom(scenario.limits);
     this.#context = {
       isLarge: scenario.isLarge === true,
+      hasBacklogs: scenario.limits?.expiriesPerRecordMax !== undefined,
       hasLongFields: scenario.steps
         .flatMap((step) => (step.type === "send" ? step.requests.flatMap(treeOf) : []))
         .some(
