@@ -589,3 +589,10 @@ describe.each([1, 4])("a script that replies with an error, repeated after two m
     expect((await node.send("admin", [once]))?.map(shown)[0]).toContain(run);
   });
 });
+
+test.each([3, 100, 65_535])("HINCRBYFLOAT reports a bad increment of %i bytes before a bad value", async (length) => {
+  const lastReply = await startShards(1);
+  await lastReply([["HSET", "h", "f", "abc"]]);
+  expect(await lastReply([["HINCRBYFLOAT", "h", "f", "a".repeat(length)]])).toBe("-ERR value is not a valid float");
+  expect(await lastReply([["HINCRBYFLOAT", "h", "f", "1"]])).toBe("-ERR hash value is not a float");
+});

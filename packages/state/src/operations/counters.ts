@@ -128,7 +128,7 @@ function sum(state: State, current: Int64 | Uint8Array, { database, increment }:
   spendOnDecimals(state, current, increment);
   const before = decimalOf(current);
   const by = parseDecimal(increment);
-  if (before === "NOT_A_FLOAT" && isFieldDatabase(database))
+  if (before === "NOT_A_FLOAT" && by !== "NOT_A_FLOAT" && isFieldDatabase(database))
     return stay(failure(before, { type: "collection", problem: "float" }));
   const refusal = failureOf([before, by]);
   if (refusal !== null) return stay(failure(refusal));
