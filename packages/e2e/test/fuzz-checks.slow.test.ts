@@ -84,6 +84,11 @@ describe.skipIf(!hasRedis())("known differences (skipped where redis-server 7.0 
     expect(await failureBesideRedis(send("HSET h f 1"), script, send("GET a"))).toBeUndefined();
   });
 
+  test("if one of them lets only Redis run a SELECT, both use the same database afterwards", async () => {
+    const rejected = sending({ type: "multi", parts: [plain("SELECT", "1"), plain("EVALSHA", "0".repeat(40), "0")] });
+    expect(await failureBesideRedis(send("SET a 1"), rejected, send("GET a"))).toBeUndefined();
+  });
+
   test("APPEND beyond the limit of a value is one of them", async () => {
     expect(await failureBesideRedis(send(`SET a ${"a".repeat(2 ** 20)}`), send("APPEND a 7"))).toBeUndefined();
   });

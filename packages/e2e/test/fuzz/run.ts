@@ -493,11 +493,17 @@ class Run {
     const key = differingKey(keys, await redis.keys(), redisToleranceMs);
     if (key !== undefined && isAlike)
       throw new Failure("redis", "the keys differ", [`Redis: ${key[1]}`, `Quipu: ${key[0]}`]);
-    if (isAlike) return;
+    if (!isAlike) await this.#alignRedis(redis, keys);
+  }
+
+  /** After a known difference, gives Redis the same keys, watched keys and selected database as the nodes. */
+  async #alignRedis(redis: RedisPeer, keys: readonly StoredKey[]): Promise<void> {
     await redis.load(keys);
-    // Only in Redis has the load changed watched keys.
-    await redis.send([["UNWATCH"]]);
-    for (const { node } of this.#both) await node.send("admin", [["UNWATCH"]]);
+    const [info] = (await this.#single.node.send("admin", [["CLIENT", "INFO"]])) ?? [];
+    // The load has changed watched keys only in Redis.
+    const lines = [["UNWATCH"], ["SELECT", / db=(\d+)/.exec(info?.text ?? "")?.[1] ?? "0"]];
+    await redis.send(lines);
+    for (const { node } of this.#both) await node.send("admin", lines);
   }
 
   /** False: a known difference may have changed the state, so the later replies were not compared. */
