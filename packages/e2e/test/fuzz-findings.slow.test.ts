@@ -339,6 +339,18 @@ test.each([
     }),
   ),
   {
+    name: "a MULTI may be rejected whole if an endless script leaves no steps to a script over shards",
+    steps: [
+      sendRequests({
+        type: "multi",
+        parts: [
+          { type: "script", name: "EVAL", call: "call", parts: [], ending: "while true do end" },
+          { type: "script", name: "EVAL", call: "call", parts: [plain("UNLINK", "as", "g")], ending: "return r" },
+        ],
+      }),
+    ],
+  },
+  {
     name: "after a restart, a failed script over shards is forgotten too",
     steps: [
       sendRequests(failingScriptOnce, plain("SET", "c", "0")),

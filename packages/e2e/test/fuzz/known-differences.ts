@@ -175,11 +175,15 @@ const fromShards: readonly KnownDifference[] = [
     subject: "Different results",
     text: "Each shard has its own [step budget](resp.md#steps). If a cross-shard command runs out of steps or reply space, its whole `MULTI` is rejected. Cross-shard scripts in one `MULTI` can use about 20,000 hash fields.",
     changesState: true,
-    matches: ({ request, reply, expected, around }, { isLarge }) =>
-      isLarge
-        ? [reply, expected].some((each) => fails(each, /takes too many steps|is longer than the limit/))
-        : fails(expected, /takes too many steps/) &&
-          treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true")),
+    matches: ({ request, reply, expected, around }, { isLarge }) => {
+      if (isLarge)
+        return [reply, expected].some((each) => fails(each, /takes too many steps|is longer than the limit/));
+      const isOutOfSteps = (each: Reply): boolean => fails(each, /takes too many steps/);
+      return (
+        (isOutOfSteps(expected) || (isOutOfSteps(reply) && expected.items.some(isOutOfSteps))) &&
+        treeOf(around[0] ?? request).some((part) => part.type === "script" && part.ending.includes("while true"))
+      );
+    },
   },
   {
     from: "shards",
