@@ -6,12 +6,13 @@ import { readFileSync } from "node:fs";
 import type { CounterFailpoint } from "@quipu/state";
 import { hasRedis } from "@quipu/testkit/fixtures/has-redis";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { Coverage } from "./fuzz/coverage.ts";
 import { differencesPage, differencesPageUrl } from "./fuzz/differences-page.ts";
 import type { Check, Failure } from "./fuzz/failure.ts";
 import { comparedCommands, generate } from "./fuzz/generator.ts";
 import { type KnownDifference, knownDifferences } from "./fuzz/known-differences.ts";
 import { type RedisPeer, startRedisPeer } from "./fuzz/redis-peer.ts";
-import { plain, type Request, type Scenario, sha1Of, type Step } from "./fuzz/request.ts";
+import { plain, type Request, type Scenario, sha1Of, type Step, tokenOf } from "./fuzz/request.ts";
 import { runScenario } from "./fuzz/run.ts";
 import { shrink } from "./fuzz/shrink.ts";
 
@@ -21,6 +22,13 @@ const scenarioOf = (...steps: readonly Step[]): Scenario => ({ shards: 1, isForR
 
 test("a seed gives the same scenario every time", () => {
   expect(generate(5)).toEqual(generate(5));
+});
+
+test("a transaction that only checks a lock's token is counted", async () => {
+  const check = sending({ type: "list", words: ["Q.TRANSACTION", "IF", "a", "LOCKED", tokenOf("a")], parts: [] });
+  const coverage = new Coverage();
+  expect((await runScenario(scenarioOf(send("Q.LOCK a 60000"), check), { coverage }))?.failure).toBeUndefined();
+  expect(coverage.counts.get("command q.transaction")).toBe(1);
 });
 
 test.each<[Check, CounterFailpoint, readonly Step[]]>([

@@ -4,7 +4,7 @@ import { allCommands } from "./generator.ts";
 import type { KnownDifference } from "./known-differences.ts";
 import type { MemoryNode } from "./memory-node.ts";
 import { isError, type Reply, shown } from "./reply.ts";
-import { headOf, keysOf, linesOf, type Request } from "./request.ts";
+import { headOf, keysOf, linesOf, type Request, withTokens } from "./request.ts";
 
 /** Commands that cannot succeed here, and why. */
 const alwaysRefused: Readonly<Record<string, string>> = {
@@ -81,7 +81,7 @@ export class Coverage {
       for (const head of heads) this.count(`command ${head}`);
       for (let at = 1; at < names.length; at++) this.count(`${names[at - 1]} > ${names[at]}`);
     }
-    const lines = done.flatMap((part) => linesOf(part.request));
+    const lines = done.flatMap((part) => linesOf(part.request)).map((words) => withTokens(words, node.tokens));
     if (client === "shop" && lines.some(([name = ""]) => /^(INCR|SET|HSET)/.test(name))) this.count("writes of a user");
     if (lines.flat().some(({ length }) => length > 65_000)) this.count("accepted words of 64 KiB");
     if (headOf(request) === "q.batch" || new Set(lines.flatMap(keysOf).map((key) => node.shardOf(key))).size < 2)
