@@ -353,3 +353,45 @@ test.each([
   expect(await cluster.result(answer)).toContain("you can stop its process");
   await cluster.until(() => cluster.control(3).peers?.peers.length === 1);
 });
+
+describe("the removal of the only node through which the others reach each other", () => {
+  const cuts = { "both ways": [12, 21], "one way": [12] };
+
+  async function waiting(cut: readonly number[], leader: number): Promise<OperatedCluster> {
+    const cluster = await started({ nodes: 3 });
+    await cluster.elect("metadata", leader);
+    cluster.passes = (from, to) => !cut.includes(10 * from + to);
+    await cluster.run(3_000);
+    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(
+      /n3 is being removed; do not stop it yet: the remaining voters can reach each other only through it/,
+    );
+    expect([stateOf(cluster, 3), await count(cluster, 1)]).toEqual(["decommissioning", "1:2"]);
+    return cluster;
+  }
+
+  for (const [ways, cut] of Object.entries(cuts)) {
+    test.each([1, 2, 3])(`waits until their link is repaired: cut ${ways}, n%i leads`, async (leader) => {
+      const cluster = await waiting(cut, leader);
+      cluster.passes = () => true;
+      await cluster.until(() => stateOf(cluster, 3) === undefined);
+      cluster.crash(3);
+      expect(await count(cluster, 1)).toBe("1:3");
+    });
+  }
+
+  test("continues at once if another node can relay", async () => {
+    const cluster = await started({ nodes: 3, joined: 1 });
+    cluster.passes = (from, to) => from + to !== 3;
+    await cluster.run(3_000);
+    await cluster.result(remove(cluster, 3));
+    expect(await count(cluster, 1)).toBe("1:2");
+  });
+
+  test("continues once a node has joined that can relay", async () => {
+    const cluster = await waiting(cuts["both ways"], 1);
+    await cluster.result(cluster.start(4));
+    await cluster.until(() => stateOf(cluster, 3) === undefined);
+    cluster.crash(3);
+    expect(await count(cluster, 1)).toBe("1:3");
+  });
+});

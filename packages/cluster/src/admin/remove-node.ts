@@ -6,7 +6,7 @@
 import { nodeOf } from "@quipu/consensus";
 import { formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
-import { lackOfVoters, runningMembers } from "../controllers/node-controller.ts";
+import { lackOfVoters, runningMembers, whyVotersNeed } from "../controllers/node-controller.ts";
 import { type DecommissionNode, shardThatNeeds } from "../topology/node-life.ts";
 import { isDeparting, nodeNumbered, type RegisteredNode } from "../topology/node-registry.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
@@ -133,7 +133,7 @@ function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type
     const departing = nodeNumbered(admin.topology.registry, node);
     if (departing === undefined || !isDeparting(departing)) return undefined;
     return (
-      lackOfVoters(admin.requireLeader().view, node, admin.node) ??
+      whyVotersNeed(admin.requireLeader().view, node, admin.node) ??
       whyNeeded(admin, departing) ??
       "its vote is being removed"
     );

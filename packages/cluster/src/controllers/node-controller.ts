@@ -3,6 +3,7 @@
  * of the metadata group. Each pass derives its work from the topology, so the next leader continues it.
  */
 import { type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { PeerHub } from "@quipu/log";
 import { Controller, longRestMs } from "@quipu/shard";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { nextNodeStep } from "../topology/node-life.ts";
@@ -17,10 +18,10 @@ const departureIntervalMs = 50;
 
 /** The background task that empties draining nodes, and takes departing ones out of the cluster. */
 export class NodeController {
-  readonly #options: ClusterControllerContext;
+  readonly #options: ClusterControllerContext & Relays;
   readonly #loop: Controller;
 
-  constructor(options: ClusterControllerContext) {
+  constructor(options: ClusterControllerContext & Relays) {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "drains and removals",
@@ -74,7 +75,7 @@ export class NodeController {
     if (step === undefined) return;
     if (
       step.type !== "finishLeaving" &&
-      (step.node === nodeOf(view.member) || lackOfVoters(view, step.node, this.#options))
+      (step.node === nodeOf(view.member) || whyVotersNeed(view, step.node, this.#options))
     )
       return;
     if (step.type !== "removeMembers") return void (await topology.change(step));
@@ -84,6 +85,7 @@ export class NodeController {
 }
 
 type Health = Pick<ClusterControllerContext, "isSick">;
+type Relays = Pick<PeerHub, "possibleRelaysTo">;
 
 /** Returns the leader of a group, whose view this is, and the members that it has heard from recently and are well. */
 export function runningMembers({ member, progress }: CoreView, { isSick }: Health): readonly MemberId[] {
@@ -97,4 +99,21 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
   const running = runningMembers(view, health).filter((member) => voters.includes(member));
   if (running.length * 2 > voters.length) return undefined;
   return `only ${running.length} of the ${voters.length} remaining voters would be running and healthy. Start the others first, or follow the advice in quipu status`;
+}
+
+/**
+ * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or with the
+ * messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
+ */
+export function whyVotersNeed(view: CoreView, node: number, peers: Health & Relays): string | undefined {
+  const staying = runningMembers(view, peers).filter((member) => nodeOf(member) !== node);
+  const wouldBeLost = (member: MemberId): boolean => {
+    const relays = peers.possibleRelaysTo(member);
+    return !staying.includes(member) || (relays.length > 0 && !relays.some((relay) => staying.includes(relay)));
+  };
+  if (lackOfVoters(view, node, { isSick: wouldBeLost }) === undefined) return undefined;
+  return (
+    lackOfVoters(view, node, peers) ??
+    "the remaining voters can reach each other only through it. Repair the network between them, or add another node"
+  );
 }

@@ -267,6 +267,10 @@ class ConfirmedHub implements PeerHub {
     return this.#hub.isLinkedWithAll(member);
   }
 
+  possibleRelaysTo(member: MemberId): readonly MemberId[] {
+    return this.#hub.possibleRelaysTo(member);
+  }
+
   tick(silenceTicks: number, count: number): void {
     this.#hub.tick(silenceTicks, count);
   }

@@ -364,7 +364,7 @@ export class ClusterNode {
     this.#controllers.push(
       this.#featureLevel,
       new PlacementController({ ...context, hub, replicatedEngine }),
-      new NodeController(context),
+      new NodeController({ ...context, possibleRelaysTo: this.possibleRelaysTo }),
       new ReplicaController(context),
       this.#followSplits(opening, context),
       this.#followMerges(opening, context),
@@ -570,6 +570,10 @@ export class ClusterNode {
   get reachable(): readonly MemberId[] {
     return this.#backend?.hub.peers() ?? [];
   }
+
+  /** The members through which this node can reach another one. Empty if it needs no relay, or has none. */
+  readonly possibleRelaysTo = (member: MemberId): readonly MemberId[] =>
+    this.#backend?.hub.possibleRelaysTo(member) ?? [];
 
   /** True if another member reports that it is sick. */
   readonly isSick = (member: MemberId): boolean => this.#options.isSick?.(member) === true;

@@ -52,6 +52,8 @@ export interface PeerHub {
   keepNear(members: ReadonlySet<MemberId> | undefined): void;
   /** True if the member has a direct link in both directions to every other one, as far as is known. */
   isLinkedWithAll(member: MemberId): boolean;
+  /** The members that could relay messages to a peer. Empty if it needs no relay, or has none. */
+  possibleRelaysTo(member: MemberId): readonly MemberId[];
   /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
   tick(silenceTicks: number, count: number): void;
   /**
@@ -125,6 +127,10 @@ class FramingPeerHub implements PeerHub {
 
   isLinkedWithAll(member: MemberId): boolean {
     return this.#routes.isLinkedWithAll(member);
+  }
+
+  possibleRelaysTo(member: MemberId): readonly MemberId[] {
+    return this.#routes.possibleRelaysTo(member);
   }
 
   tick(silenceTicks: number, count: number): void {

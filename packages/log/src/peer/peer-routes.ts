@@ -63,6 +63,12 @@ export class PeerRoutes {
     return this.#relays.size === 0 ? undefined : this.#relays.get(to);
   }
 
+  /** Returns all members that could relay messages to `to`, or none if {@link PeerRoutes.relayTo} has no relay. */
+  possibleRelaysTo(to: MemberId): readonly MemberId[] {
+    if (!this.#relays.has(to)) return [];
+    return [...this.#heard].flatMap(([by, { links }]) => (this.reaches(by) && links.reaches.includes(to) ? by : []));
+  }
+
   /** True if `to` can be reached directly: it recently sent a report that lists this member. */
   reaches(to: MemberId): boolean {
     return this.#heard.get(to)?.links.hears.includes(this.#options.member) === true;
