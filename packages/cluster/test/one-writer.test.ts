@@ -62,7 +62,7 @@ class World {
       },
       handle: (type, handler) => void this.#handlers.set(`${member} ${type}`, handler as Handler),
       isLinkedWithAll: () => true,
-      possibleRelaysTo: () => [],
+      nextHops: () => [],
       tick: () => undefined,
       statistics: () => ({ passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 }),
     };

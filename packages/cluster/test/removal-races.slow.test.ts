@@ -363,7 +363,7 @@ describe("the removal of the only node through which the others reach each other
     cluster.passes = (from, to) => !cut.includes(10 * from + to);
     await cluster.run(3_000);
     expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(
-      /n3 is being removed; do not stop it yet: the remaining voters can reach each other only through it/,
+      /n3 is being removed; do not stop it yet: the remaining voters can't reach each other without it/,
     );
     expect([stateOf(cluster, 3), await count(cluster, 1)]).toEqual(["decommissioning", "1:2"]);
     return cluster;
@@ -378,6 +378,18 @@ describe("the removal of the only node through which the others reach each other
       expect(await count(cluster, 1)).toBe("1:3");
     });
   }
+
+  test("keeps waiting while a voter is briefly out of reach altogether", async () => {
+    const cluster = await waiting(cuts["both ways"], 1);
+    const { passes } = cluster;
+    for (let outageMs = 400; outageMs <= 1_200; outageMs += 50) {
+      cluster.passes = (from, to) => from !== 2 && to !== 2;
+      await cluster.run(outageMs);
+      cluster.passes = passes;
+      await cluster.run(1_500);
+      expect(stateOf(cluster, 3), `after ${outageMs} ms`).toBe("decommissioning");
+    }
+  });
 
   test("continues at once if another node can relay", async () => {
     const cluster = await started({ nodes: 3, joined: 1 });

@@ -18,10 +18,10 @@ const departureIntervalMs = 50;
 
 /** The background task that empties draining nodes, and takes departing ones out of the cluster. */
 export class NodeController {
-  readonly #options: ClusterControllerContext & Relays;
+  readonly #options: ClusterControllerContext & Routes;
   readonly #loop: Controller;
 
-  constructor(options: ClusterControllerContext & Relays) {
+  constructor(options: ClusterControllerContext & Routes) {
     this.#options = options;
     this.#loop = new Controller(options, {
       name: "drains and removals",
@@ -85,7 +85,7 @@ export class NodeController {
 }
 
 type Health = Pick<ClusterControllerContext, "isSick">;
-type Relays = Pick<PeerHub, "possibleRelaysTo">;
+type Routes = Pick<PeerHub, "nextHops">;
 
 /** Returns the leader of a group, whose view this is, and the members that it has heard from recently and are well. */
 export function runningMembers({ member, progress }: CoreView, { isSick }: Health): readonly MemberId[] {
@@ -105,15 +105,13 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
  * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or with the
  * messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
  */
-export function whyVotersNeed(view: CoreView, node: number, peers: Health & Relays): string | undefined {
-  const staying = runningMembers(view, peers).filter((member) => nodeOf(member) !== node);
-  const wouldBeLost = (member: MemberId): boolean => {
-    const relays = peers.possibleRelaysTo(member);
-    return !staying.includes(member) || (relays.length > 0 && !relays.some((relay) => staying.includes(relay)));
-  };
+export function whyVotersNeed(view: CoreView, node: number, peers: Health & Routes): string | undefined {
+  const staying = membersOf(view.configuration).filter((member) => nodeOf(member) !== node);
+  const wouldBeLost = (member: MemberId): boolean =>
+    peers.isSick(member) || !peers.nextHops(member).some((hop) => staying.includes(hop));
   if (lackOfVoters(view, node, { isSick: wouldBeLost }) === undefined) return undefined;
   return (
     lackOfVoters(view, node, peers) ??
-    "the remaining voters can reach each other only through it. Repair the network between them, or add another node"
+    "the remaining voters can't reach each other without it. Repair the network between them, or add another node"
   );
 }

@@ -267,8 +267,8 @@ class ConfirmedHub implements PeerHub {
     return this.#hub.isLinkedWithAll(member);
   }
 
-  possibleRelaysTo(member: MemberId): readonly MemberId[] {
-    return this.#hub.possibleRelaysTo(member);
+  nextHops(member: MemberId): readonly MemberId[] {
+    return this.#hub.nextHops(member);
   }
 
   tick(silenceTicks: number, count: number): void {

@@ -364,7 +364,7 @@ export class ClusterNode {
     this.#controllers.push(
       this.#featureLevel,
       new PlacementController({ ...context, hub, replicatedEngine }),
-      new NodeController({ ...context, possibleRelaysTo: this.possibleRelaysTo }),
+      new NodeController({ ...context, nextHops: this.nextHops }),
       new ReplicaController(context),
       this.#followSplits(opening, context),
       this.#followMerges(opening, context),
@@ -571,9 +571,8 @@ export class ClusterNode {
     return this.#backend?.hub.peers() ?? [];
   }
 
-  /** The members through which this node can reach another one. Empty if it needs no relay, or has none. */
-  readonly possibleRelaysTo = (member: MemberId): readonly MemberId[] =>
-    this.#backend?.hub.possibleRelaysTo(member) ?? [];
+  /** The first hop of each known route to another member, which is the member itself for a direct link. */
+  readonly nextHops = (member: MemberId): readonly MemberId[] => this.#backend?.hub.nextHops(member) ?? [];
 
   /** True if another member reports that it is sick. */
   readonly isSick = (member: MemberId): boolean => this.#options.isSick?.(member) === true;

@@ -52,8 +52,8 @@ export interface PeerHub {
   keepNear(members: ReadonlySet<MemberId> | undefined): void;
   /** True if the member has a direct link in both directions to every other one, as far as is known. */
   isLinkedWithAll(member: MemberId): boolean;
-  /** The members that could relay messages to a peer. Empty if it needs no relay, or has none. */
-  possibleRelaysTo(member: MemberId): readonly MemberId[];
+  /** The first hop of each known route to a near member: that member itself, and all that could relay. */
+  nextHops(member: MemberId): readonly MemberId[];
   /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
   tick(silenceTicks: number, count: number): void;
   /**
@@ -129,8 +129,8 @@ class FramingPeerHub implements PeerHub {
     return this.#routes.isLinkedWithAll(member);
   }
 
-  possibleRelaysTo(member: MemberId): readonly MemberId[] {
-    return this.#routes.possibleRelaysTo(member);
+  nextHops(member: MemberId): readonly MemberId[] {
+    return this.#routes.nextHops(member);
   }
 
   tick(silenceTicks: number, count: number): void {

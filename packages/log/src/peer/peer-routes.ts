@@ -63,10 +63,11 @@ export class PeerRoutes {
     return this.#relays.size === 0 ? undefined : this.#relays.get(to);
   }
 
-  /** Returns all members that could relay messages to `to`, or none if {@link PeerRoutes.relayTo} has no relay. */
-  possibleRelaysTo(to: MemberId): readonly MemberId[] {
-    if (!this.#relays.has(to)) return [];
-    return [...this.#heard].flatMap(([by, { links }]) => (this.reaches(by) && links.reaches.includes(to) ? by : []));
+  /** Returns the first hop of each known route to a near member: that member itself, and all that could relay. */
+  nextHops(to: MemberId): readonly MemberId[] {
+    return [...this.#heard].flatMap(([hop, { links }]) =>
+      this.reaches(hop) && (hop === to || links.reaches.includes(to)) ? hop : [],
+    );
   }
 
   /** True if `to` can be reached directly: it recently sent a report that lists this member. */
