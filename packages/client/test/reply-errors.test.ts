@@ -5,7 +5,7 @@
 import { errorCatalogue, type ErrorCode } from "@quipu/core";
 import { ReplyError } from "@quipu/protocol";
 import { expect, test } from "vitest";
-import { isFailureOf } from "../src/failures.ts";
+import { commonFailureCodes, failureCodes, isFailureOf } from "../src/failures.ts";
 import { replyErrorCode, replyQuipuError } from "../src/reply-errors.ts";
 
 /** Several codes share these words, and clients treat them alike. */
@@ -28,6 +28,20 @@ test.each(Object.entries(errorCatalogue).filter(([, { resp }]) => resp !== "ERR"
 
 test("any call can fail because the server's log is broken", () => {
   expect(isFailureOf("add", replyQuipuError(new ReplyError("SERVERERROR the service has lost a batch")))).toBe(true);
+});
+
+test("even a call on one counter can fail because a transaction has reserved it for too long", () => {
+  const error = replyQuipuError(new ReplyError("TRYAGAIN others held it"));
+  expect([isFailureOf("add", error), isFailureOf("get", error), isFailureOf("set", error)]).toEqual([true, true, true]);
+});
+
+test("every error that a server can reply is declared, unless only `run` or a bug in the SDK can cause it", () => {
+  const declared = new Set<ErrorCode>([...commonFailureCodes, ...Object.values(failureCodes).flat()]);
+  const replied = Object.values(errorCatalogue).map(({ resp, summary }) =>
+    replyErrorCode(new ReplyError(`${resp} ${summary}`)),
+  );
+  const undeclared = new Set(replied.filter((code) => !declared.has(code)));
+  expect([...undeclared].toSorted()).toEqual(["CROSS_SLOT", "NO_SCRIPT", "SESSION_NUMBER_USED"]);
 });
 
 // Released SDKs cannot be changed. If one of these fails, change the server's text back.

@@ -372,7 +372,7 @@ describe("each method fails with the codes that its type names", () => {
   const perMinute = { count: 5, periodSeconds: 60 };
   const full: Attempt = (client) => client.counter("a").set(max);
 
-  /** By method and code: what is there before, and the call. ABORTED needs other transactions at the same time. */
+  /** By method and code: what is there before, and the call. */
   const attempts: { readonly [Name in Method]: Readonly<Record<string, readonly [before: Attempt, call: Attempt]>> } = {
     get: { NOT_AN_INTEGER: [words, (client) => client.counter("a").get()] },
     info: { NOT_AN_INTEGER: [words, (client) => client.counter("a").info()] },
@@ -553,8 +553,7 @@ describe("each method fails with the codes that its type names", () => {
     const client = await connect(`quipu://127.0.0.1:${server.port}`);
     afterTest(() => client.close());
     await client.setRule("kept:", { every: "year", keep: 1 });
-    const expected = failureCodes[method].filter((code) => code !== "ABORTED");
-    expect(Object.keys(attempts[method]).toSorted()).toEqual(expected.toSorted());
+    expect(Object.keys(attempts[method]).toSorted()).toEqual(failureCodes[method].toSorted());
     for (const [code, [before, call]] of Object.entries(attempts[method])) {
       await client.counter("a").delete();
       await client.counter("a").deleteRule();
