@@ -229,3 +229,27 @@ describe.each(["own log", "datastore"] as const)("trouble on a resting node reac
     expect(await timeOf(cluster, noticed())).toBeLessThanOrEqual(5_000);
   });
 });
+
+test("a node that rests still removes the group of a failed switch in time", async () => {
+  const cluster = await resting();
+  const groups = (): string => cluster.hosts.map(({ node }) => node?.groupsMade.length).join();
+  const before = groups();
+  void cluster
+    .host(1)
+    .up.log.reconfigure("raft")
+    .catch(() => undefined);
+  await cluster.until(() => groups() !== before);
+  await cluster.until(() => new Set(groups().split(",")).size === 1);
+  // After a restart, nobody opens the group, so it keeps no node awake.
+  for (const node of nodes) cluster.crash(node);
+  await cluster.startAll();
+  await cluster.run(10_500);
+  // A node usually stays awake just long enough. The removal must not depend on that.
+  for (let round = 0; round < 60; round++)
+    for (const node of nodes) cluster.host(node).up.monitor?.activity.endRound(true);
+  await cluster.run(8_500);
+  expect([groups() === before, ...areResting(cluster)]).toEqual([false, true, true, true]);
+  // Up to 5 s to notice the group, 20 s of grace, and 10 s until the next pass.
+  await cluster.run(16_000);
+  expect(groups()).toBe(before);
+});

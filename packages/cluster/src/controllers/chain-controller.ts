@@ -50,7 +50,9 @@ export class ChainController {
 
   async #maintain(view: LogView, chain: ShardLog): Promise<void> {
     const { log } = view;
-    if (this.#passes % passesPerTail === 0) await chain.groups?.dropAbandoned();
+    // While the node rests, the next search is almost a minute away, and the group keeps a file of the log on disk.
+    if (this.#passes % passesPerTail === 0 || chain.groups?.hasFoundUnused === true)
+      await chain.groups?.dropAbandoned();
     if (log.chain().next !== undefined || this.#mayAskTail(view, chain)) await log.finishSealedChain();
     await log.dropTrimmed();
     // If another node was faster, passing `segment` makes this a no-op.

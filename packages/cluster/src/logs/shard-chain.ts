@@ -389,6 +389,11 @@ export class ShardChain implements ShardLog, ShardGroups {
     this.#ahead = undefined;
   }
 
+  /** True if the last call of {@link dropAbandoned} found a group that is not in the chain, and left it for later. */
+  get hasFoundUnused(): boolean {
+    return this.#ahead !== undefined;
+  }
+
   /** Returns the groups on this node's disk that are later than all of `named`. */
   #aheadOf(named: readonly number[]): readonly number[] {
     return this.groupsMade.filter((group) => named.every((each) => each < group));

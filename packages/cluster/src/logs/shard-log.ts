@@ -48,6 +48,7 @@ export interface ShardGroups {
   readonly takesPart: boolean;
   readonly blockedBy: number;
   readonly hasRenounced: boolean;
+  readonly hasFoundUnused: boolean;
   isRemovingReplica: boolean;
   renounce(newest: number): Promise<void>;
   discardRenounced(): Promise<void>;
