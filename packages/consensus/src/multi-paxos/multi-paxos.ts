@@ -97,7 +97,13 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
   inspect(): CoreView {
     const { log, role, promised } = this.#state;
     const others = role.role === "leader" ? [...role.progress] : [];
-    const progress = others.map(([member, { state, match, next, active }]) => ({ member, state, match, next, active }));
+    const progress = others.map(([member, { state, match, next, active, wasActive }]) => ({
+      member,
+      state,
+      match,
+      next,
+      active: active || wasActive,
+    }));
     const { configuration, index: configurationIndex } = log.start;
     return this.#state.view({ term: promised, vote: undefined, configuration, configurationIndex, progress });
   }
@@ -241,7 +247,7 @@ function endRound(state: PaxosState): void {
   const needed = role.role === "leader" ? quorums.phase2 : quorums.phase1;
   const { takesOver, lonelyRounds } = election.endRound(isProposing, needed, quorums.phase1);
   if (role.role === "leader") {
-    for (const progress of role.progress.values()) progress.active = false;
+    for (const progress of role.progress.values()) [progress.wasActive, progress.active] = [progress.active, false];
   }
   if (takesOver) {
     campaign(state);

@@ -20,6 +20,8 @@ export class Progress {
   next: LogIndex;
   /** True if the member was heard from since the end of the last election round. */
   active = true;
+  /** True if the member was heard from in the previous round. When a round begins, no member has had time to answer. */
+  wasActive = false;
   /** Highest barrier that the member has echoed; never decreases. */
   barrier = 0;
   /** Highest commit position sent to the member; if it was lost, the next heartbeat repeats it. */

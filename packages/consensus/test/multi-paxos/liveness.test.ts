@@ -93,3 +93,17 @@ describe("a candidate that lacks slots that all others have trimmed", () => {
     expect(leaderOf(cluster)).toBe(5);
   });
 });
+
+test("the leader reports a member as active right after a round has ended, and until it is silent for a whole one", () => {
+  const cluster = newCluster({ size: 3, settings: { electionTicks } });
+  const leader = memberId(1);
+  elect(cluster, leader);
+  cluster.crash(memberId(3));
+  run(cluster, 2 * electionTicks);
+  for (let tick = 0; tick < 3 * electionTicks; tick++) {
+    for (const member of [2, 1]) cluster.step(memberId(member), { type: "tick" });
+    const { progress } = cluster.core(leader).inspect();
+    expect(progress.filter(({ active }) => active).map(({ member }) => member)).toEqual([2]);
+    cluster.stabilize();
+  }
+});
