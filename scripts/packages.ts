@@ -1,10 +1,10 @@
 /**
  * Makes the two npm packages, after a build: `quipudb` (the server, the command `quipu`, and `open()`) and
- * `quipudb-client` (the SDK). Both are bundles, so that users install a handful of files. Writes them to `release/`, or
- * to the directory given, as directories and as tarballs.
+ * `quipudb-client` (the SDK). Both are bundles, so that users install a handful of files. Writes them as directories
+ * and as tarballs to `release/`, which is replaced, or to the directory given, which must be new or empty.
  */
 import { execFileSync } from "node:child_process";
-import { cpSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { build } from "esbuild";
 import { copyDeclarations } from "./packages/declarations.ts";
@@ -109,7 +109,11 @@ async function makeClient(): Promise<string> {
   return directory;
 }
 
-rmSync(release, { recursive: true, force: true });
+if (process.argv[2] === undefined) rmSync(release, { recursive: true, force: true });
+else if (existsSync(release) && readdirSync(release).length > 0) {
+  console.error(`${release} isn't empty. Name a new or empty directory.`);
+  process.exit(1);
+}
 for (const directory of [makeServer(), await makeClient()]) {
   removeDeadLinks(directory);
   const packed = execFileSync("npm", ["pack", "--silent", "--pack-destination", release], { cwd: directory });

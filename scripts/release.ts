@@ -55,7 +55,7 @@ function copyForPacking(folder: string, work: string, { date }: Source): string 
 
 /** Makes the packages in `work`. */
 function pack(work: string, source: Source): readonly Package[] {
-  // This one empties its directory first.
+  // This one comes first, because it needs an empty directory.
   run(process.execPath, ["--import", "tsx", "scripts/packages.ts", work], source);
   const wheel = ["wheel", "--quiet", "--no-index", "--no-deps", "--no-build-isolation", "--wheel-dir", work];
   const python = process.env["PYTHON"] ?? "/usr/bin/python3";

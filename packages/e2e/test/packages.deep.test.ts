@@ -3,7 +3,7 @@
  * their READMEs.
  */
 import { execFile, type ExecFileOptions } from "node:child_process";
-import { existsSync, readdirSync, readFileSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, unlinkSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { promisify } from "node:util";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
@@ -46,6 +46,15 @@ beforeAll(async () => {
 }, 300_000);
 afterAll(() => server.killNow());
 afterAll(() => stopEsbuild());
+
+test("packing into a directory that already has files fails, and deletes none of them", async () => {
+  const directory = path.join(application, "occupied");
+  mkdirSync(directory);
+  writeFileSync(path.join(directory, "notes.txt"), "mine");
+  const packing = run(process.execPath, ["--import", "tsx", "scripts/packages.ts", directory], { cwd: repository });
+  await expect(packing).rejects.toThrow(`${directory} isn't empty`);
+  expect(readdirSync(directory)).toEqual(["notes.txt"]);
+});
 
 /** The fenced blocks of one language in a README of the repository. */
 function examples(file: string, language: string): readonly string[] {
