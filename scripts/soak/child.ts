@@ -6,7 +6,10 @@ import { tmpdir } from "node:os";
 const runMinutesMax = 90;
 /** The time in which an interrupted child may stop its servers. */
 const graceMs = 5_000;
-const outputLengthMax = 4_000;
+/** How much of the end of the output is searched for failures. */
+const outputLengthMax = 100_000;
+/** How much of it is reported if no line names a failure. */
+const tailLength = 4_000;
 
 /** The result of a run. */
 export interface Verdict {
@@ -42,7 +45,8 @@ export class Child {
     this.#ended = new Promise((resolve) => {
       child.on("close", (code, signal) => {
         this.hasEnded = true;
-        const text = this.#output.match(/^(?:FAILED|PROBLEM|seed \d+ FAILED).*/gm)?.join("\n") ?? this.#output;
+        const failures = this.#output.match(/^(?:FAILED|PROBLEM|seed \d+ FAILED).*/gm);
+        const text = failures?.join("\n") ?? this.#output.slice(-tailLength);
         resolve(code === 0 ? undefined : `ended with ${signal ?? `exit code ${code}`}: ${text}`);
       });
     });

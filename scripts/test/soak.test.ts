@@ -59,6 +59,13 @@ test("a worker that crashes fails its run", async () => {
   expect(await worker.ask({ seed: 2 }, never)).toMatch(/exit code 1.*bug 2/s);
 });
 
+test("a run reports all of its failures, however long they are", async () => {
+  const script = `for (let at = 1; at <= 20; at++) console.log("FAILED test", at, "x".repeat(600));
+    process.exitCode = 1;`;
+  const { failure } = await new Child(newDirectory(), ["-e", script]).run(never);
+  expect(failure?.match(/FAILED test/g)).toHaveLength(20);
+});
+
 test("a change of the record, a document or a directed test is no change of the code under test", () => {
   const root = newDirectory();
   const author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"];
