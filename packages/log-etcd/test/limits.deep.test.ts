@@ -10,14 +10,24 @@ import { ask, makeNode, pause } from "./harness.ts";
 
 const mebibyte = 1024 * 1024;
 
+/** Compacts and defragments the database, and returns the size of its file in bytes. */
+async function shrink(endpoint: string): Promise<number> {
+  const { header } = await ask(endpoint, "/v3/maintenance/status", {});
+  const { revision } = header as { readonly revision: string };
+  await ask(endpoint, "/v3/kv/compaction", { revision, physical: true });
+  await ask(endpoint, "/v3/maintenance/defragment", {});
+  return Number((await ask(endpoint, "/v3/maintenance/status", {}))["dbSize"]);
+}
+
 describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
-  test("the largest batch passes; the database's alarm is LOG_FULL, definite", async () => {
+  test("the largest batch passes; the database's alarm is LOG_FULL, definite, and a trim works once it's cleared", async () => {
     const members = await startEtcd({ arguments: [`--quota-backend-bytes=${16 * mebibyte}`] });
     try {
       // The service assumes a different quota than etcd has.
       const { service, engine } = makeNode({ endpoints: members.endpoints });
       const log = await engine.open(await engine.prepare());
       const largest = (): Uint8Array => new Uint8Array(service.valueBytesMax - 100);
+      for (let i = 0; i < 16; i++) await service.blobs.put(`filler-${i}`, new Uint8Array(256 * 1024));
       await log.append([largest()]);
       await expect(log.append([new Uint8Array(service.valueBytesMax)])).rejects.toMatchObject({
         code: "VALUE_TOO_LARGE",
@@ -31,9 +41,18 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
         outcome: "definite",
         message: expect.stringMatching(/^etcd http.*space exceeded/),
       });
-      // Reads still work, and so do operations that free space.
+      // Reads and deletions still work. A trim doesn't, because it first writes the trim point.
       const { tail } = await log.tail();
+      await expect(log.trim(lsn(tail - 1))).rejects.toMatchObject({ code: "LOG_FULL" });
+      for (const name of await service.blobs.list("")) await service.blobs.remove(name);
+      const [endpoint = ""] = members.endpoints;
+      expect(await shrink(endpoint)).toBeGreaterThan(mebibyte);
+      const { alarms } = await ask(endpoint, "/v3/maintenance/alarm", { action: "GET" });
+      for (const alarm of alarms as readonly object[])
+        await ask(endpoint, "/v3/maintenance/alarm", { ...alarm, action: "DEACTIVATE" });
       await log.trim(lsn(tail - 1));
+      expect(await shrink(endpoint)).toBeLessThan(mebibyte);
+      expect(await log.append([largest()])).toEqual({ first: tail, last: tail });
       await log.close();
       await service.close();
     } finally {
@@ -76,11 +95,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       const { tail } = await log.tail();
       await log.trim(lsn(tail - 1));
       const [endpoint = ""] = members.endpoints;
-      const status = (await ask(endpoint, "/v3/maintenance/status", {})) as {
-        readonly header: { readonly revision: string };
-      };
-      await ask(endpoint, "/v3/kv/compaction", { revision: status.header.revision, physical: true });
-      await ask(endpoint, "/v3/maintenance/defragment", {});
+      await shrink(endpoint);
       while (service.pressure.level !== "ok") await pause(20);
       expect(service.room?.usedBytes).toBeLessThan(6 * mebibyte);
       expect(await log.append([new Uint8Array(1)])).toEqual({ first: tail, last: tail });
