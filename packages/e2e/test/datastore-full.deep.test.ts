@@ -15,7 +15,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection, RawError } from "@quipu/testkit/raw-connection";
 import pg from "pg";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { admin, Books, Nodes, timeoutMs } from "./datastore-processes.ts";
 import { untilTestEnds } from "./datastore-services.ts";
 import { ask, datastoreFlags } from "./service-processes.ts";
@@ -32,18 +32,6 @@ async function connectionTo({ respPort }: ChildServer): Promise<RawConnection> {
   return connection;
 }
 
-/**
- * Sends a command, and retries it while the node's throttle rejects it. That happens briefly when an upload takes much of
- * the remaining space at once, and can come before or after the limit on new keys.
- */
-async function askPastThrottle(connection: RawConnection, ...command: readonly string[]) {
-  return await vi.waitFor(async () => {
-    const reply = await connection.ask(...command);
-    if (reply instanceof RawError) expect(reply.text).not.toContain("writes are limited until a checkpoint");
-    return reply;
-  }, patiently);
-}
-
 /** Adds keys after the `existing` ones until one is refused. Resolves to all that then exist, and the refusal. */
 async function fill(
   connection: RawConnection,
@@ -53,7 +41,7 @@ async function fill(
   const keys = keysOf(16 * mebibytesMax);
   for (const [at, key] of keys.entries()) {
     if (at < existing) continue;
-    const reply = await askPastThrottle(connection, "SET", key, value);
+    const reply = await connection.ask("SET", key, value);
     if (reply instanceof RawError) return [keys.slice(0, at), reply.text];
   }
   return [keys, "no refusal"];
@@ -201,11 +189,10 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
       const flags = await datastoreFlags(await startService());
       const first = await startServer(...flags, "--shards", "2");
       expect(await ask(first, "INCR", "visits")).toBe(1);
-      const writer = await connectionTo(first);
-      const [keys, refusal] = await fill(writer, 1.5 * roomMebibytes);
+      const [keys, refusal] = await fill(await connectionTo(first), 1.5 * roomMebibytes);
       expect(refusal).toMatch(/^OVERLOADED .* new keys, holds and idempotency keys are rejected/);
       expect(first.log).toContain("the datastore is nearly full");
-      expect(await askPastThrottle(writer, "INCR", "visits")).toBe(2);
+      expect(await ask(first, "INCR", "visits")).toBe(2);
       await first.stop("SIGKILL");
       const second = await startServer(...flags);
       // A checkpoint may have freed some room since the refusal.
@@ -216,12 +203,12 @@ for (const { scheme, missing, start, roomMebibytes } of smallServices) {
         return second.log;
       };
       await expect.poll(logAfterFilling, patiently).toContain("the datastore is nearly full");
-      expect(await askPastThrottle(connection, "DEL", ...all)).toBe(all.length);
+      expect(await ask(second, "DEL", ...all)).toBe(all.length);
       await expect
         .poll(() => second.log, patiently)
         .toMatch(/the datastore has free space again(?!.*"msg":"the datastore is nearly full)/s);
       await expect.poll(() => ask(second, "SET", "new", value), patiently).toBe("OK");
-      expect(await askPastThrottle(connection, "INCR", "visits")).toBe(3);
+      expect(await ask(second, "INCR", "visits")).toBe(3);
     });
 
     test("outlasts writers that overwrite large values as fast as they can", async () => {
