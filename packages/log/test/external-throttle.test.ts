@@ -54,3 +54,15 @@ test("an append that would wait too long is refused, but not one of the metadata
   room.usedBytes = 0;
   expect(await log.append([new Uint8Array(1)])).toEqual({ first: 2, last: 2 });
 });
+
+test.each([
+  { free: 84, seconds: 0 },
+  { free: 0, seconds: 1 },
+])("an upload that leaves $free MiB free slows later appends, without charging for earlier ones", async (after) => {
+  const { room, open, secondsFor } = await withRoom(200 * mebibyte);
+  const logs = [await open("a")];
+  // More than a burst, so the appends are as far ahead of the rate as they can be.
+  expect(await secondsFor(logs, 16 * mebibyte)).toBe(1);
+  room.usedBytes = room.bytesMax - after.free * mebibyte;
+  expect(await secondsFor(logs, 320 * kibibyte)).toBe(after.seconds);
+});

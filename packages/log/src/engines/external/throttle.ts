@@ -17,9 +17,10 @@ const burstMs = 1_000;
 export class Throttle {
   readonly #service: Pick<ExternalService, "room">;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** The bytes by which the appends were ahead of the rate at `#atMs`. */
-  #aheadBytes = 0;
-  #atMs = 0;
+  /** The rate at the last call of `waitMs`. */
+  #bytesPerMs = Infinity;
+  /** The time at which that rate catches up with the appends so far. */
+  #caughtUpMs = 0;
 
   constructor(service: Pick<ExternalService, "room">, clock: Pick<Clock, "monotonicMs">) {
     this.#service = service;
@@ -29,16 +30,19 @@ export class Throttle {
   /** Returns the time until the next batch may be sent. Always 0 for a service without a known limit. */
   waitMs(): number {
     const { room } = this.#service;
-    if (room === undefined) return (this.#aheadBytes = 0);
-    const bytesPerMs = Math.max(bytesPerMsMin, (shareMax * room.bytesMax - room.usedBytes) / fillMs);
     const nowMs = this.#clock.monotonicMs();
-    this.#aheadBytes = Math.max(0, this.#aheadBytes - bytesPerMs * (nowMs - this.#atMs));
-    this.#atMs = nowMs;
-    return Math.max(0, Math.floor(this.#aheadBytes / bytesPerMs - burstMs));
+    const bytesPerMs =
+      room === undefined ? Infinity : Math.max(bytesPerMsMin, (shareMax * room.bytesMax - room.usedBytes) / fillMs);
+    let aheadMs = Math.max(0, this.#caughtUpMs - nowMs);
+    // A higher rate catches up sooner. A lower one applies only to later appends, or a single upload would stop all writes.
+    if (bytesPerMs > this.#bytesPerMs) aheadMs *= this.#bytesPerMs / bytesPerMs;
+    this.#bytesPerMs = bytesPerMs;
+    this.#caughtUpMs = nowMs + aheadMs;
+    return Math.max(0, Math.floor(aheadMs - burstMs));
   }
 
-  /** Counts a batch that is sent. */
+  /** Counts a batch that is sent, right after `waitMs` returned 0. */
   count(bytes: number): void {
-    this.#aheadBytes += bytes;
+    this.#caughtUpMs += bytes / this.#bytesPerMs;
   }
 }
