@@ -109,8 +109,8 @@ export type Input<Message> =
   | { readonly type: "trim"; readonly upTo: LogIndex }
   /**
    * A state snapshot of exactly `start.index` is durable on this member. The log restarts after it, unless it has a
-   * matching entry there and continues further. `isOwn` is true if the state was computed from this member's log,
-   * before a restart.
+   * matching entry there and continues further. `isOwn` is true if this member has delivered its log up to there,
+   * even before a restart.
    */
   | { readonly type: "installed"; readonly start: LogStart; readonly isOwn?: boolean }
   /**

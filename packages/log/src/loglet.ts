@@ -154,8 +154,8 @@ export interface LogReplication {
   /**
    * Tells the log that a state snapshot of exactly the position for which `start` was made is durable on this node. The
    * log restarts above it, unless it already reaches that position. Durable when it resolves. Rejects with LOG_CORRUPT
-   * if `start` does not decode. `isOwn` is true if this node has computed the state from this log; the log then keeps
-   * the records below it.
+   * if `start` does not decode. `isOwn` is true if `start` came from this node's log; the log then keeps the records
+   * below it.
    */
   installed(start: Uint8Array, isOwn?: boolean): Promise<void>;
   /** The members that currently decide on this log, as far as this node knows. */

@@ -40,7 +40,7 @@ import { refuseAll, type SplitApplied } from "../replica/returned-requests.ts";
 import type { ReplicaHandler } from "../requests/caller.ts";
 import { StableHandler } from "../requests/stable-handler.ts";
 import { type FetchedSnapshot, peerAfter, SnapshotFetcher } from "../snapshot/fetcher.ts";
-import { installSnapshot, restoreLogStart } from "../snapshot/install.ts";
+import { installSnapshot, restoreLogStart, withOwnLogStart } from "../snapshot/install.ts";
 import { defaultSnapshotSettings, type SnapshotLink, type SnapshotSettings } from "../snapshot/settings.ts";
 import { type OfferedSnapshot, SnapshotSource, trimLimitOf } from "../snapshot/source.ts";
 import { snapshotOf, SnapshotReceiver } from "../snapshot/stream.ts";
@@ -100,6 +100,8 @@ export class Shard {
   #identity: WriterIdentity | undefined;
   #failure: ApplyFailure | undefined;
   #running: Promise<void> | undefined;
+  /** The latest position up to which the log could not deliver records, since the replica last began to serve. */
+  #lackedUpTo: Lsn | undefined;
   /** True once a move may take the replica out of its log's group. It then sends forwarding nodes to the other replicas. */
   isDrained = false;
 
@@ -381,6 +383,7 @@ export class Shard {
       this.#handler.target = replica;
       this.#enter({ type: "serving", incarnation });
       this.#failure = undefined;
+      this.#lackedUpTo = undefined;
       this.#receiver.distrustFiles();
       serving();
     };
@@ -650,10 +653,11 @@ export class Shard {
   #lacks(source: MemberId | undefined, atLeast: number): void {
     const replica = this.#replica;
     // The position of the next state is not known yet; the caller will report this again.
-    if (replica === undefined) return;
+    if (replica === undefined) return void (this.#lackedUpTo = lsn(atLeast));
     const { appliedLsn } = this.machine;
     // The report is out of date: the log continues after our state.
     if (source !== undefined && appliedLsn >= atLeast && this.#replication?.startAt(appliedLsn) !== undefined) return;
+    this.#lackedUpTo = lsn(atLeast);
     this.#enter({ type: "fetching", wanted: this.#wanted(source, atLeast) });
     replica.close(notYet());
   }
@@ -737,15 +741,16 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<InitialState> {
-    const { store, shard, link } = this.#options;
-    const replication = this.#replication;
+    const [{ store, shard, link, clock }, replication] = [this.#options, this.#replication];
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = { store, shard, member: link.member, replication, checkStopped: () => this.#requireRoom() };
     await this.#makeRoomForState();
+    const waiting = { ...options, clock, lackedUpTo: () => this.#lackedUpTo };
+    const snapshot = this.#isDisposable ? fetched : await withOwnLogStart(fetched, waiting);
     const machine = this.#newMachine();
-    await installSnapshot(fetched, this.#receiver.received as Checkpoint, machine, options);
+    await installSnapshot(snapshot, this.#receiver.received as Checkpoint, machine, options);
     this.#counts.snapshotsInstalled += 1;
-    return { machine, origin: "snapshot", logStart: fetched.logStart };
+    return { machine, origin: "snapshot", logStart: snapshot.logStart };
   }
 
   /**

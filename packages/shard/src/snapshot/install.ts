@@ -8,11 +8,50 @@
  * state. The records in between would be on no disk of this node, although the log reports them as stored; with enough
  * such nodes, they would be lost.
  */
-import { invariant, QuipuError } from "@quipu/core";
+import { type Clock, invariant, type Lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogReplication } from "@quipu/log";
 import type { CounterMachine } from "@quipu/state";
 import { type Checkpoint, loadCheckpoint, type StateStore, type StoredLogStart } from "@quipu/store";
 import type { FetchedSnapshot } from "./fetcher.ts";
+
+/** The longest time that a snapshot waits for the log to reach its position. Normally that takes a round trip. */
+const catchUpMsMax = 5_000;
+const catchUpPollMs = 20;
+
+interface SnapshotToInstall extends FetchedSnapshot {
+  /** True if the log start is from this node's log, which then keeps its records. */
+  readonly isOwn?: boolean;
+}
+
+interface CatchUpOptions {
+  readonly replication: Pick<LogReplication, "startAt">;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  /** Returns the latest position up to which the log could not deliver records, if any. */
+  readonly lackedUpTo: () => Lsn | undefined;
+  /** May throw to end the wait. */
+  readonly checkStopped: () => void;
+}
+
+/**
+ * Waits until this node's log has reached a snapshot, and returns the snapshot with that log's start. Returns it
+ * unchanged if the log needs the snapshot itself, or takes too long. A snapshot that is ahead of the log replaces it, but
+ * the log may have the last copy of records that are not archived yet.
+ */
+export async function withOwnLogStart(
+  fetched: FetchedSnapshot,
+  { replication, clock, lackedUpTo, checkStopped }: CatchUpOptions,
+): Promise<SnapshotToInstall> {
+  const untilMs = clock.monotonicMs() + catchUpMsMax;
+  const needsSnapshot = (lacked = lackedUpTo()): boolean =>
+    lacked !== undefined && replication.startAt(lacked) === undefined;
+  while (!needsSnapshot() && clock.monotonicMs() < untilMs) {
+    const logStart = replication.startAt(fetched.position);
+    if (logStart !== undefined) return { ...fetched, logStart, isOwn: true };
+    await sleep(clock, catchUpPollMs);
+    checkStopped();
+  }
+  return fetched;
+}
 
 export interface InstallOptions {
   readonly store: StateStore;
@@ -29,7 +68,7 @@ export interface InstallOptions {
  * with STORE_CORRUPT, and changes nothing, if its position or its state hash does not match.
  */
 export async function installSnapshot(
-  { position, logStart }: FetchedSnapshot,
+  { position, logStart, isOwn = false }: SnapshotToInstall,
   received: Checkpoint,
   machine: CounterMachine,
   { store, shard, member, replication, checkStopped = () => undefined }: InstallOptions,
@@ -39,8 +78,8 @@ export async function installSnapshot(
   }
   await loadCheckpoint(store, received, machine, { onProgress: checkStopped });
   checkStopped();
-  await store.update(shard, () => ({ ...received, logStart: { member, isOwn: false, bytes: logStart } }));
-  await replication.installed(logStart);
+  await store.update(shard, () => ({ ...received, logStart: { member, isOwn, bytes: logStart } }));
+  await replication.installed(logStart, isOwn);
 }
 
 /**

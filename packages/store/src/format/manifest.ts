@@ -24,7 +24,7 @@ export interface Checkpoint {
 export interface StoredLogStart {
   /** Member whose log wrote it. If a node loses its log, it gets a new member id and a new log, but keeps the store. */
   readonly member: number;
-  /** False if the state came from elsewhere, so that the member's log may differ below it. */
+  /** False if it came from another member, so that this member's log may differ below it. */
   readonly isOwn: boolean;
   readonly bytes: Uint8Array;
 }
