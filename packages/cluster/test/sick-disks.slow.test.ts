@@ -318,3 +318,20 @@ test("the successor of an evicted node keeps its clients when its first peer com
   void cluster.start(1);
   for (let ms = 0; ms < 3_000; ms += 50, await cluster.run(50)) expect(cluster.control(2).sickness).toBeUndefined();
 });
+
+test("a node whose disk hangs while it starts isn't taken for ready because its previous process was", async () => {
+  const cluster = await started(3);
+  const isReady = (): boolean | undefined => cluster.control(1).peers?.reportsNow.get("n3")?.ready;
+  expect(isReady()).toBe(true);
+  cluster.crash(3);
+  await cluster.run(2_000);
+  const speedUp = slowDown(cluster, 3, 100);
+  void cluster.start(3);
+  await cluster.until(() => cluster.control(1).peers?.linked.includes("n3") === true);
+  speedUp();
+  const heal = slowDown(cluster, 3, Infinity);
+  await cluster.run(2_000);
+  expect(isReady()).toBeUndefined();
+  heal();
+  await cluster.until(() => isReady() === true);
+});

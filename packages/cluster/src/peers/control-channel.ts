@@ -41,6 +41,7 @@ const rpcResponseSchema = z.discriminatedUnion("kind", [
 const controlMessageSchema = z.discriminatedUnion("kind", [
   z.object({ kind: z.literal("bootstrap"), message: z.unknown() }),
   z.object({ kind: z.literal("report"), report: nodeReportSchema as z.ZodType<NodeReport> }),
+  z.object({ kind: z.literal("noReport") }),
   z.object({ kind: z.literal("request"), id: natural, rpc: rpcRequestSchema }),
   z.object({ kind: z.literal("response"), id: natural, rpc: rpcResponseSchema }),
   z.object({ kind: z.literal("onward"), from: z.string(), to: z.string(), message: z.unknown() }),
@@ -100,7 +101,8 @@ export class ControlChannel {
   #executing = 0;
   #isClosed = false;
   onBootstrap: (from: string, message: unknown) => void = () => undefined;
-  onReport: (from: string, report: NodeReport) => void = () => undefined;
+  /** `report` is undefined if the node has none. Any earlier one is then out of date. */
+  onReport: (from: string, report: NodeReport | undefined) => void = () => undefined;
   /** Called with what is wrong with a message that was dropped. Only a bug of the sender or the receiver causes one. */
   onInvalid: (from: string, problem: string) => void = () => undefined;
   /** Answers a request of another node. If it rejects, the error is sent to that node. */
@@ -138,7 +140,12 @@ export class ControlChannel {
     this.#send(to, { kind: "bootstrap", message });
   }
 
-  sendReport(to: readonly string[], report: NodeReport): void {
+  /** Without a report, this withdraws the last one, which may be from the node's previous process. */
+  sendReport(to: readonly string[], report: NodeReport | undefined): void {
+    if (report === undefined) {
+      for (const name of to) this.#send(name, { kind: "noReport" });
+      return;
+    }
     let message = { kind: "report", report } as const;
     let payload = encodeControl(message);
     // With very many shards and nodes the report may be too large. It fits without loads and links.
@@ -231,6 +238,9 @@ export class ControlChannel {
       case "report":
         this.#linksOf.set(from, message.report.links ?? []);
         this.onReport(from, message.report);
+        return;
+      case "noReport":
+        this.onReport(from, undefined);
         return;
       case "onward":
         this.#takeOnward(from, message);

@@ -75,6 +75,7 @@ export class ClusterPeers {
     this.#transport = transport;
     this.#control.attach(transport);
     this.#control.onReport = (from, report) => {
+      if (report === undefined) return void this.reports.delete(from);
       this.reports.set(from, report);
       if (report.isCalm !== true) this.#options.monitor?.activity.wake();
       this.#registryController.takeReport(from, report);
@@ -210,8 +211,8 @@ export class ClusterPeers {
     // Nodes come and go there all the time, and never return.
     for (const name of datastore === undefined ? [] : this.reports.keys())
       if (nodeNamed(datastore?.registry, name) === undefined) this.reports.delete(name);
-    if (own === undefined) return;
     const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
+    if (own === undefined) return this.#control.sendReport(others, undefined);
     const leader = own.leader === null ? undefined : this.nameOf(own.leader);
     const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
     this.#control.sendReport(audience, own);
@@ -251,7 +252,6 @@ export class ClusterPeers {
 
   #onReachable(name: string, isReachable: boolean): void {
     this.#options.monitor?.activity.alert();
-    const own = isReachable ? this.#options.ownReport() : undefined;
-    if (own !== undefined) this.#control.sendReport([name], own);
+    if (isReachable) this.#control.sendReport([name], this.#options.ownReport());
   }
 }
