@@ -282,3 +282,16 @@ test.each(["two", "three"] as const)(
     cluster.allFine();
   },
 );
+
+test("a node without a vote is in the log of a new shard from the start, without having to ask", async () => {
+  const cluster = new PlacedCluster(4, { shards: 1 }, 3);
+  for (const { number } of cluster.hosts) void cluster.start(number, number === 4);
+  await cluster.until(() => cluster.hosts.every(({ node }) => node?.isServing === true));
+  expect(cluster.host(1).up.view?.configuration.learners).toEqual([cluster.host(4).up.member]);
+  cluster.holdFrames({ type: "join" });
+  await cluster.result(announceSplit(cluster.host(1).up, 0, lowerHalf));
+  await cluster.until(() => shardsAt(cluster, 4).length === 2);
+  await expectCount(cluster, 4, 1);
+  expect(cluster.host(4).up.leadershipOf(1).leader).toBeDefined();
+  expect(cluster.host(4).up.openShards?.find(1)?.isServing).toBe(true);
+});

@@ -35,10 +35,9 @@ export interface NextInitialMembers {
 
 /** Returns the members of the log's next group. A log on all nodes has the cluster's own voters and learners. */
 export function nextInitialMembers(options: NextInitialMembers): Pick<Configuration, "voters" | "learners"> {
-  const { cluster, placement, areFixed } = options;
+  const { cluster, placement } = options;
   if (placement.phase !== "everywhere") return { voters: nextVoters(options), learners: [] };
-  // Learners join a group by themselves, unless its members are fixed.
-  return { voters: cluster.voters, learners: areFixed ? cluster.learners : [] };
+  return { voters: cluster.voters, learners: cluster.learners };
 }
 
 /**

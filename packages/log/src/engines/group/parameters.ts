@@ -7,7 +7,7 @@ export interface GroupParameters {
   readonly group: number;
   /** The initial voters, ascending. If empty, every node that opens the group has to join it (Raft). */
   readonly members: readonly MemberId[];
-  /** The learners of a group whose members cannot change, ascending. Absent if there are none. */
+  /** The initial learners, ascending. Absent if there are none. */
   readonly learners?: readonly MemberId[];
   /** Each initial member already has the state up to this position; the log continues above it. */
   readonly after?: LogIndex;
