@@ -50,6 +50,6 @@ export interface GroupEnginesOptions {
 export interface NewGroup {
   readonly group: number;
   readonly members: readonly MemberId[];
-  /** The initial learners. Only for groups whose members cannot change; other groups let learners join. */
+  /** The initial learners. A Raft group lets others join later. */
   readonly learners?: readonly MemberId[];
 }
