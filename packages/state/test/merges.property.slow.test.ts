@@ -3,6 +3,7 @@ import fc from "fast-check";
 import { lsn } from "@quipu/core";
 import { keySlot, type ShardMerge, type Slots, SlotSet, slotCount } from "@quipu/routing";
 import { replyText } from "@quipu/state/testing";
+import { fieldName } from "@quipu/tables/common/field-name";
 import type { MergeStep } from "@quipu/tables/common/merge-command";
 import { expect, test } from "vitest";
 import type { MergeExport } from "../src/merge/merge-export.ts";
@@ -311,4 +312,24 @@ test("a repeated batch applies exactly the shares that neither shard has applied
     ]);
   }
   expect(valuesOf(batch(1, a, b))).toMatchObject({ code: "IDEMPOTENCY_MISMATCH" });
+});
+
+test("the source may delete a hash of which the target has no field yet", () => {
+  const [hash, other] = [{ database: 0, key: bytesOf("{a}") }, bytesOf("other")];
+  const add = (key: Uint8Array): Command => ({ type: "add", database: 0, key, delta: 1 });
+  const addTo = (field: string): Command => ({ type: "add", ...fieldName(0, hash.key, bytesOf(field)), delta: 1 });
+  const first = fieldName(0, hash.key, bytesOf("first"));
+  const shards = new Merging(SlotSet.of([[keySlot(hash.key), keySlot(hash.key)]]));
+  const { source, target } = shards;
+  target.apply([add(other)], epochMs);
+  // The export comes to the hash long before its only field.
+  const between = Array.from({ length: 2_000 }, (_, at) => add(bytesOf(`{a}${at}`)));
+  source.apply([addTo("first"), ...between, addTo("last")], epochMs);
+  source.apply([{ type: "delete", database: first.database, keys: [first.key] }], epochMs);
+  shards.copy(1_000);
+  source.apply([{ type: "delete", database: 0, keys: [hash.key] }], epochMs);
+  shards.freeze();
+  while (!shards.isDone) shards.copy(100_000);
+  expect(target.machine.statistics.keys).toBe(between.length + 1);
+  expect(target.apply([add(other)], epochMs)).toEqual([{ type: "integer", value: 2 }]);
 });

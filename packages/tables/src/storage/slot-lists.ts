@@ -66,7 +66,7 @@ export class SlotLists {
   readonly #entries: EntryChunks;
   readonly #next: number;
   readonly #previous: number;
-  /** First id of each slot plus one; 0 if it is empty, or divided. */
+  /** First id of each slot plus one; 0 if it is empty, or divided. Slots beyond the end are empty too. */
   #heads: Int32Array;
   /** Number of keys in slots that are not divided. */
   #sizes: Uint16Array;
@@ -187,7 +187,7 @@ export class SlotLists {
     // Only a walk that begins within the list has to know the positions of its keys.
     const isWhole = position % width === 0;
     const head = divided === undefined ? this.#heads[slot] : divided.heads[divided.listOf(position)];
-    for (let link = head as number; link !== 0; link = this.#entries.word(link - 1, this.#next)) {
+    for (let link = head ?? 0; link !== 0; link = this.#entries.word(link - 1, this.#next)) {
       if (isWhole || this.positionOf(link - 1) >= position) found.push(link - 1);
     }
     return (Math.floor(position / width) + 1) * width;
@@ -197,7 +197,7 @@ export class SlotLists {
   idsOf(slot: number): number[] {
     const found: number[] = [];
     const divided = this.#divided.get(slot);
-    for (let link = this.#heads[slot] as number; link !== 0; link = this.#entries.word(link - 1, this.#next))
+    for (let link = this.#heads[slot] ?? 0; link !== 0; link = this.#entries.word(link - 1, this.#next))
       found.push(link - 1);
     if (divided === undefined) return found;
     for (let list = 0; list < divided.count; list += listsTogether) this.#walk(divided.heads, list, found);
