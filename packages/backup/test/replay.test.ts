@@ -141,3 +141,30 @@ test("the replay of a split child compares the hashes in its log", async () => {
   await expect(replay(new CounterMachine({ keysMax: 1 }))).rejects.toMatchObject({ code: "STATE_DIVERGED" });
   expect(await replay(new CounterMachine())).toBe(101);
 });
+
+test("a replay reads ahead again if the files change just after it has", async () => {
+  const machine = new CounterMachine();
+  const replaceFiles = (): void => {
+    const file = {
+      ...{ mayHave: () => true, blockBytesOf: () => 1, find: () => Promise.resolve(undefined) },
+      findNow: () => expect.unreachable("a read on the event loop"),
+    };
+    machine.retained.setFiles([file as never]);
+  };
+  replaceFiles();
+  const readAhead = machine.readAheadAll.bind(machine);
+  vi.spyOn(machine, "readAheadAll").mockImplementationOnce(async (records) => {
+    await readAhead(records);
+    replaceFiles();
+  });
+  const [builder, chunk] = [new RecordBuilder(), new ChunkBuilder()];
+  const command = { type: "add", database: 0, key: query.key, delta: 1 } as const;
+  builder.command({ type: "once", id: query.key, retentionMs: 1_000, bornAtMs: null, command });
+  chunk.record(lsn(1), builder.finish({ node: 1, incarnation: 1, number: 1 }, 1));
+  const log = async function* (): Chunks {
+    yield chunk.take();
+  };
+  const replay = new Replay(0, machine, undefined);
+  await replay.follow(log(), (position, record) => machine.apply(position, record) === "apply").next();
+  expect(machine.appliedLsn).toBe(1);
+});

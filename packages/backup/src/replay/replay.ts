@@ -74,7 +74,8 @@ export class Replay<Origin extends ShardSplit | undefined = ShardSplit | undefin
     };
     for await (const chunk of log) {
       for (;;) {
-        await this.readAhead(chunk);
+        do await this.readAhead(chunk);
+        while (this.machine.mustReadAheadAgain);
         const stop = this.advance(chunk, checked);
         if (stop === undefined) break;
         yield stop.type === "split" ? { ...stop, child: await this.divide() } : stop;

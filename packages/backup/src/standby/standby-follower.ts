@@ -390,7 +390,8 @@ export class StandbyFollower implements ShardSet {
   /** Applies chunks. Resolves to true if it stopped at a split or a takeover, so that more records may follow. */
   async #applyUpToChange(shard: StandbyShard, chunks: Chunks): Promise<boolean> {
     for await (const chunk of chunks) {
-      await shard.replay.readAhead(chunk);
+      do await shard.replay.readAhead(chunk);
+      while (shard.machine.mustReadAheadAgain);
       if (this.#isStopped) throw stopped();
       if (this.#hasEnded(shard)) return false;
       const after = shard.machine.appliedLsn;

@@ -59,9 +59,14 @@ export abstract class MachineView {
     return this.#readAhead.before(records, next);
   }
 
-  /** Resolves when all the records can be applied, in that turn of the event loop, without waiting for the disk. */
+  /** Reads the blocks that all the records need. If files are written meanwhile, see `mustReadAheadAgain`. */
   readAheadAll(records: readonly Uint8Array[]): Promise<void> {
     return this.#readAhead.all(records);
+  }
+
+  /** True if the files have changed since `readAheadAll`. No await may come between this check and the records. */
+  get mustReadAheadAgain(): boolean {
+    return this.#readAhead.isOutdated;
   }
 
   /** The highest fencing token of any lock, or 0 if none was issued. */

@@ -54,6 +54,8 @@ export class ReadAhead {
   #files: unknown;
   /** The records whose lookups are started, and that are not applied yet. The next one is the last. */
   #started: Uint8Array[] = [];
+  /** The files that {@link ReadAhead.all} has last read. */
+  #filesOfAll: unknown;
   /** The waiting commands that need no file. */
   #inMemory = new WeakSet<Waiting>();
 
@@ -89,12 +91,18 @@ export class ReadAhead {
   async all(records: readonly Uint8Array[]): Promise<void> {
     const { retained } = this.#state;
     const lookups = (retained.lookups = new Lookups());
-    for (let files; files !== retained.files && retained.files.length > 0; await lookups.started()) {
-      files = retained.files;
-      this.#inMemory = new WeakSet();
-      this.#ofWaiting();
-      for (const record of records) this.#ofRecord(record);
-    }
+    this.#filesOfAll = retained.files;
+    if (retained.files.length === 0) return;
+    this.#inMemory = new WeakSet();
+    this.#ofWaiting();
+    for (const record of records) this.#ofRecord(record);
+    await lookups.started();
+  }
+
+  /** See {@link CounterMachine.mustReadAheadAgain}. */
+  get isOutdated(): boolean {
+    const { files } = this.#state.retained;
+    return files.length > 0 && files !== this.#filesOfAll;
   }
 
   #ofWaiting(): void {
