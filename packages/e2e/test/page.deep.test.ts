@@ -60,6 +60,12 @@ async function visit(url: string): Promise<Page> {
 
 const focused = 'document.activeElement?.getAttribute("aria-label")';
 
+/** The browser tells the page about a closed dialog a little later. Only then does the page move the focus and remove it. */
+async function closeDialog(page: Page): Promise<void> {
+  await page.getByRole("dialog").getByRole("button", { name: "Close" }).click();
+  await page.locator("dialog").waitFor({ state: "detached" });
+}
+
 /** Buttons that reach beyond their section. */
 const cutOff = `[...document.querySelectorAll("section button")]
   .filter((button) => button.getBoundingClientRect().right > button.closest("section").getBoundingClientRect().right)
@@ -102,7 +108,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await until(async () => /Available\s+4\b/.test(await figures.innerText()), timeoutMs);
   await row(page, "Holds", "cart:1").waitFor({ state: "detached" });
   expect(await dialog.getByRole("status").innerText()).toBe("Released the amount held on one counter.");
-  await dialog.getByRole("button", { name: "Close" }).click();
+  await closeDialog(page);
   expect(await page.evaluate(focused)).toBe("Holds");
 
   await page.getByRole("button", { name: "Change bounds of stock:shirt" }).click();
@@ -118,7 +124,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   await dialog.getByRole("button", { name: submit, exact: true }).click();
   await dialog.getByRole("status").getByText("Bounds updated.").waitFor();
   await row(page, "Bounds and rules", "Maximum").getByText("key rule").waitFor();
-  await dialog.getByRole("button", { name: "Close" }).click();
+  await closeDialog(page);
   expect(await page.evaluate(focused)).toBe("Change bounds of stock:shirt");
   expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
   // An own minimum, and back to that of the rule.
@@ -129,7 +135,7 @@ test("find the counter that runs out, see who holds it, give one hold back, and 
   expect(await dialog.locator("code").innerText()).toContain("Q.BOUND stock:shirt MIN RULE");
   await dialog.getByRole("button", { name: submit, exact: true }).click();
   await dialog.getByRole("status").waitFor();
-  await dialog.getByRole("button", { name: "Close" }).click();
+  await closeDialog(page);
   expect(await ask("Q.BOUND", "stock:shirt")).toEqual([0, 10, 5, null]);
 
   // Changes of others appear by themselves.
@@ -331,7 +337,7 @@ test("support finds a customer, sees which windows are final, and grants and rev
   await button("Grant 70").dblclick();
   await dialog.getByRole("status").getByText("nothing was added. The balance is 450.").waitFor();
   expect(grants).toBe(2);
-  await button("Close").click();
+  await closeDialog(page);
   await row(page, "Grants", "support-").waitFor();
 
   await page.getByRole("button", { name: "Revoke payment-7" }).click();
@@ -341,7 +347,7 @@ test("support finds a customer, sees which windows are final, and grants and rev
   expect(await admin("GET", "credit:{acme}")).toBe("450");
   await button("Charge back").click();
   await dialog.getByRole("status").getByText("Revoked 380, and charged back 120. The balance is -50.").waitFor();
-  await button("Close").click();
+  await closeDialog(page);
   await row(page, "Grants", "payment-7").waitFor({ state: "detached" });
 
   // The user loses the right while the dialog is open.
@@ -373,7 +379,7 @@ test("support gives a customer its first credit, and charges it back when it is 
   await dialog.getByLabel("Counter").fill("credit:{acme}");
   await button("Grant 70").click();
   await dialog.getByRole("status").getByText("Granted 70. The balance is 70.").waitFor();
-  await button("Close").click();
+  await closeDialog(page);
   await row(page, "Grants", "payment-7").waitFor();
 
   await admin("DECRBY", "credit:{acme}", "70");
@@ -386,7 +392,7 @@ test("support gives a customer its first credit, and charges it back when it is 
     await dialog.getByRole("checkbox", { name: "Chargeback" }).check();
     await button("Charge back").click();
     await dialog.getByRole("status").getByText(result).waitFor();
-    await button("Close").click();
+    await closeDialog(page);
   }
 });
 
@@ -443,7 +449,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   expect(await dialog.locator("code").innerText()).toBe(`quipu engine switch multi-paxos --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Switch engine", exact: true }).click();
   await dialog.getByRole("status").waitFor();
-  await dialog.getByRole("button", { name: "Close" }).click();
+  await closeDialog(page);
   await page.getByRole("list", { name: "Events" }).getByText("the log moved from raft to multi-paxos").waitFor();
   await page.getByRole("img", { name: /Chart; last: commands \d/ }).waitFor();
   await page.getByRole("img", { name: /Chart; last: p50 .*, p99 / }).waitFor();
@@ -452,7 +458,7 @@ test("an admin switches the engine and drains a node; the events are listed, and
   expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Drain", exact: true }).click();
   await dialog.getByRole("status").getByText("Before you shut it down, run: quipu cluster remove n3").waitFor();
-  await dialog.getByRole("button", { name: "Close" }).click();
+  await closeDialog(page);
   await row(page, "Nodes", "n3").getByText("drained").waitFor();
   // On a phone, too, each button is whole.
   const desk = page.viewportSize() ?? { width: 1280, height: 720 };
