@@ -151,7 +151,7 @@ describe.skipIf(etcdMissing() !== undefined)(
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", backup]);
       return {
         post: (target: string, body: object) =>
-          fetch(`http://127.0.0.1:${ports[0]}/v3/kv/${target}`, { method: "POST", body: JSON.stringify(body) }),
+          fetch(`http://127.0.0.1:${ports[0]}/v3/${target}`, { method: "POST", body: JSON.stringify(body) }),
         restore: (mebibytes: number) =>
           runCli(["restore", "--from", backup, "--datastore", url], { QUIPU_ETCD_QUOTA_MEBIBYTES: String(mebibytes) }),
         async expectRestored(): Promise<void> {
@@ -169,11 +169,18 @@ describe.skipIf(etcdMissing() !== undefined)(
 
     test("succeeds after a compaction", async () => {
       const { post, restore, expectRestored } = await prepared();
-      const versions = 8;
+      // 8 MiB in small values. Large ones can grow etcd's file beyond the quota, and then it needs defragmenting too.
+      const versions = 128;
       for (let at = 0; at < versions; at++)
-        await post("put", { key: btoa("other"), value: randomBytes(2 ** 20).toString("base64") });
+        await post("kv/put", { key: btoa("other"), value: randomBytes(2 ** 16).toString("base64") });
       expect((await restore(16)).stderr).toContain("Compact and defragment it");
-      await post("compaction", { revision: versions + 1, physical: true });
+      await post("kv/compaction", { revision: versions + 1, physical: true });
+      // etcd may count the freed pages as used until its next write.
+      const usedBytes = async (): Promise<number> => {
+        await post("kv/put", { key: btoa("other/small"), value: "" });
+        return Number(((await (await post("maintenance/status", {})).json()) as { dbSizeInUse: string }).dbSizeInUse);
+      };
+      await expect.poll(usedBytes, patiently).toBeLessThan(2 * 2 ** 20);
       expect(await restore(16)).toMatchObject({ code: 0 });
       await expectRestored();
     });
