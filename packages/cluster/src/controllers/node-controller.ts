@@ -107,11 +107,10 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
  */
 export function whyVotersNeed(view: CoreView, node: number, peers: Health & Routes): string | undefined {
   const staying = membersOf(view.configuration).filter((member) => nodeOf(member) !== node);
-  const voters = view.configuration.voters.filter((member) => staying.includes(member));
-  const staysReachable = (member: MemberId): boolean =>
-    member === view.member || peers.nextHops(member).some((hop) => staying.includes(hop));
-  const reachable = runningMembers(view, peers).filter((member) => voters.includes(member) && staysReachable(member));
-  if (reachable.length * 2 > voters.length) return undefined;
+  // A voter that only this node can reach is as little help as a sick one.
+  const isCutOff = (member: MemberId): boolean =>
+    peers.isSick(member) || !peers.nextHops(member).some((hop) => staying.includes(hop));
+  if (lackOfVoters(view, node, { isSick: isCutOff }) === undefined) return undefined;
   return (
     lackOfVoters(view, node, peers) ??
     "the remaining voters can't reach each other without it. Repair the network between them, or add another node"
