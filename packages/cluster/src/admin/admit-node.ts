@@ -1,6 +1,6 @@
 /** Adds a joining node to the node registry, and tells it its number and the other nodes. */
 import { nodeOf } from "@quipu/consensus";
-import { invariant, isSameAddress, labelsMax, type PeerAddress, QuipuError } from "@quipu/core";
+import { formatAddress, invariant, isSameAddress, labelsMax, type PeerAddress, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
@@ -8,8 +8,10 @@ import { isSettled } from "../planner/draft.ts";
 import { expectsNodes } from "../planner/memory.ts";
 import { systemShard } from "../planner/planner-input.ts";
 import { writesOf } from "../topology/change.ts";
-import { refuse, requireFeatureLevel } from "../topology/state.ts";
+import { nodeNamed } from "../topology/node-registry.ts";
+import { busy, refuse, requireFeatureLevel } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
+import { livenessOf } from "./liveness.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 import { notReady } from "./refusal.ts";
 
@@ -49,15 +51,14 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     requireFeatureLevel(admin.topology.state, request.featureLevelMax, request.featureLevelMin);
     requireSameShards(request, admin.node.shards.map);
     await placeShardsOfFullNodes(request, admin);
-    const nowMs = admin.clock.monotonicMs();
-    const starting = [...admin.admittedMs].filter(([, sinceMs]) => nowMs - sinceMs < startMsMax).map(([node]) => node);
+    await requireNoDoubtAboutNamesake(request, admin);
     const { name: asked, address, labels } = request;
-    const running = [...admin.nodes.running, ...starting];
+    const { running } = admin.nodes;
     const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, running });
     const admitted = registry?.nodes.find((each) => isSameAddress(each.address, address));
     invariant(registry !== undefined && admitted !== undefined, "an admitted node is registered");
     const { name, node } = admitted;
-    admin.admittedMs.set(node, nowMs);
+    admin.admittedMs.set(node, admin.clock.monotonicMs());
     const nodes = registry.nodes.map((each) => ({ name: each.name, node: each.node, ...each.address }));
     // The answer lists the new node and this leader first, and then as many other nodes as fit.
     const isFirst = (each: { readonly node: number }): boolean =>
@@ -66,6 +67,20 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     return { text: `${name} is joining as node ${node}`, admitted: { name, node, nodes: listed } };
   },
 };
+
+/**
+ * Rejects with OVERLOADED, so that the new node retries, while it is unclear whether a node of the same name runs at
+ * another address. A replacement often starts within moments of that node's death.
+ */
+async function requireNoDoubtAboutNamesake({ name, address }: AdmitRequest, admin: AdminContext): Promise<void> {
+  const namesake = name === null ? undefined : nodeNamed(admin.topology.registry, name);
+  if (namesake === undefined || isSameAddress(namesake.address, address)) return;
+  const liveness = await livenessOf(admin, namesake.node);
+  const admittedMs = admin.admittedMs.get(namesake.node) ?? -Infinity;
+  const mayBeStarting = admin.clock.monotonicMs() - admittedMs < startMsMax;
+  if (liveness === "unknown" || (liveness === "down" && mayBeStarting))
+    throw busy(`another node named ${name} may still be running at ${formatAddress(namesake.address)}`);
+}
 
 /**
  * Places the shards of a full cluster on their present nodes, so that a new node does not copy them all. The planner

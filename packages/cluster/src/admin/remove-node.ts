@@ -13,6 +13,7 @@ import { drainMoves } from "../topology/shard-steps.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
+import { livenessOf } from "./liveness.ts";
 import { whyMoving } from "./move-shard.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
 
@@ -97,7 +98,7 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const { node, address: former, replacements = 0 } = await current(admin, name);
     if (nodeOf(admin.requireLeader().view.member) === node)
       throw refuse(`${name} is the leader, so it is alive and does not need to be replaced`);
-    const isAlive = admin.nodes.running.includes(node);
+    const isAlive = (await livenessOf(admin, node)) !== "down";
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
     const [replacedAt, running] = [address ?? former, isAlive || !force ? admin.nodes.running : undefined];
     await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, running });

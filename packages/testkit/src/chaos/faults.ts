@@ -290,7 +290,7 @@ async function wipe(context: FaultContext): Promise<void> {
   note(`kill -9 ${node.name}, remove its data, replace it`);
   await cluster.kill(node);
   cluster.wipe(node);
-  // Use force, because the leader still believes for a moment that the dead node is alive.
+  // The data is lost for good, which is what `force` declares.
   note(await cluster.ask({ type: "replace", name: node.name, force: true }));
   await cluster.restart(node);
   await cluster.whenWhole();

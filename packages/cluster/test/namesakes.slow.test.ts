@@ -1,0 +1,71 @@
+/** A new machine takes the place of a node. The cluster refuses that only while the node really runs. */
+import { OperatedCluster } from "@quipu/simulator/testing";
+import { describe, expect, onTestFinished, test } from "vitest";
+import { count, isMember, started } from "./operators.ts";
+
+/** Hosts 1 to 3 are the initial members. The others start with `--name` set to `newName`. */
+class Namesakes extends OperatedCluster {
+  newName = "n3";
+
+  protected override nameOf(number: number): string | undefined {
+    return number <= 3 ? super.nameOf(number) : this.newName;
+  }
+}
+
+async function threeNodes(leader: number): Promise<Namesakes> {
+  const cluster = new Namesakes(5, {}, 3);
+  onTestFinished(() => cluster.allFine());
+  await cluster.startAll();
+  await cluster.elect("metadata", leader);
+  expect(await count(cluster, 1)).toBe("1:1");
+  return cluster;
+}
+
+describe("a machine that joins under the name of a node", () => {
+  test.each([1, 3])("replaces it right after its death, while node %i leads", async (leader) => {
+    const cluster = await threeNodes(leader);
+    const serving = cluster.start(4);
+    await cluster.until(() => cluster.waits.join().includes("to admit this node"));
+    cluster.crash(3);
+    await cluster.result(serving);
+    expect(await count(cluster, 4)).toBe("1:2");
+  });
+
+  test("replaces it if it died within seconds of joining", async () => {
+    const cluster = await threeNodes(1);
+    cluster.newName = "n4";
+    void cluster.start(4);
+    await cluster.until(() => isMember(cluster, 4));
+    cluster.crash(4);
+    await cluster.run(3_000);
+    await cluster.result(cluster.start(5));
+    expect(await count(cluster, 5)).toBe("1:2");
+  });
+
+  test.each([1, 3])("is refused while it runs, and node %i leads", async (leader) => {
+    const cluster = await threeNodes(leader);
+    await expect(cluster.result(cluster.start(4))).rejects.toThrow("a node named n3 is already running");
+  });
+
+  test("is refused if another machine has just joined under that name", async () => {
+    const cluster = await threeNodes(1);
+    cluster.newName = "n4";
+    const held = cluster.holdFrames({ from: 4, log: "metadata" });
+    const first = cluster.start(4);
+    await cluster.until(() => held.messages.length > 0);
+    const second = cluster.start(5);
+    await cluster.run(3_000);
+    held.release();
+    await expect(cluster.result(second)).rejects.toThrow("a node named n4 is already running");
+    await cluster.result(first);
+    expect(await count(cluster, 4)).toBe("1:2");
+  });
+});
+
+test("an operator can replace a node without --force right after its death, and not before", async () => {
+  const cluster = await started({ nodes: 3 });
+  const replace = () => cluster.operate(1, { type: "replace", name: "n3", force: false });
+  expect(await replace()).toContain("n3 is alive; stop it first");
+  cluster.crash(3);
+  expect(await replace()).toContain("start n3 with an empty data directory");
+});
