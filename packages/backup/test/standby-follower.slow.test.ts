@@ -2,13 +2,13 @@
 import { ClusterHandler } from "@quipu/cluster";
 import { lsn, QuipuError, SeededRandom, sleep } from "@quipu/core";
 import { keySlot, SlotSet } from "@quipu/routing";
-import { ControllerMonitor, type RequestHandler } from "@quipu/shard";
+import { ControllerMonitor, type RequestHandler, submit } from "@quipu/shard";
 import { RecordingCaller } from "@quipu/shard/testing";
 import { locationOn, SimulatedDisk, storeOn } from "@quipu/simulator";
 import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/testing";
 import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
 import type { StateFile } from "@quipu/store";
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { recordsOf } from "../src/format/backup.ts";
 import {
   type ArchivedPiece,
@@ -21,6 +21,7 @@ import {
   type FollowedCluster,
   type StoredBackup,
 } from "../src/mod.ts";
+import { Replay } from "../src/replay/replay.ts";
 import type { StandbyOptions } from "../src/standby/standby.ts";
 import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memory-backup.ts";
 
@@ -253,6 +254,28 @@ describe("a standby cluster", () => {
     replica.link.isAway = false;
     await cluster.add(1, "stock");
     expect(await replica.ask("read", get("stock"))).toBe("4");
+  });
+
+  test("reads ahead again if its files change just after it has", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1 });
+    await cluster.startAll();
+    const replica = await Replica.of(cluster);
+    await cluster.run(400);
+    const file = {
+      ...{ mayHave: () => true, blockBytesOf: () => 1, find: () => Promise.resolve(undefined) },
+      findNow: () => expect.unreachable("a read on the event loop"),
+    };
+    const readAhead = vi.spyOn(Replay.prototype, "readAhead");
+    onTestFinished(() => readAhead.mockRestore());
+    readAhead.mockImplementation(async function (this: Replay, chunk) {
+      readAhead.mockRestore();
+      await this.readAhead(chunk);
+      this.machine.retained.setFiles([file as never]);
+    });
+    const command = { type: "add", database: 0, key: bytes("stock"), delta: 1 } as const;
+    const once = { type: "once", id: bytes("order"), retentionMs: 1_000, bornAtMs: null, command } as const;
+    await cluster.result(submit(cluster.host(1).up.handler, once));
+    expect(await replica.ask("read", get("stock"))).toBe("1");
   });
 
   test.each([1, 2])(
