@@ -69,6 +69,21 @@ test.each(["raft", "multi-paxos"] as const)(
   },
 );
 
+test("a node stays aside while it waits to join the group of a shard that moves to it", async () => {
+  const cluster = await started(4);
+  const key = cluster.keyOf(0);
+  await cluster.place(1, [1, 2, 3]);
+  await cluster.untilMoved(1, [1, 2, 3]);
+  slowDown(cluster, 4, 200);
+  await countFor(cluster, 1, key, 10_000);
+  expect(servingOf(cluster)).toEqual([1, 2, 3]);
+  const requests = cluster.holdFrames({ from: 4, log: 1, type: "join" });
+  await cluster.place(1, [1, 2, 4]);
+  await cluster.until(() => requests.messages.length > 0);
+  await countFor(cluster, 1, key, 3_000);
+  expect(servingOf(cluster)).toEqual([1, 2, 3]);
+});
+
 test("a node without a replica leaves a forwarding service whose disk hangs within two seconds", async () => {
   const cluster = await started(4);
   await cluster.place(1, [2, 1, 3]);

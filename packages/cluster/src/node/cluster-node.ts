@@ -457,7 +457,8 @@ export class ClusterNode {
     }
     const members = reports.map(({ member }) => member);
     const isLocal = [...this.#logs.values()].some(({ segment }) => segment && onlyMemberOf(segment) === this.member);
-    const groups = this.#currentGroups;
+    // A group that this node has yet to join has no members here, and doesn't need it.
+    const groups = this.#currentGroups.filter(({ configuration }) => configuration.voters.length > 0);
     const isQuorum = ({ configuration }: ConsensusGroup): boolean =>
       quorumIndex(configuration, (member) => Number(members.includes(member))) > 0;
     return !isLocal && groups.length > 0 && groups.every(isQuorum);
