@@ -407,3 +407,19 @@ describe("the removal of the only node through which the others reach each other
     expect(await count(cluster, 1)).toBe("1:3");
   });
 });
+
+test("a replacement ends although the voters reach each other only through the new machine", async () => {
+  const cluster = await started({ nodes: 3 });
+  cluster.crash(3);
+  const held = await stallLog(cluster);
+  const answer = cluster.request(1, { type: "replace", name: "n3", force: false });
+  await cluster.until(() => stateOf(cluster, 3) === "decommissioning");
+  cluster.host(3).wipe();
+  const serving = cluster.start(3);
+  await cluster.until(() => cluster.host(1).up.reachable.length === 2);
+  cluster.passes = (from, to) => from + to !== 3;
+  await cluster.run(3_000);
+  held.release();
+  await cluster.result(Promise.all([answer, serving]));
+  expect(await count(cluster, 3)).toBe("1:3");
+});

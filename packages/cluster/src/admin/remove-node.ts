@@ -134,7 +134,7 @@ function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type
     const departing = nodeNumbered(admin.topology.registry, node);
     if (departing === undefined || !isDeparting(departing)) return undefined;
     return (
-      whyVotersNeed(admin.requireLeader().view, node, admin.node) ??
+      whyVotersNeed(admin.requireLeader().view, departing, admin.node) ??
       whyNeeded(admin, departing) ??
       "its vote is being removed"
     );

@@ -7,7 +7,7 @@ import type { PeerHub } from "@quipu/log";
 import { Controller, longRestMs } from "@quipu/shard";
 import { metadataGroup } from "../metadata/group-numbers.ts";
 import { nextNodeStep } from "../topology/node-life.ts";
-import { isDeparting } from "../topology/node-registry.ts";
+import { isDeparting, type RegisteredNode } from "../topology/node-registry.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 import { bestSuccessor } from "./leader-spread.ts";
@@ -72,10 +72,11 @@ export class NodeController {
     const view = group?.inspect();
     if (view?.role !== "leader" || isJoint(view.configuration) || view.configurationIndex > view.committed) return;
     const step = nextNodeStep(topology.state, membersOf(view.configuration).map(nodeOf));
-    if (step === undefined) return;
+    const departing = topology.registry?.nodes.find(isDeparting);
+    if (step === undefined || departing === undefined) return;
     if (
       step.type !== "finishLeaving" &&
-      (step.node === nodeOf(view.member) || whyVotersNeed(view, step.node, this.#options))
+      (step.node === nodeOf(view.member) || whyVotersNeed(view, departing, this.#options))
     )
       return;
     if (step.type !== "removeMembers") return void (await topology.change(step));
@@ -105,11 +106,17 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
  * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or with the
  * messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
  */
-export function whyVotersNeed(view: CoreView, node: number, peers: Health & Routes): string | undefined {
-  const staying = membersOf(view.configuration).filter((member) => nodeOf(member) !== node);
+export function whyVotersNeed(
+  view: CoreView,
+  { node, replacedAt }: RegisteredNode,
+  peers: Health & Routes,
+): string | undefined {
+  const members = membersOf(view.configuration);
+  // The new machine of a replacement may be running already. It can't become a member until the old one has left.
+  const stays = (hop: MemberId): boolean =>
+    nodeOf(hop) === node ? replacedAt !== undefined && !members.includes(hop) : members.includes(hop);
   // A voter that only this node can reach is as little help as a sick one.
-  const isCutOff = (member: MemberId): boolean =>
-    peers.isSick(member) || !peers.nextHops(member).some((hop) => staying.includes(hop));
+  const isCutOff = (member: MemberId): boolean => peers.isSick(member) || !peers.nextHops(member).some(stays);
   if (lackOfVoters(view, node, { isSick: isCutOff }) === undefined) return undefined;
   return (
     lackOfVoters(view, node, peers) ??
