@@ -27,8 +27,8 @@ const none = (): boolean => false;
 const all = (): boolean => true;
 
 function admit(present: NodeRegistry, { name, address, labels }: AdmitRequest, isRunning: () => boolean) {
-  const running = present.nodes.filter(isRunning).map(({ node }) => node);
-  const { registry = present } = after(newTopology(present), { type: "admitNode", name, address, labels, running });
+  const from = isRunning() ? undefined : present.nodes.find((each) => each.name === name)?.address;
+  const { registry = present } = after(newTopology(present), { type: "admitNode", name, address, labels, from });
   return { nodeRegistry: registry, node: registry.nodes.find((each) => each.address === address) as RegisteredNode };
 }
 
@@ -65,10 +65,7 @@ describe("a new node", () => {
   });
 
   test.each([
-    [
-      request("n1", "10.0.0.9"),
-      "a node named n1 is already running at 10.0.0.1:7381. Start the new node with a different --name",
-    ],
+    [request("n1", "10.0.0.9"), "another node named n1 may be running at 10.0.0.1:7381"],
     [request("n7", "10.0.0.3"), "10.0.0.3:7381 is the address of n4, not of a node named n7"],
     [request(null, "127.0.0.1"), "this node is known as 127.0.0.1:7381, which is reachable only from its own machine"],
   ])("is refused: %j", (refused, text) => {
@@ -117,7 +114,8 @@ test("whatever nodes ask, and however often, names, numbers and addresses stay u
           expect(admit(next, request(name, `10.0.0.${host}`), all).node).toEqual(node);
           present = next;
         } catch (error) {
-          expect(error).toMatchObject({ code: "INVALID_ARGUMENT" });
+          const isAddressFree = present.nodes.every(({ address }) => address.host !== `10.0.0.${host}`);
+          expect(error).toMatchObject({ code: isAddressFree && runs ? "OVERLOADED" : "INVALID_ARGUMENT" });
         }
         for (const of of [
           present.nodes.map((node) => node.name),

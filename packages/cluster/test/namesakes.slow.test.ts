@@ -44,20 +44,40 @@ describe("a machine that joins under the name of a node", () => {
 
   test.each([1, 3])("is refused while it runs, and node %i leads", async (leader) => {
     const cluster = await threeNodes(leader);
-    await expect(cluster.result(cluster.start(4))).rejects.toThrow("a node named n3 is already running");
+    await expect(cluster.result(cluster.start(4))).rejects.toThrow(
+      "a node named n3 is already running at 10.0.0.3:7380. Start the new node with a different --name",
+    );
   });
 
-  test("is refused if another machine has just joined under that name", async () => {
+  test.each([3_000, 13_000])("is refused if another machine has been joining under it for %i ms", async (ms) => {
     const cluster = await threeNodes(1);
     cluster.newName = "n4";
     const held = cluster.holdFrames({ from: 4, log: "metadata" });
     const first = cluster.start(4);
     await cluster.until(() => held.messages.length > 0);
     const second = cluster.start(5);
-    await cluster.run(3_000);
+    await cluster.run(ms);
     held.release();
     await expect(cluster.result(second)).rejects.toThrow("a node named n4 is already running");
     await cluster.result(first);
+    expect(await count(cluster, 4)).toBe("1:2");
+  });
+
+  test("is refused if another machine asks for that name at the same moment", async () => {
+    const cluster = await threeNodes(1);
+    cluster.newName = "n4";
+    const outcomes = await cluster.result(Promise.allSettled([cluster.start(4), cluster.start(5)]));
+    expect(outcomes?.map(({ status }) => status).sort()).toEqual(["fulfilled", "rejected"]);
+  });
+
+  test("keeps its place if an operator replaces the node at the same moment", async () => {
+    const cluster = await threeNodes(1);
+    const serving = cluster.start(4);
+    await cluster.until(() => cluster.waits.join().includes("to admit this node"));
+    cluster.crash(3);
+    await cluster.run(0);
+    await cluster.operate(1, { type: "replace", name: "n3", force: false });
+    await cluster.result(serving);
     expect(await count(cluster, 4)).toBe("1:2");
   });
 });

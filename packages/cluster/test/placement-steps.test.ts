@@ -132,7 +132,7 @@ test("a node joins without reading any shard, so that busy shards cannot keep it
   const address = { host: "h", port: 6 };
   const joined = after(
     unread,
-    { type: "admitNode", name: null, address, labels: [], running: [] },
+    { type: "admitNode", name: null, address, labels: [] },
     { type: "updateNode", node: 6, from: address, address, labels: [], hasServed: true },
   );
   expect(joined.registry?.nodes.at(-1)).toMatchObject({ name: "n6", state: "active" });

@@ -76,7 +76,6 @@ test("labels cannot take the room that the shards need in the metadata", async (
     name: null,
     address: { host: "h", port: 5 },
     labels,
-    running: [],
   });
   await expect(cluster.result(changed)).rejects.toThrow("are limited to 96 KiB in total");
 });

@@ -8,8 +8,9 @@ import { isSettled } from "../planner/draft.ts";
 import { expectsNodes } from "../planner/memory.ts";
 import { systemShard } from "../planner/planner-input.ts";
 import { writesOf } from "../topology/change.ts";
+import { mayBeRunning } from "../topology/node-life.ts";
 import { nodeNamed } from "../topology/node-registry.ts";
-import { busy, refuse, requireFeatureLevel } from "../topology/state.ts";
+import { refuse, requireFeatureLevel } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { livenessOf } from "./liveness.ts";
 import { addressField, type AdminOperation, nameField } from "./operation.ts";
@@ -51,10 +52,9 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     requireFeatureLevel(admin.topology.state, request.featureLevelMax, request.featureLevelMin);
     requireSameShards(request, admin.node.shards.map);
     await placeShardsOfFullNodes(request, admin);
-    await requireNoDoubtAboutNamesake(request, admin);
     const { name: asked, address, labels } = request;
-    const { running } = admin.nodes;
-    const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, running });
+    const from = await addressOfLostNamesake(request, admin);
+    const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, from });
     const admitted = registry?.nodes.find((each) => isSameAddress(each.address, address));
     invariant(registry !== undefined && admitted !== undefined, "an admitted node is registered");
     const { name, node } = admitted;
@@ -69,17 +69,24 @@ export const admitNode: AdminOperation<AdmitRequest> = {
 };
 
 /**
- * Rejects with OVERLOADED, so that the new node retries, while it is unclear whether a node of the same name runs at
- * another address. A replacement often starts within moments of that node's death.
+ * Returns the address of the node whose place the new one takes: it has the same name, but another address, and is down.
+ * Rejects with INVALID_ARGUMENT if that node runs, and with OVERLOADED while that is unclear. The new node then retries,
+ * because a replacement often starts within moments of the old node's death.
  */
-async function requireNoDoubtAboutNamesake({ name, address }: AdmitRequest, admin: AdminContext): Promise<void> {
-  const namesake = name === null ? undefined : nodeNamed(admin.topology.registry, name);
-  if (namesake === undefined || isSameAddress(namesake.address, address)) return;
-  const liveness = await livenessOf(admin, namesake.node);
-  const admittedMs = admin.admittedMs.get(namesake.node) ?? -Infinity;
-  const mayBeStarting = admin.clock.monotonicMs() - admittedMs < startMsMax;
-  if (liveness === "unknown" || (liveness === "down" && mayBeStarting))
-    throw busy(`another node named ${name} may still be running at ${formatAddress(namesake.address)}`);
+async function addressOfLostNamesake(request: AdmitRequest, admin: AdminContext): Promise<PeerAddress | undefined> {
+  const namesake = request.name === null ? undefined : nodeNamed(admin.topology.registry, request.name);
+  if (namesake === undefined || isSameAddress(namesake.address, request.address)) return undefined;
+  const { name, node, address } = namesake;
+  const liveness = await livenessOf(admin, node);
+  if (liveness === "running") {
+    const advice = "Start the new node with a different --name, or without --name";
+    throw refuse(`a node named ${name} is already running at ${formatAddress(address)}. ${advice}`);
+  }
+  // A node that is still starting is not an active member yet.
+  const isNew = admin.clock.monotonicMs() - (admin.admittedMs.get(node) ?? -Infinity) < startMsMax;
+  const isLinked = admin.node.reachable.some((member) => nodeOf(member) === node && !admin.node.isSick(member));
+  if (liveness === "unknown" || isNew || isLinked) throw mayBeRunning(namesake);
+  return address;
 }
 
 /**
@@ -92,7 +99,8 @@ async function placeShardsOfFullNodes({ name, address, labels }: AdmitRequest, a
   await topology.sync();
   // An admission that is refused, or adds no node, must change nothing.
   const { state } = topology;
-  const { registry } = writesOf(state, { type: "admitNode", name, address, labels, running: admin.nodes.running });
+  if (name !== null && nodeNamed(state.registry, name) !== undefined) return;
+  const { registry } = writesOf(state, { type: "admitNode", name, address, labels });
   if (registry?.nodes.length !== draft.nodes.length + 1) return;
   const reason = "its nodes are nearly full, and a new node is joining";
   for (const planned of draft.shards) {

@@ -101,7 +101,7 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const isAlive = (await livenessOf(admin, node)) !== "down";
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
     const [replacedAt, running] = [address ?? former, isAlive || !force ? admin.nodes.running : undefined];
-    await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, running });
+    await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, from: former, running });
     const after = nodeNumbered(admin.topology.registry, node);
     if (after === undefined || (after.replacements ?? 0) <= replacements || !isSameAddress(after.address, replacedAt))
       throw refuse(`the replacement of ${name} was canceled`);

@@ -27,7 +27,15 @@
  * a drain or a removal enters the node in `leaving` of these shards, and the leader of each log releases it from there.
  */
 import { nodeOf } from "@quipu/consensus";
-import { clusterNodesMax, formatAddress, isLoopback, isSameAddress, type PeerAddress, unreachable } from "@quipu/core";
+import {
+  clusterNodesMax,
+  formatAddress,
+  isLoopback,
+  isSameAddress,
+  type PeerAddress,
+  type QuipuError,
+  unreachable,
+} from "@quipu/core";
 import {
   hasNeverServed,
   isDeparting,
@@ -48,8 +56,8 @@ interface AdmitNode {
   readonly name: string | null;
   readonly address: PeerAddress;
   readonly labels: readonly string[];
-  /** The nodes that run. Only the name of another node can be reused at a new address. */
-  readonly running: readonly number[];
+  /** The address of the registered node of that name, if it was found to be down. The new node takes its place. */
+  readonly from?: PeerAddress | undefined;
 }
 
 export interface DecommissionNode {
@@ -59,6 +67,8 @@ export interface DecommissionNode {
   readonly replacedAt?: PeerAddress | undefined;
   /** For a replacement: the node's count of them when it was requested. It has no effect on a later machine. */
   readonly replacements?: number | undefined;
+  /** For a replacement: the node's address when it was requested. A machine that has joined since is not replaced. */
+  readonly from?: PeerAddress | undefined;
   /** For a replacement: the nodes that run. Absent if the operator has declared the node's data lost. */
   readonly running?: readonly number[] | undefined;
 }
@@ -107,6 +117,8 @@ export function changeNode(state: TopologyState, change: NodeChange): TopologyWr
       return { ...withNode(registry, staying(node)), ...askLogs(state, node.node, false) };
     case "decommissionNode":
       if ((change.replacements ?? Infinity) < (node.replacements ?? 0)) return noWrites;
+      if (!isSameAddress(node.address, change.from ?? node.address))
+        throw refuse(`${node.name} has just started at ${formatAddress(node.address)}, so it was not replaced`);
       if (!mayDepart(state, registry, node.name, change)) return noWrites;
       if (change.running !== undefined) requireCopies(state, node, change.running);
       return {
@@ -240,17 +252,15 @@ function enter(registry: NodeRegistry, { type, name, address }: Extract<NodeChan
  * Registers a joining node. A node is recognized by its address: if it repeats its request, or returns with an empty
  * disk, it gets its former name and number.
  */
-function admit(registry: NodeRegistry, { name, address, labels, running }: AdmitNode): TopologyWrites {
+function admit(registry: NodeRegistry, { name, address, labels, from }: AdmitNode): TopologyWrites {
   const there = registry.nodes.find((node) => isSameAddress(node.address, address));
   const former = name === null ? there : nodeNamed(registry, name);
   if (there !== undefined && former !== there) {
     const removal = `If ${there.name} is permanently gone, run: quipu cluster remove ${there.name}`;
     throw refuse(`${formatAddress(address)} is the address of ${there.name}, not of a node named ${name}. ${removal}`);
   }
-  if (former !== undefined && former !== there && running.includes(former.node)) {
-    const advice = "Start the new node with a different --name, or without --name";
-    throw refuse(`a node named ${former.name} is already running at ${formatAddress(former.address)}. ${advice}`);
-  }
+  const isDown = former !== undefined && from !== undefined && isSameAddress(former.address, from);
+  if (former !== undefined && former !== there && !isDown) throw mayBeRunning(former);
   // A machine that joined now would be taken out in place of the old one.
   if (former !== undefined && isDeparting(former))
     throw busy(`${former.name} is being ${departureOf(former)}; retry in a moment`);
@@ -258,6 +268,11 @@ function admit(registry: NodeRegistry, { name, address, labels, running }: Admit
   const reported = { address, labels: labels.length === 0 ? undefined : labels };
   if (former !== undefined) return withNode(registry, { ...former, ...reported });
   return withNewNode(registry, { name: name ?? freeName(registry), ...reported, state: "joining" });
+}
+
+/** Returns the error after which a node retries to join under the name of this one. */
+export function mayBeRunning({ name, address }: RegisteredNode): QuipuError {
+  return busy(`another node named ${name} may be running at ${formatAddress(address)}`);
 }
 
 export function withNode(registry: NodeRegistry, changed: RegisteredNode): TopologyWrites {
