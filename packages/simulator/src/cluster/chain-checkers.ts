@@ -35,6 +35,8 @@ export class ChainCheckers {
   readonly placements: PlacementChecker;
   /** The nodes in the node registry. */
   registered: readonly number[] = [];
+  /** The registered node that is being removed or replaced. */
+  departing: number | undefined;
   /** True while a merge is announced. */
   isMerging = false;
   readonly #options: ChainCheckersOptions;
@@ -62,6 +64,7 @@ export class ChainCheckers {
     if (key === registryKey) {
       const { nodes = [] } = JSON.parse(new TextDecoder().decode(value)) as { nodes?: readonly RegisteredNode[] };
       this.registered = nodes.map(({ node }) => node);
+      this.departing = nodes.find(({ state }) => state === "decommissioning" || state === "leaving")?.node;
     }
     if (key === mapKey) this.#mapStored(JSON.parse(new TextDecoder().decode(value)) as StoredMap);
     if (!key.startsWith(chainKeys)) return;

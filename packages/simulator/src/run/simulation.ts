@@ -162,7 +162,7 @@ export class ClusterSimulation {
       hosts: this.#hosts,
       checkerOf: (group) => this.#groupCheckers.get(group),
       openGroups: () => this.#chains.openGroups,
-      belongs: (group, node) => this.#chains.isOn(group, node),
+      belongs: (group, node) => node !== this.#chains.departing && this.#chains.isOn(group, node),
       service: this.#service,
       isAhead: (group) => this.#chains.isAhead(group),
       mayDamage: (host) => this.#swarm.isInDatastore || this.#standing.mayDamage(host),
