@@ -63,6 +63,19 @@ describe("a machine that joins under the name of a node", () => {
     expect(await count(cluster, 4)).toBe("1:2");
   });
 
+  test("waits until its process has stopped if its disk hangs", async () => {
+    const cluster = await threeNodes(1);
+    cluster.host(3).complete = () => undefined;
+    await count(cluster, 1);
+    await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.sickness !== undefined);
+    const serving = cluster.start(4);
+    await cluster.run(10_000);
+    expect(cluster.waits.join()).toContain("another node named n3 may be running at 10.0.0.3:7380; stop it");
+    cluster.crash(3);
+    await cluster.result(serving);
+    expect(await count(cluster, 4)).toBe("1:3");
+  });
+
   test("is refused if another machine asks for that name at the same moment", async () => {
     const cluster = await threeNodes(1);
     cluster.newName = "n4";

@@ -82,9 +82,9 @@ async function addressOfLostNamesake(request: AdmitRequest, admin: AdminContext)
     const advice = "Start the new node with a different --name, or without --name";
     throw refuse(`a node named ${name} is already running at ${formatAddress(address)}. ${advice}`);
   }
-  // A node that is still starting is not an active member yet.
+  // A node that is still starting, or is sick, does not count as running.
   const isNew = admin.clock.monotonicMs() - (admin.admittedMs.get(node) ?? -Infinity) < startMsMax;
-  const isLinked = admin.node.reachable.some((member) => nodeOf(member) === node && !admin.node.isSick(member));
+  const isLinked = admin.node.reachable.some((member) => nodeOf(member) === node);
   if (liveness === "unknown" || isNew || isLinked) throw mayBeRunning(namesake);
   return address;
 }

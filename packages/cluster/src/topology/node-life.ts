@@ -272,7 +272,9 @@ function admit(registry: NodeRegistry, { name, address, labels, from }: AdmitNod
 
 /** Returns the error after which a node retries to join under the name of this one. */
 export function mayBeRunning({ name, address }: RegisteredNode): QuipuError {
-  return busy(`another node named ${name} may be running at ${formatAddress(address)}`);
+  return busy(
+    `another node named ${name} may be running at ${formatAddress(address)}; stop it if this node replaces it`,
+  );
 }
 
 export function withNode(registry: NodeRegistry, changed: RegisteredNode): TopologyWrites {
