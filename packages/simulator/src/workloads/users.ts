@@ -16,7 +16,7 @@ import {
 import { wallOriginMs } from "../clock.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
-import { type AnsweredRequest, isUserLimit } from "./asker.ts";
+import { type AnsweredRequest, isRetriable, isUserLimit } from "./asker.ts";
 import { Tally } from "./tallies.ts";
 import {
   itemsOf,
@@ -202,21 +202,17 @@ export class UserWorkload implements MixedWorkload {
     if (user.batches.length === 0) return;
     this.#addSessionUser();
     user.end = "asked";
-    const outcome = await this.#untilAnswered({ type: "endSessions", database: null, owner: user.name });
-    check(outcome?.type !== "error", "reply-differs", () => `the end of sessions answered ${JSON.stringify(outcome)}`);
+    await this.#options.asker.insist({ type: "endSessions", database: null, owner: user.name });
     user.end = "done";
   }
 
   /** Sends a command until it is answered. Returns undefined if `givesUp` returns true first. */
-  async #untilAnswered(
-    command: SessionCommand | Operation,
-    givesUp?: () => boolean,
-  ): Promise<OutcomeValue | undefined> {
+  async #untilAnswered(command: SessionCommand, givesUp: () => boolean): Promise<OutcomeValue | undefined> {
     const { asker } = this.#options;
     for (;;) {
       const answer = await asker.ask(command);
-      if (!(answer instanceof QuipuError) && !(answer.type === "error" && answer.code === "OVERLOADED")) return answer;
-      if (givesUp?.() === true) return undefined;
+      if (!(answer instanceof QuipuError) && !isRetriable(answer)) return answer;
+      if (givesUp()) return undefined;
       await asker.pause(retryUsMax);
     }
   }
