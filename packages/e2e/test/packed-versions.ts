@@ -4,9 +4,11 @@
  */
 import { execFile } from "node:child_process";
 import { cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
 import path from "node:path";
 import { promisify } from "node:util";
 import { featureLevelMax } from "@quipu/state";
+import type * as Sdk from "quipudb-client";
 
 const repository = path.resolve(import.meta.dirname, "../../..");
 const execute = promisify(execFile);
@@ -70,6 +72,11 @@ export async function packVersions(directory: string): Promise<PackedVersions> {
 /** Returns the path of the `quipu` command of an application. */
 export function commandOf(application: string): string {
   return path.join(application, "node_modules/quipudb/bin/quipu");
+}
+
+/** Loads the SDK that an application has installed. */
+export function sdkOf(application: string): typeof Sdk {
+  return createRequire(path.join(application, "index.js"))("quipudb-client") as typeof Sdk;
 }
 
 /** Throws unless each pattern occurs in exactly one file. */

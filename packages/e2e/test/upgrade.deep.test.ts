@@ -15,10 +15,9 @@ import { type Fault, faults } from "@quipu/testkit/chaos/faults";
 import { Workload } from "@quipu/testkit/chaos/workload";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { connect } from "quipudb-client";
 import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { untilTestEnds } from "./datastore-services.ts";
-import { changedKey, commandOf, nextLevel, type PackedVersions, packVersions } from "./packed-versions.ts";
+import { changedKey, commandOf, nextLevel, type PackedVersions, packVersions, sdkOf } from "./packed-versions.ts";
 
 type Version = keyof PackedVersions;
 
@@ -139,8 +138,9 @@ function finish({ nodes }: ChaosCluster): Promise<string> {
   return quipu("next", "cluster", "upgrade", "--finish", "--endpoint", nodes[0]?.server.httpUrl ?? "");
 }
 
-/** Checks by how much an addition of 1 raises the changed key, through every node. */
+/** Checks by how much an addition of 1 raises the changed key, through every node and with the older, packed SDK. */
 async function expectStep({ nodes }: ChaosCluster, by: bigint): Promise<void> {
+  const { connect } = sdkOf(versions.current);
   for (const { server } of nodes) {
     const client = await connect(server.url, { discover: false, requestTimeoutMs: 0 });
     try {
