@@ -2,7 +2,7 @@
  * Feature levels (docs/design/state-machine.md#feature-levels). The level in force decides what is written and what
  * commands mean, so that two versions can run side by side. A new command, format or meaning needs a new level.
  *
- * Level 1 is that of the builds before the first release, and level 2 that of version 1.0.
+ * Level 1 is that of the builds before the first release, level 2 that of version 1.0, and level 3 that of version 2.0.
  */
 import { requireSupported } from "@quipu/core";
 
@@ -11,7 +11,7 @@ export const firstFeatureLevel = 1;
 /** The lowest level at which this version can run a cluster. */
 export const featureLevelMin = 1;
 /** The highest level that this version understands. A new cluster begins at this level. */
-export const featureLevelMax = 2;
+export const featureLevelMax = 3;
 
 /** Throws VERSION_TOO_OLD or VERSION_TOO_NEW unless a version whose highest level is `max` can load a state of this level. */
 export function requireStateLevel(level: number, max: number): void {
