@@ -44,6 +44,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     maxClients: 10_000,
     requestSteps: 2_000_000,
     tlsOptional: false,
+    insecure: false,
     requireClientCertificates: false,
     changeSettings: [],
     webhookSecrets: [],

@@ -131,6 +131,12 @@ class SettingTable {
     default: false,
     help: "with --tls: require client certificates signed by an authority in ca.crt",
   };
+  readonly "insecure": Setting<boolean> = {
+    type: flag,
+    default: false,
+    help: "allow connections from other machines without TLS, and a cluster secret stored in the datastore. Anyone on the network can read tokens and data",
+    details: "See [remote access](../operate/configuration.md#remote-access).",
+  };
   readonly "allow-flush": SharedSetting<boolean> = {
     type: flag,
     default: false,

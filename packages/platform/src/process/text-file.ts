@@ -1,0 +1,36 @@
+/** Reads a text file that a person has written. It must be UTF-8: any other encoding could only be guessed. */
+import { isUtf8 } from "node:buffer";
+import { readFileSync } from "node:fs";
+import { QuipuError } from "@quipu/core";
+import { fileProblem } from "./file-problem.ts";
+
+/**
+ * Returns the text of a file, without a byte order mark.
+ * @throws {QuipuError} INVALID_CONFIGURATION if the file cannot be read or is not UTF-8.
+ */
+export function readTextFile(file: string): string {
+  let bytes: Buffer;
+  try {
+    bytes = readFileSync(file);
+  } catch (cause) {
+    throw new QuipuError("INVALID_CONFIGURATION", `cannot read ${file}: ${fileProblem(cause)}`, { cause });
+  }
+  return decodeText(bytes, file);
+}
+
+/**
+ * Decodes the content of `file`, without a byte order mark.
+ * @throws {QuipuError} INVALID_CONFIGURATION, with the first line that is not UTF-8 text.
+ */
+export function decodeText(bytes: Buffer, file: string): string {
+  if (isText(bytes)) return new TextDecoder().decode(bytes);
+  // Latin-1 has one character for each byte, so each line keeps its bytes.
+  const lines = bytes.toString("latin1").split(/\r\n?|\n/);
+  const line = lines.findIndex((each) => !isText(Buffer.from(each, "latin1"))) + 1;
+  throw new QuipuError("INVALID_CONFIGURATION", `${file}, line ${line}: not UTF-8 text; save the file as UTF-8`);
+}
+
+/** A null byte is valid UTF-8, but comes from UTF-16 or from a damaged file. */
+function isText(bytes: Buffer): boolean {
+  return isUtf8(bytes) && !bytes.includes(0);
+}
