@@ -28,6 +28,7 @@ export {
   requireRoom,
   type ShardStates,
 } from "./datastore/import.ts";
+export { foundCluster } from "./datastore/root.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";
 export { defaultMembershipSettings, Evicted, MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";

@@ -135,7 +135,7 @@ testInEach("a copy that was taken under load is adopted, and a backup is restore
 
 testInEach("a node ends if the server goes back in time, and none starts until it is adopted", async (service) => {
   const flags = ["--datastore", service.urlOf("shop")];
-  const witness = await start(...flags, "--shards", "2");
+  const witness = await start(...flags, "--init", "--shards", "2");
   const ask = (...words: readonly string[]): Promise<unknown> => RawConnection.askOnce(witness.respPort, ...words);
   await ask("Q.RULE", "SET", "invoice", "ONLYUP");
   expect(await ask("INCRBY", "invoice", "7")).toBe(7);
@@ -161,7 +161,7 @@ test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook",
   writeFileSync(secretFile, `whsec_${Buffer.alloc(32, 5).toString("base64")}`, { mode: 0o600 });
   const secret = ["--webhook-secret-file", secretFile];
   const outlets = ["--archive", path.join(root, "archive"), "--webhook", `http://127.0.0.1:${port}`];
-  const original = await start("--datastore", url, ...outlets, ...secret);
+  const original = await start("--datastore", url, "--init", ...outlets, ...secret);
   await RawConnection.askOnce(original.respPort, "Q.RULE", "SET", "stock:", "WARN", "BELOW", "10");
   const sell = async ({ respPort }: ChildServer, key: string): Promise<void> => {
     for (const delta of ["20", "-15"]) await RawConnection.askOnce(respPort, "INCRBY", key, delta);

@@ -18,12 +18,13 @@ const temporary = path.join(root, "tmp");
 let postgres: Postgres;
 let ports: readonly number[];
 
-/** Starts `quipu start` on the ports of this file, which `flags` can override. */
+/** Starts `quipu start` on the ports of this file, which `flags` can override. By default, it has `--init`. */
 function start(flags: readonly string[], environment: Readonly<Record<string, string>> = {}): ServerProcess {
   const own = ["resp", "http", "cluster", "peer"].flatMap((name, at) => [`--${name}-port`, String(ports[at])]);
+  const init = flags.includes("--datastore") ? { QUIPU_INIT: "true" } : {};
   const server = new ServerProcess({
     ...{ name: "quipu start", program: quipuCommand, arguments: ["start", ...own, ...flags] },
-    environment: { TMPDIR: temporary, QUIPU_PEER_BIND: "127.0.0.1", ...environment },
+    environment: { TMPDIR: temporary, QUIPU_PEER_BIND: "127.0.0.1", ...init, ...environment },
   });
   onTestFinished(async () => void (await server.stop("SIGKILL")));
   return server;
@@ -75,6 +76,20 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
   }, timeoutMs);
 
   afterAll(() => postgres?.stop());
+
+  test.each(["--datastore", "--endpoint"])("waits until quipu cluster init %s founds the cluster", async (flag) => {
+    const flags = inSchema(`founded${flag}`);
+    const server = start(flags, { QUIPU_INIT: "false" });
+    await untilSaid(server, /has no cluster.*quipu cluster init --datastore/);
+    const endpoint = `http://127.0.0.1:${ports[1]}`;
+    expect(await (await fetch(`${endpoint}/readyz`)).text()).toContain("has no cluster");
+    const founded = await runCli(["cluster", "init", ...(flag === "--endpoint" ? [flag, endpoint] : flags)]);
+    expect(founded).toMatchObject({ code: 0, stdout: expect.stringContaining("was created") });
+    expect(await count(server)).toBe(1);
+    const again = await runCli(["cluster", "init", ...flags]);
+    expect(again).toMatchObject({ code: 0, stdout: expect.stringContaining("nothing was changed") });
+    expect(await count(start(flags, { QUIPU_INIT: "false" }))).toBe(2);
+  });
 
   test("leads from a wrong URL to an ordinary role with a password and TLS", async () => {
     await sql("CREATE ROLE quipu LOGIN PASSWORD 'p@ss/word'; ALTER ROLE quipu SET default_transaction_read_only = on");

@@ -341,7 +341,7 @@ test.skipIf(postgresMissing() !== undefined)(
           "--shards",
           "3",
         ],
-        ...["--datastore", `postgres://quipu@127.0.0.1:${postgres.ports[0]}/postgres`],
+        ...["--init", "--datastore", `postgres://quipu@127.0.0.1:${postgres.ports[0]}/postgres`],
         ...["--datastore-password-file", site.file(name, "datastore-password")],
       ]);
     }

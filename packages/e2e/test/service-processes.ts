@@ -14,7 +14,7 @@ export function urlOf(scheme: string, endpoints: readonly string[]): string {
 
 /** Returns the flags of a node in a datastore. */
 export async function datastoreFlags(url: string): Promise<readonly string[]> {
-  return ["--datastore", url, "--advertise", "127.0.0.1", "--peer-port", String(await freePort())];
+  return ["--datastore", url, "--init", "--advertise", "127.0.0.1", "--peer-port", String(await freePort())];
 }
 
 export async function startInDatastore(dataDirectory: string, url: string): Promise<ChildServer> {

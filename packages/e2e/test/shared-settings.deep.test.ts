@@ -230,7 +230,12 @@ test.skipIf(etcdMissing() !== undefined)(
     const etcd = await startEtcd();
     onTestFinished(() => etcd.stop());
     const datastore = `etcd://${new URL(etcd.endpoints[0] ?? "").host}`;
-    const place = async (): Promise<Flags> => ({ datastore, advertise: "127.0.0.1", "peer-port": await freePort() });
+    const place = async (): Promise<Flags> => ({
+      datastore,
+      init: true,
+      advertise: "127.0.0.1",
+      "peer-port": await freePort(),
+    });
     await start("f1", { ...(await place()), ...login, "allow-flush": true });
     await expect(start("f2", await place())).rejects.toThrow("no --admin-secret-file");
     const ask = await connectTo(await start("f2", { ...(await place()), ...login }), token);

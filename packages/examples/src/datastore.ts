@@ -57,7 +57,7 @@ export async function runDatastore(options: DatastoreOptions, resources: DemoRes
   const { seed, output } = options;
   const datastore = await (options.url === undefined ? newServer(resources) : newSchema(options.url, resources));
   output.write(
-    `each node runs: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text} --shards ${shards}\n`,
+    `each node runs: quipu start --datastore ${parseDatastoreUrl(datastore, "the URL").text} --init --shards ${shards}\n`,
   );
   const cluster = await LocalCluster.prepare({
     ...{ directory: resources.directory, nodes: 5, datastore, startTimeoutMs: timeoutMs },

@@ -39,7 +39,7 @@ test.skipIf(etcdMissing() !== undefined)("each warning comes from one server", {
       environment: {},
     });
     const webhook = { webhook: url, webhookSecrets: [Buffer.alloc(32, 7)] };
-    return await openNodeIn(path.join(directory, name), { cluster, datastore, service, ...webhook });
+    return await openNodeIn(path.join(directory, name), { cluster, datastore, service, init: true, ...webhook });
   };
   const [one, two] = [await open("one"), await open("two")];
   const nodes = new Set([one, two]);

@@ -51,7 +51,11 @@ export async function startCluster(
 ): Promise<QuipuCluster> {
   const directory = new TemporaryDirectory("bench");
   const extraArguments = [
-    ...(engine === undefined ? [] : engine.ports ? ["--datastore", datastoreUrlOf(engine)] : ["--engine", engine.name]),
+    ...(engine === undefined
+      ? []
+      : engine.ports
+        ? ["--datastore", datastoreUrlOf(engine), "--init"]
+        : ["--engine", engine.name]),
     ...(shards === 1 ? [] : ["--shards", String(shards)]),
     ...[...settings, "--log-level", "warn"],
   ];

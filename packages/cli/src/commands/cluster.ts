@@ -2,9 +2,17 @@
 import { type PeerAddress, QuipuError } from "@quipu/core";
 import { Command } from "commander";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
-import { type OutputForm, outputOption, printResult, withRequest } from "./output.ts";
+import {
+  type NodeOptions,
+  type OutputForm,
+  outputOption,
+  printResult,
+  withNodeOptions,
+  withRequest,
+} from "./output.ts";
 import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts";
-import { skipOption } from "./restore.ts";
+import type { DatastoreFlags } from "./restore-target.ts";
+import { datastoreOptions, skipOption } from "./restore.ts";
 import type { RecoverOptions } from "./run-recover.ts";
 
 const clusterHelp = `
@@ -14,6 +22,7 @@ their processes.
 
 Examples:
   quipu cluster init
+  quipu cluster init --datastore postgres://quipu@db/shop
   quipu cluster transfer-leadership n2
   quipu cluster replace n3=10.0.0.9:7381   # n3's machine is lost
   quipu cluster drain n4                   # move its shards away
@@ -30,11 +39,18 @@ export function clusterCommand(): Command {
 }
 
 function initCommand(): Command {
-  return withRequest<[]>(
-    new Command("init").description("create a cluster; run once, after starting all nodes listed in --join"),
-    () => ({ type: "init" }),
-    "HTTP address of any waiting node",
-  );
+  const command = new Command("init").description("create a cluster, once: in a datastore, or of the nodes in --join");
+  return withNodeOptions(datastoreOptions(command, "datastore URL"), "HTTP address of any waiting node")
+    .addHelpText(
+      "after",
+      `
+With --datastore, no node needs to be running, and a cluster that is already
+there stays as it is. With --join, start all listed nodes first.`,
+    )
+    .action(async (options: DatastoreFlags & NodeOptions) => {
+      const { runInit } = await import("./run-init.ts");
+      await runInit(options, command.getOptionValueSource("endpoint") === "cli");
+    });
 }
 
 /** The subcommands whose argument is one node. */

@@ -23,8 +23,8 @@ export function startCommand(): Command {
 Flags override environment variables, which override the file.
 
 Nodes with the same --datastore form a cluster. To use built-in replication
-instead, set --cluster-secret-file: a new node joins the nodes in --join, or
-waits for quipu cluster init.
+instead, set --cluster-secret-file and --join. Either way, the nodes of a new
+cluster wait for quipu cluster init.
 
 SIGTERM or Ctrl-C stops the server without losing changes, and a second signal
 exits immediately. SIGHUP, SIGUSR1 and SIGUSR2 are ignored, but closing the
@@ -34,7 +34,7 @@ server's terminal stops it.
 ${sharedNames.join(", ").replaceAll(/(.{1,78})(?: |$)/g, "  $1\n")}
 Examples:
   quipu start --data ./data
-  quipu start --datastore postgres://quipu@db/shop
+  quipu start --datastore postgres://quipu@localhost/shop --init
   quipu start --data ./data --cluster-secret-file secret \\
     --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381`,
     )

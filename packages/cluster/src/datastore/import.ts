@@ -42,8 +42,6 @@ export interface ImportOptions extends Pick<
 > {
   /** The id for the new cluster. No two attempts may have the same. */
   readonly newCluster: number;
-  /** True if the operator gives the nodes a secret, so that none is stored. */
-  readonly hasSecret?: boolean;
   /** The addresses of the primary cluster, if a standby is being promoted. */
   readonly standbyOf?: string;
 }
@@ -83,12 +81,12 @@ function requireVacant(service: ExternalService, found: Root | undefined): void 
 }
 
 /**
- * Keeps nodes from creating an empty cluster while the states for an import are being made. Rejects as
+ * Keeps anyone from founding an empty cluster while the states for an import are being made. Rejects as
  * {@link checkImport} does.
  */
 export async function reserveImport(options: ImportOptions): Promise<Root> {
-  const { service, standbyOf, hasSecret = false } = options;
-  return await claim(options, hasSecret, (found) => {
+  const { service, standbyOf } = options;
+  return await claim(options, (found) => {
     requireVacant(service, found);
     return { standbyOf };
   });
@@ -129,7 +127,7 @@ export async function replaceCluster<States extends ShardStates>(
     const sizes = liveShards(state).map((shard) => publishedOf(state, shard).checkpoints.at(-1)?.bytes ?? 0);
     const bytes = sizes.reduce((sum, each) => sum + each, 0);
     await old.untilAnswered(() => requireRoom(service, bytes, true));
-    const claimed = await claim(options, found.secret === undefined, (present) => {
+    const claimed = await claim(options, (present) => {
       if (present?.cluster === found.cluster) return { adopts };
       throw refuse(`another command is changing ${service.description}. Wait for it to finish`);
     });
@@ -170,11 +168,10 @@ async function requireStopped(old: Datastore, { clock }: ImportOptions): Promise
 /** Writes the root of a new attempt, and removes what an earlier one has written. `importedAfter` may throw. */
 async function claim(
   options: ImportOptions,
-  hasSecret: boolean,
   importedAfter: (found: Root | undefined) => Root["imported"],
 ): Promise<Root> {
   const { service } = options;
-  const fresh = await untilAnswered(options, () => newRoot({ ...options, hasSecret }, "importing"));
+  const fresh = await untilAnswered(options, () => newRoot(service, options.newCluster, "importing"));
   let earlier: Root | undefined;
   const step = (found: Root | undefined): Root => {
     if (found?.cluster === fresh.cluster) return found;

@@ -1,6 +1,6 @@
 /**
- * The root of a cluster in a datastore: one register, which names the cluster and the log of its metadata. Whoever writes
- * it first has created the cluster. It is written before anything else, so data without a root is damage.
+ * The root of a cluster in a datastore: one register, which names the cluster and the log of its metadata. Writing it
+ * founds the cluster, which no node does unasked. It is written before anything else, so data without a root is damage.
  * import.ts writes the root of a cluster that begins with data.
  */
 import { clusterText, QuipuError, type Random, requireSupported } from "@quipu/core";
@@ -10,6 +10,7 @@ import { SharedRegister } from "../metadata/shared-register.ts";
 
 const format = 1;
 
+export const initCommand = "quipu cluster init --datastore URL";
 export const adoptCommand = "quipu datastore adopt --datastore URL";
 
 export interface Root {
@@ -17,6 +18,8 @@ export interface Root {
   readonly cluster: number;
   /** The secret of the links between nodes. Absent if the operator gives them one. */
   readonly secret?: string | undefined;
+  /** Empty until the first node has chosen between its own secret and a stored one. */
+  readonly secretHashes?: readonly string[] | undefined;
   /** The {@link ExternalService.fingerprint} of the datastore in which the cluster was created. */
   readonly fingerprint: string;
   /** While "importing", nodes must not start. While "creating", anyone may finish it with {@link completeRoot}. */
@@ -38,6 +41,7 @@ const formatSchema = z.object({ format: z.number().int() });
 const rootSchema: z.ZodType<Root> = formatSchema.extend({
   cluster: z.number().int().min(1),
   secret: z.string().optional(),
+  secretHashes: z.array(z.string()).optional(),
   fingerprint: z.string(),
   phase: z.enum(["creating", "importing", "ready"]),
   imported: z
@@ -52,8 +56,6 @@ const rootSchema: z.ZodType<Root> = formatSchema.extend({
 export interface RootOptions {
   readonly service: ExternalService;
   readonly random: Random;
-  /** The id for the cluster, if it is created now. */
-  readonly newCluster: number;
   /** True if the operator has given the nodes a secret. None is stored then, because it would be in every dump. */
   readonly hasSecret: boolean;
   /** The cluster of which this node's data directory is a cache, if any. */
@@ -83,33 +85,44 @@ export function prefixOf({ cluster, imported }: Root): string {
 }
 
 /**
- * Resolves to the root, and creates the cluster if the datastore is empty. Rejects with INVALID_CONFIGURATION if this
+ * Resolves to the root, or to undefined if the datastore has no cluster. Rejects with INVALID_CONFIGURATION if this
  * node must not start there, with LOG_CORRUPT if the root was removed, and with the errors of the datastore.
  */
-export async function openRoot(options: RootOptions): Promise<Root> {
+export async function openRoot(options: RootOptions): Promise<Root | undefined> {
   const { service, cachedCluster, hasSecret } = options;
   const { description } = service;
   const found = await rootRegister(service).get();
   if (cachedCluster !== undefined && found?.cluster !== cachedCluster) {
     const has = found === undefined ? "no cluster" : `cluster ${clusterText(found.cluster)}`;
     const what = `this node belongs to cluster ${clusterText(cachedCluster)}, but ${description} has ${has}`;
-    const anew = "with an empty data directory or without --data";
     const next =
       found === undefined
-        ? `the cluster was deleted and its data is gone: restore a backup. Starting ${anew} creates an empty cluster`
-        : `join that cluster: start the node ${anew}`;
+        ? "the cluster was deleted and its data is gone: restore a backup"
+        : "join that cluster: start the node with an empty data directory or without --data";
     throw refuse(`${what}. Check --datastore. If it is correct, ${next}`);
   }
-  const root = found ?? (await createRoot(options));
+  const root = found ?? (await findRoot(service));
+  if (root === undefined) return undefined;
   const refusal = refusalOf(service, root);
   if (refusal !== undefined) throw refusal;
   if (root.fingerprint !== (await service.fingerprint())) {
     const what = `${description} is a copy of cluster ${clusterText(root.cluster)}, which may still be running`;
     throw refuse(`${what}. To run the copy as a new cluster: ${adoptCommand}`);
   }
-  if (root.secret === undefined && !hasSecret)
+  const opened = await chooseSecret(options, root.phase === "ready" ? root : await completeRoot(service, root));
+  if (opened.secret === undefined && !hasSecret)
     throw refuse(`the cluster in ${description} uses its own secret: set --cluster-secret-file`);
-  return root.phase === "ready" ? root : await completeRoot(service, root);
+  return opened;
+}
+
+/** The first node of a cluster stores a secret, unless it has its own. */
+async function chooseSecret({ service, random, hasSecret }: RootOptions, root: Root): Promise<Root> {
+  if (root.secretHashes?.length !== 0) return root;
+  const word = (): string => random.uint32().toString(16).padStart(8, "0");
+  const secret = hasSecret ? undefined : Array.from({ length: 8 }, word).join("");
+  return await rootRegister(service).change((found = root) =>
+    found.secretHashes?.length === 0 ? { ...found, secret, secretHashes: undefined } : found,
+  );
 }
 
 /**
@@ -147,11 +160,8 @@ export function wentBack(description: string, evidence: string): QuipuError {
 }
 
 /** Returns the root of a cluster that is about to be created. */
-export async function newRoot(options: RootOptions, phase: Root["phase"]): Promise<Root> {
-  const { service, random, newCluster: cluster, hasSecret } = options;
-  const word = (): string => random.uint32().toString(16).padStart(8, "0");
-  const secret = hasSecret ? undefined : Array.from({ length: 8 }, word).join("");
-  return { format, cluster, secret, fingerprint: await service.fingerprint(), phase };
+export async function newRoot(service: ExternalService, cluster: number, phase: Root["phase"]): Promise<Root> {
+  return { format, cluster, secretHashes: [], fingerprint: await service.fingerprint(), phase };
 }
 
 /** Resolves to the root, or to undefined if the datastore is empty. Rejects with LOG_CORRUPT if it has data and no root. */
@@ -163,11 +173,17 @@ export async function findRoot(service: ExternalService): Promise<Root | undefin
   throw new QuipuError("LOG_CORRUPT", `${what} Put it back, or choose an empty location for a new cluster`);
 }
 
-/** Writes the root into an empty datastore. Resolves to the root that is there afterwards, whoever has written it. */
-async function createRoot(options: RootOptions): Promise<Root> {
-  const { service } = options;
-  const root = (await findRoot(service)) ?? (await newRoot(options, "creating"));
-  return await rootRegister(service).change((found) => found ?? root);
+/**
+ * Founds a cluster with the id `newCluster`, unless the datastore has one. Resolves to the id of the cluster that is there
+ * afterwards. Rejects if that was rewound or is being imported.
+ */
+export async function foundCluster(service: ExternalService, newCluster: number): Promise<number> {
+  const wanted = (await findRoot(service)) ?? (await newRoot(service, newCluster, "creating"));
+  const root = await rootRegister(service).change((found) => found ?? wanted);
+  const refusal = refusalOf(service, root);
+  if (refusal !== undefined) throw refusal;
+  if (root.phase === "creating") await completeRoot(service, root);
+  return root.cluster;
 }
 
 /** Creates the metadata log, unless it exists, removes what an import has replaced, and lets nodes start. */

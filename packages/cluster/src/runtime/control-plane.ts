@@ -174,8 +174,8 @@ export class ControlPlane {
     this.#hasDroppedOut(member) || this.#reportOf(member)?.sickness !== undefined;
 
   /**
-   * Enters the cluster in a datastore as a new node, and creates it if the datastore is empty. It waits as long as the
-   * datastore does not answer. Rejects with SHUTTING_DOWN after {@link close}.
+   * Enters the cluster in a datastore as a new node. It waits as long as the datastore does not answer, or has no
+   * cluster. Rejects with SHUTTING_DOWN after {@link close}.
    */
   async enterDatastore(entry: Omit<DatastoreEntry, "health">): Promise<DatastoreMember> {
     const { member, name } = await this.#startMode.enterDatastore({ ...entry, health: this.#health });

@@ -1,6 +1,6 @@
-/** Makes a process a node of the cluster in a datastore: it creates that if necessary, enters it, and links to its peers. */
+/** Makes a process a node of the cluster in a datastore: it waits for that to be founded, enters it, and links to its peers. */
 import { generationMax } from "@quipu/consensus";
-import type { Disk, PeerAddress, QuipuError } from "@quipu/core";
+import { type Disk, type PeerAddress, QuipuError } from "@quipu/core";
 import { isMetadataLog, LogRewound } from "@quipu/log";
 import { featureLevelMax as ownLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
@@ -15,7 +15,7 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { forgetSavedSecret, openRoot } from "../datastore/root.ts";
+import { forgetSavedSecret, foundCluster, initCommand, openRoot, type Root } from "../datastore/root.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
@@ -30,6 +30,8 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
   readonly store: StateStore;
   /** The secrets that the operator has given the node for its links. Without them, it uses the one in the datastore. */
   readonly secrets?: readonly string[] | undefined;
+  /** True if the node founds a cluster in a datastore that has none. Otherwise it waits for one. */
+  readonly mayFound?: boolean | undefined;
   /** Returns the memory that the node may use. The limit of a container can change. */
   readonly memoryBytes: () => number;
   readonly health: Pick<HealthWatch, "isAside" | "datastoreReads">;
@@ -53,7 +55,7 @@ export interface EnteredDatastore {
 }
 
 /**
- * Waits as long as the datastore does not answer. Rejects as {@link openRoot} and {@link enterCluster} do, and with
+ * Waits as long as the datastore does not answer, or has no cluster. Rejects as {@link openRoot} and {@link enterCluster} do, and with
  * PORT_IN_USE.
  */
 export async function enterDatastore(options: DatastoreStartOptions, entry: DatastoreEntry): Promise<EnteredDatastore> {
@@ -152,19 +154,21 @@ function archivingOf(
 
 async function open(
   options: DatastoreOptions,
-  { disk, store, secrets }: DatastoreEntry,
+  { disk, store, secrets, mayFound = false }: DatastoreEntry,
 ): Promise<readonly [Datastore, RootWatch]> {
   const { service, random, onFatal } = options;
   const cache = await openCacheDirectory(disk, store, onFatal);
   try {
-    const wanted = {
-      service,
-      random,
-      hasSecret: secrets !== undefined,
-      newCluster: drawCluster(random),
-      cachedCluster: cache.cluster,
-    };
-    const root = await untilAnswered(options, () => openRoot(wanted));
+    const wanted = { service, random, hasSecret: secrets !== undefined, cachedCluster: cache.cluster };
+    const root = await untilAnswered(options, async (): Promise<Root> => {
+      const found = await openRoot(wanted);
+      if (found !== undefined) return found;
+      if (mayFound) await foundCluster(service, drawCluster(random));
+      const founded = mayFound ? await openRoot(wanted) : undefined;
+      if (founded !== undefined) return founded;
+      const next = `Check --datastore. If it is correct, create a cluster with ${initCommand}, or restore a backup`;
+      throw new QuipuError("NOQUORUM", `${service.description} has no cluster. ${next}`);
+    });
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);
     const onDamage = (error: QuipuError, parameters: string): void => {

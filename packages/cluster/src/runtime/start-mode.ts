@@ -2,7 +2,7 @@
  * Decides how a process becomes a node of a cluster, from its settings and its data directory:
  *
  *     no cluster settings            runs as a single node, which no other node can join
- *     --datastore                    enters the cluster there as a new node, or creates it (datastore-start.ts)
+ *     --datastore                    enters the cluster there as a new node, or waits for one (datastore-start.ts)
  *     a member's data directory      restarts as that member, which knows where its peers are
  *     --cluster-peers                bootstraps a cluster together with the other listed nodes
  *     otherwise                      joins a cluster through --join, or waits for `quipu cluster init`
@@ -28,7 +28,9 @@ import { type JoiningLink, notCreated } from "../bootstrap/joining.ts";
 import { type KnownDirectory, readKnownDirectory } from "../bootstrap/known-directory.ts";
 import type { ClusterMembership } from "../bootstrap/membership.ts";
 import { prepareCluster } from "../bootstrap/prepare.ts";
+import { drawCluster } from "../bootstrap/protocol.ts";
 import { BootstrapResponder } from "../bootstrap/responder.ts";
+import { foundCluster } from "../datastore/root.ts";
 import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { ControlChannel } from "../peers/control-channel.ts";
 import type { ClusterOptions, NodeContext, OwnClusterSettings } from "../peers/node-context.ts";
@@ -61,6 +63,8 @@ export class StartMode {
   #directory: KnownDirectory = { identity: undefined, name: undefined, cluster: undefined };
   #entering: Promise<ClusterMembership> | undefined;
   /** Set while the node waits for a cluster to join. */
+  /** Set once the node begins to enter a datastore. */
+  #service: DatastoreEntry["service"] | undefined;
   #init: (() => Promise<void>) | undefined;
   /** The id of the cluster, once the node has entered it. */
   #cluster: number | undefined;
@@ -111,6 +115,7 @@ export class StartMode {
     invariant(cluster !== undefined, "a node in a datastore has a peer port");
     const { advertise, listen } = cluster;
     const address = advertise ?? { host: guessHost(listen.host, undefined, machine.ownHosts()), port: listen.port };
+    this.#service = entry.service;
     this.datastore = await enterDatastore(
       { ...this.#options, cluster, address, isStopped: () => signal.isStopped },
       entry,
@@ -128,6 +133,12 @@ export class StartMode {
     const belongs = (id: number): QuipuError => notCreated(`this node already belongs to cluster ${clusterText(id)}`);
     const present = this.#cluster ?? this.#directory.identity?.cluster;
     if (present !== undefined) throw belongs(present);
+    if (this.#service !== undefined) {
+      const wanted = drawCluster(this.#options.random);
+      const found = await foundCluster(this.#service, wanted);
+      if (found === wanted) return found;
+      throw notCreated(`the datastore already contains cluster ${clusterText(found)}`);
+    }
     if (this.bootstrapsWithOthers)
       throw notCreated("the nodes in --cluster-peers create it as soon as they are all running");
     if (this.#init === undefined || this.#entering === undefined)

@@ -246,7 +246,7 @@ async function prepareNode(
         }),
     extraArguments: [
       ...["--name", name, "--peer-port", String(peerPort)],
-      ...(datastore === undefined ? ["--cluster-secret-file", secretFile] : []),
+      ...(datastore === undefined ? ["--cluster-secret-file", secretFile] : ["--init"]),
       ...peerArguments,
       ...(options.extraArguments ?? []),
       ...(options.argumentsOf?.(name) ?? []),

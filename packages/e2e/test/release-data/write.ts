@@ -104,7 +104,9 @@ export async function writeReleaseData(scratch: string): Promise<number> {
     if (/^(directory|standby|cluster\/n\d)\/(spare|guard|lock)/.test(name))
       rmSync(name, { recursive: true, force: true });
   await withPostgres(async ({ endpoints: [url = ""] }) => {
-    tokens.dump = (await writeServer(path.join(scratch, "cache"), ["--datastore", url], async () => "")).token;
+    tokens.dump = (
+      await writeServer(path.join(scratch, "cache"), ["--datastore", url, "--init"], async () => "")
+    ).token;
     const dump = execFileSync("pg_dump", ["--no-owner", "--schema", "quipu", url], { encoding: "utf8" });
     // Only recent versions of psql know these lines.
     writeFileSync(path.join(made, parts.dump), dump.replace(/^\\(un)?restrict .*$/gm, ""));

@@ -433,6 +433,7 @@ class ClusterRuntime implements NodeRuntime {
     };
     const own = {
       secrets: configuration.cluster?.secrets?.values,
+      mayFound: configuration.init,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });

@@ -35,7 +35,12 @@ const makeCluster: readonly SettingName[] = [
 /** The settings that are refused without a cluster. Those that only say where to listen for peers are harmless. */
 const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer-tls"];
 /** The settings that are refused without a datastore. */
-const needDatastore: readonly SettingName[] = ["datastore-password", "datastore-password-file", "datastore-tls"];
+const needDatastore: readonly SettingName[] = [
+  "init",
+  "datastore-password",
+  "datastore-password-file",
+  "datastore-tls",
+];
 /** The settings that a standby cannot have, because they would change or share its log. */
 const notForStandbys: readonly SettingName[] = ["join", "cluster-peers", "engine", "shards"];
 /** The settings that only a cluster with an own log can have. */

@@ -74,6 +74,12 @@ class SettingTable {
     help: "store all data in postgres://user@host/database, etcd://host:2379 or zookeeper://host:2181. Nodes with the same URL form a cluster",
     details: "See [run on PostgreSQL](../operate/datastore.md).",
   };
+  readonly "init": Setting<boolean> = {
+    type: flag,
+    default: false,
+    help: "for trials with --datastore: create an empty cluster if there is none, even if the URL is wrong or the data was lost",
+    details: "In production, run `quipu cluster init --datastore URL` once instead.",
+  };
   readonly "datastore-password-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",

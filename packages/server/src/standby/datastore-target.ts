@@ -23,7 +23,7 @@ export function datastoreTargetOf(
   copy: string,
   release: () => Promise<void>,
 ): DatastoreTarget | undefined {
-  const { datastore, service, cluster } = configuration;
+  const { datastore, service } = configuration;
   if (datastore === undefined || service === undefined) return undefined;
   let isClosed = false;
   closers.add("the wait for the datastore", () => void (isClosed = true));
@@ -60,10 +60,7 @@ export function datastoreTargetOf(
       try {
         return await withConnection(access, async (connection) => {
           const restored = await restoreStates({ ...connection, store, backup, skip, isComplete });
-          const id = await importCluster(
-            { ...connection, hasSecret: cluster?.secrets !== undefined, standbyOf },
-            restored,
-          );
+          const id = await importCluster({ ...connection, standbyOf }, restored);
           await release();
           return { ...restored.report, cluster: id };
         });

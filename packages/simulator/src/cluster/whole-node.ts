@@ -184,7 +184,7 @@ export class WholeNode implements NodeUnderTest {
   #enter(): Promise<ClusterMember | DatastoreMember> {
     const { disk, store, swarm, service } = this.#options;
     if (service !== undefined) {
-      const own = { memoryBytes: () => 2 ** 30, settings: membershipOf(swarm) };
+      const own = { mayFound: true, memoryBytes: () => 2 ** 30, settings: membershipOf(swarm) };
       return this.#control.enterDatastore({ ...service, disk, store, ...own });
     }
     const entering = this.#control.enter(disk, store);

@@ -30,6 +30,8 @@ export class DatastoreCluster extends OperatedCluster {
   readonly names: Map<number, string> = new Map();
   /** The lines of `--cluster-secret-file` for the nodes that start from now on. */
   secrets: readonly string[] | undefined;
+  /** The `--init` of the nodes that start from now on. */
+  mayFound: boolean = true;
   /** Wraps the connections of the nodes that start from now on, for example to hold their requests. */
   wrap: (service: ExternalService, host: number) => ExternalService = (service) => service;
   readonly #services = new Map<number, ExternalService>();
@@ -75,7 +77,8 @@ export class DatastoreCluster extends OperatedCluster {
     this.#services.set(number, service);
     const atStartBytes = this.memoryBytes;
     const memoryBytes = (): number => this.memoryBytesByHost.get(number) ?? atStartBytes;
-    const own = { disk, store, memoryBytes, secrets: this.secrets, settings: { checkpointRecords: 8 } };
+    const { secrets, mayFound } = this;
+    const own = { disk, store, memoryBytes, secrets, mayFound, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
     return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage } });
