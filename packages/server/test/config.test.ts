@@ -36,6 +36,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
   expect(loadConfiguration({ flags: { data: "d" }, environment: { PATH: "x" } })).toEqual({
     data: "d",
     dataDirectory: "d",
+    init: false,
     bind: "127.0.0.1",
     respPort: 7379,
     httpPort: 7380,
