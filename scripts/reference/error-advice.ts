@@ -69,6 +69,6 @@ export const errorAdvice: Readonly<Record<ErrorCode, string>> = {
   DISK_FULL: "Free space or enlarge the disk. Writes resume without a restart.",
   DISK_FAILED: "Check the disk and restart. Acknowledged changes are on disk. Treat unanswered requests as `INDOUBT`.",
   PORT_IN_USE: "Stop that process or choose another port.",
-  PUBLIC_BIND_REFUSED: "Set `--admin-secret-file` or bind to 127.0.0.1.",
+  PUBLIC_BIND_REFUSED: "Set the flags that the message names, or bind to 127.0.0.1.",
   INVALID_CONFIGURATION: "Fix the [setting](settings.md) named in the message.",
 };

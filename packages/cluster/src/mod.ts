@@ -32,7 +32,14 @@ export { foundCluster } from "./datastore/root.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";
 export { defaultMembershipSettings, Evicted, MustRejoin } from "./datastore/membership.ts";
 export type { ReachedPeer } from "./peers/control-channel.ts";
-export type { ClusterOptions, ControlPaces, MachinePort, SharedSettingsPort } from "./peers/node-context.ts";
+export {
+  type ClusterOptions,
+  type ControlPaces,
+  type ExposurePort,
+  featureLevelOfChoice,
+  type MachinePort,
+  type SharedSettingsPort,
+} from "./peers/node-context.ts";
 export {
   type NodeReport,
   type ProcessUsage,

@@ -4,6 +4,7 @@ import { featureLevelMax as newer } from "@quipu/state";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { IdentityRegister } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
+import { rootRegister } from "../src/datastore/root.ts";
 
 const older = newer - 1;
 const [look, finish] = [{ type: "upgrade", isFinish: false } as const, { type: "upgrade", isFinish: true } as const];
@@ -60,6 +61,22 @@ describe.each([
     expect(levelsOf(cluster)).toEqual([newer]);
     expect(await cluster.operate(1, finish)).toContain("There is no upgrade to finish");
     cluster.allFine();
+  });
+
+  test("is not finished while a node is exposed, and tells a starting node its level", async () => {
+    const cluster = await startOlder(create());
+    const admit = vi.fn((_level: number | undefined) => undefined);
+    cluster.exposuresByHost.set(2, { risk: "it has no TLS", admit });
+    await install(cluster, newer, 1, 2, 3);
+    expect(admit.mock.calls).toEqual([[older]]);
+    expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*Restart n\d .*it has no TLS/);
+    expect(levelsOf(cluster)).toEqual([older]);
+
+    cluster.exposuresByHost.set(2, { risk: undefined, admit });
+    await install(cluster, newer, 2);
+    expect(await cluster.operate(1, finish)).toContain("The upgrade is finished");
+    await install(cluster, newer, 2);
+    expect(admit).toHaveBeenLastCalledWith(newer);
   });
 
   test("refuses an older version afterwards, which changes nothing", async () => {
@@ -138,4 +155,14 @@ test("a node that was rolled back just before the finish ends, and says why", as
   await cluster.until(() => cluster.host(3).fatal.length > 0);
   expect(cluster.host(3).fatal[0]).toMatchObject({ code: "VERSION_TOO_OLD" });
   expect(await cluster.count(1, "k")).toMatch(/\b1$/);
+});
+
+test("a node that a new cluster would refuse leaves the datastore empty", async () => {
+  const cluster = new DatastoreCluster(1);
+  const admit = (): never => {
+    throw new QuipuError("PUBLIC_BIND_REFUSED", "it has no TLS");
+  };
+  cluster.exposuresByHost.set(1, { risk: "it has no TLS", admit });
+  await expect(cluster.startEach(1)).rejects.toThrow("it has no TLS");
+  expect(await cluster.result(rootRegister(cluster.datastore.connect()).get())).toBeUndefined();
 });

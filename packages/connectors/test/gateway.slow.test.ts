@@ -21,6 +21,7 @@ interface FakeNode {
   readonly httpPort: number;
   readonly resp: Server;
   isReady: boolean;
+  featureLevel?: number;
   /** The token that the node requires; without one, it answers all clients. */
   token: string | undefined;
   onRequest: (request: IncomingMessage, response: ServerResponse) => void;
@@ -82,6 +83,7 @@ function statusOf(self: string, nodes: readonly FakeNode[]): object {
     endpoints: { resp: { host: "0.0.0.0", port: own.respPort }, http: { host: "0.0.0.0", port: own.httpPort } },
     cluster: {
       name: self,
+      featureLevel: own.featureLevel ?? 3,
       nodes: nodes.map(({ name, respPort, httpPort }) => ({ name, resp: at(respPort), http: at(httpPort) })),
     },
   };
@@ -366,8 +368,17 @@ describe("invalid starts", () => {
     await expect(open).rejects.toMatchObject({ code: "PUBLIC_BIND_REFUSED" });
     node.token = "secret";
     await expect(openGateway([node.url], { bind: "0.0.0.0" })).rejects.toMatchObject({ code: "UNAUTHENTICATED" });
-    const gateway = await openGateway([node.url], { bind: "0.0.0.0", token: "secret" });
+    const gateway = await openGateway([node.url], { bind: "0.0.0.0", token: "secret", insecure: true });
     expect(gateway.readyNodes).toEqual(["n1"]);
+  });
+
+  test("other machines may connect without TLS only with --insecure, or until the upgrade is finished", async () => {
+    const [node] = (await fakeCluster("n1")) as readonly [FakeNode];
+    node.token = "secret";
+    const open = () => openGateway([node.url], { bind: "0.0.0.0", token: "secret" });
+    await expect(open()).rejects.toThrow(/without TLS.*--insecure/);
+    node.featureLevel = 2;
+    await expect(open()).resolves.toBeDefined();
   });
 
   test("the error for a port in use names its flag", async () => {

@@ -161,7 +161,7 @@ export const errorCatalogue = {
   PUBLIC_BIND_REFUSED: definite(
     500,
     "SERVERERROR",
-    "Accepting connections from other machines requires authentication.",
+    "Accepting connections from other machines requires authentication and TLS.",
   ),
   INVALID_CONFIGURATION: definite(500, "SERVERERROR", "A flag, variable or setting is unknown or invalid."),
 } as const satisfies Record<string, ErrorDescription>;

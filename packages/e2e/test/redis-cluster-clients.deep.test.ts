@@ -24,7 +24,7 @@ beforeAll(async () => {
     directory,
     nodes: 3,
     addressSeenBy: (_viewer, _target, port) => `localhost:${port}`,
-    extraArguments: ["--bind", "0.0.0.0", "--log-level", "error"],
+    extraArguments: ["--bind", "0.0.0.0", "--insecure", "--log-level", "error"],
     environment: { QUIPU_ADMIN_SECRET: token },
     startTimeoutMs: timeoutMs,
   });

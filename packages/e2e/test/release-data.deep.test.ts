@@ -11,6 +11,7 @@ import { beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { untilTestEnds } from "./datastore-services.ts";
 import { expectedOf, parts, type StoredState, storedReleases, unpack } from "./release-data/files.ts";
 import {
+  adminToken,
   hashesOf,
   hashesOfDump,
   hashesOfRestore,
@@ -46,6 +47,27 @@ async function started(...settings: Parameters<typeof startServer>): Promise<Chi
 test("the current version has stored its data: npm run release-data", () => {
   expect(storedReleases()).toContain(version);
 });
+
+test("a server of 1.0.0 keeps its plain transport until the finish, which demands the choice", async () => {
+  const unpacked = path.join(root, "exposed");
+  await unpack("1.0.0", unpacked);
+  const start = (part: string, ...flags: string[]) =>
+    started(path.join(unpacked, part), ["--bind", "0.0.0.0", ...flags]);
+  const finish = ({ httpUrl }: ChildServer) =>
+    runCli(["cluster", "upgrade", "--finish", "--endpoint", httpUrl], { QUIPU_TOKEN: adminToken });
+
+  const before = await start(parts.directory, "--change-settings", "archive");
+  expect((await finish(before)).stderr).toMatch(/cannot be finished yet.*without TLS.*--insecure/s);
+  await before.stop("SIGTERM");
+  const chosen = await start(parts.directory, "--insecure");
+  expect(await finish(chosen)).toMatchObject({ code: 0 });
+  await chosen.stop("SIGTERM");
+  await expect(start(parts.directory)).rejects.toThrow("PUBLIC_BIND_REFUSED");
+
+  const primary = ["--standby-of", `http://127.0.0.1:${await freePort()}`];
+  await expect(start(parts.standby, ...primary)).resolves.toBeDefined();
+  await expect(start("new-standby", ...primary)).rejects.toThrow("PUBLIC_BIND_REFUSED");
+}, 120_000);
 
 describe.each(storedReleases())("the data of version %s", { timeout: 120_000 }, (release) => {
   const { writtenAtMs, backup, tokens, hashes, replies } = expectedOf(release);

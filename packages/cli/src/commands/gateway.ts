@@ -14,12 +14,13 @@ export function gatewayCommand(): Command {
     )
     .option(
       "--bind <ADDRESS>",
-      "address to listen on; remote clients are allowed only if the nodes require tokens",
+      "address to listen on; remote clients need --tls, and nodes that require tokens",
       "127.0.0.1",
     )
     .option("--resp-port <PORT>", "Redis port; 0 picks a free port", wholeNumber(0, 65_535), 7377)
     .option("--http-port <PORT>", "HTTP port; 0 picks a free port", wholeNumber(0, 65_535), 7378)
     .option("--tls <DIR>", "require TLS, using tls.crt and tls.key in this directory")
+    .option("--insecure", "allow remote clients without TLS. Anyone on the network can read tokens and data")
     .option("--weights <LIST>", "for weighted: node weights, such as n1=3,n2=1 (default: 1 each)", parseWeights)
     .option("--zone <ZONE>", "for locality: this gateway's zone")
     .option("--zones <LIST>", "for locality: node zones, such as n1=east,n2=west", parsePairs)

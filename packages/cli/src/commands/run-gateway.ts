@@ -10,7 +10,7 @@ import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 
 export interface GatewayFlags extends Pick<
   GatewayOptions,
-  "bind" | "respPort" | "httpPort" | "weights" | "zones" | "zone"
+  "bind" | "insecure" | "respPort" | "httpPort" | "weights" | "zones" | "zone"
 > {
   readonly balancer: GatewayOptions["policy"];
   readonly endpoint: string;

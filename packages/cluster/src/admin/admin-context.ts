@@ -25,6 +25,8 @@ export interface AdminOptions {
   readonly peers: AdminPeers;
   /** Returns a description of what keeps the node from serving. */
   readonly waitingFor?: (() => string | undefined) | undefined;
+  /** See `ExposurePort.risk`. */
+  readonly risk?: string | undefined;
 }
 
 /** The leader's access to the members of the cluster. */
@@ -58,19 +60,21 @@ export class AdminContext {
   readonly draft: AdminOptions["draft"];
   readonly askLeader: AdminOptions["askLeader"];
   readonly waitingFor: AdminOptions["waitingFor"];
+  readonly risk: AdminOptions["risk"];
   readonly peers: AdminPeers;
   /** The times at which nodes were admitted, by node number. These nodes may still be starting. */
   readonly admittedMs: Map<number, number> = new Map();
   /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
-  constructor({ node, kind, clock, draft, askLeader, waitingFor, peers }: AdminOptions) {
+  constructor({ node, kind, clock, draft, askLeader, waitingFor, risk, peers }: AdminOptions) {
     this.node = node;
     this.kind = kind;
     this.clock = clock;
     this.draft = draft;
     this.askLeader = askLeader;
     this.waitingFor = waitingFor;
+    this.risk = risk;
     this.peers = peers;
   }
 

@@ -13,7 +13,7 @@ export interface ClusterAnswer {
   /** Only in the answer to `shardCopy`. */
   readonly copy?: ShardCopy | undefined;
   /** Only in the answer to `featureLevels`. */
-  readonly levels?: NodeLevels | undefined;
+  readonly levels?: (NodeLevels & { readonly risk?: string | undefined }) | undefined;
   /** Only in the answer to `admit`. */
   readonly admitted?:
     | { readonly name: string; readonly node: number; readonly nodes: readonly KnownNode[] }
@@ -44,7 +44,7 @@ export const leaderAnswerSchema: z.ZodType<ClusterAnswer> = z.object({
     })
     .optional(),
   copy: shardCopySchema.optional(),
-  levels: z.object({ max: z.number().int(), inForce: z.number().int() }).optional(),
+  levels: z.object({ max: z.number().int(), inForce: z.number().int(), risk: z.string().optional() }).optional(),
   admitted: z
     .object({ name: z.string(), node: z.number().int(), nodes: z.array(knownNode).max(joinReplyNodesMax) })
     .optional(),

@@ -6,6 +6,7 @@ import type { NodeLevels } from "../controllers/feature-level-controller.ts";
 import { nodeNumbered } from "../topology/node-registry.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
+import type { ClusterAnswer } from "./answer.ts";
 import type { AdminOperation } from "./operation.ts";
 
 export interface UpgradeRequest {
@@ -23,7 +24,7 @@ export const featureLevels: AdminOperation<LevelsRequest> = {
   type: "featureLevels",
   fields: {},
   runsOn: ["cluster", "datastore"],
-  run: async (_, { node }) => ({ text: "", levels: await node.applyFeatureLevel() }),
+  run: async (_, { node, risk }) => ({ text: "", levels: { ...(await node.applyFeatureLevel()), risk } }),
 };
 
 const answerMsMax = 3_000;
@@ -69,12 +70,14 @@ export const upgrade: AdminOperation<UpgradeRequest> = {
 /** The levels are undefined if they are unknown. */
 interface NodeAnswer extends Partial<Record<keyof NodeLevels, number | undefined>> {
   readonly name: string;
+  /** See `ExposurePort.risk`. */
+  readonly risk?: string | undefined;
 }
 
 /** Asks the nodes, because a report may be from before a rollback. */
-function levelsOfNodes({ node, topology, peers, clock, nameOf }: AdminContext): Promise<readonly NodeAnswer[]> {
-  const ask = async (number: number): Promise<NodeLevels | undefined> => {
-    if (number === nodeOf(node.member)) return await node.applyFeatureLevel();
+function levelsOfNodes({ node, topology, peers, clock, nameOf, risk }: AdminContext): Promise<readonly NodeAnswer[]> {
+  const ask = async (number: number): Promise<ClusterAnswer["levels"]> => {
+    if (number === nodeOf(node.member)) return { ...(await node.applyFeatureLevel()), risk };
     const member = node.reachable.find((each) => nodeOf(each) === number);
     const asked = member === undefined ? undefined : peers.ask(member, { type: featureLevels.type });
     const levels = asked?.then((answer) => answer.levels).catch(() => undefined);
@@ -94,7 +97,14 @@ function levelsOfNodes({ node, topology, peers, clock, nameOf }: AdminContext): 
 function obstacleTo(level: number, nodes: readonly NodeAnswer[], { kind }: AdminContext): string | undefined {
   const names = (list: readonly NodeAnswer[]): string => list.map(({ name }) => name).join(", ");
   const older = nodes.filter(({ max = level }) => max < level);
-  if (older.length > 0) return `Install the new version on ${names(older)}`;
+  // Without a link, the registry does not tell an old node from one that is at risk.
+  const unasked = older.some(({ inForce }) => inForce === undefined)
+    ? ", with TLS and a cluster secret or --insecure"
+    : "";
+  if (older.length > 0) return `Install the new version on ${names(older)}${unasked}`;
+  const atRisk = nodes.filter(({ risk }) => risk !== undefined);
+  if (atRisk[0] !== undefined)
+    return `Restart ${names(atRisk)} with other settings. On ${atRisk[0].name}, ${atRisk[0].risk}`;
   const silent = nodes.filter(({ max }) => max === undefined);
   if (silent.length === 0) return undefined;
   const advice =

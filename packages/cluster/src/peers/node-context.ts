@@ -62,6 +62,20 @@ export interface SharedSettingsPort {
   requireFitting(joining: string): void;
 }
 
+/** From this feature level on, a node that other machines can reach is protected, or its operator has accepted the risk. */
+export const featureLevelOfChoice = 3;
+
+/** What a node exposes to the network. */
+export interface ExposurePort {
+  /** What others could read, and what the operator has to do. Undefined if nothing is at risk, or the risk is accepted. */
+  readonly risk: string | undefined;
+  /**
+   * Lets the node run in a cluster at this feature level, which is undefined for a new one. Returns the host on which it
+   * has to listen for peers, or undefined for that of its settings. Throws PUBLIC_BIND_REFUSED.
+   */
+  admit(featureLevel: number | undefined): string | undefined;
+}
+
 /** Tests only: shorter waits, so that the control plane acts within a short simulated run. */
 export interface ControlPaces {
   readonly reportMs: number;
@@ -84,6 +98,8 @@ export interface NodeContext {
   readonly node: () => ClusterNode | undefined;
   /** Absent if the node is embedded in an application. */
   readonly settings?: SharedSettingsPort | undefined;
+  /** Absent if the network is simulated. */
+  readonly exposure?: ExposurePort | undefined;
   readonly monitor?: ControllerMonitor | undefined;
   /** Called with a readable description of what the node is waiting for. */
   readonly onWaiting: (text: string) => void;

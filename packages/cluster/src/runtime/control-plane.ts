@@ -353,6 +353,7 @@ export class ControlPlane {
     this.#admin ??= new AdminContext({
       ...{ node, clock, waitingFor },
       kind: cluster === undefined ? "single" : kind,
+      risk: this.#options.exposure?.risk,
       draft: () => this.peers?.planning?.draft(),
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),

@@ -15,11 +15,11 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { forgetSavedSecret, foundCluster, initCommand, openRoot, type Root } from "../datastore/root.ts";
+import { forgetSavedSecret, foundCluster, initCommand, openRoot, type Root, rootRegister } from "../datastore/root.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
-import type { ClusterOptions } from "../peers/node-context.ts";
+import { type ClusterOptions, featureLevelOfChoice } from "../peers/node-context.ts";
 import { memberOfNode } from "../topology/datastore-nodes.ts";
 import type { RegisteredNode } from "../topology/node-registry.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
@@ -40,8 +40,8 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
 
 export interface DatastoreStartOptions extends ClusterPeersOptions {
   readonly cluster: ClusterOptions;
-  /** The address at which other nodes reach this one. */
-  readonly address: PeerAddress;
+  /** Returns where the node listens for peers, and where they reach it. Throws as `ExposurePort.admit` does. */
+  readonly admit: (featureLevel: number | undefined) => { readonly listen: PeerAddress; readonly address: PeerAddress };
   readonly isStopped: () => boolean;
 }
 
@@ -59,7 +59,7 @@ export interface EnteredDatastore {
  * PORT_IN_USE.
  */
 export async function enterDatastore(options: DatastoreStartOptions, entry: DatastoreEntry): Promise<EnteredDatastore> {
-  const { clock, random, cluster, address, node, featureLevelMax = ownLevelMax } = options;
+  const { clock, random, cluster, node } = options;
   const settings = { ...defaultMembershipSettings, ...entry.settings };
   let hasWaited = false;
   const onWaiting = ({ message }: Error): void => {
@@ -71,6 +71,9 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   const onHeadRead = (log: string, read: Promise<unknown>): void =>
     void (isMetadataLog(log) && entry.health.datastoreReads.time(read));
   const engine = { ...entry.engine, onRefusal: writes.onRefusal, onHeadRead };
+  // A node that a new cluster would refuse must neither found one, nor choose its secret.
+  const root = await untilAnswered({ ...options, onWaiting }, () => rootRegister(entry.service).get());
+  if (root === undefined || root.secretHashes?.length === 0) options.admit(undefined);
   const [datastore, watch] = await open(
     { ...options, ...entry, engine, onWaiting, onAwaitingRepair: onWaiting },
     entry,
@@ -86,8 +89,9 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { name = null, labels } = cluster;
     const loadableBytes = (): number => loadableBytesOf(entry.memoryBytes());
     const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes() };
-    const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     await datastore.untilAnswered(() => datastore.requireMetadata());
+    const { listen, address, featureLevelMax } = await admitTo(datastore, options);
+    const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     const self = await enterCluster(datastore, request, { clock, settings });
     // Only now is it certain that this version may change anything.
     await datastore.untilAnswered(() => forgetSavedSecret(entry.service, datastore.root, entry.secrets ?? []));
@@ -119,7 +123,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     peers = new ClusterPeers(options, { ...own, datastore: datastore.topology });
     const identity = { cluster: datastore.root.cluster, node: self.node };
     await peers.open(
-      cluster.listen,
+      listen,
       { ...identity, process: memberOfNode(self) },
       entry.secrets === undefined ? datastore.root.secret : undefined,
     );
@@ -130,6 +134,19 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     await close();
     throw error;
   }
+}
+
+/** Returns the node's addresses, and the highest feature level that the cluster may have while the node runs. */
+async function admitTo(
+  datastore: Datastore,
+  { admit, exposure, featureLevelMax = ownLevelMax }: DatastoreStartOptions,
+): Promise<ReturnType<DatastoreStartOptions["admit"]> & { readonly featureLevelMax: number }> {
+  const { topology } = datastore;
+  await datastore.untilAnswered(() => topology.sync());
+  const addresses = admit(topology.map === undefined ? undefined : topology.featureLevel);
+  // The node that finishes an upgrade may have no link to this one, and sees only its entry in the registry.
+  const holdsBack = exposure?.risk !== undefined && topology.featureLevel < featureLevelOfChoice;
+  return { ...addresses, featureLevelMax: holdsBack ? featureLevelOfChoice - 1 : featureLevelMax };
 }
 
 function archivingOf(

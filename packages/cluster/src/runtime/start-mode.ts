@@ -20,7 +20,7 @@ import {
   type PeerSelf,
   QuipuError,
 } from "@quipu/core";
-import { featureLevelMax, featureLevelMin } from "@quipu/state";
+import { featureLevelMax, featureLevelMin, firstFeatureLevel } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
 import { isBootstrappedAlone, prepareAlone } from "../bootstrap/alone.ts";
 import { joinCluster, type JoinClusterOptions, requireSameCluster } from "../bootstrap/join.ts";
@@ -35,7 +35,12 @@ import type { KnownCluster } from "../metadata/known-cluster.ts";
 import { ControlChannel } from "../peers/control-channel.ts";
 import type { ClusterOptions, NodeContext, OwnClusterSettings } from "../peers/node-context.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
-import { type DatastoreEntry, enterDatastore, type EnteredDatastore } from "./datastore-start.ts";
+import {
+  type DatastoreEntry,
+  type DatastoreStartOptions,
+  enterDatastore,
+  type EnteredDatastore,
+} from "./datastore-start.ts";
 
 export interface StartModeOptions extends ClusterPeersOptions {
   /** Undefined for a single node. */
@@ -59,6 +64,8 @@ export class StartMode {
   readonly #options: StartModeOptions;
   /** Set once the node has entered a datastore. */
   datastore: EnteredDatastore | undefined;
+  /** The cluster settings with which a node with an own log was admitted. Undefined for a single node. */
+  #admitted: ClusterOptions | undefined;
   #own: OwnClusterSettings | undefined;
   #directory: KnownDirectory = { identity: undefined, name: undefined, cluster: undefined };
   #entering: Promise<ClusterMembership> | undefined;
@@ -94,11 +101,20 @@ export class StartMode {
    * Connects to the other nodes, if they are known. It needs only the lock of the data directory, not the open store.
    */
   async begin(disk: Disk): Promise<void> {
-    const { cluster } = this.#options;
-    if (cluster === undefined) return;
+    if (this.#options.cluster === undefined && this.#options.exposure?.risk === undefined) return;
     this.#directory = await readKnownDirectory(disk);
-    const own = this.#ownSettings(cluster);
-    if (own !== undefined) await this.#open(cluster, own);
+    const { identity } = this.#directory;
+    this.#admitted = this.#admit(identity && (identity.featureLevel ?? firstFeatureLevel));
+    if (this.#admitted === undefined) return;
+    const own = this.#ownSettings(this.#admitted);
+    if (own !== undefined) await this.#open(this.#admitted, own);
+  }
+
+  /** Returns the cluster settings for a cluster at this feature level. Throws as `ExposurePort.admit` does. */
+  #admit(featureLevel: number | undefined): ClusterOptions | undefined {
+    const { cluster, exposure } = this.#options;
+    const host = exposure?.admit(featureLevel);
+    return cluster === undefined || host === undefined ? cluster : { ...cluster, listen: { ...cluster.listen, host } };
   }
 
   /** Bootstraps, joins or resumes the membership, and resolves when the node may start. It may wait for other nodes. */
@@ -113,11 +129,14 @@ export class StartMode {
   async enterDatastore(entry: DatastoreEntry): Promise<EnteredDatastore> {
     const { cluster, machine, signal } = this.#options;
     invariant(cluster !== undefined, "a node in a datastore has a peer port");
-    const { advertise, listen } = cluster;
-    const address = advertise ?? { host: guessHost(listen.host, undefined, machine.ownHosts()), port: listen.port };
+    const admit: DatastoreStartOptions["admit"] = (featureLevel) => {
+      const { advertise, listen } = this.#admit(featureLevel) ?? cluster;
+      const address = advertise ?? { host: guessHost(listen.host, undefined, machine.ownHosts()), port: listen.port };
+      return { listen, address };
+    };
     this.#service = entry.service;
     this.datastore = await enterDatastore(
-      { ...this.#options, cluster, address, isStopped: () => signal.isStopped },
+      { ...this.#options, cluster, admit, isStopped: () => signal.isStopped },
       entry,
     );
     this.clusterPeers = this.datastore.peers;
@@ -150,7 +169,8 @@ export class StartMode {
   }
 
   async #enter(disk: Disk, store: StateStore): Promise<ClusterMembership> {
-    const { cluster, clock, random, onFatal, onWaiting, signal, failpoints } = this.#options;
+    const { clock, random, onFatal, onWaiting, signal, failpoints } = this.#options;
+    const cluster = this.#admitted;
     const common = { disk, store, random, onFatal };
     if (cluster === undefined) return await prepareAlone(common);
     const options = { ...common, clock, onWaiting, signal };

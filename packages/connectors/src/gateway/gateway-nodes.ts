@@ -44,6 +44,8 @@ export interface GatewayNode {
 export class GatewayNodes {
   /** Called after each check of all nodes. */
   onUpdate: () => void = () => undefined;
+  /** The feature level of the cluster. Undefined until a node has told it. */
+  featureLevel: number | undefined;
   /** The cluster that the gateway serves. */
   readonly pin: ClusterPin;
   readonly #options: GatewayNodesOptions;
@@ -143,6 +145,7 @@ export class GatewayNodes {
         // A node that waits for a cluster does not even know its name.
         if (status.cluster?.id === null) continue;
         if (status.follows !== undefined && this.#waitsForPromotion(endpoint)) continue;
+        this.featureLevel = status.cluster?.featureLevel ?? this.featureLevel;
         for (const addresses of nodesIn(status, endpoint)) await this.#add(addresses, isFirst);
         // The first time, ask all configured endpoints: each node knows best under which address this process reaches
         // it.

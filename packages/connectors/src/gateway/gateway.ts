@@ -2,7 +2,8 @@
  * `quipu gateway`: one address for a whole cluster, for clients that support only one. It stores nothing, so you can
  * run several.
  */
-import { isLoopback } from "@quipu/core";
+import { featureLevelOfChoice } from "@quipu/cluster";
+import { isLoopback, QuipuError } from "@quipu/core";
 import { descriptorLimit } from "@quipu/platform/connections/client-slots";
 import { Closers } from "@quipu/platform/process/closers";
 import { listenOn } from "@quipu/platform/process/listen-failure";
@@ -21,6 +22,8 @@ export interface GatewayOptions extends Omit<GatewayNodesOptions, "mustRequireTo
   readonly httpPort: number;
   /** If set, clients have to use TLS. */
   readonly tls?: ClientTls | undefined;
+  /** True if clients on other machines may connect without TLS. */
+  readonly insecure?: boolean | undefined;
 }
 
 export interface Gateway {
@@ -30,6 +33,18 @@ export interface Gateway {
   readonly readyNodes: readonly string[];
   /** Accepts nothing new, waits for replies in progress, then resolves. */
   close(): Promise<void>;
+}
+
+/** Throws PUBLIC_BIND_REFUSED unless clients are protected, or a node has told that its upgrade is not finished. */
+function checkExposure({ bind, tls, insecure, log }: GatewayOptions, featureLevel: number | undefined): void {
+  if (tls !== undefined || isLoopback(bind)) return;
+  if (insecure === true || (featureLevel ?? Infinity) < featureLevelOfChoice)
+    return log.warn({ bind }, clientsWithoutTls);
+  throw new QuipuError(
+    "PUBLIC_BIND_REFUSED",
+    `the gateway accepts clients on ${bind} without TLS, so anyone on the network can read tokens and data. Either set ` +
+      "--tls DIR, stay on one machine with --bind 127.0.0.1, or accept the risk with --insecure",
+  );
 }
 
 /** Resolves when the gateway listens, even if no node is ready. Until one is, clients get an error. */
@@ -48,10 +63,10 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     "the watch over certificates",
     watchSecrets([tls?.files, TrustedAuthorities.ofProcess()], { clock, log }),
   );
-  if (tls === undefined && !isLoopback(bind)) log.warn({ bind }, clientsWithoutTls);
   try {
     await nodes.start();
     closers.add("the health checks", () => nodes.close());
+    checkExposure(options, nodes.featureLevel);
     const respPort = await listenOn(resp.server, "--resp-port", bind, options.respPort);
     closers.add("RESP", () => resp.close());
     const httpPort = await listenOn(http.server, "--http-port", bind, options.httpPort);

@@ -52,6 +52,7 @@ import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import { defaultSnapshotSettings, Controller, type RequestHandler, Router, longRestMs } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
+import { Exposure } from "../config/exposure.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
@@ -106,6 +107,7 @@ class ClusterRuntime implements NodeRuntime {
       clock: ports.clock,
       random: new CryptoRandom(),
       machine: nodeMachine(options),
+      exposure: options.exposure ?? new Exposure(configuration, log),
       shards: configuration.shards,
       plannerSettings: { ...defaultPlannerSettings, splitCommandsMin: configuration.splitLoad },
       node: () => this.#node,

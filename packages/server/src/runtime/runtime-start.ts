@@ -3,7 +3,7 @@
  * that resolves at that point.
  */
 import { machineMemoryBytes } from "@quipu/platform/process/machine";
-import { notReady, type SharedSettingsPort } from "@quipu/cluster";
+import { type ExposurePort, notReady, type SharedSettingsPort } from "@quipu/cluster";
 import { lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
@@ -47,6 +47,8 @@ export interface RuntimeOptions {
   readonly onPromoted?: () => void;
   /** Absent if the node is embedded in an application. */
   readonly settings?: RuntimeSettings;
+  /** Set by a standby for the node that it becomes. */
+  readonly exposure?: ExposurePort;
   /** Records the durations of writes, for metrics. */
   readonly writeTimes?: WriteTimes;
   /** Gets the failures of the background work. */

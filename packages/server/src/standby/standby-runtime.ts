@@ -29,6 +29,7 @@ import type { RequestHandler } from "@quipu/shard";
 import { storeDirectory } from "@quipu/store";
 import { locationOf } from "../backup/location.ts";
 import { nodeLogin } from "../admin/endpoint.ts";
+import { Exposure } from "../config/exposure.ts";
 import { RemoteSource } from "../backup/remote-source.ts";
 import { restoreInto } from "../backup/restore-into.ts";
 import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
@@ -67,7 +68,11 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   const { owner } = files;
   // A node that is started again with the same flags may have another directory.
   const isPromoted = owner === "promoted" || (!files.isBecomingPrimary && (await target?.hasPromoted()) === true);
-  if (!isPromoted && owner !== "own") return new StandbyRuntime(options, parts);
+  if (!isPromoted && owner !== "own") {
+    const exposure = new Exposure(configuration, log);
+    if (owner === "none") exposure.admit(undefined);
+    return new StandbyRuntime({ ...options, exposure }, parts);
+  }
   await release();
   if (!isPromoted) {
     const text = `${directory.path} already contains counters; to follow ${endpoints[0]}, start with an empty --data directory`;
@@ -149,7 +154,7 @@ class StandbyRuntime implements NodeRuntime {
     const closers = new Closers();
     this.#standby = new Standby({
       ...parts,
-      serve: (handler) => start.serve(handler),
+      serve: (handler) => this.#serve(handler, options),
       onWaiting: (what) => (start.waitingFor = what),
       stepsMax: () => options.gate?.stepsMax,
       notReady: () => start.refusal(),
@@ -161,6 +166,16 @@ class StandbyRuntime implements NodeRuntime {
       await closers.closeAll();
     });
     this.#standby.open();
+  }
+
+  /** Only the loaded copy tells the feature level of the primary cluster. */
+  #serve(handler: RequestHandler, { exposure }: RuntimeOptions): void {
+    try {
+      exposure?.admit(this.#standby.follower?.shards[0]?.machine.featureLevel);
+    } catch (error) {
+      return this.#start.fail(error);
+    }
+    this.#start.serve(handler);
   }
 
   async #openPromoted(options: RuntimeOptions): Promise<RequestHandler> {

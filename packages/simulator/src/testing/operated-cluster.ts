@@ -8,6 +8,7 @@ import {
   type ClusterNodeOptions,
   type ClusterRequest,
   ControlPlane,
+  type ExposurePort,
   Evicted,
   type DatastoreMember,
 } from "@quipu/cluster";
@@ -38,6 +39,8 @@ export class OperatedCluster extends PlacedCluster {
   readonly mebibytesByHost: Map<number, number> = new Map();
   /** The highest feature level of the next process on a host, if it imitates an older version. */
   readonly featureLevelsByHost: Map<number, number> = new Map();
+  /** What the next process on a host exposes to the network. */
+  readonly exposuresByHost: Map<number, ExposurePort> = new Map();
   /** The time by which the wall clock of the next process on a host is ahead. */
   readonly aheadMsByHost: Map<number, number> = new Map();
   /** The monitor of the nodes that start from now on. By default, each has its own. */
@@ -128,6 +131,7 @@ export class OperatedCluster extends PlacedCluster {
     const control = new ControlPlane({
       ...gate,
       featureLevelMax,
+      exposure: this.exposuresByHost.get(number),
       wasEvicted: host.fatal.at(-1) instanceof Evicted,
       cluster: {
         listen: addressOf(number),
