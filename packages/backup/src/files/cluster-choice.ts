@@ -31,9 +31,11 @@ export async function backupsOfCluster(
   if (named !== undefined) return ofOneHistory(named, from, location.clock.wallMs());
   const [first] = catalog.clusters.values();
   if (first === undefined) {
-    throw (
-      [...catalog.unreadable.values()].at(-1) ?? new QuipuError("NOT_FOUND", `there is no complete backup in ${from}`)
-    );
+    const hint = from.startsWith("s3:")
+      ? ". If they were deleted from a bucket with versioning, append ?as-of=TIME to read it as it was before"
+      : "";
+    const none = new QuipuError("NOT_FOUND", `there is no complete backup in ${from}${hint}`);
+    throw [...catalog.unreadable.values()].at(-1) ?? none;
   }
   // Count archives too, since a cluster's backups may be lost or have another key.
   const clusters = new Set([...catalog.clusters.keys(), ...(await archivedShards(location.blobs)).keys()]);

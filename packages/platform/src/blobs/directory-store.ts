@@ -1,7 +1,7 @@
 /** A blob store in a directory. A file gets its final name only when it is complete and synced. */
 import { randomBytes } from "node:crypto";
-import type { Dirent } from "node:fs";
-import { mkdir, open, readdir, readFile, rename, rm } from "node:fs/promises";
+import { constants, type Dirent } from "node:fs";
+import { type FileHandle, mkdir, open, readdir, readFile, rename, rm, stat } from "node:fs/promises";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
@@ -79,10 +79,17 @@ async function entriesOf(directory: string): Promise<readonly Dirent[]> {
  * ENOENT.
  */
 async function makeDirectory(directory: string): Promise<void> {
-  const make = (): Promise<void> =>
-    mkdir(directory, { mode: 0o700 }).catch((error: NodeJS.ErrnoException) => {
-      if (error.code !== "EEXIST") throw error;
-    });
+  const make = async (): Promise<void> => {
+    try {
+      await mkdir(directory, { mode: 0o700 });
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code === "EEXIST") return;
+      throw error;
+    }
+    // Whoever may write to the parent could have put a link in its place.
+    const handle = await open(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
+    await shareLikeParent(handle, directory, 0o2770).finally(() => handle.close());
+  };
   try {
     await make();
   } catch (error) {
@@ -92,9 +99,32 @@ async function makeDirectory(directory: string): Promise<void> {
   }
 }
 
+const groupWriteBit = 0o020;
+/** Marks a directory such as /tmp, whose users don't trust each other. */
+const stickyBit = 0o1000;
+
+/**
+ * Opens a new, private entry to the other writers of its directory, since servers and backup commands may run as different
+ * users. It gets `sharedMode` if the directory's group may write there, whatever the umask. Root gives it to the
+ * directory's owner.
+ */
+async function shareLikeParent(handle: FileHandle, entry: string, sharedMode: number): Promise<void> {
+  const { mode, uid, gid } = await stat(path.dirname(entry));
+  if ((mode & stickyBit) !== 0) return;
+  const isShared = (mode & groupWriteBit) !== 0;
+  const isRoot = process.getuid?.() === 0;
+  try {
+    if (isRoot || isShared) await handle.chown(isRoot ? uid : -1, gid);
+    if (isShared) await handle.chmod(sharedMode);
+  } catch {
+    // This user is not in that group, or the file system has no owners. The entry stays private.
+  }
+}
+
 async function writeSynced(file: string, bytes: Uint8Array): Promise<void> {
   const handle = await open(file, "wx", 0o600);
   try {
+    await shareLikeParent(handle, file, 0o660);
     // The log of a server may be on the same disk.
     for (let at = 0; at < bytes.length; at += unsyncedBytesMax) {
       if (at > 0) await handle.datasync();

@@ -7,14 +7,15 @@ import type { Readable } from "node:stream";
 import {
   DeleteObjectCommand,
   GetObjectCommand,
-  ListObjectsV2Command,
-  NoSuchKey,
+  paginateListObjectsV2,
   PutObjectCommand,
   S3Client,
   type S3ServiceException,
 } from "@aws-sdk/client-s3";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import { loadConfig, NODE_REGION_CONFIG_FILE_OPTIONS, NODE_REGION_CONFIG_OPTIONS } from "@smithy/core/config";
+import { S3Versions } from "./s3-versions.ts";
 
 /** The SDK requires a region, but most stores other than Amazon's ignore it. */
 const defaultRegion = "us-east-1";
@@ -28,6 +29,8 @@ export interface S3Location {
    * {@link silenceMsDefault}.
    */
   readonly silenceMsMax?: number;
+  /** Shows a bucket with versioning as it was at this time, in ms since the epoch. Nothing can be changed then. */
+  readonly asOfMs?: number | undefined;
 }
 
 /** The number of attempts at a download. The SDK retries a request only until the answer begins. */
@@ -36,18 +39,34 @@ const connectionMsMax = 10_000;
 /** The default idle timeout. It is longer than a store takes to answer after it has received a part of 16 MiB. */
 const silenceMsDefault = 30_000;
 
+/** The files that nodes replace every few seconds (docs/design/backup-format.md). */
+const replacedPattern = /\/reach\/\d+$/;
+
 export class S3Store implements BlobStore {
   readonly #client: S3Client;
   readonly #location: S3Location;
+  readonly #versions: S3Versions;
+  /** The last version of each file that is replaced often. Undefined once the bucket has refused to delete one. */
+  #replaced: Map<string, string> | undefined = new Map();
+  /** The version of each object at {@link S3Location.asOfMs}. */
+  #earlier: ReadonlyMap<string, string> | undefined;
 
   constructor(location: S3Location, environment: Readonly<Record<string, string | undefined>>) {
     this.#location = location;
     const hasOwnAddress = (environment["AWS_ENDPOINT_URL_S3"] ?? environment["AWS_ENDPOINT_URL"]) !== undefined;
-    const region = environment["AWS_REGION"] ?? environment["AWS_DEFAULT_REGION"];
+    const region = loadConfig(
+      {
+        ...NODE_REGION_CONFIG_OPTIONS,
+        // Unlike the AWS CLI, the SDK ignores AWS_DEFAULT_REGION.
+        environmentVariableSelector: () => environment["AWS_REGION"] || environment["AWS_DEFAULT_REGION"] || undefined,
+        ...(hasOwnAddress && { default: defaultRegion }),
+      },
+      NODE_REGION_CONFIG_FILE_OPTIONS,
+    );
     this.#client = withoutWarning(
       () =>
         new S3Client({
-          ...(region === undefined && hasOwnAddress ? { region: defaultRegion } : {}),
+          region,
           // Other stores seldom have a host name for each bucket, and not all support the newer checksums.
           forcePathStyle: hasOwnAddress,
           // By default, the SDK waits forever.
@@ -59,9 +78,11 @@ export class S3Store implements BlobStore {
           responseChecksumValidation: "WHEN_REQUIRED",
         }),
     );
+    this.#versions = new S3Versions(this.#client, location.bucket);
   }
 
   async put(name: string, bytes: Uint8Array): Promise<void> {
+    this.#requireWritable();
     // A bucket with Object Lock refuses uploads without a checksum. All stores support MD5.
     const ContentMD5 = createHash("md5").update(bytes).digest("base64");
     const upload = new PutObjectCommand({
@@ -70,16 +91,22 @@ export class S3Store implements BlobStore {
       ContentLength: bytes.length,
       ContentMD5,
     });
-    await this.#asked(`write ${name}`, () => this.#client.send(upload));
+    await this.#asked(`write ${name}`, async () => {
+      const { VersionId: id } = await this.#client.send(upload);
+      if (id === undefined || !replacedPattern.test(name)) return;
+      const before = this.#replaced?.get(name) ?? id;
+      this.#replaced?.set(name, id);
+      if (before !== id && !(await this.#versions.remove(this.#object(name).Key, before))) this.#replaced = undefined;
+    });
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
     return await this.#asked(`read ${name}`, async () => {
+      const earlier = await this.#earlierVersions();
+      const object = { ...this.#object(name), VersionId: earlier?.get(this.#object(name).Key) };
+      if (earlier !== undefined && object.VersionId === undefined) return undefined;
       for (let download = 1; ; download++) {
-        const answer = await this.#client.send(new GetObjectCommand(this.#object(name))).catch((error: unknown) => {
-          if (error instanceof NoSuchKey) return undefined;
-          throw error;
-        });
+        const answer = await this.#client.send(new GetObjectCommand(object)).catch(undefinedIfNoKey);
         if (answer?.Body === undefined) return undefined;
         try {
           return await this.#download(answer.Body as Readable);
@@ -107,27 +134,40 @@ export class S3Store implements BlobStore {
   }
 
   async remove(name: string): Promise<void> {
-    await this.#asked(`remove ${name}`, () => this.#client.send(new DeleteObjectCommand(this.#object(name))));
+    this.#requireWritable();
+    const object = this.#object(name);
+    await this.#asked(`remove ${name}`, async () => {
+      const answer = await this.#client.send(new DeleteObjectCommand(object)).catch(undefinedIfNoKey);
+      if (answer?.DeleteMarker === true) await this.#versions.purge(object.Key);
+    });
   }
 
   async list(prefix: string): Promise<readonly string[]> {
-    const { bucket, prefix: own } = this.#location;
-    const names: string[] = [];
-    let token: string | undefined;
-    do {
-      const page = await this.#asked("list the backups", () =>
-        this.#client.send(
-          new ListObjectsV2Command({
-            Bucket: bucket,
-            Prefix: own + prefix,
-            ...(token && { ContinuationToken: token }),
-          }),
-        ),
-      );
-      for (const { Key = "" } of page.Contents ?? []) names.push(Key.slice(own.length));
-      token = page.IsTruncated === true ? page.NextContinuationToken : undefined;
-    } while (token !== undefined);
-    return names.sort();
+    const { prefix: own } = this.#location;
+    // A directory bucket accepts only prefixes that end with a slash.
+    const folder = own + prefix.slice(0, prefix.lastIndexOf("/") + 1);
+    const keys = await this.#asked(
+      "list the backups",
+      async () => (await this.#earlierVersions())?.keys() ?? (await this.#keysIn(folder)),
+    );
+    return [...keys].flatMap((key) => (key.startsWith(own + prefix) ? key.slice(own.length) : [])).sort();
+  }
+
+  async #keysIn(Prefix: string): Promise<Iterable<string>> {
+    const keys: string[] = [];
+    for await (const page of paginateListObjectsV2({ client: this.#client }, { Bucket: this.#location.bucket, Prefix }))
+      for (const { Key = "" } of page.Contents ?? []) keys.push(Key);
+    return keys;
+  }
+
+  async #earlierVersions(): Promise<ReadonlyMap<string, string> | undefined> {
+    const { prefix, asOfMs } = this.#location;
+    return asOfMs === undefined ? undefined : (this.#earlier ??= await this.#versions.asOf(prefix, asOfMs));
+  }
+
+  #requireWritable(): void {
+    if (this.#location.asOfMs === undefined) return;
+    throw new QuipuError("INVALID_CONFIGURATION", "a location with ?as-of= can only be read");
   }
 
   #object(name: string): { readonly Bucket: string; readonly Key: string } {
@@ -141,6 +181,11 @@ export class S3Store implements BlobStore {
       throw problem(what, this.#location.bucket, cause as Partial<S3ServiceException>);
     }
   }
+}
+
+/** Google Cloud Storage gives this error even for a deletion. */
+function undefinedIfNoKey(error: unknown): undefined {
+  if (!(error instanceof Error) || error.name !== "NoSuchKey") throw error;
 }
 
 /**

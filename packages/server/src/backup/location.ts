@@ -9,6 +9,7 @@ import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
+import { z } from "zod";
 import { readSecretFile } from "../config/secret-list.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
@@ -44,15 +45,23 @@ export function locationOf(store: BlobStore | string, key?: BackupKey): BackupLo
 
 async function openStore(location: string): Promise<BlobStore> {
   if (!isAddress(location)) return new DirectoryStore(location);
-  const match = /^s3:\/\/([^/]+)\/?(.*)$/.exec(location);
+  const match = /^s3:\/\/([^/?]+)\/?(.*?)(?:\?as-of=(.*))?$/.exec(location);
   if (match === null) {
     const text = `${location}: a backup location must be a directory or s3://BUCKET/PREFIX`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
-  const [, bucket = "", prefix = ""] = match;
+  const [, bucket = "", prefix = "", asOf] = match;
+  if (asOf !== undefined && !z.iso.datetime({ offset: true }).safeParse(asOf).success) {
+    const text = `${location}: as-of must be a time with seconds and a zone, such as 2026-12-24T17:00:00Z`;
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
   // Loaded only if it is used: the library is large.
   const { S3Store } = await import("@quipu/platform/blobs/s3-store");
-  return new S3Store({ bucket, prefix: prefix === "" || prefix.endsWith("/") ? prefix : `${prefix}/` }, process.env);
+  const folder = prefix === "" || prefix.endsWith("/") ? prefix : `${prefix}/`;
+  return new S3Store(
+    { bucket, prefix: folder, asOfMs: asOf === undefined ? undefined : Date.parse(asOf) },
+    process.env,
+  );
 }
 
 /** Reads a key file, or returns undefined if none is set. Throws INVALID_CONFIGURATION if the key is too short. */
