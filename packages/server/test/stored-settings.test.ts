@@ -1,6 +1,7 @@
 /** Tests the settings that a cluster has after the start of a node, and the nodes that it refuses. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
+import type { Lineage } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
@@ -126,16 +127,43 @@ test("a restored cluster keeps login and limits, but writes to no archive or web
   expect(after(full, everything, "8")).toMatchObject({ values: full.values, dropped: {} });
 });
 
-test("a single server has its flags, but does not lose login or archive without a word", () => {
+const original = { id: "7", complete: [], partial: [], isReplaced: false };
+const successor = { ...original, id: "8", partial: ["7"] };
+
+function afterSingle(stored: StoredSettings, flags: Flags, lineage: Lineage | undefined): StoredSettings {
+  const next = settingsAfterStart(stored, { own: own(flags), owner: null, isInitialMember: false, lineage });
+  return storedSettingsSchema.parse(JSON.parse(JSON.stringify(next)));
+}
+
+test("a single server has its flags, but remembers login and archive until it is told to drop them", () => {
   const login = { "admin-secret-file": secrets["admin-secret-file"] };
-  const single = after(noSettings, { ...login, ...plain, archive: "/backups" }, null);
-  expect(refusalOf(after(single, {}, null).values, own({}))).toContain("no --admin-secret-file");
-  const bare = after(single, login, null);
-  expect(Object.keys(bare.values)).toEqual(["login"]);
-  expect(warningsOf(bare, own(login))).toMatchObject([
-    { text: expect.stringContaining("archive used to be /backups") },
-  ]);
-  expect(after(bare, { "change-settings": "login,archive" }, null)).toEqual({ ...noSettings, version: 3 });
+  const single = afterSingle(noSettings, { ...login, ...plain, archive: "/backups" }, original);
+  expect(refusalOf(afterSingle(single, {}, original).values, own({}))).toContain("no --admin-secret-file");
+  const bare = afterSingle(single, login, original);
+  expect(bare.values).toEqual({ login: single.values.login, archive: { location: "/backups" } });
+  expect(warningsOf(bare, own(login))).toEqual([]);
+  expect(afterSingle(bare, { ...login, archive: "/other" }, original).values.archive).toEqual({ location: "/other" });
+  expect(afterSingle(bare, { "change-settings": "login,archive" }, original)).toEqual({ ...noSettings, version: 3 });
+});
+
+test("a single server needs the key of the archive that it remembers", () => {
+  const key = { "archive-key-file": secrets["archive-key-file"] };
+  const { values } = afterSingle(afterSingle(noSettings, { ...key, archive: "/backups" }, original), {}, original);
+  expect(refusalOf(values, own({}))).toContain("no --archive-key-file");
+  expect(refusalOf(values, own(key))).toBeUndefined();
+});
+
+test.each(["2.0", "1.0"])("the archive of a single server of version %s is not that of its copies", (version) => {
+  const written = afterSingle(noSettings, { archive: "/backups" }, original);
+  const stored = version === "1.0" ? { ...written, archivedBy: undefined } : written;
+  expect(afterSingle(stored, {}, original).values.archive).toBeDefined();
+  for (const copy of [successor, undefined]) {
+    expect(warningsOf(afterSingle(stored, {}, copy), own({}))).toMatchObject([
+      { text: expect.stringContaining("archive used to be /backups") },
+    ]);
+  }
+  const archivingAgain = afterSingle(stored, { archive: "/backups" }, successor);
+  expect(afterSingle(archivingAgain, {}, successor).values.archive).toBeDefined();
 });
 
 test("flags that make no sense are refused before the start", () => {

@@ -23,6 +23,7 @@ import {
   type StoredBackup,
 } from "../format/backup.ts";
 import { chunksOfPart, damaged, isEncrypted, jsonOf, putPart } from "../format/part-format.ts";
+import { BackupFiles } from "./backup-files.ts";
 
 /** Positions in file names are padded to this many digits, so that names sort by position. */
 const positionDigits = 16;
@@ -109,18 +110,27 @@ export class ArchiveFiles {
     return this.#plain.size;
   }
 
-  /** Returns the interface through which the node with the id `member` writes to the archive. */
+  /**
+   * Returns the interface through which the node with the id `member` writes to the archive. Without a key, it stores no
+   * records beside encrypted backups.
+   */
   sink(member: number): SharedArchive {
     // The reaches by shard, including shards that this node no longer leads: no other node may have reported them yet.
     let reported: Map<number, ArchiveReach> | undefined;
     const stored = new Map<number, RecordTag>();
+    const backups = new BackupFiles(this.#options);
+    // Once between two reports is enough, however many shards the node has.
+    let isKeyChecked = false;
     return {
       write: async (shard, { after, end }, chunks, last) => {
+        if (!isKeyChecked) await backups.requireKeyIfUsed("--archive-key-file and --change-settings archive");
+        isKeyChecked = true;
         const position = (number: number): string => String(number).padStart(positionDigits, "0");
         await putPart(this.#options, `${this.#prefix}shard-${shard}/${position(after)}-${position(end)}`, chunks);
         if (last !== undefined && last.position > (stored.get(shard)?.position ?? 0)) stored.set(shard, last);
       },
       reaches: async (reaches) => {
+        isKeyChecked = false;
         if (reaches.length === 0) return;
         reported ??= await this.#reportedBefore(this.#reachName(member));
         let hasGrown = false;

@@ -127,6 +127,8 @@ export function isUnreadable(error: unknown): error is QuipuError {
 
 export class BackupFiles {
   readonly #location: BackupLocation;
+  /** The ids of the backups that are known to be unencrypted. */
+  #plain: ReadonlySet<string> = new Set();
 
   constructor(location: BackupLocation) {
     this.#location = location;
@@ -164,19 +166,20 @@ export class BackupFiles {
   }
 
   /**
-   * Rejects with INVALID_CONFIGURATION if no key is set but other backups here are encrypted: the operator has probably
-   * forgotten the flag.
+   * Rejects with INVALID_CONFIGURATION if no key is set but backups here are encrypted: the operator has probably
+   * forgotten `flag`.
    */
-  async requireKeyIfUsed(): Promise<void> {
+  async requireKeyIfUsed(flag: string = "--key-file"): Promise<void> {
     if (this.#location.key !== undefined) return;
-    for (const id of await this.ids()) {
+    const ids = await this.ids();
+    for (const id of ids.filter((each) => !this.#plain.has(each))) {
       if (!isEncrypted((await this.#location.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
-      const how = "add --key-file, or choose another location for unencrypted backups";
       throw new QuipuError(
         "INVALID_CONFIGURATION",
-        `backup ${id} in this location is encrypted, so an unencrypted backup cannot be added: ${how}`,
+        `backup ${id} in this location is encrypted, so unencrypted data cannot be added: add ${flag}, or choose another location`,
       );
     }
+    this.#plain = new Set(ids);
   }
 
   /**

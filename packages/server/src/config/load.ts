@@ -194,16 +194,14 @@ function peerTls(
   );
 }
 
-/** Refuses an archive key or a webhook secret without its setting, unless other nodes can supply that setting. */
+/** Refuses an archive key or a webhook secret without its setting, unless the stored settings can supply it. */
 function checkSecretsAlone({ cluster, changeSettings }: Configuration, given: Given): void {
-  const isMissing = (name: "archive" | "webhook"): boolean =>
-    !given.has(name) && (cluster === undefined || changeSettings.includes(name));
   const key = given.get("archive-key-file");
-  if (key !== undefined && isMissing("archive")) {
+  if (key !== undefined && !given.has("archive") && changeSettings.includes("archive")) {
     throw invalidConfiguration(`${key}: requires --archive`);
   }
   const secret = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
-  if (secret !== undefined && isMissing("webhook")) {
+  if (secret !== undefined && !given.has("webhook") && (cluster === undefined || changeSettings.includes("webhook"))) {
     throw invalidConfiguration(`${secret}: requires --webhook`);
   }
 }

@@ -3,10 +3,12 @@
  * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
  * other nodes make.
  */
+import { BackupFiles } from "@quipu/backup";
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
-import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf, longRestMs } from "@quipu/shard";
+import { openLocation } from "../backup/location.ts";
 import {
   type Configuration,
   settings as rows,
@@ -44,6 +46,9 @@ const entry = new SystemEntry("settings", storedSettingsSchema);
  * within a second.
  */
 const checkIntervalMs = 200;
+
+/** The longest wait for a look at a new archive location. A store that does not answer must not keep a node from serving. */
+const locationMsMax = 2_000;
 
 /** A change of the node's file of admin tokens, as hashes. */
 interface TokenEdit {
@@ -149,7 +154,7 @@ export class SettingsController implements RuntimeSettings {
 
   /**
    * Loads or stores the cluster's settings, and follows them from then on. Call it when the runtime serves. Rejects
-   * with INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret.
+   * with INVALID_CONFIGURATION, and stores nothing, if the node lacks a secret or a key.
    */
   async settle(runtime: NodeRuntime, monitor?: ControllerMonitor): Promise<void> {
     for (let isTold = false; ; isTold = true) {
@@ -189,6 +194,8 @@ export class SettingsController implements RuntimeSettings {
       own: this.own,
       owner: flags === undefined || follows !== undefined ? null : (cluster?.id ?? null),
       isInitialMember: incarnation === 1 && (flags?.peers.size ?? 0) > 1,
+      // Until a promoted standby serves, it reports the lineage of the cluster that it followed.
+      lineage: runtime.lineage?.id === runtime.backup?.clusterId ? runtime.lineage : undefined,
     };
     const refusalFor = ({ values }: StoredSettings): string | undefined =>
       mayRefuse ? refusalOf(values, this.own) : undefined;
@@ -199,6 +206,7 @@ export class SettingsController implements RuntimeSettings {
       return after;
     };
     const known = knownTo(runtime) ?? noSettings;
+    if (mayRefuse) await this.#requireUsableArchive(known, settingsAfterStart(known, node));
     // A standby has the tokens of its own file, and stores them when it is promoted.
     if (follows !== undefined) this.#edits = [];
     // Neither a standby nor a node whose shard 0 is stopped can write. The latter must still start, or nobody could
@@ -214,6 +222,22 @@ export class SettingsController implements RuntimeSettings {
     if (this.own.changes.length === 0) return;
     const text = "the cluster now uses this node's values for these settings; omit --change-settings at the next start";
     this.#log.warn({ settings: this.own.changes }, text);
+  }
+
+  /**
+   * Refuses a start that would turn on an unencrypted archive beside encrypted backups. A node whose archive was on before
+   * only stops archiving, because a file in a bucket must not be able to stop it.
+   */
+  async #requireUsableArchive(before: StoredSettings, { values: { archive } }: StoredSettings): Promise<void> {
+    if (archive === undefined && this.own.archiveKey !== undefined && this.#configuration.cluster === undefined)
+      throw new QuipuError("INVALID_CONFIGURATION", "--archive-key-file: requires --archive");
+    if (archive === undefined || archive.key !== undefined || areEqual(archive, before.values.archive)) return;
+    const files = new BackupFiles(await openLocation(archive.location));
+    const checked = files.requireKeyIfUsed("--archive-key-file").catch((error: unknown) => {
+      // The archiver reports a location that cannot be read, and repeats the check.
+      if (error instanceof QuipuError && error.code === "INVALID_CONFIGURATION") throw error;
+    });
+    await withTimeout(this.#clock, locationMsMax, checked);
   }
 
   async #reconcile(runtime: NodeRuntime): Promise<void> {
