@@ -17,7 +17,8 @@ import { stop, transform } from "esbuild";
 import { type Client, connect, QuipuError } from "quipudb-client";
 import { applyRules } from "quipudb/rules/rule-document";
 import { afterAll, describe, expect, test } from "vitest";
-import { describeChanges, readRules } from "../src/commands/rules.ts";
+import { describeChanges } from "../src/commands/rules.ts";
+import { readRules } from "../src/commands/rules-file.ts";
 
 const directory = path.resolve(import.meta.dirname, "../../../docs/guides");
 // Their examples need real processes, such as Redis, PostgreSQL, vitest or `quipu` itself.

@@ -3,7 +3,8 @@ import { submit } from "@quipu/shard";
 import { type TestApplication, testApplication } from "@quipu/testkit/fixtures/http-application";
 import { type ShardedReplica, shardedReplica } from "@quipu/testkit/fixtures/sharded-replica";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
-import { readRules, rulesCommand } from "../src/commands/rules.ts";
+import { rulesCommand } from "../src/commands/rules.ts";
+import { readRules } from "../src/commands/rules-file.ts";
 
 let shards: ShardedReplica;
 let http: TestApplication;
@@ -125,7 +126,7 @@ test("a dry run also finds counters that break the rules", async () => {
 
 test("a file that is no list of rules is refused with its name", () => {
   for (const text of ["", "rules: 5", "rules:\n  - {prefix: [a]}", "{", "rule: []"]) {
-    expect(() => readRules(text, "rules.yaml")).toThrow(/^rules\.yaml is not a list of rules/);
+    expect(() => readRules(text, "rules.yaml")).toThrow(/^rules\.yaml(?: is not a list of rules|, line 1: )/);
   }
 });
 

@@ -1,6 +1,6 @@
 /** `quipu import FILE` reads back exactly what `quipu export` writes, and reports bad lines. */
 import { createHash } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import path from "node:path";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { openShardedServer } from "@quipu/testkit/fixtures/sharded-server";
@@ -8,8 +8,9 @@ import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
 import { exportAll } from "../src/import-export/export.ts";
-import { type FileFormat, importFile } from "../src/import-export/import-file.ts";
-import { lineBytesMax, readLines } from "../src/import-export/file-formats.ts";
+import type { FileFormat } from "../src/import-export/file-formats.ts";
+import { importFile } from "../src/import-export/import-file.ts";
+import { InputFile } from "../src/import-export/input-file.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import type { Report } from "../src/import-export/report.ts";
 
@@ -43,7 +44,7 @@ async function textOf(reader: QuipuReader, format: FileFormat): Promise<string> 
 }
 
 const load = ({ client: target }: TestQuipu, file: string, format: FileFormat, overwrites = false): Promise<Report> =>
-  importFile({ target, file, format, overwrites });
+  InputFile.with(file, (input) => importFile({ target, input, format, overwrites }));
 
 const sorted = (text: string): readonly string[] => text.split("\n").toSorted();
 
@@ -218,7 +219,7 @@ describe.each(["one shard", "five shards"])("the books on %s", (shards) => {
   });
 });
 
-test("bad JSON lines are named with their number, and the others imported", async () => {
+test("bad JSON lines are named with their number, and nothing is imported", async () => {
   const quipu = await openQuipu();
   const lines = [
     '{"key":"a","value":"1"}',
@@ -233,7 +234,8 @@ test("bad JSON lines are named with their number, and the others imported", asyn
     '{"key":"f","field":"a","value":"1","min":"0"}',
   ];
   const report = await load(quipu, fileWith(lines.join("\r\n"), "bad"), "jsonl");
-  expect(report).toMatchObject({ created: 2, badLineCount: 7 });
+  expect(report).toMatchObject({ created: 0, badLineCount: 7 });
+  expect(await quipu.reader.keyCount()).toBe(0);
   expect(report.badLines.map(({ line, why }) => `${line}: ${why}`)).toEqual([
     expect.stringMatching(/^2: not JSON: /),
     expect.stringMatching(/^4: value: .*write larger integers as strings/),
@@ -245,49 +247,10 @@ test("bad JSON lines are named with their number, and the others imported", asyn
   ]);
 });
 
-test("bad CSV lines, too; and without names of columns, nothing is imported", async () => {
-  const quipu = await openQuipu();
-  const { client } = quipu;
-  const text =
-    '\uFEFFkey,value,note\r\na,1,\r\nb,2\r\n"c"x,3,\r\n"d ""quoted""",4,"two\nlines"\r\ne,5,"never closed\r\nf,6,';
-  const report = await load(quipu, fileWith(text, "bad"), "csv");
-  expect(report).toMatchObject({ created: 2, badLineCount: 3 });
-  expect(report.badLines).toEqual([
-    { line: 3, why: "it has 2 cells instead of 3" },
-    { line: 4, why: "there is text after a closing quote" },
-    { line: 7, why: "a quote is not closed, so no later line was read" },
-  ]);
-  expect(await client.getMany(["a", 'd "quoted"'])).toEqual([1n, 4n]);
-  await expect(load(quipu, fileWith("a,1\n", "x"), "csv")).rejects.toThrow(/must name the columns/);
-});
-
-test("lines of any length arrive whole; those that are too long or no text do not", async () => {
-  const long = "x".repeat(200_000);
-  const file = fileWith(
-    Buffer.concat([
-      Buffer.from(`${long}\n\n`),
-      Buffer.from([255, 10]),
-      Buffer.alloc(lineBytesMax + 1, "y"),
-      Buffer.from("\nend"),
-    ]),
-    "lines",
-  );
-  const lines = [];
-  for await (const line of readLines(file)) lines.push(line);
-  expect(lines).toEqual([
-    { number: 1, text: long },
-    { number: 2, text: "" },
-    { number: 3, text: undefined },
-    { number: 4, text: undefined },
-    { number: 5, text: "end" },
-  ]);
-  expect(readFileSync(file).length).toBeGreaterThan(lineBytesMax);
-});
-
 test("an entry that has expired is not counted as created", async () => {
   const report = await load(
     await openQuipu(),
-    fileWith("key,value,expiresAtMs\na,1,1798761600\nb,2,\n", "seconds"),
+    fileWith("key,value,expiresAtMs\na,1,1698761600000\nb,2,\n", "expired"),
     "csv",
   );
   expect(report).toMatchObject({ created: 1, skipped: { "entry whose expiresAtMs is in the past": 1 } });

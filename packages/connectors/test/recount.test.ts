@@ -5,6 +5,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
+import { InputFile } from "../src/import-export/input-file.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import { recount, type RecountOptions, type RecountResult } from "../src/recount/recount.ts";
 import { type Truth, truthOfFile } from "../src/recount/truth.ts";
@@ -35,13 +36,52 @@ async function openShop(): Promise<Shop> {
     reader,
     prefix: undefined,
     target: undefined,
+    zeroesMissing: false,
     settle: async () => undefined,
     id: "recount",
   };
   return { client, rows, compare: (options) => recount({ ...defaults, ...options }) };
 }
 
+/** Repairs by a CSV file. */
+function repairBy({ client, compare }, text, prefix = "", isCurrent = true) {
+  const file = path.join(root, "truth.csv");
+  writeFileSync(file, text);
+  return InputFile.with(file, async (input) =>
+    compare({ truth: await truthOfFile({ input, format: "csv" }, prefix, isCurrent), target: client, prefix }),
+  );
+}
+
 describe("recount", () => {
+  test.each([
+    ["shirt,10\ncap,4\nhat,2", "line 2: shirt does not begin with --prefix sold:"],
+    ["sold:shirt,10", "it lacks 2 of 3 counters"],
+    ["sold:shirt,10\nsold:cap,4\nsold:Hat,2", "it has sold:Hat, but Quipu has sold:hat"],
+  ])("the doubtful rows %j set no counter to 0", async (rows, why) => {
+    const shop = await openShop();
+    for (const [name, value] of Object.entries({ shirt: 10, cap: 4, hat: 2 }))
+      await shop.client.counter(`sold:${name}`).set(value);
+    await expect(repairBy(shop, `key,value\n${rows}\n`, "sold:")).rejects.toThrow(why);
+    expect(await shop.client.getMany(["sold:shirt", "sold:cap", "sold:hat"])).toEqual([10n, 4n, 2n]);
+  });
+
+  test("a file undoes no counts unless the user says that it is current", async () => {
+    const shop = await openShop();
+    await shop.client.counter("a").set(7n);
+    const drifts = [{ problem: expect.stringContaining("--file-is-current") }];
+    expect(await repairBy(shop, "key,value\na,5\n", "", false)).toMatchObject({ repaired: 0, drifts });
+    expect(await repairBy(shop, "key,value\na,5\n")).toMatchObject({ repaired: 1 });
+  });
+
+  test("work whose hold is not settled yet is not counted twice", async () => {
+    const { client, rows, compare } = await openShop();
+    const hold = await client.hold({ a: 5 }, { forMs: 60_000 });
+    rows.set("a", 5n);
+    expect(await compare({ target: client })).toMatchObject({ repaired: 0 });
+    await hold.settle({ a: 5 });
+    expect(await client.counter("a").get()).toBe(5n);
+  });
+
   test("names what is wrong, and changes nothing unless told to", async () => {
     const { client, rows, compare } = await openShop();
     for (const [key, value] of [
@@ -71,8 +111,9 @@ describe("recount", () => {
   test("does not set everything to 0 because a query has found nothing", async () => {
     const { client, compare } = await openShop();
     await client.counter("stock:1").set(5n);
-    await expect(compare({ prefix: "stock:", target: client })).rejects.toThrow("it is empty");
+    await expect(compare({ prefix: "stock:", target: client })).rejects.toThrow("it lacks 1 of 1 counters");
     expect((await compare({ prefix: "stock:" })).drifts).toEqual([{ key: "stock:1", truth: 0n, quipu: 5n }]);
+    expect(await compare({ prefix: "stock:", target: client, zeroesMissing: true })).toMatchObject({ repaired: 1 });
   });
 
   test.each([
@@ -144,18 +185,14 @@ describe("recount", () => {
   });
 
   test("a truth that is not one is refused, and nothing is repaired", async () => {
-    const { client, rows, compare } = await openShop();
-    const fileTruth = (text: string): Truth => {
-      const file = path.join(root, "truth.csv");
-      writeFileSync(file, text);
-      return truthOfFile({ file, format: "csv" });
-    };
-    const refusal = (text: string): Promise<unknown> => compare({ truth: fileTruth(text), target: client, prefix: "" });
+    const shop = await openShop();
+    const { client, rows, compare } = shop;
+    const refusal = (text: string): Promise<unknown> => repairBy(shop, text);
     await expect(refusal("key,value\na,1\nb\n")).rejects.toThrow(/line 3/);
-    await expect(refusal("key,value\na,1.5\n")).rejects.toThrow("the value of a is not a 64-bit integer");
-    await expect(refusal("key,value\na,1\na,2\n")).rejects.toThrow("it contains a more than once");
+    await expect(refusal("key,value\na,many\n")).rejects.toThrow("the value of a is not a 64-bit integer");
+    await expect(refusal("key,value\na,1\na,2\n")).rejects.toThrow("line 3: a is already on line 2");
     await client.counter("b").set(1n);
-    await expect(refusal("key,value\nb,1\nb,2\n")).rejects.toThrow("it contains b more than once");
+    await expect(refusal("key,value\nb,1\nb,2\n")).rejects.toThrow("line 3: b is already on line 2");
     await client.run(["SET", "name", "Anna"]);
     rows.set("name", 1n);
     await expect(compare({ target: client })).rejects.toThrow("name is a string in Quipu");

@@ -74,7 +74,14 @@ describe.skipIf(postgresMissing() !== undefined)("with PostgreSQL", () => {
   /** Repairs the counters `left:…` by the table `stock`. */
   async function repair(source = address(), sql = "SELECT item, amount FROM stock"): Promise<RecountResult> {
     const [target, reader] = await Promise.all([connect(server.url), QuipuReader.open(server.url)]);
-    const options = { reader, target, prefix: "left:", settle: async () => undefined, id: `repair ${repairs++}` };
+    const options = {
+      reader,
+      target,
+      prefix: "left:",
+      zeroesMissing: false,
+      settle: async () => undefined,
+      id: `repair ${repairs++}`,
+    };
     try {
       return await recount({ ...options, truth: truthOfPostgres(source, sql, "left:") });
     } finally {

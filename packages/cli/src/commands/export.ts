@@ -2,13 +2,13 @@
 import { once } from "node:events";
 import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
-import { formatOf } from "@quipu/connectors/import-export/import-file";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { fileProblem } from "@quipu/platform/process/file-problem";
+import { inertText } from "@quipu/platform/terminal/inert-text";
 import { Progress } from "@quipu/platform/terminal/progress";
-import { formatCount } from "@quipu/platform/terminal/table";
+import { formatCount, printable } from "@quipu/platform/terminal/table";
 import { Command, Option } from "commander";
 import { openStream, respAddressOf } from "quipudb/admin/endpoint";
 import { databaseCount } from "quipudb/common/limits";
@@ -104,7 +104,7 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
   const misplaced = windowOptions.find((name) => options[name] !== undefined);
   if (misplaced !== undefined) throw new QuipuError("INVALID_CONFIGURATION", `--${misplaced} requires --windows`);
-  const format = options.format ?? formatOf(file) ?? "jsonl";
+  const format = options.format ?? (/\.csv$/i.test(file) ? "csv" : "jsonl");
   const address = await respAddressOf(options.endpoint, process.env);
   const database = options.database ?? databaseIn(address);
   if (database === undefined) {
@@ -145,10 +145,10 @@ async function databasesWithKeys(address: string, prefix: string): Promise<reado
 
 function describe({ omitted }: ExportResult, changedSets: readonly string[]): void {
   for (const key of changedSets) {
-    const why = `The sorted set ${key} changed during the export, so members may be missing or duplicated`;
+    const why = `The sorted set ${printable(key)} changed during the export, so members may be missing or duplicated`;
     process.stderr.write(`${why}. Export it again while it is idle, or from a restored backup.\n`);
   }
-  const text = `${formatCount(omitted)} entries were omitted because they have scheduled or expiring grants, binary data, or an empty field or member name`;
+  const text = `${formatCount(omitted)} entries were omitted because they have scheduled or expiring grants, or binary data`;
   if (omitted > 0) process.stderr.write(`${text}. Use --format jsonl to include them.\n`);
   if (omitted + changedSets.length > 0) throw new AlreadyReported();
 }
@@ -178,10 +178,12 @@ async function openOutput(file: string): Promise<Output> {
   // The write callbacks report the error.
   stream.on("error", () => undefined);
   if (file !== "-") await once(stream, "open").catch(failed);
+  const forTerminal = stream === process.stdout && process.stdout.isTTY ? new TextDecoder() : undefined;
   return {
     write: (bytes) =>
       new Promise<void>((resolve, reject) => {
-        stream.write(bytes, (error) => (error instanceof Error ? reject(error) : resolve()));
+        const chunk = forTerminal === undefined ? bytes : inertText(forTerminal.decode(bytes, { stream: true }));
+        stream.write(chunk, (error) => (error instanceof Error ? reject(error) : resolve()));
       }).catch(failed),
     end: async () => {
       if (file === "-") return;

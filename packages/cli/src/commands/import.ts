@@ -1,5 +1,5 @@
 /** `quipu import SOURCE`: counters, strings, hashes, sets and sorted sets from a running Redis, or from a file. */
-import { fileFormats } from "@quipu/connectors/import-export/import-file";
+import { fileFormats } from "@quipu/connectors/import-export/file-formats";
 import { Command, Option } from "commander";
 import { databaseOption } from "./databases.ts";
 import { endpointOption, outputOption } from "./output.ts";
@@ -24,6 +24,7 @@ export function importCommand(): Command {
     .option("--state <DIR>", "Redis only: directory that tracks progress", "quipu-import")
     .option("--overwrite", "overwrite values that differ in Quipu")
     .option("--verify", "compare the source with Quipu without changing anything")
+    .option("--verbatim", "CSV only: take each cell as it is, even 1,200 (as a string) or a leading apostrophe")
     .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())
@@ -34,6 +35,8 @@ Run the same command again to resume or catch up. Later runs add what the
 --counters gained in Redis, and replace other values unless Quipu changed them
 too. Conflicts are listed and not applied. See docs/guides/from-redis.md and
 docs/guides/files.md.
+
+A file is checked first. If a line is invalid or ambiguous, nothing is imported.
 
 Each run reads one database. For Redis Cluster, give any node's address. Exits
 with 1 on failed keys or lines, unresolved conflicts, or differences found by

@@ -1,6 +1,7 @@
 /** Options and output that client commands share: the server's address, and a table for people or JSON for scripts. */
 import type { ClusterPeerStatus } from "@quipu/cluster";
 import type { ClusterRequest } from "@quipu/cluster";
+import { inertText } from "@quipu/platform/terminal/inert-text";
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { askCluster, defaultEndpoint, requestDocument } from "quipudb/admin/endpoint";
 
@@ -85,5 +86,5 @@ export async function askNode<Reply>(
 }
 
 export function printResult(form: OutputForm, document: unknown, table: () => string): void {
-  process.stdout.write(`${form === "json" ? JSON.stringify(document, null, 2) : table()}\n`);
+  process.stdout.write(`${inertText(form === "json" ? JSON.stringify(document, null, 2) : table())}\n`);
 }

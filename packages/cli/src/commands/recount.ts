@@ -1,14 +1,8 @@
 /** `quipu recount SOURCE`: compares counters with a source of truth, and repairs them. */
-import { fileFormats } from "@quipu/connectors/import-export/import-file";
+import { fileFormats } from "@quipu/connectors/import-export/file-formats";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { endpointOption, outputOption } from "./output.ts";
 import type { RecountCommandOptions } from "./run-recount.ts";
-
-/**
- * The default of `--recheck-seconds`. It is longer than a request in flight takes, even if it is retried after a lost
- * connection.
- */
-const recheckSecondsDefault = 5;
 
 export function recountCommand(): Command {
   return new Command("recount")
@@ -17,10 +11,16 @@ export function recountCommand(): Command {
     .option("--sql <QUERY>", "PostgreSQL query that returns each counter's name and expected value")
     .option(
       "--prefix <PREFIX>",
-      "key prefix, prepended to names from --sql; counters missing from the source should be 0",
+      "prefix of all keys, prepended to names from --sql; counters missing from the source should be 0",
     )
     .option("--repair", "fix incorrect counters")
-    .option("--recheck-seconds <SECONDS>", "delay before the second comparison", parseSeconds, recheckSecondsDefault)
+    .option("--zero-missing", "with --repair: set counters that the source lacks to 0, even if it looks incomplete")
+    .option("--file-is-current", "with --repair: confirm that nothing was counted since the file was written")
+    .option(
+      "--recheck-seconds <SECONDS>",
+      "delay before the second comparison (default: 5, or 60 to repair from a database)",
+      parseSeconds,
+    )
     .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())
@@ -31,14 +31,13 @@ Clients can keep writing. A counter is reported only if neither it nor the
 source changes between two comparisons, so --recheck-seconds must exceed your
 application's delay between its database write and its Quipu write.
 
---repair must query the original tables on the primary. Repair from a file only
-if nothing was counted since the file was written. Exits with 1 if incorrect
-counters remain.
+--repair must query the original tables on the primary. Exits with 1 if
+incorrect counters remain.
 
 Examples:
   quipu recount postgresql://shop@db/shop --prefix sold: \\
     --sql 'SELECT item, sum(amount) FROM orders GROUP BY item'
-  quipu recount counts.csv --repair`,
+  quipu recount counts.csv --repair --file-is-current`,
     )
     .action(async (source: string, options: RecountCommandOptions) => {
       const { runRecount } = await import("./run-recount.ts");

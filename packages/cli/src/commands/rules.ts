@@ -1,14 +1,13 @@
 /** `quipu rules …`: lists the rules for key prefixes, and applies rules from a file; manages the rules for single keys. */
 import type { KeyRuleDocument, KeyRuleList } from "quipudb/http/key-rules";
-import { readFile } from "node:fs/promises";
-import { QuipuError } from "@quipu/core";
+import { buffer } from "node:stream/consumers";
+import { decodeText, readTextFile } from "@quipu/platform/process/text-file";
 import { formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
-import { parse as parseYaml } from "yaml";
-import { z } from "zod";
 import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
+import { readRules } from "./rules-file.ts";
 
 interface CommonOptions extends NodeOptions {
   readonly database: number;
@@ -69,7 +68,8 @@ function applyCommand(): Command {
     .option("--force", "apply even if existing counters violate the rules")
     .action(async (file: string, options: ApplyOptions) => {
       const { dryRun = false, prune, force = false } = options;
-      const body = { rules: readRules(await readText(file), file), prune, force, dryRun };
+      const text = file === "-" ? decodeText(await buffer(process.stdin), file) : readTextFile(file);
+      const body = { rules: readRules(text, file), prune, force, dryRun };
       const path = `/v1/rules?database=${options.database}`;
       const reply = await askNode<RuleChangesReply>(options.endpoint, "PUT", path, body);
       printResult(options.output, reply, () => describeChanges(reply, dryRun));
@@ -151,41 +151,6 @@ function keysCommand(): Command {
 function describeKeyRule({ key, ...properties }: KeyRuleDocument): string {
   const shown = Object.entries(properties).map(([name, value]) => `${name}: ${value ?? "none"}`);
   return `${quoted(key)} ${shown.join(", ")}`;
-}
-
-async function readText(file: string): Promise<string> {
-  try {
-    return await readFile(file === "-" ? "/dev/stdin" : file, "utf8");
-  } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `${file} cannot be read: ${String(cause)}`, { cause });
-  }
-}
-
-/** The schema of a rules file. Numbers may be written without quotes. */
-const fileSchema = z.strictObject({
-  rules: z.array(
-    z
-      .record(z.string(), z.union([z.string(), z.boolean(), z.bigint(), z.number(), z.date()]))
-      .transform((rule) =>
-        Object.fromEntries(
-          Object.entries(rule).map(([name, value]) => [name, typeof value === "boolean" ? value : textOf(value)]),
-        ),
-      ),
-  ),
-});
-
-function textOf(value: string | bigint | number | Date): string {
-  return value instanceof Date ? value.toISOString().slice(0, 10) : String(value);
-}
-
-export function readRules(text: string, file: string): readonly RuleDocument[] {
-  try {
-    // The server checks each rule.
-    return fileSchema.parse(parseYaml(text, { intAsBigInt: true })).rules as unknown as readonly RuleDocument[];
-  } catch (cause) {
-    const reason = cause instanceof z.ZodError ? z.prettifyError(cause) : String(cause);
-    throw new QuipuError("INVALID_CONFIGURATION", `${file} is not a list of rules: ${reason}`, { cause });
-  }
 }
 
 export function describeChanges({ changes }: RuleChangesReply, isDry: boolean): string {

@@ -1,18 +1,20 @@
 /** Runs `quipu import`, and reports what it has done. */
 import path from "node:path";
 import { type ComparedStores, comparePage, Comparison } from "@quipu/connectors/import-export/compare";
+import { type FileFormat, formatOf } from "@quipu/connectors/import-export/file-formats";
 import { ImportDirectory } from "@quipu/connectors/import-export/import-directory";
-import { type FileFormat, formatOf, importFile, readRecords } from "@quipu/connectors/import-export/import-file";
+import { importFile } from "@quipu/connectors/import-export/import-file";
 import { importRedis } from "@quipu/connectors/import-export/import-redis";
+import { InputFile } from "@quipu/connectors/import-export/input-file";
 import { namedMax } from "@quipu/connectors/import-export/limits";
 import { type BoundedEntry, QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
+import { checkFile, readRecords, type RecordFile } from "@quipu/connectors/import-export/read-file";
 import { isRedisAddress, parseRedisAddress, RedisSource } from "@quipu/connectors/import-export/redis-source";
-import { type BadLine, Report } from "@quipu/connectors/import-export/report";
+import { Report } from "@quipu/connectors/import-export/report";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
-import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
-import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
+import { countOf, formatCount, formatTable, printable } from "@quipu/platform/terminal/table";
 import { respAddressOf } from "quipudb/admin/endpoint";
 import { type Client, connect } from "quipudb-client";
 import { databaseIn, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
@@ -30,6 +32,7 @@ export interface ImportCommandOptions {
   readonly database?: number;
   readonly overwrite?: boolean;
   readonly verify?: boolean;
+  readonly verbatim?: boolean;
   readonly format?: FileFormat;
 }
 
@@ -46,7 +49,8 @@ export async function runImport(source: string, options: ImportCommandOptions): 
       const text = `${source} is not a Redis address (redis://host:port) or a .csv or .jsonl file; use --format for other file names`;
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
-    return isComparing ? compareFile(source, format, options) : fromFile(source, format, options);
+    const use = isComparing ? compareFile : fromFile;
+    return InputFile.with(source, (input) => use({ input, format, isVerbatim: options.verbatim }, options));
   }
   const redis = await RedisSource.open(parseRedisAddress(source), { match: options.match });
   try {
@@ -117,21 +121,15 @@ async function copyFrom(
   return report;
 }
 
-async function fromFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
-  const bytes = fileProgress(file, "importing");
+async function fromFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
+  const bar = progressBar("importing", undefined, () => file.input.share);
   const startMs = performance.now();
+  const overwrites = options.overwrite === true;
   const report = await withTarget(options, (target) =>
-    importFile({
-      target,
-      file,
-      format,
-      overwrites: options.overwrite === true,
-      onBytes: bytes.onBytes,
-      onProgress: (records) => bytes.bar.update(records),
-    }),
+    importFile({ ...file, target, overwrites, onProgress: (records) => bar.update(records) }),
   );
-  bytes.bar.finish(report.read);
-  finish(report, file, startMs, options);
+  if (report.badLineCount === 0) bar.finish(report.read);
+  finish(report, file.input.name, startMs, options);
 }
 
 function finish(report: Report, source: string, startMs: number, { output }: ImportCommandOptions): void {
@@ -166,14 +164,16 @@ async function compareRedis(source: RedisSource, options: ImportCommandOptions):
 /** The number of lines that are looked up in Quipu together. */
 const linesPerPage = 1000;
 
-async function compareFile(file: string, format: FileFormat, options: ImportCommandOptions): Promise<void> {
+async function compareFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
   const result = new Comparison();
   const report = new Report();
-  const { bar, onBytes } = fileProgress(file, "comparing");
+  await checkFile(file, report);
+  if (report.badLineCount > 0) return finishComparison(result, report, options);
+  const bar = progressBar("comparing", undefined, () => file.input.share);
   await withReader(options, async (reader) => {
     const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
     let page: BoundedEntry[] = [];
-    for await (const record of readRecords({ file, format, onBytes }, report)) {
+    for await (const { record } of readRecords(file)) {
       if ("properties" in record) continue;
       page.push(record);
       if (page.length < linesPerPage) continue;
@@ -235,21 +235,6 @@ function progressBar(label: string, total: number | undefined, share?: () => num
   return new Progress({ label, output: process.stderr, nowMs: () => performance.now(), ...known });
 }
 
-/** Returns a progress bar that shows how much of the file has been read. */
-function fileProgress(
-  file: string,
-  label: string,
-): { readonly bar: Progress; readonly onBytes: (bytes: number) => void } {
-  const size = file === "-" ? 0 : sizeOf(file);
-  let read = 0;
-  return {
-    bar: progressBar(label, undefined, size > 0 ? () => read / size : undefined),
-    onBytes: (bytes) => {
-      read = bytes;
-    },
-  };
-}
-
 /** Handles Ctrl-C: the first one lets the work in progress finish, and the second one ends the process. */
 function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
   let isAsked = false;
@@ -272,6 +257,7 @@ function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
 const linesShown = 20;
 
 function describeReport(report: Report, source: string, seconds: number): string {
+  if (report.badLineCount > 0) return describeBadLines(report, "imported");
   const rate = formatCount(Math.round(report.read / Math.max(seconds, 0.001)));
   const counts = [
     ["created", report.created],
@@ -292,16 +278,18 @@ function describeReport(report: Report, source: string, seconds: number): string
       `--counters has no effect on ${countOf(report.namedScores, "member")} of sorted sets: scores are never added up`,
     );
   lines.push(...describeSkipped(report.skipped));
-  lines.push(...describeBadLines(report.badLines, report.badLineCount));
   if (report.problemCount > 0) {
     lines.push(`problems with ${countOf(report.problemCount, "key")}:`);
     const shown = report.problems.slice(0, linesShown);
-    lines.push(...shown.map(({ key, why }) => `  ${key}: ${why}`), ...others(report.problemCount - shown.length));
+    lines.push(
+      ...shown.map(({ key, why }) => printable(`  ${key}: ${why}`)),
+      ...others(report.problemCount - shown.length),
+    );
   }
   if (report.conflicts !== undefined) {
     const { file, count, first } = report.conflicts;
     lines.push(`${countOf(count, "conflict")} in ${file}; correct these keys in Quipu, then delete the file:`);
-    lines.push(...first.slice(0, linesShown).map((line) => `  ${line}`), ...others(count - linesShown));
+    lines.push(...first.slice(0, linesShown).map((line) => `  ${printable(line)}`), ...others(count - linesShown));
   }
   if (report.isStopped) lines.push("The import was stopped. Run the same command again to continue.");
   return lines.filter((line) => line !== "").join("\n");
@@ -319,7 +307,8 @@ function describeSkipped(counts: Report["skipped"]): readonly string[] {
   return lines;
 }
 
-function describeComparison(result: Comparison, { badLines, badLineCount, skipped }: Report): string {
+function describeComparison(result: Comparison, report: Report): string {
+  if (report.badLineCount > 0) return describeBadLines(report, "compared");
   const { compared, same, changing, missing, extra, different, differences } = result;
   const counts = [
     `${formatCount(same)} identical`,
@@ -336,13 +325,14 @@ function describeComparison(result: Comparison, { badLines, badLineCount, skippe
     lines.push("", formatTable([{ title: "key" }, { title: "source" }, { title: "Quipu" }], rows));
     lines.push(...others(missing + extra + different - rows.length));
   }
-  return [...lines, ...describeSkipped(skipped), ...describeBadLines(badLines, badLineCount)].join("\n");
+  return [...lines, ...describeSkipped(report.skipped)].join("\n");
 }
 
-function describeBadLines(badLines: readonly BadLine[], count: number): readonly string[] {
-  if (count === 0) return [];
-  const shown = badLines.slice(0, linesShown).map(({ line, why }) => `  line ${formatCount(line)}: ${why}`);
-  return [`invalid: ${countOf(count, "line")}`, ...shown, ...others(count - shown.length)];
+function describeBadLines({ badLines, badLineCount: count }: Report, what: string): string {
+  const shown = badLines.slice(0, linesShown).map(({ line, why }) => printable(`  line ${line}: ${why}`));
+  return [`invalid: ${countOf(count, "line")}`, ...shown, ...others(count - shown.length), `nothing was ${what}`].join(
+    "\n",
+  );
 }
 
 function others(count: number): readonly string[] {

@@ -1,12 +1,12 @@
 /** Runs `quipu recount`, and reports what is wrong. */
 import { setTimeout as pause } from "node:timers/promises";
-import { type FileFormat, formatOf } from "@quipu/connectors/import-export/import-file";
+import { type FileFormat, formatOf } from "@quipu/connectors/import-export/file-formats";
+import { InputFile } from "@quipu/connectors/import-export/input-file";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { recount, type RecountResult } from "@quipu/connectors/recount/recount";
 import { type Truth, truthOfFile } from "@quipu/connectors/recount/truth";
 import { QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
-import { sizeOf } from "@quipu/platform/process/file-problem";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { respAddressOf } from "quipudb/admin/endpoint";
@@ -19,12 +19,41 @@ export interface RecountCommandOptions {
   readonly sql?: string;
   readonly prefix?: string;
   readonly repair?: boolean;
-  readonly recheckSeconds: number;
+  readonly zeroMissing?: boolean;
+  readonly fileIsCurrent?: boolean;
+  readonly recheckSeconds?: number;
   readonly format?: FileFormat;
 }
 
+/** The default wait for a comparison, which is longer than a request in flight takes. */
+const recheckSeconds = 5;
+/**
+ * The default wait for a repair from a database. An application's write that arrives after the repair counts twice, so
+ * this is twice as long as the SDKs retry one.
+ */
+const repairRecheckSeconds = 60;
+
 export async function runRecount(source: string, options: RecountCommandOptions): Promise<void> {
-  const truth = await truthOf(source, options);
+  const { sql, prefix = "", format = formatOf(source), fileIsCurrent = false } = options;
+  if (/^postgres(?:ql)?:\/\//.test(source)) {
+    if (sql === undefined)
+      throw new QuipuError("INVALID_CONFIGURATION", "--sql is required: a SELECT with two columns, name and value");
+    const { truthOfPostgres } = await import("@quipu/connectors/recount/postgres-truth");
+    const seconds = options.repair === true ? repairRecheckSeconds : recheckSeconds;
+    return await compare(truthOfPostgres(source, sql, prefix), options.recheckSeconds ?? seconds, options);
+  }
+  if (format === undefined) {
+    const text =
+      "the source must be a PostgreSQL address (postgresql://…) or a .csv or .jsonl file; use --format for other file names";
+    throw new QuipuError("INVALID_CONFIGURATION", text);
+  }
+  await InputFile.with(source, async (input) => {
+    const truth = await truthOfFile({ input, format }, prefix, fileIsCurrent);
+    await compare(truth, options.recheckSeconds ?? recheckSeconds, options);
+  });
+}
+
+async function compare(truth: Truth, waitSeconds: number, options: RecountCommandOptions): Promise<void> {
   const address = parseAddress(await respAddressOf(options.endpoint, process.env));
   const client = options.repair === true ? await connectParsed(address) : undefined;
   const reader = await QuipuReader.open(address);
@@ -35,9 +64,10 @@ export async function runRecount(source: string, options: RecountCommandOptions)
       reader,
       prefix: options.prefix,
       target: client,
+      zeroesMissing: options.zeroMissing === true,
       settle: async () => {
-        bar.note(`some counters differ; comparing them again in ${options.recheckSeconds} s`);
-        await pause(options.recheckSeconds * 1000);
+        bar.note(`some counters differ; comparing them again in ${waitSeconds} s`);
+        await pause(waitSeconds * 1000);
       },
       id: `recount ${new Date().toISOString()}`,
       onProgress: (compared) => bar.update(compared),
@@ -50,27 +80,6 @@ export async function runRecount(source: string, options: RecountCommandOptions)
     reader.close();
     await client?.close();
   }
-}
-
-async function truthOf(
-  source: string,
-  { sql, prefix, format = formatOf(source) }: RecountCommandOptions,
-): Promise<Truth> {
-  if (/^postgres(?:ql)?:\/\//.test(source)) {
-    if (sql === undefined)
-      throw new QuipuError("INVALID_CONFIGURATION", "--sql is required: a SELECT with two columns, name and value");
-    const { truthOfPostgres } = await import("@quipu/connectors/recount/postgres-truth");
-    return truthOfPostgres(source, sql, prefix ?? "");
-  }
-  if (format === undefined) {
-    const text =
-      "the source must be a PostgreSQL address (postgresql://…) or a .csv or .jsonl file; use --format for other file names";
-    throw new QuipuError("INVALID_CONFIGURATION", text);
-  }
-  if (source === "-")
-    throw new QuipuError("INVALID_CONFIGURATION", "a recount reads the file twice, so it cannot use standard input");
-  sizeOf(source);
-  return truthOfFile({ file: source, format });
 }
 
 /** Converts values to strings, because JSON has no exact 64-bit integers. */

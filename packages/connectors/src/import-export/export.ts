@@ -3,7 +3,8 @@
  * commands for Redis, which `redis-cli --pipe` reads.
  */
 import { appendCommand, encodeCommand, encodeUtf8, RespWriter } from "@quipu/protocol";
-import { csvHeader, writeCsvRow, writeJsonLine, writeKeyRuleLine, writePeriodLine } from "./file-formats.ts";
+import { csvHeader, writeCsvRow } from "./csv-format.ts";
+import { writeJsonLine, writeKeyRuleLine, writePeriodLine } from "./json-lines-format.ts";
 import type { BoundedEntry, QuipuReader } from "./quipu-reader.ts";
 
 export const exportFormats = ["jsonl", "csv", "redis"] as const;

@@ -1,4 +1,4 @@
-/** Imports a CSV or JSON lines file as a stream. Unusable lines are reported, and the others are imported. */
+/** Imports a CSV or JSON lines file as a stream. If any line is invalid or doubtful, nothing is imported. */
 import { decodeUtf8 } from "@quipu/protocol";
 import { QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
@@ -6,62 +6,15 @@ import { Window } from "../common/in-flight-window.ts";
 import { hasEnded } from "./make-changes.ts";
 import { createBounded, createField, isField, type Target } from "./create-entry.ts";
 import { shownText } from "./entry.ts";
-import { CsvReader, type FileRecord, LineProblem, readJsonLine, readLines } from "./file-formats.ts";
 import { changesOpenMax, weightOf } from "./limits.ts";
 import type { BoundedEntry } from "./quipu-reader.ts";
+import { checkFile, readRecords, type RecordFile } from "./read-file.ts";
 import { Report } from "./report.ts";
 
-/** The reason reported for expired entries. They may mean that the file has seconds instead of milliseconds. */
+/** The reason reported for expired entries. */
 const expired = "entry whose expiresAtMs is in the past";
 
-export const fileFormats = ["csv", "jsonl"] as const;
-export type FileFormat = (typeof fileFormats)[number];
-
-/** Returns the format that a file's extension indicates, or undefined if it is unknown. */
-export function formatOf(file: string): FileFormat | undefined {
-  if (/\.csv$/i.test(file)) return "csv";
-  return /\.(?:jsonl|ndjson|json)$/i.test(file) ? "jsonl" : undefined;
-}
-
-export interface ReadOptions {
-  readonly file: string;
-  readonly format: FileFormat;
-  readonly onBytes?: (bytes: number) => void;
-}
-
-/** Reads the records of a file. Bad lines are added to the report, with their line numbers. */
-export async function* readRecords(
-  { file, format, onBytes }: ReadOptions,
-  report: Report,
-): AsyncGenerator<FileRecord, void, undefined> {
-  const csv = new CsvReader();
-  /** The line on which the current row begins. */
-  let first = 0;
-  const attempt = (read: () => FileRecord | undefined): FileRecord | undefined => {
-    try {
-      return read();
-    } catch (error) {
-      if (!(error instanceof LineProblem)) throw error;
-      report.addBadLine(first, error.message);
-      return undefined;
-    }
-  };
-  for await (const { number, text } of readLines(file, onBytes)) {
-    if (!csv.isOpen) first = number;
-    if (!csv.isOpen && (text === "" || text === "\r")) continue;
-    const record = attempt(() => {
-      if (text === undefined) throw new LineProblem("not UTF-8 text, or too long");
-      return format === "csv" ? csv.read(text) : readJsonLine(text);
-    });
-    if (record !== undefined) yield record;
-  }
-  attempt(() => {
-    csv.finish();
-    return undefined;
-  });
-}
-
-export interface FileImportOptions extends ReadOptions {
+export interface FileImportOptions extends RecordFile {
   readonly target: Target & Pick<Client, "setRule">;
   /** If true, the file's values replace different values in Quipu. */
   readonly overwrites: boolean;
@@ -71,6 +24,8 @@ export interface FileImportOptions extends ReadOptions {
 export async function importFile(options: FileImportOptions): Promise<Report> {
   const { target, overwrites, onProgress } = options;
   const report = new Report();
+  await checkFile(options, report);
+  if (report.badLineCount > 0) return report;
   const window = new Window(changesOpenMax);
   const write = async (entry: BoundedEntry): Promise<void> => {
     if (!window.hasRoom) await window.room();
@@ -89,7 +44,7 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
     };
     window.add(target.run([command, name, ...properties.split(" ")]).catch(onError));
   };
-  for await (const record of readRecords(options, report)) {
+  for await (const { record } of readRecords(options)) {
     if ("properties" in record) {
       if ("key" in record) await setOwn("Q.BOUND", record.key, record.properties);
       else if ("customer" in record) await setOwn("Q.PERIOD", record.customer, record.properties);

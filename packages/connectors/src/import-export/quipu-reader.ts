@@ -218,6 +218,18 @@ export class QuipuReader {
     });
   }
 
+  /** Returns those of the counters that have open holds. */
+  async withHolds(keys: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
+    const replies = await this.#link.ask(keys.length, (out) => {
+      for (const key of keys) appendCommand(out, ["Q.HOLDS", "KEY", key, "COUNT", "1"]);
+    });
+    return keys.filter((_, index) => {
+      const reply = replies[index];
+      if (reply instanceof ReplyError) throw refusal("Quipu", "a read", reply);
+      return itemsOf(reply).length > 0;
+    });
+  }
+
   async #readKeys(keys: readonly Uint8Array[]): Promise<readonly (Entry | undefined)[]> {
     const replies = await this.#ask(keys, [["PEXPIRETIME"]]);
     return keys.map((key, index) => entryOf(key, replies, index));

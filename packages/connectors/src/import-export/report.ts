@@ -4,7 +4,7 @@ import type { Reply } from "quipudb-client";
 import { type Entry, shownName, shownText, shownValue } from "./entry.ts";
 import { namedMax } from "./limits.ts";
 
-export interface BadLine {
+interface BadLine {
   readonly line: number;
   readonly why: string;
 }

@@ -11,6 +11,7 @@ import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
 import type { Collection } from "../import-export/collections.ts";
 import { integerOf, shownText } from "../import-export/entry.ts";
+import { plainName } from "../import-export/near-names.ts";
 import type { QuipuReader } from "../import-export/quipu-reader.ts";
 import { refused } from "../import-export/report.ts";
 import { type Pending, type TrueCount, type Truth, unusable } from "./truth.ts";
@@ -39,7 +40,7 @@ export interface RecountResult {
 
 export interface RecountOptions {
   readonly truth: Truth;
-  readonly reader: Pick<QuipuReader, "read" | "pages" | "collectionsOf">;
+  readonly reader: Pick<QuipuReader, "read" | "pages" | "collectionsOf" | "withHolds">;
   /**
    * Counters with this prefix that the truth does not name should be 0. If undefined, only the named counters are
    * compared.
@@ -47,6 +48,8 @@ export interface RecountOptions {
   readonly prefix: string | undefined;
   /** The client that makes the repairs. If undefined, the recount only compares. */
   readonly target: Pick<Client, "transaction"> | undefined;
+  /** True if the user confirms that the counters which the truth does not name are wrong, however many they are. */
+  readonly zeroesMissing: boolean;
   /** Waits between the two comparisons. */
   readonly settle: () => Promise<void>;
   /** The id of this recount, which is part of the idempotency keys. */
@@ -78,7 +81,9 @@ export async function recount(options: RecountOptions): Promise<RecountResult> {
   await keepUnchanged(options, again, differing, result);
   notePending(differing, lasting);
   await noteCollections(options.reader, result.drifts);
-  if (options.target !== undefined) await repair(options.target, options.id, result);
+  if (options.target === undefined) return result;
+  await noteHolds(options.reader, result.drifts);
+  await repair(options.target, options.id, result);
   return result;
 }
 
@@ -90,7 +95,8 @@ async function findDiffering(
   const { reader, prefix, onProgress } = options;
   const differing = new Map<string, Drift>();
   const named = new Set<string>();
-  const compare = async (page: readonly TrueCount[]): Promise<void> => {
+  /** Resolves to the number of those counters that Quipu has. */
+  const compare = async (page: readonly TrueCount[]): Promise<number> => {
     const values = await valuesOf(
       reader,
       page.map(({ key }) => key),
@@ -101,27 +107,53 @@ async function findDiffering(
     }
     result.compared += page.length;
     onProgress?.(result.compared);
+    return values.filter((value) => value !== undefined).length;
   };
+  let foundCount = 0;
   for await (const page of pagesOf(rows)) {
     if (prefix !== undefined) for (const { key } of page) if (key.startsWith(prefix)) named.add(key);
     if (named.size > namesMax)
       throw unusable("the source", `the source has more than ${namesMax} counters; use a longer --prefix`);
-    await compare(page);
+    foundCount += await compare(page);
   }
   if (prefix === undefined) return differing;
-  if (result.compared === 0 && options.target !== undefined) {
-    throw unusable(
-      "the source",
-      `it is empty, so --repair would set every counter under ${prefix} to 0. If you intend that, add one row with the value 0`,
-    );
-  }
+  const unnamed: string[] = [];
   for await (const page of reader.pages(prefix)) {
     const missing = page.filter(
       ({ key, field, value }) => field === undefined && integerOf(value) !== undefined && !named.has(textOf(key)),
     );
     await compare(missing.map(({ key }) => ({ key: textOf(key), value: 0n })));
+    for (const { key } of missing) if (differing.has(textOf(key))) unnamed.push(textOf(key));
   }
+  if (options.target !== undefined && !options.zeroesMissing) refuseDoubtfulZeros(differing, unnamed, foundCount);
   return differing;
+}
+
+/**
+ * Refuses to set the counters that the truth does not name to 0 if the truth is more likely wrong than they are: it knows
+ * fewer than half of the counters, or spells one of them differently.
+ */
+function refuseDoubtfulZeros(
+  differing: ReadonlyMap<string, Drift>,
+  unnamed: readonly string[],
+  foundCount: number,
+): void {
+  const refusal = (why: string): QuipuError =>
+    unusable("the source", `${why}. Nothing was repaired. If the source is right, add --zero-missing`);
+  if (unnamed.length > foundCount) {
+    const share = `${unnamed.length} of ${unnamed.length + foundCount} counters`;
+    throw refusal(`it lacks ${share}, such as ${unnamed[0]}, which --repair would set to 0`);
+  }
+  const byPlainName = new Map(unnamed.map((key) => [plainKey(key), key]));
+  for (const { key, quipu } of differing.values()) {
+    const similar = quipu === null ? byPlainName.get(plainKey(key)) : undefined;
+    if (similar !== undefined) throw refusal(`it has ${key}, but Quipu has ${similar}, which --repair would set to 0`);
+  }
+}
+
+/** Removes what databases and spreadsheets change in a name: letter case, accents, punctuation and leading zeros. */
+function plainKey(key: string): string {
+  return plainName(key.normalize("NFKD").replaceAll(/(?<!\d)0+(?=\d)/g, ""));
 }
 
 /**
@@ -196,6 +228,15 @@ async function noteCollections(reader: Pick<QuipuReader, "collectionsOf">, drift
       drift.type = type;
       drift.problem = `it is a ${type} in Quipu, not a counter`;
     }
+  }
+}
+
+/** Marks the drifts whose counter has a hold. Its work may be in the truth, while its settlement is still being retried. */
+async function noteHolds(reader: Pick<QuipuReader, "withHolds">, drifts: readonly Drift[]): Promise<void> {
+  for await (const page of pagesOf(drifts.filter(({ problem }) => problem === undefined))) {
+    const held = new Set((await reader.withHolds(page.map(({ key }) => encodeUtf8(key)))).map(textOf));
+    for (const drift of page)
+      if (held.has(drift.key)) drift.problem = "it has an open hold; repair after that has ended";
   }
 }
 

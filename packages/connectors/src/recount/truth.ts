@@ -2,7 +2,7 @@
 import { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { integerOf } from "../import-export/entry.ts";
-import { type ReadOptions, readRecords } from "../import-export/import-file.ts";
+import { checkFile, readRecords, type RecordFile } from "../import-export/read-file.ts";
 import { Report } from "../import-export/report.ts";
 
 export interface TrueCount {
@@ -29,28 +29,39 @@ export interface Truth {
   readonly rows: (onPending?: (pending: Pending) => void) => AsyncIterable<TrueCount>;
 }
 
-export function truthOfFile(options: ReadOptions): Truth {
+/**
+ * Checks a file, whose keys must all begin with `prefix`.
+ * @param isCurrent the user's word that nothing was counted since the file was written
+ */
+export async function truthOfFile(file: RecordFile, prefix: string, isCurrent: boolean): Promise<Truth> {
+  const refusal = (line: number, why: string): QuipuError => unusable(file.input.name, `line ${line}: ${why}`);
+  const report = new Report();
+  await checkFile(file, report);
+  const [bad] = report.badLines;
+  if (bad !== undefined) throw refusal(bad.line, bad.why);
   return {
-    async *rows() {
-      const report = new Report();
-      for await (const record of readRecords(options, report)) {
-        checkLines(options.file, report);
+    async *rows(onPending) {
+      for await (const { line, record } of readRecords(file)) {
         if ("properties" in record) continue;
         const key = decodeUtf8(record.key);
+        if (!key.startsWith(prefix))
+          throw refusal(line, `${key} does not begin with --prefix ${prefix}; a file must have the whole keys`);
         if (record.field !== undefined)
-          throw unusable(options.file, `${key} is a ${record.memberOf ?? "hash"}, and only counters are compared`);
+          throw refusal(line, `${key} is a ${record.memberOf ?? "hash"}, and only counters are compared`);
         const value = integerOf(record.value);
-        if (value === undefined) throw unusable(options.file, `the value of ${key} is not a 64-bit integer`);
+        if (value === undefined) throw refusal(line, `the value of ${key} is not a 64-bit integer`);
         yield { key, value };
       }
-      checkLines(options.file, report);
+      if (!isCurrent) onPending?.(countedSince);
     },
   };
 }
 
-function checkLines(file: string, { badLines: [bad] }: Report): void {
-  if (bad !== undefined) throw unusable(file, `line ${bad.line}: ${bad.why}`);
-}
+const countedSince: Pending = {
+  id: "file",
+  keys: undefined,
+  why: "this would undo all counts since the file; if none, add --file-is-current",
+};
 
 export function unusable(source: string, why: string): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", `${source} cannot be compared: ${why}`);

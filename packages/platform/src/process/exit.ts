@@ -1,5 +1,6 @@
 /** Exit codes, which scripts may rely on: 0 success, 1 failure (or a difference was found), 2 wrong usage. */
 import { type ErrorCode, QuipuError } from "@quipu/core";
+import { inertText } from "../terminal/inert-text.ts";
 
 export const exitFailure = 1;
 export const exitUsage = 2;
@@ -30,6 +31,6 @@ export function exitCodeOf(error: unknown): number {
 
 /** Formats an error as one line. An unexpected error also shows its stack trace. */
 export function describeError(error: unknown): string {
-  if (error instanceof QuipuError) return `quipu: ${error.message} [${error.code}]`;
-  return `quipu: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`;
+  if (error instanceof QuipuError) return inertText(`quipu: ${error.message} [${error.code}]`);
+  return inertText(`quipu: ${error instanceof Error ? (error.stack ?? error.message) : String(error)}`);
 }

@@ -19,18 +19,24 @@ export function readTextFile(file: string): string {
 }
 
 /**
- * Decodes the content of `file`, without a byte order mark.
+ * Decodes the content of `file`, without a byte order mark. A null byte is valid UTF-8, but comes from UTF-16 or from a
+ * damaged file.
  * @throws {QuipuError} INVALID_CONFIGURATION, with the first line that is not UTF-8 text.
  */
 export function decodeText(bytes: Buffer, file: string): string {
+  return decodeLines(bytes, file, 1, (part) => isUtf8(part) && !part.includes(0));
+}
+
+/** Like {@link decodeText}, for the lines of a file from `firstLine` on. By default, they may contain null bytes. */
+export function decodeLines(
+  bytes: Buffer,
+  file: string,
+  firstLine: number,
+  isText: (bytes: Buffer) => boolean = isUtf8,
+): string {
   if (isText(bytes)) return new TextDecoder().decode(bytes);
   // Latin-1 has one character for each byte, so each line keeps its bytes.
   const lines = bytes.toString("latin1").split(/\r\n?|\n/);
-  const line = lines.findIndex((each) => !isText(Buffer.from(each, "latin1"))) + 1;
+  const line = firstLine + lines.findIndex((each) => !isText(Buffer.from(each, "latin1")));
   throw new QuipuError("INVALID_CONFIGURATION", `${file}, line ${line}: not UTF-8 text; save the file as UTF-8`);
-}
-
-/** A null byte is valid UTF-8, but comes from UTF-16 or from a damaged file. */
-function isText(bytes: Buffer): boolean {
-  return isUtf8(bytes) && !bytes.includes(0);
 }

@@ -36,7 +36,7 @@ export function formatPairs(pairs: readonly (readonly [string, string])[]): stri
 }
 
 /** A counter's name must neither control the reader's terminal, nor look like another one. */
-const printable = (text: string): string => visibleText(stripVTControlCharacters(text));
+export const printable = (text: string): string => visibleText(stripVTControlCharacters(text));
 
 function shorten(text: string): string {
   if (text.length <= cellCharactersMax) return text;

@@ -37,11 +37,14 @@ function isoTime(ms: string): string {
   return text;
 }
 
+/** Matches a cell that a spreadsheet may run. */
+export const formulaStart: RegExp = /^[\s\p{Cc}=+\-@＝＋－＠]/u;
+
 /**
  * Customers choose parts of their keys, and a spreadsheet would run one that begins like a formula. Such a key gets an
  * apostrophe, and so does one that begins with an apostrophe, so that a program can undo it. Every key is quoted, because
  * some spreadsheets also split at semicolons and tabs.
  */
 function keyField(key: string): string {
-  return `"${/^[\s\p{Cc}'=+\-@＝＋－＠]/u.test(key) ? "'" : ""}${key.replaceAll('"', '""')}"`;
+  return `"${formulaStart.test(key) || key.startsWith("'") ? "'" : ""}${key.replaceAll('"', '""')}"`;
 }

@@ -1,0 +1,102 @@
+/**
+ * The content of one line of a file: a counter, a string, a field, a member, or a rule. CSV and JSON lines have the same
+ * fields, and `quipu export` writes them as `quipu import` reads them.
+ */
+import { int64Parse } from "@quipu/core";
+import { encodeUtf8, utf8Length } from "@quipu/protocol";
+import { noValue, scoreValue } from "./entry.ts";
+import { keyBytesMax, memberBytesMax, stringBytesMax } from "./limits.ts";
+import type { BoundedEntry, KeyRuleRecord, PeriodRecord } from "./quipu-reader.ts";
+
+export interface RuleRecord {
+  readonly rule: string;
+  /** The properties in the syntax of `Q.RULE SET`. */
+  readonly properties: string;
+}
+
+export type FileRecord = BoundedEntry | RuleRecord | KeyRuleRecord | PeriodRecord;
+
+export const fieldNames = ["key", "value", "expiresAtMs", "min", "max", "field", "member", "score"] as const;
+export type FieldName = (typeof fieldNames)[number];
+
+/** Thrown if a line cannot be used; the message says why. */
+export class LineProblem extends Error {}
+
+export type Fields = Readonly<Partial<Record<FieldName, string | undefined>>>;
+
+/** Converts the fields of a line to an entry. An empty expiry or bound counts as missing. */
+export function entryFrom(fields: Fields): BoundedEntry {
+  const { key, field, value, expiresAtMs, min, max } = fields;
+  if (fields.member !== undefined) return memberFrom(fields.member, fields);
+  if (key === undefined) throw new LineProblem("the key is missing");
+  if (value === undefined) throw new LineProblem("the value is missing");
+  if (field !== undefined && (min ?? "") + (max ?? "") !== "") {
+    throw new LineProblem("a hash field cannot have its own bounds");
+  }
+  const bounds = { min: boundFrom("min", min), max: boundFrom("max", max) };
+  if (isBound(bounds.min) && isBound(bounds.max) && BigInt(bounds.min) > BigInt(bounds.max))
+    throw new LineProblem(`min is ${min}, which is above max, ${max}`);
+  return {
+    key: bytesOf(key, keyBytesMax, "key"),
+    ...(field === undefined ? {} : { field: bytesOf(field, keyBytesMax, "field") }),
+    value: bytesOf(value, stringBytesMax, "value"),
+    expiresAtMs: expiresAtMs === undefined || expiresAtMs === "" ? null : timeFrom(expiresAtMs),
+    min: bounds.min,
+    max: bounds.max,
+  };
+}
+
+const isBound = (bound: string | null): bound is string => bound !== null && bound !== "NONE";
+
+/** A member with a score belongs to a sorted set, and one without to a set. */
+function memberFrom(member: string, { key, expiresAtMs, score = "", field, value, min, max }: Fields): BoundedEntry {
+  if ([field, value, min, max].join("") !== "") throw new LineProblem("a member cannot have a field, value or bounds");
+  const stored = score === "" ? noValue : scoreValue(score);
+  if (stored === undefined) throw new LineProblem(`the score is not a number: ${score}`);
+  return {
+    ...entryFrom({ key, expiresAtMs, value: "" }),
+    field: bytesOf(member, memberBytesMax, "member"),
+    memberOf: score === "" ? "set" : "zset",
+    value: stored,
+  };
+}
+
+export function bytesOf(text: string, bytesMax: number, what: string): Uint8Array {
+  if (utf8Length(text) > bytesMax) throw new LineProblem(`the ${what} is longer than ${bytesMax} bytes`);
+  return encodeUtf8(text);
+}
+
+/** As milliseconds, this is in 1973. As seconds, it is in the year 5138. */
+const timeMsMin = 1e11;
+
+/** Parses a Unix time in milliseconds. Quipu accepts up to 2^52, but a key with the longest lifetime ends later. */
+function timeFrom(text: string): number {
+  const time = /^\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
+  if (!Number.isSafeInteger(time)) throw new LineProblem(`expiresAtMs is not a Unix time in milliseconds: ${text}`);
+  if (time < timeMsMin) throw new LineProblem(`expiresAtMs is ${text}, which looks like seconds; write milliseconds`);
+  return Math.min(time, 2 ** 52);
+}
+
+function boundFrom(name: string, text: string | undefined): string | null {
+  if (text === undefined || text === "") return null;
+  if (text !== "NONE" && int64Parse(encodeUtf8(text)) === undefined) {
+    throw new LineProblem(`${name} is neither a 64-bit integer nor NONE: ${text}`);
+  }
+  return text;
+}
+
+/** A record, or the reason why there is none, with the number of the line on which it begins. */
+export interface FileLine {
+  readonly line: number;
+  readonly content: FileRecord | LineProblem;
+}
+
+/** Returns what `read` returns, or the {@link LineProblem} that it throws. */
+export function attempt(line: number, read: () => FileRecord): FileLine {
+  try {
+    return { line, content: read() };
+  } catch (error) {
+    if (error instanceof LineProblem) return { line, content: error };
+    throw error;
+  }
+}

@@ -1,0 +1,89 @@
+/** Reads the records of a CSV or JSON lines file, and checks all of them before any is used. */
+import { hash } from "node:crypto";
+import { QuipuError } from "@quipu/core";
+import { readCsv } from "./csv-format.ts";
+import { nameText, shownName } from "./entry.ts";
+import type { FileFormat } from "./file-formats.ts";
+import { type FileLine, type FileRecord, LineProblem } from "./file-record.ts";
+import type { InputFile } from "./input-file.ts";
+import { readJsonLines } from "./json-lines-format.ts";
+import { namedMax } from "./limits.ts";
+import type { BoundedEntry } from "./quipu-reader.ts";
+import type { Report } from "./report.ts";
+
+export interface RecordFile {
+  readonly input: InputFile;
+  readonly format: FileFormat;
+  /** True if the cells of a CSV file are taken as they are. */
+  readonly isVerbatim?: boolean | undefined;
+}
+
+function linesOf({ input, format, isVerbatim = false }: RecordFile): AsyncIterable<readonly FileLine[]> {
+  return format === "csv" ? readCsv(input, isVerbatim) : readJsonLines(input);
+}
+
+/**
+ * Reads the whole file, and adds each line that is invalid or doubtful to the report.
+ * @throws QuipuError INVALID_CONFIGURATION if the file is not UTF-8, or its header is missing or doubtful
+ */
+export async function checkFile(file: RecordFile, report: Report): Promise<void> {
+  // The CSV parser would replace invalid bytes.
+  if (file.format === "csv") for await (const _ of file.input.lines());
+  // Names would not fit into memory, so only their hashes are kept.
+  let hashes = new Float64Array(1024);
+  let count = 0;
+  for await (const lines of linesOf(file)) {
+    for (const { line, content } of lines) {
+      if (content instanceof LineProblem) report.addBadLine(line, content.message);
+      else if (mustBeUnique(content)) {
+        if (count === hashes.length) hashes = doubled(hashes);
+        hashes[count++] = hashOf(content);
+      }
+    }
+  }
+  const repeated = hashes
+    .subarray(0, count)
+    .sort()
+    .filter((each, index, all) => each === all[index - 1]);
+  if (repeated.length > 0) await reportRepeats(file, new Set(repeated.subarray(0, namedMax)), report);
+}
+
+/** Of two values for one counter, neither can be chosen. An export of a sorted set that changes may repeat members. */
+function mustBeUnique(content: FileLine["content"]): content is BoundedEntry {
+  return "value" in content && content.memberOf === undefined;
+}
+
+function hashOf(entry: BoundedEntry): number {
+  return Number.parseInt(hash("sha256", nameText(entry)).slice(0, 13), 16);
+}
+
+function doubled(numbers: Float64Array): Float64Array<ArrayBuffer> {
+  const larger = new Float64Array(2 * numbers.length);
+  larger.set(numbers);
+  return larger;
+}
+
+async function reportRepeats(file: RecordFile, suspects: ReadonlySet<number>, report: Report): Promise<void> {
+  const firstLines = new Map<string, number>();
+  for await (const lines of linesOf(file)) {
+    for (const { line, content } of lines) {
+      if (!mustBeUnique(content) || !suspects.has(hashOf(content))) continue;
+      const first = firstLines.get(nameText(content));
+      if (first === undefined) firstLines.set(nameText(content), line);
+      else report.addBadLine(line, `${shownName(content)} is already on line ${first}; keep one of the two`);
+    }
+  }
+}
+
+/** Reads the records of a file that has passed {@link checkFile}, with the numbers of their lines. */
+export async function* readRecords(
+  file: RecordFile,
+): AsyncGenerator<{ readonly line: number; readonly record: FileRecord }, void, undefined> {
+  for await (const lines of linesOf(file)) {
+    for (const { line, content } of lines) {
+      if (content instanceof LineProblem)
+        throw new QuipuError("INVALID_CONFIGURATION", `${file.input.name} changed while it was read, at line ${line}`);
+      yield { line, record: content };
+    }
+  }
+}
