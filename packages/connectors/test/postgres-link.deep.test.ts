@@ -47,6 +47,21 @@ describe.skipIf(postgresMissing() !== undefined)("the connection to PostgreSQL",
     }, waitMsMax);
   }
 
+  test("of several servers, the primary is used; a standby only if there is none, and the URL allows it", async () => {
+    const [first, second] = postgres.endpoints.map((endpoint) => new URL(endpoint).host);
+    const isStandby = (hosts: string, query = ""): Promise<unknown> =>
+      linkTo(`postgres://postgres@${hosts}/postgres${query}`, { name: "list" }).query(
+        "SELECT pg_is_in_recovery() AS is",
+      );
+    expect(await isStandby(`${second},${first}`)).toEqual([{ is: false }]);
+    expect(await isStandby(`${second},${second}`)).toEqual([{ is: true }]);
+    await expect(isStandby(`${second}`, "?target_session_attrs=read-write")).rejects.toThrow(/is a standby/);
+    await expect(isStandby(`${first}`, "?sslmode=require")).rejects.toMatchObject({
+      message: expect.stringContaining("sslmode=disable"),
+      cause: { code: "INVALID_CONFIGURATION" },
+    });
+  });
+
   test("a statement that gets no answer in time does not go on waiting in the server", async () => {
     await client.query("CREATE TABLE held AS SELECT 1 AS id");
     const other = await connect(primary);

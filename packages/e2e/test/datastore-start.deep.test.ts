@@ -99,7 +99,7 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       start(["--datastore", url], { QUIPU_DATASTORE_PASSWORD: password });
     await expectRefusal(at("127.0.0.1:5432"), /expected postgres:\/\/user@host\/database/);
     await expectRefusal(at(`${server}/postgres?search_path=shop`), /supported parameters: schema, sslmode/);
-    await expectRefusal(at(`${server}/postgres`), /check the user and sslmode in the URL/);
+    await expectRefusal(at(`${server}/postgres?sslmode=disable`), /check the user and sslmode in the URL/);
     await expectRefusal(at(`${server}/postgres?${tls}`, "wrong"), /check the user and the password/);
     await expectRefusal(at(`${server}/shop?${tls}`), /check the database in the URL/);
     // A database can be read-only for a while, so the node waits.

@@ -6,12 +6,11 @@
 import { randomBytes } from "node:crypto";
 import { rmSync } from "node:fs";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
-import { QuipuError } from "@quipu/core";
+import { PostgresLink } from "@quipu/connectors/outbox/postgres-link";
 import type { ProgressOutput } from "@quipu/platform/terminal/progress";
 import { formatCount } from "@quipu/platform/terminal/table";
 import { postgresMissing, startPostgres } from "@quipu/processes";
 import { delay } from "@quipu/testkit/delay";
-import pg from "pg";
 import { parseDatastoreUrl } from "quipudb/config/datastore-url";
 import { connect } from "quipudb-client";
 import type { DemoResources } from "./demo.ts";
@@ -40,7 +39,6 @@ const callers = 64;
 const shards = 5;
 /** On a busy machine, a node takes some seconds to start. Additions wait for it instead of failing. */
 const timeoutMs = 90_000;
-const connectTimeoutMs = 5_000;
 const pollMs = 100;
 /** The time for which the cluster runs undisturbed after each event. */
 const calmMs = 1_500;
@@ -138,26 +136,14 @@ async function newSchema(url: string, resources: DemoResources): Promise<string>
   return `${address}?${parameters.toString()}`;
 }
 
-/** Runs a statement on the first server of the URL that takes it. */
 async function execute(url: string, statement: string): Promise<void> {
-  const { endpoints, text, password = process.env["QUIPU_DATASTORE_PASSWORD"] } = parseDatastoreUrl(url, "the URL");
-  const parameters = [...new URLSearchParams(url.split("?")[1])].filter(([name]) => name.startsWith("ssl"));
-  const problems: string[] = [];
-  for (const endpoint of endpoints) {
-    const address = new URL(endpoint);
-    address.password = encodeURIComponent(password ?? "");
-    for (const [name, value] of parameters) address.searchParams.set(name, value);
-    // Makes `sslmode` mean what it does for psql and Quipu.
-    address.searchParams.set("uselibpqcompat", "true");
-    const client = new pg.Client({ connectionString: address.href, connectionTimeoutMillis: connectTimeoutMs });
-    try {
-      await client.connect();
-      return void (await client.query(statement));
-    } catch (error) {
-      problems.push((error as Error).message || String((error as NodeJS.ErrnoException).code));
-    } finally {
-      await client.end();
-    }
+  const password = process.env["QUIPU_DATASTORE_PASSWORD"];
+  const separator = url.includes("?") ? "&" : "?";
+  const address = password === undefined ? url : `${url}${separator}password=${encodeURIComponent(password)}`;
+  const link = new PostgresLink({ address, name: "quipu demo" });
+  try {
+    await link.query(statement);
+  } finally {
+    await link.close();
   }
-  throw new QuipuError("INVALID_CONFIGURATION", `${statement} failed in ${text}: ${problems.join("; ")}`);
 }

@@ -26,8 +26,8 @@ export interface Failure {
  * SQLSTATE or its class, and the matching error code. https://www.postgresql.org/docs/current/errcodes-appendix.html
  */
 const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] = [
-  { state: "28", code: "INVALID_CONFIGURATION" }, // user or password
-  { state: "3D000", code: "INVALID_CONFIGURATION" }, // no such database
+  { state: "28", code: "INVALID_CONFIGURATION" }, // user or password, from a pooler that logs in late
+  { state: "3D000", code: "INVALID_CONFIGURATION" }, // no such database, likewise
   { state: "42501", code: "INVALID_CONFIGURATION" }, // no privilege
   { state: "53100", code: "LOG_FULL" }, // the disk is full
   { state: "42", code: "LOG_CORRUPT" }, // a table or column is missing
@@ -42,7 +42,6 @@ const refusals: readonly { readonly state: string; readonly code: ErrorCode }[] 
 const advice: Readonly<Record<string, string>> = {
   ENOTFOUND: "check the host in the URL",
   ECONNREFUSED: "check the host and port in the URL, and that the server is running",
-  "28P01": "check the user and the password in QUIPU_DATASTORE_PASSWORD, or a server's --datastore-password-file",
   "28000": "check the user and sslmode in the URL, and the server's pg_hba.conf",
   "3D000": "check the database in the URL, or create it",
   "42501": "the role must own Quipu's schema and its tables: CREATE SCHEMA name AUTHORIZATION role",
@@ -53,7 +52,15 @@ const advice: Readonly<Record<string, string>> = {
   "53300": "each node needs five connections: raise the limit, or use PgBouncer",
 };
 
+const datastorePassword = "QUIPU_DATASTORE_PASSWORD, or a server's --datastore-password-file";
 const noTlsAdvice = "enable ssl on the server, or connect without encryption: sslmode=disable in the URL";
+
+/** The server wants a login without the channel binding that the address requires. */
+export class UnboundLogin extends Error {
+  constructor() {
+    super("channel_binding is require, but the server does not log in with TLS and SCRAM-SHA-256-PLUS");
+  }
+}
 
 /** The SQLSTATEs of a conflict with another transaction. The statement did nothing, and can be repeated at once. */
 export const conflicts: readonly string[] = ["40001", "40P01"];
@@ -62,22 +69,25 @@ export const conflicts: readonly string[] = ["40001", "40P01"];
 export const readOnly = "25006";
 
 /**
- * True if the server ended the connection (57P01 to 57P05), and for all connection errors, including those that
- * PgBouncer reports.
+ * True if the error does not prove a rollback: the server ended the connection (57P), the connection failed (08), the
+ * server does not know either (40003), or a pooler or the server failed inside (58, XX000). A pooler that has lost the
+ * server may keep its client's connection.
  */
 function isLost(state: string | undefined): boolean {
-  return state === undefined || state.startsWith("08") || state.startsWith("57P");
+  return state === undefined || /^(?:08|57P|58|40003|XX000)/.test(state);
 }
 
 export function stateOf(error: unknown): string | undefined {
   return error instanceof pg.DatabaseError ? error.code : undefined;
 }
 
-/** Interprets a failure to connect. Nothing was sent. */
-export function connectFailure(endpoint: string, error: unknown): Failure {
+/** Interprets a failure to connect. Nothing was sent. `passwordSetting` says where the password is set. */
+export function connectFailure(endpoint: string, error: unknown, passwordSetting?: string): Failure {
   const state = stateOf(error);
-  const code = isLost(state) ? (isLoginError(error) ? "INVALID_CONFIGURATION" : undefined) : codeOf(state);
-  return { message: textOf(endpoint, error), code, isUntouched: true, state, cause: error };
+  // A login says nothing about Quipu's tables. 22 and 42 are for invalid settings of the session, and for privileges.
+  const isRefused = isLoginError(error) || refusesPassword(error) || /^(?:22|28|3D|42)/.test(state ?? "");
+  const code = isRefused ? "INVALID_CONFIGURATION" : undefined;
+  return { message: textOf(endpoint, error, passwordSetting), code, isUntouched: true, state, cause: error };
 }
 
 /**
@@ -128,21 +138,33 @@ function codeOf(state: string | undefined): ErrorCode | undefined {
  * True for errors of certificates and passwords. node-postgres detects some of them itself, and reports them without a
  * code.
  */
-function isLoginError(error: unknown): boolean {
+export function isLoginError(error: unknown): boolean {
   const { code = "", message } = error as NodeJS.ErrnoException;
-  return /CERT|SELF_SIGNED|UNABLE_TO|^ERR_SSL|^ERR_TLS/.test(code) || /does not support SSL|^SASL: /.test(message);
+  if (error instanceof UnboundLogin || lacksTls(error)) return true;
+  return /CERT|SELF_SIGNED|UNABLE_TO|^ERR_SSL|^ERR_TLS/.test(code) || /^SASL: |^Unknown authentication/.test(message);
 }
 
-function textOf(endpoint: string, error: unknown): string {
+export function lacksTls(error: unknown): boolean {
+  return /does not support SSL/.test((error as Error).message);
+}
+
+function textOf(endpoint: string, error: unknown, passwordSetting: string = datastorePassword): string {
   const { message, code = "" } = error as NodeJS.ErrnoException;
   // A host with several addresses fails with one error for each.
   const inner = error instanceof AggregateError ? (error.errors[0] as Error | undefined)?.message : undefined;
   if (/client password must be/.test(message))
-    return `postgresql ${endpoint}: the server requires a password (set QUIPU_DATASTORE_PASSWORD)`;
-  const how = /does not support SSL/.test(message)
-    ? noTlsAdvice
-    : /SELF_SIGNED|UNABLE_TO_/.test(code)
-      ? "add sslrootcert=FILE to the URL, with the certificate of the database's authority"
-      : advice[message.startsWith("SASL: ") ? "28P01" : code];
+    return `postgresql ${endpoint}: the server requires a password (set ${passwordSetting})`;
+  const how = adviceOn(error, passwordSetting);
   return `postgresql ${endpoint}: ${message || inner || code}${how === undefined ? "" : ` (${how})`}`;
+}
+
+function adviceOn(error: unknown, passwordSetting: string): string | undefined {
+  const { message, code = "" } = error as NodeJS.ErrnoException;
+  if (lacksTls(error)) return noTlsAdvice;
+  if (refusesPassword(error) || message.startsWith("SASL: "))
+    return `check the user and the password in the URL or in ${passwordSetting}`;
+  if (message.startsWith("Unknown authentication")) return "Quipu logs in only with a password or a certificate";
+  if (/SELF_SIGNED|UNABLE_TO_/.test(code))
+    return "add sslrootcert=FILE to the URL, with the certificate of the database's authority";
+  return advice[code];
 }

@@ -2,7 +2,8 @@
  * Implements the datastore port on PostgreSQL. Also exports the helpers that other clients of PostgreSQL
  * share.
  */
-export { cancelStatement } from "./client.ts";
+export { type Connection, type ConnectionSettings, endpointOf, openConnection } from "./connection.ts";
+export { connectFailure } from "./failure.ts";
 export { LogMarks } from "./log-marks.ts";
-export type { PostgresqlOptions, Replication } from "./options.ts";
+export type { PostgresqlOptions, PostgresqlServer, Replication, SslMode } from "./options.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

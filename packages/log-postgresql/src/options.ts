@@ -12,26 +12,34 @@ export interface PostgresqlTls {
   readonly key?: string | undefined;
 }
 
+export type SslMode = "disable" | "allow" | "prefer" | "require" | "verify-ca" | "verify-full";
+
+/** How to reach one server. The fields mean what libpq's parameters mean. */
+export interface PostgresqlServer {
+  /** A name, an IP address without brackets, or the directory of a Unix socket. */
+  readonly host: string;
+  readonly port: number;
+  readonly user: string;
+  readonly database: string;
+  readonly sslMode: SslMode;
+  readonly sslNegotiation?: "postgres" | "direct" | undefined;
+  readonly channelBinding?: "disable" | "prefer" | "require" | undefined;
+  readonly connectTimeoutMs?: number | undefined;
+  /** Further fields of the startup message, such as `application_name` and `options`. */
+  readonly startup?: Readonly<Record<string, string>>;
+}
+
 export interface PostgresqlOptions {
-  /**
-   * `postgres://user@host:port/database?sslmode=...`, without a password. May list a primary and its standbys, in any
-   * order; the client finds out which one accepts writes.
-   */
-  readonly endpoints: readonly string[];
+  /** May list a primary and its standbys, in any order; the client finds out which one accepts writes. */
+  readonly servers: readonly PostgresqlServer[];
   /** All tables of Quipu are in this schema. Default: `quipu`. */
   readonly schema?: string;
-  /**
-   * The login. `name` overrides the user name in the endpoints. `passwords` returns one, or two while one replaces the
-   * other.
-   */
-  readonly user?: { readonly name?: string | undefined; readonly passwords: () => readonly string[] };
-  /** With certificates, `sslmode` is `verify-full` unless an endpoint says otherwise. */
+  /** Returns one password, or two while one replaces the other. */
+  readonly passwords?: (() => readonly string[]) | undefined;
   readonly tls?: () => PostgresqlTls;
   readonly clock: Clock;
   /** Timeout of a statement. Default: 5 s, enough for a standby to be promoted. */
   readonly requestTimeoutMs?: number;
-  /** The time that a call waits for a connection. Default: 3 s. */
-  readonly connectTimeoutMs?: number;
   /** Maximum size of one value. Default: 1 MiB. */
   readonly valueBytesMax?: number;
   /** The minimum time from a deletion to the vacuum that frees its space. Default: 5 s. */

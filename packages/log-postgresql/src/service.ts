@@ -114,9 +114,11 @@ class Service implements PostgresqlService {
     this.#options.marks?.remove(log);
   }
 
-  async close(): Promise<void> {
-    await Promise.all([this.#client.close(), this.#vacuum.close()]);
+  close(): Promise<void> {
+    this.#client.close();
+    this.#vacuum.close();
     this.#options.marks?.close();
+    return Promise.resolve();
   }
 
   /** Checks that the schema has Quipu's tables, or creates them if it is empty. Runs once, unless it fails. */

@@ -41,10 +41,10 @@ export class Vacuum {
     this.#cancel = clock.setTimer(Math.max(vacuumDelayMs, pauseFactor * this.#durationMs), () => void this.#run());
   }
 
-  async close(): Promise<void> {
+  close(): void {
     this.#isClosed = true;
     this.#cancel?.();
-    await this.#client.close();
+    this.#client.close();
   }
 
   async #run(): Promise<void> {

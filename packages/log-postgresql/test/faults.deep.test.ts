@@ -3,8 +3,7 @@ import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type Mark, type MarkStore } from "@quipu/log";
 import { type Postgres, postgresMissing, type PostgresOptions, startPostgres } from "@quipu/processes";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { PostgresqlOptions } from "../src/mod.ts";
-import { ask, bytes, clock, makeNode, type Node, textsOf } from "./harness.ts";
+import { ask, bytes, clock, makeNode, type Node, textsOf, type NodeOptions } from "./harness.ts";
 
 /** An in-memory version of the marks that a data directory stores. */
 function marksInMemory(): MarkStore {
@@ -23,11 +22,7 @@ async function start(options: PostgresOptions): Promise<Postgres> {
   return servers;
 }
 
-function open(
-  servers: Postgres,
-  options: Partial<PostgresqlOptions> = {},
-  onDamage?: (error: QuipuError) => void,
-): Node {
+function open(servers: Postgres, options: Partial<NodeOptions> = {}, onDamage?: (error: QuipuError) => void): Node {
   const node = makeNode({ endpoints: servers.endpoints, requestTimeoutMs: 1_000, ...options }, onDamage);
   onTestFinished(() => node.service.close());
   return node;

@@ -4,13 +4,13 @@ import { connect, createServer, type AddressInfo } from "node:net";
 import { lsn } from "@quipu/core";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import type { PostgresqlOptions, PostgresqlService, Replication } from "../src/mod.ts";
-import { ask, bytes, makeNode, newSchema } from "./harness.ts";
+import type { PostgresqlService, Replication } from "../src/mod.ts";
+import { ask, bytes, makeNode, newSchema, type NodeOptions } from "./harness.ts";
 
 let server: Postgres;
 let primary = "";
 
-function open(options: Partial<PostgresqlOptions>): PostgresqlService {
+function open(options: Partial<NodeOptions>): PostgresqlService {
   const { service } = makeNode({ endpoints: [primary], ...options });
   onTestFinished(() => service.close());
   return service;

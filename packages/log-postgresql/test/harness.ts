@@ -3,7 +3,12 @@ import { randomInt } from "node:crypto";
 import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
 import pg from "pg";
-import { type PostgresqlOptions, type PostgresqlService, postgresqlService } from "../src/mod.ts";
+import {
+  type PostgresqlOptions,
+  type PostgresqlServer,
+  type PostgresqlService,
+  postgresqlService,
+} from "../src/mod.ts";
 
 export const clock: Clock = {
   monotonicMs: () => performance.now(),
@@ -56,11 +61,21 @@ export interface Node {
   readonly engine: LogletEngine<Loglet>;
 }
 
+/** `endpoints` are URLs with a user, a port and a database. `server` applies to all of them. */
+export type NodeOptions = Partial<PostgresqlOptions> & {
+  readonly endpoints: readonly string[];
+  readonly server?: Partial<PostgresqlServer>;
+};
+
 export function makeNode(
-  options: Partial<PostgresqlOptions> & Pick<PostgresqlOptions, "endpoints">,
+  { endpoints, server, ...options }: NodeOptions,
   onDamage: (error: QuipuError) => void = () => undefined,
 ): Node {
-  const service = postgresqlService({ clock, ...options });
+  const servers = endpoints.map((endpoint): PostgresqlServer => {
+    const { hostname: host, port, username: user, pathname } = new URL(endpoint);
+    return { host, port: Number(port), user, database: pathname.slice(1), sslMode: "disable", ...server };
+  });
+  const service = postgresqlService({ clock, servers, ...options });
   const random = new SeededRandom(randomInt(2 ** 40));
   return { service, engine: externalEngine({ service, clock, random, onDamage }) };
 }

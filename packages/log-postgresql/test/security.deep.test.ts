@@ -5,8 +5,8 @@ import path from "node:path";
 import { lsn } from "@quipu/core";
 import { type Postgres, postgresMissing, startPostgres, TemporaryDirectory } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import type { PostgresqlOptions, PostgresqlService } from "../src/mod.ts";
-import { ask, bytes, makeNode } from "./harness.ts";
+import type { PostgresqlService, SslMode } from "../src/mod.ts";
+import { ask, bytes, makeNode, type NodeOptions } from "./harness.ts";
 
 describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and TLS", () => {
   const directory = new TemporaryDirectory("certificates");
@@ -14,7 +14,6 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
   const openssl = (...words: readonly string[]): void => {
     execFileSync("openssl", words, { cwd: directory.path, stdio: "ignore" });
   };
-  const user = { passwords: () => ["right"] };
   let server: Postgres;
   let endpoint = "";
 
@@ -31,7 +30,11 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     server = await startPostgres({
       hasReplica: true,
       tls: { certificate: readFileSync(file("server.crt"), "utf8"), key: readFileSync(file("server.key"), "utf8") },
-      access: ["hostssl all quipu 127.0.0.1/32 scram-sha-256", "host all quipu 127.0.0.1/32 reject"],
+      access: [
+        "hostssl all quipu 127.0.0.1/32 scram-sha-256",
+        "host all quipu 127.0.0.1/32 reject",
+        "hostssl all plain 127.0.0.1/32 reject",
+      ],
     });
     const [primary = ""] = server.endpoints;
     await ask(primary, "CREATE ROLE quipu LOGIN PASSWORD 'right'");
@@ -43,18 +46,23 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     directory.remove();
   });
 
-  function open(query: string, options: Partial<PostgresqlOptions> = {}): PostgresqlService {
-    const { service } = makeNode({ endpoints: [endpoint + query], user, ...options });
+  function open(sslMode: SslMode, options: Partial<NodeOptions> = {}): PostgresqlService {
+    const { service } = makeNode({
+      endpoints: [endpoint],
+      passwords: () => ["right"],
+      ...options,
+      server: { sslMode, ...options.server },
+    });
     onTestFinished(() => service.close());
     return service;
   }
 
-  function trusting(name: string): Partial<PostgresqlOptions> {
+  function trusting(name: string): Partial<NodeOptions> {
     return { tls: () => ({ ca: readFileSync(file(name), "utf8") }) };
   }
 
   test("a role that owns the schema, and nothing else, can do everything", async () => {
-    const service = open("?sslmode=verify-full", trusting("authority.crt"));
+    const service = open("verify-full", trusting("authority.crt"));
     await service.createLog("a");
     const log = await service.openLog("a");
     const head = await log.append(await log.head(), bytes("x"), lsn(2));
@@ -68,15 +76,24 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     await service.removeLog("a");
   });
 
-  test("certificates of --datastore-tls are checked by default; sslmode=require without an authority only encrypts", async () => {
-    expect(await open("", trusting("authority.crt")).registers.get("none")).toBeUndefined();
-    expect(await open("?sslmode=require").registers.get("none")).toBeUndefined();
+  test("sslmode=require without an authority only encrypts, and channel binding then identifies the server", async () => {
+    expect(await open("require").registers.get("none")).toBeUndefined();
+    expect(await open("require", { server: { channelBinding: "require" } }).registers.get("none")).toBeUndefined();
+  });
+
+  test.each(["allow", "prefer"] as const)("sslmode=%s finds the kind of connection that is allowed", async (mode) => {
+    await ask(server.endpoints[0] ?? "", "DROP ROLE IF EXISTS plain; CREATE ROLE plain LOGIN IN ROLE quipu");
+    for (const user of ["quipu", "plain"])
+      expect(await open(mode, { server: { user } }).registers.get("none")).toBeUndefined();
   });
 
   test("of two passwords, the one that works is used; new passwords replace the connections", async () => {
     const [primary = ""] = server.endpoints;
     let passwords = ["right"];
-    const { registers } = open("?sslmode=require&application_name=renewed", { user: { passwords: () => passwords } });
+    const { registers } = open("require", {
+      server: { startup: { application_name: "renewed" } },
+      passwords: () => passwords,
+    });
     const read = (): Promise<unknown> => Promise.all(["a", "b", "c"].map((name) => registers.get(name)));
     const sessions = (): Promise<readonly unknown[]> =>
       ask(primary, "SELECT pid FROM pg_stat_activity WHERE application_name = 'renewed'");
@@ -91,18 +108,13 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
   });
 
   test.each([
-    [
-      "a wrong password",
-      "?sslmode=require",
-      { user: { passwords: () => ["wrong"] } },
-      /password authentication failed/,
-    ],
-    ["no password", "?sslmode=require", { user: undefined }, /password/],
-    ["no TLS", "", {}, /pg_hba.conf rejects connection/],
-    ["a foreign authority", "?sslmode=verify-ca", trusting("stranger.crt"), /certificate/],
-    ["a foreign schema", "?sslmode=require", { schema: "else" }, /permission denied for database/],
-  ])("%s is INVALID_CONFIGURATION, with address and cause", async (_, query, options, cause) => {
-    const error = await open(query, options as Partial<PostgresqlOptions>)
+    ["a wrong password", "require", { passwords: () => ["wrong"] }, /password authentication failed/],
+    ["no password", "require", { passwords: undefined }, /password/],
+    ["no TLS", "disable", {}, /pg_hba.conf rejects connection/],
+    ["a foreign authority", "verify-ca", trusting("stranger.crt"), /certificate/],
+    ["a foreign schema", "require", { schema: "else" }, /permission denied for database/],
+  ])("%s is INVALID_CONFIGURATION, with address and cause", async (_, mode, options, cause) => {
+    const error = await open(mode as SslMode, options as Partial<NodeOptions>)
       .createLog("a")
       .catch((reason: unknown) => reason);
     expect(error).toMatchObject({ code: "INVALID_CONFIGURATION", outcome: "definite" });

@@ -4,13 +4,13 @@ import { externalEngine, type ExternalLog } from "@quipu/log";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import type { PostgresqlOptions, PostgresqlService } from "../src/mod.ts";
-import { ask, bytes, clock, makeNode, newSchema } from "./harness.ts";
+import type { PostgresqlService } from "../src/mod.ts";
+import { ask, bytes, clock, makeNode, newSchema, type NodeOptions } from "./harness.ts";
 
 let server: Postgres;
 let primary = "";
 
-function open(schema: string, options: Partial<PostgresqlOptions> = {}): PostgresqlService {
+function open(schema: string, options: Partial<NodeOptions> = {}): PostgresqlService {
   const { service } = makeNode({ endpoints: [primary], schema, requestTimeoutMs: 60_000, ...options });
   onTestFinished(() => service.close());
   return service;
@@ -133,7 +133,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
 
   test("blobs that hang leave connections for appends and heads, and all of them use at most four", async () => {
     const schema = newSchema();
-    const service = open(schema, { endpoints: [`${primary}?application_name=counted`] });
+    const service = open(schema, { server: { startup: { application_name: "counted" } } });
     const [log] = (await openLogs(service, 1)) as [ExternalLog];
     const release = await hold(`LOCK "${schema}".blobs`);
     let stored = 0;

@@ -127,7 +127,7 @@ test.each(["etcd", "zookeeper", "postgresql"])("whoever asks for the engine %s i
 test("the password in the URL of a datastore is split off, because addresses are shown", () => {
   const flags = { datastore: "postgres://quipu:s%40fe@db:5432,other/shop?sslmode=require" };
   expect(loadConfiguration({ flags, environment: {} }).service).toMatchObject({
-    endpoints: ["db", "other"].map((host) => `postgres://quipu@${host}:5432/shop?sslmode=require`),
+    servers: ["db", "other"].map((host) => ({ host, port: 5432, user: "quipu", database: "shop", sslMode: "require" })),
     login: { name: "quipu", passwords: { values: ["s@fe"] } },
   });
   const environment = { QUIPU_DATASTORE_PASSWORD: "other" };

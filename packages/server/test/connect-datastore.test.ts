@@ -39,7 +39,7 @@ test("if no server answers, the error has its address, and not the password", as
 
 test("the parameter password is a password, and no parameter's value is shown", async () => {
   const url = parseDatastoreUrl("postgres://quipu@127.0.0.1:1/shop?password=hid+den%21", "--datastore");
-  expect(url).toMatchObject({ password: "hid+den!", endpoints: ["postgres://quipu@127.0.0.1:1/shop"] });
+  expect(url).toMatchObject({ password: "hid+den!", text: "postgres://quipu@127.0.0.1:1/shop" });
   const error = await readFrom("postgres://quipu@127.0.0.1:1/shop?sslpassword=hidden").catch((cause: unknown) => cause);
   expect(String(error)).toContain("has the parameter sslpassword");
   expect(String(error)).not.toContain("hidden");
@@ -70,7 +70,9 @@ test("a missing password names its variable, and leaves no connection that would
   // AuthenticationSASL and AuthenticationSASLContinue.
   const requests = ["R\0\0\0\x17\0\0\0\x0aSCRAM-SHA-256\0\0", "R\0\0\0\x09\0\0\0\x0br"];
   const { url, closed } = await postgresqlThatSays(...requests);
-  await expect(readFrom(url)).rejects.toThrow(/requires a password \(set QUIPU_DATASTORE_PASSWORD\)/);
+  await expect(readFrom(`${url}?sslmode=disable`)).rejects.toThrow(
+    /requires a password \(set QUIPU_DATASTORE_PASSWORD/,
+  );
   await closed;
 });
 

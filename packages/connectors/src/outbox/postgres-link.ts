@@ -1,9 +1,9 @@
 /** The connection to PostgreSQL, and what it finds out about a database and its tables. */
 import { QuipuError } from "@quipu/core";
-import { cancelStatement } from "@quipu/log-postgresql";
+import type { Connection } from "@quipu/log-postgresql";
 import pg from "pg";
+import { postgresConnector } from "./postgres-connector.ts";
 
-const connectTimeoutMs = 10_000;
 /**
  * The default timeout of a query. All statements take milliseconds, but a server that has silently disappeared never
  * answers.
@@ -33,13 +33,12 @@ export interface PostgresLinkOptions {
 
 /** One connection to PostgreSQL. After any failure the next query connects again. */
 export class PostgresLink {
-  readonly #options: PostgresLinkOptions;
-  #client: Promise<pg.Client> | undefined;
-  /** True if the wait for the standby was cancelled during this query. The server reports that only as a warning. */
-  #isUnreplicated = false;
+  readonly #connect: () => Promise<Connection>;
+  #connection: Promise<Connection> | undefined;
 
-  constructor(options: PostgresLinkOptions) {
-    this.#options = options;
+  /** @throws QuipuError INVALID_CONFIGURATION if the address cannot be used */
+  constructor({ address, name, answerTimeoutMs = answerTimeoutMsDefault }: PostgresLinkOptions) {
+    this.#connect = postgresConnector(address, { name, query_timeout: answerTimeoutMs });
   }
 
   /**
@@ -48,51 +47,26 @@ export class PostgresLink {
    * @throws QuipuError CONNECTION_LOST, whatever the reason
    */
   async query<Row extends pg.QueryResultRow>(text: string): Promise<readonly Row[]> {
-    const connected = (this.#client ??= this.#connect());
-    this.#isUnreplicated = false;
+    const connected = (this.#connection ??= this.#connect());
     try {
-      const client = await connected;
-      const result = (await client.query<Row>(text)) as pg.QueryResult<Row> | readonly pg.QueryResult<Row>[];
-      if (this.#isUnreplicated) throw new Error("no standby has confirmed the commit");
+      const connection = await connected;
+      const result = (await connection.query<Row>(text)) as pg.QueryResult<Row> | readonly pg.QueryResult<Row>[];
+      if (connection.isUnreplicated) throw new Error("no standby has confirmed the commit");
       const last = "rows" in result ? result : result.at(-1);
       return last?.rows ?? [];
     } catch (cause) {
-      if (this.#client === connected) this.#client = undefined;
+      if (this.#connection === connected) this.#connection = undefined;
       const isAnswered = cause instanceof pg.DatabaseError;
-      connected.then((client) => drop(client, isAnswered)).catch(() => undefined);
-      const why = cause instanceof Error ? cause.message : String(cause);
-      throw new QuipuError("CONNECTION_LOST", `PostgreSQL: ${why}`, { cause });
+      connected.then((connection) => drop(connection, isAnswered)).catch(() => undefined);
+      const why = cause instanceof QuipuError ? cause.message : `PostgreSQL: ${(cause as Error).message}`;
+      throw new QuipuError("CONNECTION_LOST", why, { cause });
     }
   }
 
   async close(): Promise<void> {
-    const client = await this.#client?.catch(() => undefined);
-    this.#client = undefined;
-    await client?.end().catch(() => undefined);
-  }
-
-  async #connect(): Promise<pg.Client> {
-    const { address, name, answerTimeoutMs } = this.#options;
-    const client = new pg.Client({
-      connectionString: address,
-      application_name: name,
-      connectionTimeoutMillis: connectTimeoutMs,
-      query_timeout: answerTimeoutMs ?? answerTimeoutMsDefault,
-      keepAlive: true,
-    });
-    // A lost connection also rejects the query in progress, or else the next one.
-    client.on("error", () => undefined);
-    client.on("notice", ({ routine }) => {
-      // Match the routine, because the text depends on the language of the server.
-      if (routine === "SyncRepWaitForLSN") this.#isUnreplicated = true;
-    });
-    try {
-      await client.connect();
-    } catch (error) {
-      client.end().catch(() => undefined);
-      throw error;
-    }
-    return client;
+    const connection = await this.#connection?.catch(() => undefined);
+    this.#connection = undefined;
+    connection?.close();
   }
 }
 
@@ -100,9 +74,9 @@ export class PostgresLink {
  * Closes a connection, and first cancels its statement if that was not answered. A statement that waits for a lock or a
  * standby would otherwise keep its server connection, and each attempt would add one.
  */
-async function drop(client: pg.Client, isAnswered: boolean): Promise<void> {
-  if (!isAnswered) await cancelStatement(client, client.host, client.port);
-  await client.end();
+async function drop(connection: Connection, isAnswered: boolean): Promise<void> {
+  if (!isAnswered) await connection.cancelStatement();
+  connection.close();
 }
 
 // Row-level security hides rows from a role without any error. A process that works on a table must see all of them.

@@ -4,27 +4,30 @@
  */
 import pg from "pg";
 import { QuipuError } from "@quipu/core";
+import type { Connection } from "@quipu/log-postgresql";
 import { encodeUtf8 } from "@quipu/protocol";
 import { isWord } from "@quipu/state/redis";
 import { integerOf } from "../import-export/entry.ts";
 import { wordsOf } from "../outbox/command-words.ts";
+import { postgresConnector } from "../outbox/postgres-connector.ts";
 import { accessOf } from "../outbox/waves.ts";
 import { type Pending, type TrueCount, type Truth, unusable } from "./truth.ts";
 
 /** The number of rows fetched from the server's cursor at a time. */
 const rowsPerFetch = 5000;
 
-const connectTimeoutMs = 10_000;
-
 const source = "the result of the query";
 
 export function truthOfPostgres(address: string, query: string, prefix: string): Truth {
-  const recount: Recount = { address, query: query.replace(/;\s*$/, ""), prefix, tables: undefined };
+  // Read all values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
+  const types = { getTypeParser: () => (text: unknown) => text };
+  const connect = postgresConnector(address, { name: "quipu recount", types });
+  const recount: Recount = { connect, query: query.replace(/;\s*$/, ""), prefix, tables: undefined };
   return { rows: (onPending) => rowsOf(recount, onPending) };
 }
 
 interface Recount {
-  readonly address: string;
+  readonly connect: () => Promise<Connection>;
   readonly query: string;
   readonly prefix: string;
   /** The oids of the tables that the query reads, as an SQL array. Known after the first reading. */
@@ -35,21 +38,9 @@ async function* rowsOf(
   recount: Recount,
   onPending: ((pending: Pending) => void) | undefined,
 ): AsyncGenerator<TrueCount, void, undefined> {
-  const { address, query, prefix, tables } = recount;
-  const client = new pg.Client({
-    connectionString: address,
-    application_name: "quipu recount",
-    connectionTimeoutMillis: connectTimeoutMs,
-    // The query may take any time, so only TCP can tell that the server is gone.
-    keepAlive: true,
-    keepAliveInitialDelayMillis: connectTimeoutMs,
-    // Read all values as text: `sum` returns a numeric, and JavaScript numbers are not exact.
-    types: { getTypeParser: () => (text: unknown) => text },
-  });
-  // A lost connection also rejects the query in progress.
-  client.on("error", () => undefined);
+  const { connect, query, prefix, tables } = recount;
+  const client = await connect();
   try {
-    await client.connect();
     // Find the open writers before the snapshot, because a transaction that commits during the query is not in it.
     const writers = tables === undefined ? undefined : await openWriters(client, tables);
     // A mistaken query must not change anything.
@@ -77,7 +68,7 @@ async function* rowsOf(
     const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the table's owner" : "";
     throw new QuipuError("INVALID_CONFIGURATION", `PostgreSQL: ${why}${hint}`, { cause });
   } finally {
-    await client.end();
+    client.close();
   }
 }
 

@@ -6,11 +6,9 @@
  *     zookeeper://user:password@host:2181/prefix
  */
 import type { DatastoreKind } from "@quipu/core";
-import {
-  CertificateFiles,
-  type CertificatePaths,
-  certificatesInDirectory,
-} from "@quipu/platform/tls/certificate-files";
+import type { PostgresqlServer } from "@quipu/log-postgresql";
+import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import { parsePostgresUrl, postgresAccess, type PostgresUrl } from "./postgres-url.ts";
 import { SecretList } from "./secret-list.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
@@ -18,14 +16,13 @@ export interface DatastoreUrl {
   readonly engine: DatastoreKind;
   /** The URL without its password, for messages. */
   readonly text: string;
-  /** The servers, in the form that the engine's client takes. They have no password. */
+  /** The servers of etcd or ZooKeeper, as `host:port`. */
   readonly endpoints: readonly string[];
   /** The schema in PostgreSQL, or the prefix of all keys. Undefined for the default. */
   readonly prefix: string | undefined;
   readonly user: string | undefined;
   readonly password: string | undefined;
-  /** The files in `sslrootcert`, `sslcert` and `sslkey`. The endpoints lack these parameters. */
-  readonly certificates: CertificatePaths;
+  readonly postgres?: PostgresUrl;
 }
 
 /** What a client needs to connect to a datastore. */
@@ -33,22 +30,26 @@ export interface ServiceSettings extends Pick<DatastoreUrl, "engine" | "endpoint
   /** Only PostgreSQL can have a password without a name. */
   readonly login: { readonly name: string | undefined; readonly passwords: SecretList } | undefined;
   readonly tls: CertificateFiles | undefined;
+  /** The servers of PostgreSQL. */
+  readonly servers?: readonly PostgresqlServer[];
 }
 
 const schemes: Readonly<Record<string, { readonly engine: DatastoreKind; readonly port: number }>> = {
-  postgres: { engine: "postgresql", port: 5432 },
-  postgresql: { engine: "postgresql", port: 5432 },
   etcd: { engine: "etcd", port: 2379 },
   zookeeper: { engine: "zookeeper", port: 2181 },
 };
 
 /** `URL` cannot parse a list of hosts. */
 const urlPattern = /^([a-z]+):\/\/(?:([^:@/]*)(?::(.*))?@)?([^@/?#]+)(\/[^?#]*)?(?:\?([^#]*))?$/;
-const certificateParameters = { ca: "sslrootcert", certificate: "sslcert", key: "sslkey" } as const;
 const hostPattern = /^(\[[0-9A-Fa-f:.]+\]|[\w.%-]+)(?::(\d{1,5}))?$/;
 
 /** Throws INVALID_CONFIGURATION, whose message never shows the password. */
 export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
+  if (/^\s*postgres(?:ql)?:\/\//.test(url)) {
+    const postgres = parsePostgresUrl(url, where);
+    const { schema: prefix, user, password } = postgres.parameters;
+    return { engine: "postgresql", text: postgres.text, endpoints: [], prefix, user, password, postgres };
+  }
   const [, scheme = "", user, password, hostList = "", path = "", query = ""] = urlPattern.exec(url.trim()) ?? [];
   const { engine, port: defaultPort } = (Object.hasOwn(schemes, scheme) ? schemes[scheme] : undefined) ?? {};
   const hosts = hostList.split(",").map((host) => hostPattern.exec(host));
@@ -63,34 +64,15 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
       throw invalidConfiguration(`${where}: encode % in the user name or password as %25`);
     }
   };
-  const servers = hosts.map((host) => `${host?.[1]}:${host?.[2] ?? defaultPort}`);
-  const login = user === undefined ? "" : `${user}@`;
-  const common = {
+  if (query !== "") throw invalidConfiguration(`${where}: ${engine} URLs take no parameters`);
+  return {
     engine,
-    text: `${scheme}://${login}${hostList}${path}`,
+    text: `${scheme}://${user === undefined ? "" : `${user}@`}${hostList}${path}`,
+    endpoints: hosts.map((host) => `${host?.[1]}:${host?.[2] ?? defaultPort}`),
+    prefix: path.length > 1 ? path : undefined,
     user: decoded(user),
     password: decoded(password),
   };
-  if (engine !== "postgresql") {
-    if (query !== "") throw invalidConfiguration(`${where}: ${engine} URLs take no parameters`);
-    return { ...common, endpoints: servers, prefix: path.length > 1 ? path : undefined, certificates: {} };
-  }
-  // As in libpq, a plus sign is no space.
-  const parameters = new URLSearchParams(query.replaceAll("+", "%2B"));
-  const secret = parameters.get("password") || common.password;
-  parameters.delete("password");
-  const prefix = parameters.get("schema") ?? undefined;
-  parameters.delete("schema");
-  const certificates: Record<string, string> = {};
-  for (const [part, name] of Object.entries(certificateParameters)) {
-    const file = parameters.get(name);
-    if (file !== null && parameters.get("sslmode") !== "disable") certificates[part] = file;
-    parameters.delete(name);
-  }
-  const text = prefix === undefined ? common.text : `${common.text}?schema=${prefix}`;
-  const rest = parameters.size === 0 ? "" : `?${parameters.toString()}`;
-  const endpoints = servers.map((server) => `postgres://${login}${server}${path}${rest}`);
-  return { ...common, password: secret, text, endpoints, prefix, certificates };
 }
 
 function parsePassword(line: string, where: string): string {
@@ -107,28 +89,16 @@ interface DatastoreSecrets {
 
 /** Returns the settings for connecting to a datastore. */
 export function datastoreSettings(url: DatastoreUrl, secrets: DatastoreSecrets = {}): ServiceSettings {
-  const { password: text = url.password, passwordFile: file, tls } = secrets;
+  const postgres = url.postgres && postgresAccess(url.postgres, process.env, secrets.tls);
+  const { password: text = (postgres ?? url).password, passwordFile: file, tls } = secrets;
   const setting = file === undefined ? "QUIPU_DATASTORE_PASSWORD" : "--datastore-password-file";
   const passwords =
     (file ?? text) === undefined ? undefined : new SecretList({ setting, file, text, parse: parsePassword });
   const { engine, endpoints, prefix, user: name } = url;
   if (engine !== "postgresql" && (name === undefined) !== (passwords === undefined))
     throw invalidConfiguration(`logging in to ${engine} requires both a user in the URL and QUIPU_DATASTORE_PASSWORD`);
-  return {
-    engine,
-    endpoints,
-    prefix,
-    login: passwords && { name, passwords },
-    tls: certificatesOf(url, tls),
-  };
-}
-
-/** The files in the URL take precedence over those in the directory. */
-function certificatesOf({ certificates }: DatastoreUrl, directory: string | undefined): CertificateFiles | undefined {
-  const paths = { ...(directory !== undefined && certificatesInDirectory(directory)), ...certificates };
-  if (Object.keys(paths).length === 0) return undefined;
-  if ((paths.certificate === undefined) !== (paths.key === undefined))
-    throw invalidConfiguration("--datastore: a client certificate requires both sslcert and sslkey");
-  const setting = Object.keys(certificates).length === 0 ? "--datastore-tls" : "--datastore";
-  return new CertificateFiles(paths, setting, { certificate: certificates.certificate !== undefined, ca: true });
+  const settings = { engine, endpoints, prefix, login: passwords && { name, passwords } };
+  if (postgres !== undefined) return { ...settings, tls: postgres.tls, servers: postgres.servers };
+  const required = { certificate: false, ca: true };
+  return { ...settings, tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", required) };
 }

@@ -72,19 +72,19 @@ async function zooKeeper(
 
 async function postgresql(options: ConnectOptions, prefix: string): Promise<ExternalService> {
   const { clock, log, directory, onNotice } = options;
-  const { endpoints, login, tls } = options.settings;
-  const { LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
+  const { servers = [], login, tls } = options.settings;
+  const { endpointOf, LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
-    endpoints,
+    servers,
     // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
     schema: prefix.replace(/^\//, ""),
     clock,
-    ...(login === undefined ? {} : { user: { name: login.name, passwords: () => login.passwords.values } }),
+    passwords: login && (() => login.passwords.values),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
     onReplication: (replication) => {
       onNotice?.(replication.isWarning ? replication.text : undefined);
-      log[replication.isWarning ? "warn" : "info"]({ endpoints }, replication.text);
+      log[replication.isWarning ? "warn" : "info"]({ endpoints: servers.map(endpointOf) }, replication.text);
     },
   });
 }
