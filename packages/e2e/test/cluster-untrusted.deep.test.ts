@@ -181,8 +181,8 @@ describe("stopping", () => {
     let complaint = "";
     second.stderr.on("data", (chunk: Buffer) => (complaint += chunk.toString()));
     const [secondCode] = (await once(second, "close")) as [number];
-    expect(secondCode).toBe(2);
-    expect(complaint).toMatch(/port/);
+    expect(secondCode).toBe(1);
+    expect(complaint).toMatch(/port \d+ .* is in use.*PORT_IN_USE/);
     dev.kill("SIGINT");
     const [code] = (await once(dev, "close")) as [number];
     expect(code).toBe(0);

@@ -6,7 +6,8 @@ import { isLoopback, QuipuError } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
-import { type ConfigurationFile, loadConfiguration, readConfigurationFile } from "../src/config/load.ts";
+import { loadConfiguration } from "../src/config/load.ts";
+import { type ConfigurationFile, readConfigurationFile } from "../src/config/settings-file.ts";
 import type { Configuration } from "../src/config/settings.ts";
 
 const root = temporaryDirectory();
@@ -81,7 +82,7 @@ test("unknown names are refused, with the most similar known name", async () => 
   );
   const file = await readConfigurationFile(fileWith("typo.yaml", "htpp-port: 1\n"));
   expect(refusal({}, {}, file).message).toMatch(
-    /^unknown setting htpp-port in .*typo\.yaml; did you mean http-port\?$/,
+    /^unknown setting htpp-port in .*typo\.yaml, line 1; did you mean http-port\?$/,
   );
   expect(refusal({ nonsense: 1 }).message).toBe("unknown setting --nonsense");
 });
@@ -163,7 +164,7 @@ test("an unusable configuration file is reported", async () => {
   });
   await expect(reading(fileWith("list.yaml", "- a\n"))).rejects.toThrow(/expected settings/);
   await expect(reading(fileWith("broken.yaml", "a: [\n"))).rejects.toThrow(/cannot read/);
-  expect((await reading(fileWith("empty.yaml", ""))).settings).toEqual({});
+  expect(await reading(fileWith("empty.yaml", ""))).toEqual([]);
 });
 
 test("the admin's secret comes from the environment or a private file", () => {
@@ -177,7 +178,7 @@ test("the admin's secret comes from the environment or a private file", () => {
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "short" }).message).toMatch(/5 characters, but needs at least 16/);
   expect(refusal({}, { QUIPU_ADMIN_SECRET: "" }).code).toBe("INVALID_CONFIGURATION");
   expect(refusal({ "admin-secret-file": fileWith("nothing", "\n") }).message).toMatch(
-    /^--admin-secret-file: the secret has 0 characters/,
+    /^--admin-secret-file: .*nothing: the secret has 0 characters/,
   );
   chmodSync(file, 0o644);
   expect(refusal({ "admin-secret-file": file }).message).toMatch(/any user on this machine can read .*chmod 600/);

@@ -23,7 +23,7 @@ function clusterWith(replicas: readonly string[], failures: Record<string, strin
     return Promise.reject(new TypeError("fetch failed", { cause: Object.assign(new Error(code), { code }) }));
   });
   onTestFinished(() => fetched.mockRestore());
-  const source = new RemoteSource(["https://n1:7380"], {});
+  const source = new RemoteSource(["http://n1:7380"], {});
   /** Starts to read the log. Returns the hosts that it has tried, followed by the error if it failed. */
   return async (): Promise<readonly string[]> => {
     const error = await source.readApplied(0, 0)[Symbol.asyncIterator]().next().catch(String);
@@ -78,7 +78,7 @@ function serversOf(clusters: Record<string, string>): RemoteSource {
     return Promise.resolve(Response.json({ code: "ABORTED" }, { status: 409 }));
   });
   onTestFinished(() => fetched.mockRestore());
-  return new RemoteSource(["https://n1:7380"], {});
+  return new RemoteSource(["http://n1:7380"], {});
 }
 
 test("after its endpoint has moved to another cluster, a source reads the one that it names", async () => {
@@ -104,23 +104,23 @@ function behindBalancer(n2: object): RemoteSource {
     return Promise.resolve(Response.json((address as URL).hostname === "n2" ? { ...n1, ...n2 } : n1));
   });
   onTestFinished(() => fetched.mockRestore());
-  return new RemoteSource(["https://balancer"], {});
+  return new RemoteSource(["http://balancer"], {});
 }
 
 test("a switchover asks each node at its own address, never through a load balancer", async () => {
   const source = behindBalancer({ cluster: { name: "n2" } });
   const nodes = [...(await source.nodes())];
-  expect(nodes).toEqual(["n1", "n2"].map((name) => [name, `https://${name}:7380`]));
+  expect(nodes).toEqual(["n1", "n2"].map((name) => [name, `http://${name}:7380`]));
   for (const [name, address] of nodes) await source.ping(address ?? "", name);
 });
 
 test.each([
   ["another cluster", { cluster: { name: "n2" }, lineage: { id: "theirs" } }, "leads to a different cluster"],
-  ["another node", {}, "https://n2:7380 leads to a different server"],
-  ["a standby", { cluster: null }, "https://n2:7380 leads to a different server"],
+  ["another node", {}, "http://n2:7380 leads to a different server"],
+  ["a standby", { cluster: null }, "http://n2:7380 leads to a different server"],
   ["a starting node", { cluster: null, lineage: undefined }, "it is still starting"],
 ])("before a switchover, %s at the address of a node does not count as that node", async (_, found, problem) => {
-  await expect(behindBalancer(found).ping("https://n2:7380", "n2")).rejects.toThrow(problem);
+  await expect(behindBalancer(found).ping("http://n2:7380", "n2")).rejects.toThrow(problem);
 });
 
 test("a single server counts as its own node before a switchover", async () => {

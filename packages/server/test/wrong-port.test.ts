@@ -12,7 +12,7 @@ import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { connect } from "quipudb-client";
 import { expect, test } from "vitest";
-import { readSecretFile } from "../src/config/secret-list.ts";
+import { readSecret } from "../src/config/secret-text.ts";
 import { startHttpServer } from "../src/http/http-server.ts";
 import { Metrics } from "../src/metrics/metrics.ts";
 import { open } from "../src/mod.ts";
@@ -74,7 +74,7 @@ test("a path that does not exist, or leads through a file", async () => {
     code: "DATA_DIRECTORY_UNUSABLE",
     message: expect.stringMatching(/part of the path is a file.*--data to choose another$/),
   });
-  expect(() => readSecretFile(`${file}.none`)).toThrow(/cannot read .*: it does not exist; check the path/);
+  expect(() => readSecret({ file: `${file}.none` })).toThrow(/cannot read .*: it does not exist; check the path/);
 });
 
 test("an address of another machine", async () => {

@@ -25,9 +25,13 @@ export function devCommand(): Command {
       parseEngine,
     )
     .option("--resp-port <PORT>", "first node's Redis port; each further node adds 10", wholeNumber(1, 65_000), 7379)
-    .option("--http-port <PORT>", "first node's HTTP port", wholeNumber(1, 65_000), 7380)
-    .option("--peer-port <PORT>", "first node's peer port", wholeNumber(1, 65_000), 7381)
-    .option("--cluster-port <PORT>", "first node's Redis Cluster port", wholeNumber(1, 65_000), 7382)
+    .option("--http-port <PORT>", "first node's HTTP port (default: --resp-port + 1)", wholeNumber(1, 65_000))
+    .option("--peer-port <PORT>", "first node's peer port (default: --resp-port + 2)", wholeNumber(1, 65_000))
+    .option(
+      "--cluster-port <PORT>",
+      "first node's Redis Cluster port (default: --resp-port + 3)",
+      wholeNumber(1, 65_000),
+    )
     .option("--autoscale", "scale between 3 and 7 nodes with the load", false)
     .addHelpText(
       "after",

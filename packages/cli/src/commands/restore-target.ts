@@ -43,6 +43,14 @@ export function datastoreOf(flags: DatastoreFlags): DatastoreAccess | undefined 
   return { datastore, service: datastoreSettings(datastore, secrets), onWaiting };
 }
 
+/** Returns the start of the command that runs a node in `place`, which is a directory or a URL without its password. */
+export function startCommandOf(place: RestoreTarget["place"], { datastore: given }: DatastoreFlags): string {
+  // The URL as it was given has the parameters for TLS too.
+  const isShown = given !== undefined && !/:\/\/[^/@]*:.*@|password=/.test(given);
+  const [flag, value] = "data" in place ? ["--data", place.data] : ["--datastore", isShown ? given : place.datastore];
+  return `quipu start ${flag} ${/^[\w@:/.,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`} …`;
+}
+
 /** Rejects with INVALID_CONFIGURATION if the target is not empty, and with the error of a datastore that is away. */
 export async function openTarget(flags: DatastoreFlags & { readonly data?: string }): Promise<RestoreTarget> {
   const { data } = flags;

@@ -2,7 +2,7 @@
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { type NodeProvider, Provisioner } from "@quipu/connectors/provisioner/provisioner";
-import { type EngineName, QuipuError } from "@quipu/core";
+import { type EngineName, errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
 import { handleSignals } from "@quipu/platform/process/signals";
@@ -18,9 +18,9 @@ export interface DevOptions {
   readonly commitProtocol?: "2pc" | "3pc";
   readonly engine?: EngineName;
   readonly respPort: number;
-  readonly httpPort: number;
-  readonly peerPort: number;
-  readonly clusterPort: number;
+  readonly httpPort?: number;
+  readonly peerPort?: number;
+  readonly clusterPort?: number;
   readonly autoscale: boolean;
 }
 
@@ -37,17 +37,14 @@ const startMsMaxPerShard = 200;
 
 export async function runDev(options: DevOptions): Promise<void> {
   const { data } = options;
+  // As in `quipu start`, so that --resp-port alone moves all ports.
+  const { respPort: resp, httpPort: http = resp + 1, peerPort: peer = resp + 2, clusterPort = resp + 3 } = options;
   const directory = data === undefined ? new TemporaryDirectory("dev") : { path: data, remove: () => undefined };
   const cluster = await LocalCluster.prepare({
     startTimeoutMs: startMsMax + (options.shards ?? 1) * startMsMaxPerShard,
     directory: directory.path,
     nodes: options.nodes,
-    firstPorts: {
-      resp: options.respPort,
-      http: options.httpPort,
-      peer: options.peerPort,
-      cluster: options.clusterPort,
-    },
+    firstPorts: { resp, http, peer, cluster: clusterPort },
     extraArguments: ["--allow-flush", "--log-level", "error", ...logArguments(options)],
   });
   const dev = new DevCluster(cluster, standardLines(1), options.autoscale);
@@ -70,7 +67,7 @@ export async function runDev(options: DevOptions): Promise<void> {
     dev.abandon();
     cluster.killNow();
     directory.remove();
-    throw new QuipuError("INVALID_CONFIGURATION", firstLines(error), { cause: error });
+    throw failureOf(error);
   }
 }
 
@@ -82,11 +79,11 @@ function logArguments({ shards, commitProtocol, engine }: DevOptions): readonly 
   ];
 }
 
-/** Returns the child's error message (a port in use, a locked directory), without the rest of its output. */
-function firstLines(error: unknown): string {
-  const text = error instanceof Error ? error.message : String(error);
-  const said = text.split("\n").filter((line) => line.startsWith("quipu"));
-  return (said.at(-1) ?? text).replace(/^quipu: /, "").replace(/ \[[A-Z_]+\]$/, "");
+/** Returns the child's own error (a port in use, a locked directory), without the rest of its output. */
+function failureOf(cause: unknown): QuipuError {
+  const text = cause instanceof Error ? cause.message : String(cause);
+  const [, message = text, code = ""] = [...text.matchAll(/^quipu: (.*) \[([A-Z_]+)\]$/gm)].at(-1) ?? [];
+  return new QuipuError(code in errorCatalogue ? (code as ErrorCode) : "NOT_READY", message, { cause });
 }
 
 class DevCluster {
@@ -158,7 +155,7 @@ class DevCluster {
         this.#keep(node);
         restarted.then(
           () => this.#screen.note(`${node.name} is back`),
-          (error: unknown) => this.#screen.note(firstLines(error)),
+          (error: unknown) => this.#screen.note(failureOf(error).message),
         );
       }, restartDelayMs);
     });

@@ -18,7 +18,14 @@ import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { withTemporaryWorkspace } from "./interrupt.ts";
 import { printResult } from "./output.ts";
-import { type DatastoreFlags, datastoreOf, openTarget, type Restore, type RestoreTarget } from "./restore-target.ts";
+import {
+  type DatastoreFlags,
+  datastoreOf,
+  openTarget,
+  type Restore,
+  type RestoreTarget,
+  startCommandOf,
+} from "./restore-target.ts";
 import type { LocationOptions } from "./run-backup.ts";
 
 interface RestoreOptions extends LocationOptions, RestoreSelector, DatastoreFlags {
@@ -58,7 +65,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     skipped,
     notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
-  printResult(output, result, () => textOf(result, unknownCounterLines(report, options.skip)));
+  printResult(output, result, () => textOf(result, unknownCounterLines(report, options.skip), options));
 }
 
 async function restoreChosen(
@@ -178,16 +185,16 @@ function unknownCounterLines({ hasOnlyUp }: Pick<RestoreReport, "hasOnlyUp">, sk
   ];
 }
 
-function textOf(result: Result, caveats: readonly string[]): string {
+function textOf(result: Result, caveats: readonly string[], flags: DatastoreFlags): string {
   const { cluster, backup, moment, keys, shards, skipped, notes } = result;
-  const [place, flag] = "data" in result ? [result.data, "--data"] : [result.datastore, "--datastore"];
+  const place = "data" in result ? result.data : result.datastore;
   return [
     `Restored ${countOf(keys, "key")} in ${countOf(shards, "shard")} to ${place}, as of ${moment} (backup ${backup}, cluster ${cluster}).`,
     ...notes,
     ...skippedLines(skipped),
     ...caveats,
     "",
-    `Next: make sure that the old cluster is stopped, then run: quipu start ${flag} …`,
+    `Next: make sure that the old cluster is stopped, then run: ${startCommandOf(result, flags)}`,
   ].join("\n");
 }
 
@@ -241,7 +248,7 @@ export async function runAdopt(
     ...skippedLines(skipped),
     ...unknownCounterLines(report, options.skip),
     "",
-    "Next: start the nodes without their old data directories: quipu start --datastore …",
+    `Next: start the nodes without their old data directories: ${startCommandOf({ datastore }, options)}`,
   ];
   const result = { cluster, adopted, moment, datastore, keys, shards, skipped, notes };
   printResult(options.output, result, () => lines.join("\n"));

@@ -9,7 +9,7 @@ import { Closers } from "@quipu/platform/process/closers";
 import { listenOn } from "@quipu/platform/process/listen-failure";
 import { watchSecrets } from "@quipu/platform/secrets/secret-watch";
 import { clientsWithoutTls, type ClientTls } from "@quipu/platform/tls/tls-listener";
-import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
+import { trustAuthoritiesOf, TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import { GatewayNodes, type GatewayNodesOptions } from "./gateway-nodes.ts";
 import { HttpProxy } from "./http-proxy.ts";
 import { connectionsMaxWithin } from "./limits.ts";
@@ -63,6 +63,7 @@ export async function startGateway(options: GatewayOptions): Promise<Gateway> {
     "the watch over certificates",
     watchSecrets([tls?.files, TrustedAuthorities.ofProcess()], { clock, log }),
   );
+  closers.add("the trust in its authority", trustAuthoritiesOf(tls?.files));
   try {
     await nodes.start();
     closers.add("the health checks", () => nodes.close());

@@ -1,12 +1,13 @@
 /**
- * The authorities in `QUIPU_CA_FILE`, which a process trusts when it connects to a node. `bin/quipu` passes the file to
- * Node.js, which reads it only once. A gateway or a standby runs for longer than an authority lasts.
+ * The authorities that a process trusts when it connects: those in `QUIPU_CA_FILE`, and in its own `--tls` directory.
+ * `bin/quipu` passes that file to Node.js, which reads it only once. A server runs for longer than an authority lasts.
  */
-import { readFileSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import tls from "node:tls";
 import { QuipuError } from "@quipu/core";
 import { fileProblem } from "../process/file-problem.ts";
 import { type FileChange, SecretFiles } from "../secrets/secret-watch.ts";
+import type { CertificateFiles } from "./certificate-files.ts";
 import { certificatesIn, fingerprintsOf, isComplete } from "./pem.ts";
 
 export class TrustedAuthorities extends SecretFiles {
@@ -33,6 +34,10 @@ export class TrustedAuthorities extends SecretFiles {
     }
   }
 
+  get text(): string | undefined {
+    return this.#text;
+  }
+
   get fingerprints(): string {
     return this.#fingerprints;
   }
@@ -42,7 +47,7 @@ export class TrustedAuthorities extends SecretFiles {
     if (content === this.#text) return undefined;
     const accept = (): void => {
       this.#take(content);
-      trustByDefault(content);
+      applyTrust();
     };
     return { content, accept };
   }
@@ -67,20 +72,52 @@ export class TrustedAuthorities extends SecretFiles {
   }
 }
 
-const { createSecureContext } = tls;
+/** The certificates of the servers in this process. */
+const ownFiles = new Set<CertificateFiles>();
+
+/** Trusts the authorities in `ca.crt`, also after they are replaced. Returns a function that ends the trust. */
+export function trustAuthoritiesOf(files: CertificateFiles | undefined): () => void {
+  if (files === undefined) return () => undefined;
+  ownFiles.add(files);
+  applyTrust();
+  const stopRenewals = files.onRenewal(applyTrust);
+  return () => {
+    stopRenewals();
+    ownFiles.delete(files);
+    applyTrust();
+  };
+}
+
+/** The functions that Node.js has only since 22.19. */
+interface DefaultAuthorities {
+  readonly getCACertificates?: () => readonly string[];
+  readonly setDefaultCACertificates?: (all: readonly string[]) => void;
+}
+
+const { createSecureContext, getCACertificates, setDefaultCACertificates } = tls as typeof tls & DefaultAuthorities;
+/** The authorities that the process has started with. */
+let initial: readonly string[] | undefined;
 
 /**
  * Replaces the authorities that all new connections trust besides the well-known ones. It has to be the default of the
  * process, because `fetch` takes no authorities.
  */
-function trustByDefault(pem: string): void {
-  const { setDefaultCACertificates } = tls as { setDefaultCACertificates?: (all: readonly string[]) => void };
-  if (setDefaultCACertificates !== undefined)
-    return setDefaultCACertificates([...tls.rootCertificates, ...certificatesIn(pem).map(String)]);
-  // Node.js has that function only since 22.19. In older versions, every connection gets its context from this one.
+function applyTrust(): void {
+  const ofVariable = TrustedAuthorities.ofProcess();
+  const pems = [ofVariable?.text, ...[...ownFiles].map(({ ca }) => ca)].filter((pem) => pem !== undefined);
+  if (getCACertificates !== undefined && setDefaultCACertificates !== undefined) {
+    // The first content of QUIPU_CA_FILE is among the initial authorities, but must not stay trusted.
+    initial ??= ofVariable === undefined ? getCACertificates() : tls.rootCertificates;
+    return setDefaultCACertificates([...initial, ...certificatesIn(pems.join("\n")).map(String)]);
+  }
+  // In older versions, every connection gets its context from this function. An added authority drops the extra ones.
+  const extra = process.env["NODE_EXTRA_CA_CERTS"];
+  initial ??= ofVariable === undefined && extra && existsSync(extra) ? [readFileSync(extra, "utf8")] : [];
+  const all = [...initial, ...pems];
   tls.createSecureContext = (options) => {
     const secure = createSecureContext(options);
-    if (options?.ca === undefined) (secure.context as { addCACert(pem: string): void }).addCACert(pem);
+    const context = secure.context as { addCACert(pem: string): void };
+    if (options?.ca === undefined) for (const pem of all) context.addCACert(pem);
     return secure;
   };
 }

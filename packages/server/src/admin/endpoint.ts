@@ -3,9 +3,11 @@
  * leads to its RESP port.
  */
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
-import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, isLoopback, QuipuError } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
 import { isNobodyThere, isUnresolved } from "quipudb-client/pipeline";
+import { tokensIn } from "../config/secret-text.ts";
+import { secureFetch, type TlsIdentity } from "./secure-fetch.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
 
@@ -18,20 +20,37 @@ const silenceMsDefault = 300_000;
 
 export interface ClientEnvironment {
   readonly QUIPU_TOKEN?: string | undefined;
+  readonly [login]?: Login;
 }
 
-/** The login of a node at another one, or at itself. Its tokens can change, and are tried in turn. */
-interface NodeLogin extends ClientEnvironment {
-  readonly tokens: () => readonly string[];
+/** A key that no environment variable can have. */
+const login: unique symbol = Symbol("login");
+
+/** What a caller has besides its environment. */
+interface Login extends TlsIdentity {
+  /** They can change, and are tried in turn. Default: that of `QUIPU_TOKEN`. */
+  readonly tokens?: () => readonly string[];
 }
 
-/** Returns the login of a node: `QUIPU_TOKEN`, and then its admin's tokens, the last line of their file first. */
-export function nodeLogin(adminSecrets: { readonly values: readonly string[] } | undefined): ClientEnvironment {
-  const given = process.env["QUIPU_TOKEN"];
-  const login: NodeLogin = {
-    tokens: () => [...new Set([...(given === undefined ? [] : [given]), ...(adminSecrets?.values.toReversed() ?? [])])],
-  };
-  return login;
+/**
+ * Returns the login of a node at another one, or at itself: its certificate, `QUIPU_TOKEN`, and then its admin's tokens,
+ * the last line of their file first.
+ */
+export function nodeLogin(
+  adminSecrets: { readonly values: readonly string[] } | undefined,
+  own?: TlsIdentity["own"],
+): ClientEnvironment {
+  const given = tokensIn(process.env);
+  const tokens = (): readonly string[] => [...new Set([...given, ...(adminSecrets?.values.toReversed() ?? [])])];
+  return { [login]: { tokens, own } };
+}
+
+/** Returns a login that also accepts, at the address of any node, a certificate for the host of one of `endpoints`. */
+export function clusterLogin(environment: ClientEnvironment, endpoints: readonly string[]): ClientEnvironment {
+  const hosts = endpoints.map((endpoint) => addressOf(endpoint, "/").hostname.replace(/^\[(.*)\]$/, "$1"));
+  // Certificates of clients are often valid for localhost too.
+  const clusterHosts = hosts.filter((host) => !isLoopback(host));
+  return { QUIPU_TOKEN: environment.QUIPU_TOKEN, [login]: { ...environment[login], clusterHosts } };
 }
 
 /** Fetches the node's status with `GET /v1/cluster`. */
@@ -122,16 +141,16 @@ async function request(
   endpoint: string,
   path: string,
   environment: ClientEnvironment,
-  options: { readonly method: string; readonly signal?: AbortSignal },
+  options: { readonly method: string; readonly signal: AbortSignal },
   body?: unknown,
 ): Promise<Response> {
   const url = addressOf(endpoint, path);
-  const { tokens } = environment as Partial<NodeLogin>;
-  const [token, ...others] = typeof tokens === "function" ? tokens() : [environment.QUIPU_TOKEN];
+  const { tokens, ...identity } = environment[login] ?? {};
+  const [token, ...others] = tokens?.() ?? tokensIn(environment);
   const { header } = ClusterPin.ofAddresses([endpoint]);
   let response: Response;
   try {
-    response = await fetch(url, {
+    const parts = {
       headers: {
         ...(header === undefined ? {} : { [clusterHeader]: header }),
         ...(token === undefined ? {} : { authorization: `Bearer ${token}` }),
@@ -139,14 +158,14 @@ async function request(
       },
       ...options,
       ...(body === undefined ? {} : { body: JSON.stringify(body) }),
-    });
+    };
+    response = await (url.protocol === "https:" ? secureFetch(url, parts, identity) : fetch(url, parts));
   } catch (cause) {
     throw noAnswer(url, options.method !== "GET", cause);
   }
   if (response.status === 401 && others.length > 0) {
-    await response.body?.cancel();
-    const login: NodeLogin = { tokens: () => others as readonly string[] };
-    return await request(endpoint, path, login, options, body);
+    await response.arrayBuffer().catch(() => undefined);
+    return await request(endpoint, path, { [login]: { ...identity, tokens: () => others } }, options, body);
   }
   if (!response.ok) throw refusal(response.status, (await response.json().catch(() => undefined)) as unknown);
   return response;
@@ -184,7 +203,9 @@ function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuErro
 /** Explains a TLS failure. Returns undefined if the connection failed for another reason. */
 function certificateProblem(origin: string, error: unknown): string | undefined {
   const { code = "", message } = (error instanceof Error ? (error.cause ?? {}) : {}) as Partial<NodeJS.ErrnoException>;
-  if (code.startsWith("ERR_SSL_")) return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
+  if (code.endsWith("_ALERT_CERTIFICATE_REQUIRED")) return `${origin} requires a client certificate (${message})`;
+  if (code === "EPROTO" || code.startsWith("ERR_SSL_"))
+    return `${origin} does not use TLS: use http:// in --endpoint (${message})`;
   if (code === "ERR_TLS_CERT_ALTNAME_INVALID")
     return `the certificate of ${origin} is for another name: add this address to it (${message})`;
   if (!/CERT|UNABLE_TO_/.test(code)) return undefined;
@@ -221,8 +242,9 @@ export async function respAddressOf(endpoint: string, environment: ClientEnviron
  * Adds the token to an address that has no password. The address may name several hosts, so it cannot be parsed as a
  * URL.
  */
-function withToken(address: string, { QUIPU_TOKEN: token }: ClientEnvironment): string {
-  const [start, scheme, login = ""] = /^([a-z]+:\/\/)(?:([^/@]*)@)?/.exec(address) ?? [];
-  if (token === undefined || start === undefined || login.includes(":")) return address;
-  return `${scheme}${login}:${encodeURIComponent(token)}@${address.slice(start.length)}`;
+function withToken(address: string, environment: ClientEnvironment): string {
+  const [token] = tokensIn(environment);
+  const [start, scheme, user = ""] = /^([a-z]+:\/\/)(?:([^/@]*)@)?/.exec(address) ?? [];
+  if (token === undefined || start === undefined || user.includes(":")) return address;
+  return `${scheme}${user}:${encodeURIComponent(token)}@${address.slice(start.length)}`;
 }

@@ -10,7 +10,7 @@ import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { z } from "zod";
-import { readSecretFile } from "../config/secret-list.ts";
+import { readSecret } from "../config/secret-text.ts";
 
 /** The minimum length of a key. `openssl rand -hex 32` prints 64 characters. */
 const keyCharactersMin = 32;
@@ -67,7 +67,7 @@ async function openStore(location: string): Promise<BlobStore> {
 /** Reads a key file, or returns undefined if none is set. Throws INVALID_CONFIGURATION if the key is too short. */
 export function readKey(file: string | undefined): BackupKey | undefined {
   if (file === undefined) return undefined;
-  const text = readSecretFile(file).trim();
+  const text = readSecret({ file, mayBeBinary: true }).trim();
   if (text.length >= keyCharactersMin) return Buffer.from(text);
   const how = "create one with: (umask 077; openssl rand -hex 32 > backup-key)";
   throw new QuipuError(

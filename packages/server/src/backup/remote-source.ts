@@ -5,7 +5,14 @@
 import { type Chunks, type FollowedCluster, type OpenedState, readFrames } from "@quipu/backup";
 import type { NodeStatus } from "@quipu/cluster";
 import { type ErrorCode, QuipuError } from "@quipu/core";
-import { askCluster, type ClientEnvironment, fetchStatus, openStream, requestDocument } from "../admin/endpoint.ts";
+import {
+  askCluster,
+  type ClientEnvironment,
+  clusterLogin,
+  fetchStatus,
+  openStream,
+  requestDocument,
+} from "../admin/endpoint.ts";
 
 /** The idle timeout of a stream. A node that is silent this long will not send the rest. */
 const silenceMsMax = 20_000;
@@ -38,7 +45,7 @@ export class RemoteSource implements FollowedCluster {
   /** `endpoints` are HTTP addresses of nodes of the cluster. It is enough if one of them answers. */
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
     this.endpoints = endpoints;
-    this.#environment = environment;
+    this.#environment = clusterLogin(environment, endpoints);
     [this.#required, this.#cluster] = [cluster, cluster];
   }
 

@@ -108,18 +108,18 @@ export function clusterSecrets(file: string | undefined, text: string | undefine
       "a cluster needs a shared secret: set --cluster-secret-file or QUIPU_CLUSTER_SECRET. To create one: (umask 077; openssl rand -hex 32 > cluster-secret)",
     );
   }
-  const parse = (line: string): string => {
+  const parse = (line: string, where: string): string => {
     const bytes = Buffer.byteLength(line.trim());
     if (bytes >= secretBytesMin) return line.trim();
-    const where = file === undefined ? "the cluster secret" : `the cluster secret in ${file}`;
     throw invalidConfiguration(
-      `${where} has ${bytes} bytes, but needs at least ${secretBytesMin}; generate one with openssl rand -hex 32`,
+      `${where}: the secret has ${bytes} bytes, but needs at least ${secretBytesMin}; generate one with openssl rand -hex 32`,
     );
   };
   return new SecretList({
     setting: file === undefined ? "QUIPU_CLUSTER_SECRET" : "--cluster-secret-file",
     file,
     text,
+    mayBeBinary: true,
     parse,
   });
 }

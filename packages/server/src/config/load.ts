@@ -1,12 +1,12 @@
 /** Reads the values of settings into a {@link Configuration}, and refuses combinations that make no sense. */
-import { readFile } from "node:fs/promises";
 import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
-import { fileProblem } from "@quipu/platform/process/file-problem";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
 import { type ClusterSettings, clusterSecrets } from "./cluster-settings.ts";
 import { datastoreSettings } from "./datastore-url.ts";
-import { readSecretFile, SecretList } from "./secret-list.ts";
+import { SecretList } from "./secret-list.ts";
+import { readSecret } from "./secret-text.ts";
+import type { ConfigurationFile } from "./settings-file.ts";
 import {
   type Configuration,
   fieldOf,
@@ -128,10 +128,7 @@ function webhookSecrets(
 ): readonly Uint8Array[] {
   const where = firstGiven(given, ["webhook-secret-file", "webhook-secret"]);
   if (where !== undefined) {
-    return parseWebhookSecrets(
-      webhookSecretFile === undefined ? (webhookSecret ?? "") : readSecretFile(webhookSecretFile),
-      where,
-    );
+    return parseWebhookSecrets(readSecret({ file: webhookSecretFile, text: webhookSecret }), where);
   }
   if (webhook === undefined) return [];
   throw invalidConfiguration(
@@ -245,14 +242,6 @@ function checkBind(configuration: Configuration): void {
 // Reads the values of settings from flags, environment and file. Flags override the environment, which overrides the
 // file. Unknown names and invalid values are refused; the error names their source and the expected value.
 
-/** The YAML file with settings, whose path is in `--config` or `QUIPU_CONFIG`. */
-export interface ConfigurationFile {
-  /** The path of the file, for error messages. */
-  readonly file: string;
-  /** The values by setting name. */
-  readonly settings: Readonly<Record<string, unknown>>;
-}
-
 interface ConfigurationSources {
   /** The values from the command line, by setting name. */
   readonly flags: Readonly<Record<string, unknown>>;
@@ -260,7 +249,7 @@ interface ConfigurationSources {
   readonly file?: ConfigurationFile | undefined;
 }
 
-/** The source of each setting that was given: `--resp-port`, `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. */
+/** The source of each setting that was given: `--resp-port`, `QUIPU_RESP_PORT` or `resp-port in quipu.yaml, line 2`. */
 type Given = ReadonlyMap<SettingName, string>;
 
 /** Variables that Quipu uses, but that are not settings of the server. */
@@ -272,23 +261,6 @@ export const otherVariables: ReadonlySet<string> = new Set([
   "QUIPU_LOCK_TOKEN",
   "QUIPU_TOKEN",
 ]);
-
-/** Reads the YAML file. Rejects with INVALID_CONFIGURATION if it cannot be read, or does not contain settings. */
-export async function readConfigurationFile(file: string): Promise<ConfigurationFile> {
-  let document: unknown;
-  try {
-    // Most servers have no file, and start faster without the parser.
-    // In the bundle, a CommonJS package that is imported like this has only a default export.
-    const { default: yaml } = await import("yaml");
-    document = yaml.parse(await readFile(file, "utf8"));
-  } catch (error) {
-    throw invalidConfiguration(`cannot read the configuration file ${file}: ${fileProblem(error)}`, error);
-  }
-  if (typeof document !== "object" || Array.isArray(document)) {
-    throw invalidConfiguration(`${file}: expected settings, one "name: value" per line`);
-  }
-  return { file, settings: { ...document } };
-}
 
 /** Returns the value of every setting, each checked by itself. Throws INVALID_CONFIGURATION. */
 function readValues({ flags, environment, file }: ConfigurationSources): {
@@ -305,7 +277,7 @@ function readValues({ flags, environment, file }: ConfigurationSources): {
     given.set(name, where);
     raw.set(name, value);
   };
-  for (const [key, value] of Object.entries(file?.settings ?? {})) add(key, value, `${key} in ${file?.file}`, String);
+  for (const { name, value, where } of file ?? []) add(name, value, where, String);
   for (const [variable, value = ""] of Object.entries(environment)) {
     if (!variable.startsWith("QUIPU_") || otherVariables.has(variable) || isServiceVariable(variable, value)) continue;
     add(variable, environment[variable], variable, variableOf);
@@ -313,7 +285,10 @@ function readValues({ flags, environment, file }: ConfigurationSources): {
   for (const [key, value] of Object.entries(flags)) add(`--${key}`, value, `--${key}`, (name) => `--${name}`);
   const fields = settingNames.map((name) => {
     const where = given.get(name);
-    return [fieldOf(name), where === undefined ? settings[name].default : settings[name].type(raw.get(name), where)];
+    if (where === undefined) return [fieldOf(name), settings[name].default];
+    const value = raw.get(name);
+    if (value === null || value === "") throw invalidConfiguration(`${where} is empty: give it a value or omit it`);
+    return [fieldOf(name), settings[name].type(value, where)];
   });
   return { values: Object.fromEntries(fields) as SettingValues, given };
 }

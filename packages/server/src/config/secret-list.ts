@@ -1,19 +1,15 @@
 /** A secret from a variable or a file. A file has two, one on each line, while one replaces the other. */
-import { readFileSync, statSync } from "node:fs";
-import { fileProblem } from "@quipu/platform/process/file-problem";
 import { type FileChange, fingerprintOf, SecretFiles } from "@quipu/platform/secrets/secret-watch";
 import { proofsMax } from "@quipu/protocol";
+import { readSecret, secretLines, type SecretSource } from "./secret-text.ts";
 import { invalidConfiguration } from "./value-types.ts";
 
 /** The old secret and the new one. A handshake between nodes has room for no more. */
 const secretsMax = proofsMax;
 
-export interface SecretSource {
+interface ListSource extends SecretSource {
   /** The flag or variable, for messages. */
   readonly setting: string;
-  /** Takes precedence over `text`. */
-  readonly file?: string | undefined;
-  readonly text?: string | undefined;
   /** Checks a line, and returns its secret. Throws INVALID_CONFIGURATION. */
   readonly parse: (line: string, where: string) => string;
 }
@@ -25,17 +21,17 @@ export class SecretList extends SecretFiles {
    * keep one of the secrets in use.
    */
   tryOut: ((values: readonly string[]) => Promise<void>) | undefined;
-  readonly #source: SecretSource;
+  readonly #source: ListSource;
   #text: string;
   #values: readonly string[];
   #fingerprints: readonly string[] | undefined;
 
   /** Throws INVALID_CONFIGURATION. */
-  constructor(source: SecretSource) {
+  constructor(source: ListSource) {
     super();
     this.setting = source.setting;
     this.#source = source;
-    this.#text = source.file === undefined ? (source.text ?? "") : readSecretFile(source.file);
+    this.#text = readSecret(source);
     this.#values = this.#parse(this.#text);
   }
 
@@ -53,8 +49,7 @@ export class SecretList extends SecretFiles {
   }
 
   findChange(): FileChange | undefined {
-    const { file } = this.#source;
-    const content = file === undefined ? this.#text : readSecretFile(file);
+    const content = readSecret(this.#source);
     return content === this.#text
       ? undefined
       : { content, logsIn: this.tryOut !== undefined, accept: () => this.#renew(content) };
@@ -83,36 +78,16 @@ export class SecretList extends SecretFiles {
   }
 
   #parse(text: string): readonly string[] {
-    const lines = text.split(/\r?\n/).filter((line) => line.trim() !== "");
+    const { file, parse } = this.#source;
+    const lines = secretLines(text);
+    const where = file === undefined ? this.setting : `${this.setting}: ${file}`;
     if (lines.length > secretsMax)
-      throw invalidConfiguration(
-        `${this.setting}: ${lines.length} lines; expected one secret, or an old and a new one`,
-      );
-    // After a crash, the end of a file may be filled with zeros.
-    if (text.includes("\0")) throw invalidConfiguration(`${this.setting}: a secret must be text without null bytes`);
-    return (lines.length === 0 ? [""] : lines).map((line) => this.#source.parse(line, this.setting));
+      throw invalidConfiguration(`${where}: ${lines.length} lines; expected one secret, or an old and a new one`);
+    // They come from UTF-16, or fill the end of a file after a crash.
+    const broken = lines.find((line) => line.text.includes("\0"));
+    if (broken !== undefined)
+      throw invalidConfiguration(`${where}, line ${broken.number}: a secret must be UTF-8 text without null bytes`);
+    if (lines.length === 0) return [parse("", where)];
+    return lines.map((line) => parse(line.text, `${where}, line ${line.number}`));
   }
-}
-
-/** The directory of Docker's secrets. They are readable by all users of the container, but it has only one. */
-const containerSecrets = "/run/secrets/";
-const readableByOthers = 0o004;
-
-/**
- * Reads a file that holds a secret.
- * @throws {QuipuError} INVALID_CONFIGURATION if it cannot be read, or if every user of the machine can read it.
- */
-export function readSecretFile(file: string): string {
-  let secret: string;
-  let mode: number;
-  try {
-    secret = readFileSync(file, "utf8");
-    ({ mode } = statSync(file));
-  } catch (error) {
-    throw invalidConfiguration(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
-  }
-  if ((mode & readableByOthers) === 0 || file.startsWith(containerSecrets)) return secret;
-  throw invalidConfiguration(
-    `any user on this machine can read the secret in ${file}; restrict it with: chmod 600 ${file}`,
-  );
 }

@@ -29,6 +29,7 @@ import {
   integer,
   invalidConfiguration,
   listOf,
+  number,
   parsed,
   port,
   text,
@@ -100,7 +101,7 @@ class SettingTable {
     type: text,
     default: "127.0.0.1",
     argument: "ADDRESS",
-    help: "address to listen on for clients; remote access requires --admin-secret-file",
+    help: "address to listen on for clients; remote access requires --admin-secret-file and --tls",
   };
   readonly "resp-port": Setting<number> = {
     type: port,
@@ -130,7 +131,7 @@ class SettingTable {
   readonly "tls-optional": Setting<boolean> = {
     type: flag,
     default: false,
-    help: "with --tls: also accept plaintext from clients and nodes while you migrate to TLS",
+    help: "with --tls: also accept plaintext from clients and nodes while you migrate to TLS; remote access then needs --insecure",
   };
   readonly "require-client-certificates": Setting<boolean> = {
     type: flag,
@@ -188,7 +189,7 @@ class SettingTable {
     details: "Set it if other programs share the machine. See [sizing](../operate/sizing.md).",
   };
   readonly "checkpoint-seconds": Setting<number> = {
-    type: checked(z.coerce.number().min(1).max(86_400)),
+    type: number((seconds) => seconds >= 1 && seconds <= 86_400, "a number from 1 to 86400"),
     default: 5,
     argument: "SECONDS",
     help: "interval between checkpoints while data changes; a restart replays the log since the last one",
@@ -310,7 +311,7 @@ class SettingTable {
   };
   readonly "peer-bind": Setting<string | undefined> = {
     type: text,
-    defaultText: "all addresses, or 127.0.0.1 if that is the node's address",
+    defaultText: "all addresses, or 127.0.0.1 for a cluster on one machine",
     argument: "ADDRESS",
     help: "cluster: address to listen on for peers",
   };

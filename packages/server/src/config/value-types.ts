@@ -1,10 +1,10 @@
 /** The types of the values of settings. Each checks a value from a flag, a variable or the YAML file, and converts it. */
 import { QuipuError } from "@quipu/core";
-import { z } from "zod";
+import type { z } from "zod";
 
 /**
  * Converts a value, or throws INVALID_CONFIGURATION. `where` is its source as the user wrote it: `--resp-port`,
- * `QUIPU_RESP_PORT` or `resp-port in quipu.yaml`. The type of a shared setting must also accept its own result, which the
+ * `QUIPU_RESP_PORT` or `resp-port in quipu.yaml, line 2`. The type of a shared setting must also accept its own result, which the
  * cluster stores as JSON.
  */
 export type ValueType<T> = (value: unknown, where: string) => T;
@@ -26,24 +26,43 @@ export function checked<T>(schema: z.ZodType<T>): ValueType<T> {
   };
 }
 
-export function integer(min: number, max: number): ValueType<number> {
-  return checked(z.coerce.number().int().min(min).max(max));
+/** Helm writes a large number with an exponent. */
+const numberPattern = /^\s*\+?(?:\d+\.?\d*|\.\d+)(?:e[+-]?\d+)?\s*$/i;
+/** Digits in groups of three. Where a comma is the decimal sign, 10.000 is ten thousand. */
+const groupedPattern = /^\s*[1-9]\d{0,2}(?:[.,' \u00A0\u202F]\d{3})+\s*$/;
+
+/** The type of the numbers for which `isValid` holds. `expected` describes them. */
+export function number(isValid: (value: number) => boolean, expected: string): ValueType<number> {
+  return (value, where) => {
+    const word = typeof value === "string" || typeof value === "number" ? String(value) : "";
+    const isGrouped = typeof value === "string" && groupedPattern.test(word);
+    if (numberPattern.test(word) && !isGrouped && isValid(Number(word))) return Number(word);
+    const how = isGrouped ? ", without a separator of thousands" : "";
+    throw invalidConfiguration(`${where}: ${JSON.stringify(value)} is not valid: expected ${expected}${how}`);
+  };
 }
 
-const anyText = checked(z.string());
+export function integer(min: number, max: number): ValueType<number> {
+  const isValid = (value: number): boolean => Number.isInteger(value) && value >= min && value <= max;
+  return number(isValid, `an integer from ${min} to ${max}`);
+}
+
+/** Its errors do not show the value, which may be a secret. */
 export const text: ValueType<string> = (value, where) => {
-  if (value === "") throw invalidConfiguration(`${where} is empty: give it a value or omit it`);
-  return anyText(value, where);
+  if (typeof value !== "string") throw invalidConfiguration(`${where} is not a text: put its value in quotes`);
+  if (value.trim() === "") throw invalidConfiguration(`${where} is empty: give it a value or omit it`);
+  return value;
 };
 export const port: ValueType<number> = integer(0, 65_535);
 /** Flags and variables are text; YAML has real booleans. */
-export const flag: ValueType<boolean> = checked(
-  z.union([z.boolean(), z.enum(["true", "false"]).transform((word) => word === "true")]),
-);
-export const replicaCount: ValueType<number> = checked(
-  z.coerce
-    .number()
-    .refine((count) => [1, 3, 5, 7].includes(count), "a shard must have 1, 3, 5 or 7 replicas, to avoid tied votes"),
+export const flag: ValueType<boolean> = (value, where) => {
+  if (value === true || value === "true") return true;
+  if (value === false || value === "false") return false;
+  throw invalidConfiguration(`${where}: ${JSON.stringify(value)} is not valid: expected true or false`);
+};
+export const replicaCount: ValueType<number> = number(
+  (count) => [1, 3, 5, 7].includes(count),
+  "1, 3, 5 or 7 replicas, to avoid tied votes",
 );
 
 /** The type of a text that `parse` converts. */

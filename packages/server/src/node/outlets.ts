@@ -250,5 +250,5 @@ export class ServerArchive {
 function wholeCluster({ bind, tls, adminSecrets }: Configuration, httpPort: number): BackupSource {
   const host = bind === "0.0.0.0" ? "127.0.0.1" : bind === "::" ? "[::1]" : bind.includes(":") ? `[${bind}]` : bind;
   const endpoint = `${tls === undefined ? "http" : "https"}://${host}:${httpPort}`;
-  return new RemoteSource([endpoint], nodeLogin(adminSecrets));
+  return new RemoteSource([endpoint], nodeLogin(adminSecrets, tls?.files));
 }

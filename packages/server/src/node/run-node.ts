@@ -7,7 +7,8 @@ import { describeError, exitFailure } from "@quipu/platform/process/exit";
 import { standardLines } from "@quipu/platform/process/line-output";
 import { createLog, type Log } from "@quipu/platform/process/log";
 import { type EndingSignal, handleSignals } from "@quipu/platform/process/signals";
-import { loadConfiguration, readConfigurationFile } from "../config/load.ts";
+import { loadConfiguration } from "../config/load.ts";
+import { readConfigurationFile } from "../config/settings-file.ts";
 import { temporaryDirectory } from "../runtime/temporary-directory.ts";
 import { type NodeOptions, openNode, type QuipuServer } from "./node.ts";
 

@@ -2,7 +2,7 @@
 import { type WatchContext, watchSecrets } from "@quipu/platform/secrets/secret-watch";
 import { silentLog } from "@quipu/platform/process/log";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
-import { TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
+import { trustAuthoritiesOf, TrustedAuthorities } from "@quipu/platform/tls/trusted-authorities";
 import type { Configuration } from "../config/settings.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
 
@@ -12,7 +12,7 @@ export function certificatesOf({ tls, cluster, service }: Configuration): Readon
   return new Map(Object.entries(all).flatMap(([use, files]) => (files === undefined ? [] : [[use, files]])));
 }
 
-/** Starts the watch over the files. Returns a function that stops it. */
+/** Starts the watch over the files, and trusts the node's own authority. Returns a function that ends both. */
 export function followSecrets(configuration: Configuration, context: WatchContext): () => void {
   const { cluster, adminSecrets, service } = configuration;
   if (service?.login !== undefined) {
@@ -29,5 +29,9 @@ export function followSecrets(configuration: Configuration, context: WatchContex
     };
   }
   const lists = [cluster?.secrets, adminSecrets, service?.login?.passwords].filter((list) => list?.isFromFile);
-  return watchSecrets([...certificatesOf(configuration).values(), TrustedAuthorities.ofProcess(), ...lists], context);
+  const all = [...certificatesOf(configuration).values(), TrustedAuthorities.ofProcess(), ...lists];
+  const stops = [watchSecrets(all, context), trustAuthoritiesOf(configuration.tls?.files)];
+  return () => {
+    for (const stop of stops) stop();
+  };
 }

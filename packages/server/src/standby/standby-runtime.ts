@@ -64,7 +64,8 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   });
   closers.add("the data directory", release);
   // Both clusters have the same users, so this server's token is valid there.
-  const parts = { directory, link: new RemoteSource(endpoints, nodeLogin(configuration.adminSecrets)), log, monitor };
+  const login = nodeLogin(configuration.adminSecrets, configuration.tls?.files);
+  const parts = { directory, link: new RemoteSource(endpoints, login), log, monitor };
   const { owner } = files;
   // A node that is started again with the same flags may have another directory.
   const isPromoted = owner === "promoted" || (!files.isBecomingPrimary && (await target?.hasPromoted()) === true);
