@@ -741,11 +741,11 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<InitialState> {
-    const [{ store, shard, link, clock }, replication] = [this.#options, this.#replication];
+    const [{ store, shard, link, clock, mayReplaceLog }, replication] = [this.#options, this.#replication];
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = { store, shard, member: link.member, replication, checkStopped: () => this.#requireRoom() };
     await this.#makeRoomForState();
-    const waiting = { ...options, clock, lackedUpTo: () => this.#lackedUpTo };
+    const waiting = { ...options, clock, mayReplaceLog, lackedUpTo: () => this.#lackedUpTo };
     const snapshot = this.#isDisposable ? fetched : await withOwnLogStart(fetched, waiting);
     const machine = this.#newMachine();
     await installSnapshot(snapshot, this.#receiver.received as Checkpoint, machine, options);

@@ -14,7 +14,10 @@ import type { CounterMachine } from "@quipu/state";
 import { type Checkpoint, loadCheckpoint, type StateStore, type StoredLogStart } from "@quipu/store";
 import type { FetchedSnapshot } from "./fetcher.ts";
 
-/** The longest time that a snapshot waits for the log to reach its position. Normally that takes a round trip. */
+/**
+ * The longest time that a snapshot waits for the log to reach its position, or for the archive. Normally that takes a round
+ * trip, and the shard may need this replica for its majority.
+ */
 const catchUpMsMax = 5_000;
 const catchUpPollMs = 20;
 
@@ -28,25 +31,28 @@ interface CatchUpOptions {
   readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
   /** Returns the latest position up to which the log could not deliver records, if any. */
   readonly lackedUpTo: () => Lsn | undefined;
+  /** See `ShardOptions.mayReplaceLog`. */
+  readonly mayReplaceLog?: (() => boolean) | undefined;
   /** May throw to end the wait. */
   readonly checkStopped: () => void;
 }
 
 /**
  * Waits until this node's log has reached a snapshot, and returns the snapshot with that log's start. Returns it
- * unchanged if the log needs the snapshot itself, or takes too long. A snapshot that is ahead of the log replaces it, but
- * the log may have the last copy of records that are not archived yet.
+ * unchanged if the log needs the snapshot itself and is archived, or if that takes too long. A snapshot that is ahead of the
+ * log replaces it, but the log may have the last copy of records that are not archived yet.
  */
 export async function withOwnLogStart(
   fetched: FetchedSnapshot,
-  { replication, clock, lackedUpTo, checkStopped }: CatchUpOptions,
+  { replication, clock, lackedUpTo, mayReplaceLog, checkStopped }: CatchUpOptions,
 ): Promise<SnapshotToInstall> {
   const untilMs = clock.monotonicMs() + catchUpMsMax;
   const needsSnapshot = (lacked = lackedUpTo()): boolean =>
     lacked !== undefined && replication.startAt(lacked) === undefined;
-  while (!needsSnapshot() && clock.monotonicMs() < untilMs) {
-    const logStart = replication.startAt(fetched.position);
+  while (clock.monotonicMs() < untilMs) {
+    const logStart = needsSnapshot() ? undefined : replication.startAt(fetched.position);
     if (logStart !== undefined) return { ...fetched, logStart, isOwn: true };
+    if (mayReplaceLog?.() !== false && needsSnapshot()) break;
     await sleep(clock, catchUpPollMs);
     checkStopped();
   }
