@@ -16,6 +16,7 @@ export {
   encodeLogStart,
   type GroupEngine,
   groupEngines,
+  laterFormatError,
   type GroupState,
 } from "./peer/group-state.ts";
 export {

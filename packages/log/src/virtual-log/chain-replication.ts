@@ -1,6 +1,6 @@
 /** The replication of a virtual log for the members of a cluster, independent of the engines of its segments. */
 import { type Configuration, emptyConfiguration } from "@quipu/consensus";
-import { ByteReader, ByteWriter, DecodeError, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, type Lsn, lsn, QuipuError, requireSupported } from "@quipu/core";
 import type { LogletName, LogReplication } from "../loglet.ts";
 import type { ChainMembers } from "./chain-members.ts";
 import type { OpenSegment } from "./open-segment.ts";
@@ -42,6 +42,7 @@ export class ChainReplication implements LogReplication {
   }
 
   async installed(start: Uint8Array, isOwn?: boolean): Promise<void> {
+    requireSupported("the start of a shard's log has format", start[0] ?? 0, { min: 0, max: format });
     const decoded = decodeSegmentStart(start);
     if (decoded === undefined)
       throw new QuipuError("LOG_CORRUPT", "the log position in the snapshot cannot be decoded");

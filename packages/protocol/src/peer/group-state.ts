@@ -10,7 +10,7 @@ import {
   membersMax,
   votersMax,
 } from "@quipu/consensus";
-import { ByteReader, ByteWriter, type Codec, codec, invariant } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, invariant, type QuipuError, versionError } from "@quipu/core";
 import {
   decodeWhole,
   index,
@@ -118,6 +118,12 @@ export function decodeGroupState(bytes: Uint8Array): GroupState | undefined {
     const engine = groupEngines.find((name) => stateVersions[name] === version) ?? refuse(`version ${version}`);
     return { engine, hardState: readHardState(reader, engine), start: startCodec.read(reader) };
   });
+}
+
+/** Returns VERSION_TOO_OLD if a later version has encoded this group state or log start, which is then no damage. */
+export function laterFormatError(what: "state" | "log start", bytes: Uint8Array): QuipuError | undefined {
+  const max = what === "state" ? Math.max(...Object.values(stateVersions)) : startVersion;
+  return versionError(`a consensus group's ${what} has format`, bytes[0] ?? 0, { min: 0, max });
 }
 
 /** Describes where a group's log continues, for `SnapshotChunk.logStart`. */

@@ -9,7 +9,7 @@
  * earlier uploads.
  */
 import { crc32 } from "node:zlib";
-import { type Clock, lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, lsn, QuipuError, sleep, isVersionError, requireSupported } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { bytesOf, newNameHash } from "@quipu/store";
 import { z } from "zod";
@@ -266,9 +266,11 @@ async function readOwn(
 }
 
 const count = z.int().min(0);
+const format = 1;
+const formatSchema = z.object({ format: count.min(1) });
 const manifestSchema = z
   .object({
-    format: z.literal(1),
+    format: z.literal(format),
     position: count.transform(lsn),
     totalBytes: count.min(1),
     checksum: count,
@@ -280,13 +282,16 @@ const manifestSchema = z
 
 function encodeManifest(manifest: UploadManifest): Uint8Array {
   const logStart = Buffer.from(manifest.logStart).toString("base64");
-  return new TextEncoder().encode(JSON.stringify({ format: 1, ...manifest, logStart }));
+  return new TextEncoder().encode(JSON.stringify({ format, ...manifest, logStart }));
 }
 
 function decodeManifest(bytes: Uint8Array, name: string): UploadManifest {
   try {
-    return manifestSchema.parse(JSON.parse(new TextDecoder().decode(bytes)));
+    const json: unknown = JSON.parse(new TextDecoder().decode(bytes));
+    requireSupported(`the blob ${name} in the datastore has format`, formatSchema.parse(json).format, format);
+    return manifestSchema.parse(json);
   } catch (cause) {
+    if (isVersionError(cause)) throw cause;
     throw new QuipuError("STORE_CORRUPT", `the blob ${name} in the datastore is damaged`, { cause });
   }
 }

@@ -1,6 +1,6 @@
 /** Presents the published checkpoints of a shard as another member: answers the requests of a fetcher from the blobs. */
 import { type MemberId, memberId } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
+import { isVersionError, QuipuError } from "@quipu/core";
 import type { PeerMessage, SnapshotChunk, SnapshotRefused, SnapshotRequest } from "@quipu/protocol";
 import { isDamage } from "../common/log-errors.ts";
 import type { BlobCheckpoints } from "./blob-checkpoints.ts";
@@ -54,8 +54,8 @@ export class CheckpointLink implements SnapshotLink {
       .finally(() => this.#reading.delete(key))
       .then((answer) => this.#handlers.get(answer.type)?.(datastoreMember, answer))
       .catch((error: unknown) => {
-        // The datastore is unreachable; the fetcher repeats its request.
-        if (!(error instanceof QuipuError)) this.#options.onFatal(error);
+        // Otherwise the datastore is unreachable, and the fetcher repeats its request.
+        if (!(error instanceof QuipuError) || isVersionError(error)) this.#options.onFatal(error);
       });
   }
 

@@ -1,7 +1,7 @@
 /** A group as a loglet. Its positions are those of the group's log; no-ops, configurations and the seal leave gaps. */
 import { logIndex, type MemberId } from "@quipu/consensus";
 import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
-import { decodeLogStart, encodeLogStart, type GroupEngine } from "@quipu/protocol";
+import { decodeLogStart, encodeLogStart, type GroupEngine, laterFormatError } from "@quipu/protocol";
 import type { Appended, LogDelivery, Loglet, LogReplication, Subscription, Tail } from "../../loglet.ts";
 import type { AnyGroup } from "./group.ts";
 import { closedError } from "./operation.ts";
@@ -59,7 +59,7 @@ export class GroupLoglet implements Loglet {
   }
 }
 
-function replicationOf(group: AnyGroup): LogReplication {
+export function replicationOf(group: AnyGroup): LogReplication {
   return {
     startAt(position: Lsn): Uint8Array | undefined {
       const start = group.startAt(logIndex(position));
@@ -68,7 +68,8 @@ function replicationOf(group: AnyGroup): LogReplication {
     installed(bytes: Uint8Array, isOwn = false): Promise<void> {
       const start = decodeLogStart(bytes);
       if (start === undefined) {
-        return Promise.reject(new QuipuError("LOG_CORRUPT", "the log position in the snapshot cannot be decoded"));
+        const damage = new QuipuError("LOG_CORRUPT", "the log position in the snapshot cannot be decoded");
+        return Promise.reject(laterFormatError("log start", bytes) ?? damage);
       }
       return group.isOpen ? group.stepDurably({ type: "installed", start, isOwn }) : Promise.reject(closedError());
     },

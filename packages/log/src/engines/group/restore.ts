@@ -15,6 +15,7 @@ import {
   decodeJournalRecord,
   encodeGroupState,
   type GroupEngine,
+  laterFormatError,
 } from "@quipu/protocol";
 import type { GroupParameters } from "./parameters.ts";
 import type { GroupWrite } from "../../write-ahead-log/format.ts";
@@ -51,13 +52,13 @@ export function initialWrite(engine: GroupEngine, start: LogStart): GroupWrite {
 
 /**
  * Reads a group from the write-ahead log. Rejects with LOG_CORRUPT if the bytes have correct checksums but are not the
- * log of a group.
+ * log of a group, and with VERSION_TOO_OLD if a later version wrote them.
  */
 export async function restoreGroup(wal: StoredLog, group: number): Promise<RestoredGroup> {
   const bytes = wal.hardState(group);
   invariant(bytes !== undefined, `the write-ahead log has no group ${group}`);
   const state = decodeGroupState(bytes);
-  if (state === undefined) throw corrupt(group, "its state cannot be decoded");
+  if (state === undefined) throw laterFormatError("state", bytes) ?? corrupt(group, "its state cannot be decoded");
   if (state.engine === "multi-paxos") {
     const journal = await readJournal(wal, group);
     const ascending = [...journal.entries.values()].sort((left, right) => left.index - right.index);
