@@ -1,10 +1,11 @@
 /**
- * `npm run check` checks format, layering, the reference pages, types, lint, dead code and the reports in api/. It writes only build output;
+ * `npm run check` checks format, layering, the reference pages, the types of the source, lint (of Python too), dead code and the reports in api/. It writes only build output;
  * `npm run fix` repairs what the tools can repair. Each step prints one line with its time, and the output of its tool
  * if it fails. `npm run check -- lint types` runs only these steps.
  */
 import { execFile } from "node:child_process";
 import path from "node:path";
+import { toolPath } from "../packages/processes/src/tools.ts";
 
 interface Step {
   readonly name: string;
@@ -18,10 +19,11 @@ const stages: readonly (readonly Step[])[] = [
   [
     { name: "format", command: ["oxfmt", "--check"] },
     { name: "tidy", command: ["tsx", "scripts/tidy.ts"] },
-    { name: "types", command: ["tsc", "-b"] },
+    { name: "types", command: ["tsc", "-b", "tsconfig.scripts.json"] },
   ],
   [
     { name: "lint", command: ["oxlint", "--type-aware", "--deny-warnings", "--report-unused-disable-directives"] },
+    { name: "python", command: [toolPath("ruff"), "check", "--no-cache"] },
     { name: "dead code", command: ["knip"] },
     { name: "reference", command: ["tsx", "--conditions=@quipu/source", "scripts/reference.ts", "--check"] },
   ],
@@ -35,7 +37,7 @@ function run(step: Step): Promise<boolean> {
   // A failing lint can print tens of thousands of lines.
   const options = { cwd: root, maxBuffer: 64 * 1024 * 1024 };
   return new Promise((resolve) => {
-    execFile(path.join(root, "node_modules", ".bin", tool), args, options, (error, stdout, stderr) => {
+    execFile(path.resolve(root, "node_modules", ".bin", tool), args, options, (error, stdout, stderr) => {
       const seconds = ((performance.now() - started) / 1000).toFixed(1);
       console.log(`${error === null ? "ok    " : "FAILED"} ${step.name.padEnd(10)} ${seconds.padStart(5)} s`);
       if (error !== null) console.log(`${stdout}${stderr}`.trimEnd() || error.message);

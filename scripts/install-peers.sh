@@ -2,7 +2,7 @@
 # Installs, from Debian, what tests and benchmarks compare with or drive: redis, redis-py, etcd, ZooKeeper, PostgreSQL,
 # PgBouncer, faketime, Prometheus, Swift (an S3-compatible store); Chromium, for the page of a node;
 # and the tools that build and check the Python package.
-# If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint and ShellCheck, into the user's cache.
+# If micromamba is there, also the newest redis-py of conda-forge, Helm, actionlint, ShellCheck and Ruff, into the user's cache.
 # With --all, also the libraries in Python, Ruby and PHP that only `npm run test:all` runs.
 # Does nothing when all is there; says so and fails when something is missing and may not be installed.
 set -euo pipefail
@@ -15,15 +15,15 @@ if [ ! -e "$newest_redis_py/redis" ] && command -v micromamba >/dev/null; then
     echo "the newest redis-py could not be installed, so the Python package is tested only with Debian's" >&2
 fi
 
-# Debian has neither Helm nor actionlint. The version of Helm is fixed, because it packs the chart of a release.
+# Debian lacks Helm, actionlint and Ruff. The version of Helm is fixed, because it packs the chart of a release.
 tools="${XDG_CACHE_HOME:-$HOME/.cache}/quipu/tools"
-versions=(kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0)
+versions=(kubernetes-helm=4.2.0 actionlint=1.7.12 shellcheck=0.11.0 ruff=0.16.9)
 if [ "$(cat "$tools/versions" 2>/dev/null)" != "${versions[*]}" ] && command -v micromamba >/dev/null; then
   rm -rf "$tools"
   if timeout 120 micromamba create -y -q -p "$tools" --override-channels -c conda-forge "${versions[@]}"; then
     echo "${versions[*]}" >"$tools/versions"
   else
-    echo "${versions[*]} could not be installed; the tests of the chart, the workflows and the release need them" >&2
+    echo "${versions[*]} could not be installed; npm run check and the tests of the chart, the workflows and the release need them" >&2
   fi
 fi
 

@@ -1,10 +1,10 @@
-/** Finds the programs that package the Helm chart, and check it and the workflows. */
+/** Finds the programs that package the Helm chart, and check it, the workflows and Python files. */
 import { homedir } from "node:os";
 import path from "node:path";
 import { findProgram } from "@quipu/platform/process/server-process";
 import { missing } from "./etcd.ts";
 
-export type Tool = "helm" | "actionlint" | "shellcheck";
+export type Tool = "helm" | "actionlint" | "shellcheck" | "ruff";
 
 /** The path of a tool. The version that scripts/install-peers.sh has installed comes before one in PATH. */
 export function toolPath(tool: Tool): string {
