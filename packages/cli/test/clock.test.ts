@@ -3,6 +3,7 @@ import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { FaultPorts } from "@quipu/testkit/fault-ports";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
+import { healthOf } from "quipudb/admin/node-health";
 import { loadConfiguration } from "quipudb/config/load";
 import { openNode, type QuipuServer } from "quipudb/node/node";
 import { expect, test } from "vitest";
@@ -31,10 +32,12 @@ test("the status shows that the clock is not trusted yet; with --trust-clock it 
   expect(shard?.clockAheadMs).toBeGreaterThan(nightMs - 1_000);
   expect(shard?.clockBelievedInMs).toBeGreaterThan(0);
   expect(Number(shard?.logTimeMs)).toBeLessThan(Date.now() + 1_000);
+  expect(healthOf(doubting.status()).sentence).toMatch(/needs attention.*clock is 288\d\d s ahead of log time/);
   await doubting.close();
   const trusting = await open(nightMs, true);
   expect(trusting.status().shards[0]).toMatchObject({ clockAheadMs: 0, clockBelievedInMs: null });
   expect(Number(trusting.status().shards[0]?.logTimeMs)).toBeGreaterThan(Date.now() + nightMs - 60_000);
+  expect(healthOf(trusting.status()).sentence).toContain("healthy");
   await trusting.close();
 });
 

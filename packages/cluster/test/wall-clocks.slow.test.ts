@@ -31,6 +31,8 @@ class Clocks {
   readonly wrongMs: number[];
   /** Nodes that the others cannot reach. */
   readonly cut = new Set<number>();
+  /** Error of the datastore's clock, if there is one. */
+  datastoreWrongMs: number | undefined;
   readonly #nodes: LogClock[] = [];
 
   constructor(count: number, { learners = 0, old = [] }: Setting = {}) {
@@ -55,9 +57,11 @@ class Clocks {
         handle: (_: string, handler: unknown) => void handlers.set(member, handler as OnTime),
       };
       const onRound = (): void => void this.#nodes[i]?.nowMs();
+      const datastoreOffsetMs = () =>
+        this.datastoreWrongMs && clock.wallMs() + this.datastoreWrongMs - clock.monotonicMs();
       const voters = old.includes(i)
         ? undefined
-        : new WallClocks({ hub, clock: own, cluster: () => configuration, onRound });
+        : new WallClocks({ hub, clock: own, cluster: () => configuration, onRound, datastoreOffsetMs });
       this.#nodes.push(new LogClock(own, 0, minuteMs, voters));
     }
     this.run(2 * minuteMs);
@@ -126,19 +130,39 @@ describe("in a running cluster, for an hour", () => {
 });
 
 describe("the majority of the clocks is right", () => {
-  test.each([1, 2, 3])(
-    "a time server sets the clocks of %i nodes five minutes ahead: log time follows within an hour",
-    (count) => {
-      for (const isIdle of [false, true]) {
-        const clocks = new Clocks(count);
-        for (let i = 0; i < Math.min(count, 2); i++) clocks.wrongMs[i] = 5 * minuteMs;
-        clocks.pass(10, isIdle);
-        expect(clocks.aheadMs).toBeLessThan(70 * secondMs);
-        clocks.pass(45, isIdle);
-        expect(Math.abs(clocks.aheadMs - 5 * minuteMs)).toBeLessThan(secondMs);
-      }
-    },
-  );
+  test("a time server sets the clock of the only node five minutes ahead: log time follows within an hour", () => {
+    for (const isIdle of [false, true]) {
+      const clocks = new Clocks(1);
+      clocks.wrongMs[0] = 5 * minuteMs;
+      clocks.pass(10, isIdle);
+      expect(clocks.aheadMs).toBeLessThan(70 * secondMs);
+      clocks.pass(45, isIdle);
+      expect(Math.abs(clocks.aheadMs - 5 * minuteMs)).toBeLessThan(secondMs);
+    }
+  });
+
+  test.each([
+    ["both nodes", 2, 2],
+    ["two of three nodes", 3, 2],
+    ["the only node and its datastore", 1, 1],
+  ])("%s resume after a day: log time follows at once, whichever node writes", (_, count, resumed) => {
+    for (const writer of [undefined, 0, count - 1]) {
+      const clocks = new Clocks(count);
+      clocks.wrongMs.fill(dayMs, 0, resumed);
+      if (count === 1) clocks.datastoreWrongMs = dayMs;
+      clocks.run(3 * secondMs, writer);
+      expect(Math.abs(clocks.aheadMs - dayMs)).toBeLessThan(secondMs);
+      clocks.run(10 * minuteMs, writer);
+      expect(Math.abs(clocks.aheadMs - dayMs)).toBeLessThan(secondMs);
+    }
+  });
+
+  test("a time server sets all clocks three seconds ahead: log time follows slowly", () => {
+    const clocks = new Clocks(3);
+    clocks.wrongMs.fill(3 * secondMs);
+    clocks.run(5 * secondMs);
+    expect(clocks.aheadMs).toBeLessThan(secondMs);
+  });
 
   test("a node with an older version pulls log time towards its clock until it is gone; then the others correct it", () => {
     const clocks = new Clocks(3, { old: [0] });

@@ -43,7 +43,22 @@ export function warningsOfStatus(status: NodeStatus): readonly string[] {
     ...(settings?.warnings ?? []),
     ...(others.length === 0 ? [] : [ofOthers]),
     ...controllerWarnings(status),
+    ...clockWarnings(status),
   ];
+}
+
+/** A clock may differ from log time by this much. A smaller difference disappears within a minute. */
+const clockOffsetMsMax = 5_000;
+
+function clockWarnings({ shards }: NodeStatus): readonly string[] {
+  const offsetMs = shards.map(({ clockOffsetMs }) => clockOffsetMs).find((ms) => Math.abs(ms) > clockOffsetMsMax);
+  if (offsetMs === undefined) return [];
+  const difference = `This machine's clock is ${Math.round(Math.abs(offsetMs) / 1000)} s ${offsetMs > 0 ? "ahead of" : "behind"} log time`;
+  const ifRight =
+    offsetMs > 0
+      ? "windows and grants end late: restart with --trust-clock"
+      : "windows and grants end early until the two meet";
+  return [`${difference}, which governs expiry. If the clock is wrong, correct it. If it is right, ${ifRight}.`];
 }
 
 function controllerWarnings({ controllers = [], cluster }: NodeStatus): readonly string[] {

@@ -480,7 +480,7 @@ class ClusterRuntime implements NodeRuntime {
         checkpoints: { intervalMs: checkpointSeconds * 1000, recordBytesSoon: logBytes / 2 },
         raft: { followerPinBytesMax: logBytes },
         snapshots: { heldLogBytesMax: logBytes },
-        replica: replicaLimitsOf(configuration),
+        replica: { ...replicaLimitsOf(configuration), clockTrustedAheadMs: this.#options.clockTrustedAheadMs ?? 0 },
       },
       isStoreMissing: () => watch.lost !== undefined,
       onFatal: (error) => this.#fatal(error),

@@ -43,6 +43,8 @@ export interface RuntimeOptions {
   readonly onAside?: () => void;
   /** True if this process ran a node before, which its cluster has evicted. */
   readonly wasEvicted?: boolean | undefined;
+  /** If set, a clock that is ahead of the data by no more than this is trusted at once. */
+  readonly clockTrustedAheadMs?: number | undefined;
   /** Called when a standby has become a cluster of its own, before it serves a request as that. */
   readonly onPromoted?: () => void;
   /** Absent if the node is embedded in an application. */

@@ -57,6 +57,8 @@ export interface ReplicaLimits {
    * trusts it at once.
    */
   readonly clockProbationMs: number;
+  /** Unless 0, a wall clock that is ahead of log time by no more than this at the start needs no probation. */
+  readonly clockTrustedAheadMs: number;
 }
 
 export const defaultReplicaLimits: ReplicaLimits = {
@@ -71,6 +73,7 @@ export const defaultReplicaLimits: ReplicaLimits = {
   retryDelayMsMax: 200,
   requestDeadlineMs: 10_000,
   clockProbationMs: 60_000, // Time servers answer within seconds of boot; expiry waits no longer than this.
+  clockTrustedAheadMs: 0,
 };
 
 /**

@@ -18,11 +18,13 @@
  * set through a node with an untrusted clock count from that median.
  *
  * Later, if the nodes exchange their wall-clock times (controllers/wall-clocks.ts), no node follows its own clock: the
- * cluster's time approaches the median of the voters' clocks, in the same way on all nodes.
+ * cluster's time approaches the median of the voters' clocks, in the same way on all nodes. If the datastore or a majority
+ * confirms that a node's clock has jumped forward, as after their machines were suspended, the time jumps too.
  */
 import type { Clock } from "@quipu/core";
 import { clocksAgreeMsMax } from "@quipu/state";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
+import type { ReplicaLimits } from "../common/limits.ts";
 
 /**
  * Log time approaches a wall clock that was set by running faster or slower by one part in this many. Correcting an
@@ -63,6 +65,9 @@ const aheadAtStartMsMax = 60_000;
  */
 const setBackMsMin = 300_000;
 const setBackForMs = 10_000;
+
+/** A smaller step is followed slowly even if it is confirmed, so that a time server's correction ends no lease. */
+const confirmedJumpMsMin = 5_000;
 
 /** 2020-01-01. A clock that shows an earlier time has not been set since the machine was switched on. */
 const earliestMs = 1_577_836_800_000;
@@ -110,6 +115,7 @@ export interface LogClockOptions {
   readonly timeSource?: TimeSource;
   readonly latest?: NodeTime | undefined;
   readonly clock: Clock;
+  readonly limits?: Partial<Pick<ReplicaLimits, "clockTrustedAheadMs">> | undefined;
   readonly votersClocks?: VotersClocks | undefined;
   readonly failpoint?: ClusterFailpoint | undefined;
 }
@@ -195,7 +201,15 @@ export class LogClock {
   /** Creates the clock of a replica with these options. */
   static of(options: LogClockOptions, floorMs: number, probationMs: number): LogClock {
     const { clock, timeSource = clock, votersClocks, failpoint } = options;
-    const logClock = new LogClock(timeSource, floorMs, probationMs, votersClocks, failpoint === "wall-clock-believed");
+    const { clockTrustedAheadMs = 0 } = options.limits ?? {};
+    const isTrusted = clockTrustedAheadMs > 0 && timeSource.wallMs() - floorMs <= clockTrustedAheadMs;
+    const logClock = new LogClock(
+      timeSource,
+      floorMs,
+      isTrusted ? 0 : probationMs,
+      votersClocks,
+      failpoint === "wall-clock-believed",
+    );
     logClock.#latest = options.latest ?? logClock.#latest;
     const { settledOffsetMs } = logClock.#latest;
     // A split or a move is no start: it must not make the node trust a wall clock that was set in the meantime.
@@ -481,6 +495,8 @@ export class LogClock {
     if (this.#cluster !== undefined && !this.#agrees(this.#offsetMs + monotonicMs, monotonicMs)) {
       this.#offsetMs = this.#cluster.offsetMs;
     }
+    if (this.#leadMs > confirmedJumpMsMin && voters.agreeOn(this.#wallOffsetMs))
+      return this.#jumpTo(this.#wallOffsetMs + monotonicMs, monotonicMs);
     const aheadMs = voters.medianOffsetMs(this.#offsetMs, this.#wallOffsetMs) - this.#offsetMs;
     const slewMs = elapsedMs / slewDivisor;
     const byMs =
