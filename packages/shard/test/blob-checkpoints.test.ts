@@ -67,7 +67,7 @@ test("a file is uploaded again if one of its chunks is damaged", async () => {
 test("a manifest of a later format is no damage", async () => {
   const blobs = new Blobs();
   await blobs.publish(offered(1, fileBytes, 100, 1));
-  const [name = ""] = [...blobs.stored].find(([, bytes]) => Buffer.from(bytes).includes('{"format":1')) ?? [];
+  const [name = ""] = [...blobs.stored].find(([, bytes]) => Buffer.from(bytes).includes('"chunkBytes"')) ?? [];
   blobs.stored.set(name, Buffer.from('{"format":2}'));
   await expect(blobs.node().isIntact(1)).rejects.toMatchObject({ code: "VERSION_TOO_OLD" });
   blobs.stored.set(name, Buffer.from('{"format":1}'));
