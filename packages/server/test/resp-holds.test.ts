@@ -136,7 +136,7 @@ describe.each(servers)("%s", (_, open) => {
       expect(await caller.ask("Q.HOLD a 600000 ADD stock:7 -2 ADD tickets -1")).toMatch(
         /^-HOLDENDED a no longer holds (stock:7|tickets), which was deleted or has expired; /,
       );
-      expect(await caller.ask("Q.SETTLE a")).toMatch(/^-GONE a no longer holds .* nothing was settled/);
+      expect(await caller.ask("Q.SETTLE a")).toMatch(/SETTLED[^]*stock:7\r\n:-2\r\n\$-1\r\n/);
       expect(await caller.ask("GET stock:7")).toBe("$1\r\n9\r\n");
     });
   });

@@ -477,7 +477,6 @@ describe("each method fails with the codes that its type names", () => {
       HOLD_ENDED: [ended, (client) => client.hold({ b: 1n }, { forMs: 60_000, id: "ended" })],
     },
     settle: {
-      GONE: [gone, (client) => client.holdById("gone").settle()],
       OUT_OF_BOUNDS: [bounded, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: -1n })],
       OVERFLOW: [full, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
       NOT_AN_INTEGER: [words, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
@@ -486,7 +485,6 @@ describe("each method fails with the codes that its type names", () => {
       NO_HOLD: [nothing, (client) => client.holdById("none").settle()],
     },
     settlePart: {
-      GONE: [gone, (client) => client.holdById("gone").settlePart({ g: 1n })],
       HOLD_ENDED: [ended, (client) => client.holdById("ended").settlePart({ b: 1n })],
       NO_HOLD: [nothing, (client) => client.holdById("none").settlePart({ b: 1n })],
     },
@@ -512,7 +510,6 @@ describe("each method fails with the codes that its type names", () => {
       NO_HOLD: [nothing, (client) => client.holdById("none").extend(1_000)],
     },
     transaction: {
-      GONE: [gone, (client) => client.transaction((t) => [t.settle("gone")])],
       HOLD_ENDED: [ended, (client) => client.transaction((t) => [t.settle("ended")])],
       NO_HOLD: [nothing, (client) => client.transaction((t) => [t.release("none")])],
       PRECONDITION_FAILED: [

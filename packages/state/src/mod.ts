@@ -15,6 +15,7 @@ export { digestOf } from "@quipu/tables/common/hash";
 export { outcomeCodec, readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 export {
   type Command,
+  atomicityAlone,
   costOf,
   costOfKeys,
   type OnceCommand,
@@ -27,6 +28,7 @@ export {
   namesHold,
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
+export type { Moment } from "@quipu/tables/state";
 export { featureLevelMax, featureLevelMin, firstFeatureLevel } from "@quipu/tables/common/feature-level";
 export { globMatches, literalStart } from "./common/glob.ts";
 export {
@@ -86,7 +88,7 @@ export {
 export { type Erase, firstEraseStep, isPastChecks } from "./operations/erase.ts";
 export type { ExpireConditions } from "./operations/keys.ts";
 export { pairsByKey } from "./operations/strings.ts";
-export { type ThrottleRate } from "./operations/counters.ts";
+export { refusalOfBucket, type ThrottleRate } from "./operations/buckets.ts";
 export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
 export {

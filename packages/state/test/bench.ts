@@ -1,5 +1,6 @@
 /** A machine on a test bench: commands in, outcomes as plain values out. */
 import type { Lsn } from "@quipu/core";
+import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { commandWaits, commandWasRun, type CounterMachine, type MachineOptions } from "../src/machine/machine.ts";
 import { checkedMachine } from "./support/checked-machine.ts";
@@ -40,6 +41,8 @@ export class Bench {
   lsn = 0;
   number = 0;
   timeMs = 1_000;
+  /** The feature level of the next records. */
+  level: number = featureLevelMax;
 
   constructor(options: MachineOptions = {}, machine: CounterMachine = checkedMachine(options)) {
     this.machine = machine;
@@ -47,7 +50,7 @@ export class Bench {
 
   finish(): Uint8Array {
     const { epoch } = this.machine;
-    return this.builder.finish({ node: 1, incarnation: 1, number: ++this.number, epoch }, this.timeMs);
+    return this.builder.finish({ node: 1, incarnation: 1, number: ++this.number, epoch }, this.timeMs, this.level);
   }
 
   begin(): void {

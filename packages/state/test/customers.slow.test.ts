@@ -46,6 +46,22 @@ describe("a period", () => {
     }
   });
 
+  test.each([
+    ["a new customer", { anchorMs: 700, earlier: 0, level: 3 }, "3700"],
+    ["a known customer who subscribes", { anchorMs: 2_700, earlier: 5, level: 3 }, "3700"],
+    ["a known customer whose billing day moves", { anchorMs: 700, earlier: 5, level: 3 }, "3000"],
+    ["feature level 2", { anchorMs: 700, earlier: 0, level: 2 }, "3000"],
+  ])("that comes just after a call ends when it should for %s", (_, { anchorMs, earlier, level }, endMs) => {
+    const bench = Object.assign(new ShardBench(), { level });
+    bench.run(windowRule("u", 1_000, { keep: 2 }));
+    bench.run(add("u{a}", earlier));
+    bench.tick(1_700);
+    bench.run(add("u{a}", 1));
+    bench.tick(3);
+    expect(bench.run(setPeriod("u{a}", periodOf(1_000, anchorMs)))).toEqual(["1", "2000", endMs]);
+    expect(windowsOf(bench, "u{a}").at(-1)).toBe(`2000-${endMs} 1 open`);
+  });
+
   test("needs a rule with windows", () => {
     expect(withUsage().run(setPeriod("credit:{a}", periodOf(1_000)))).toBe("INVALID_ARGUMENT");
   });

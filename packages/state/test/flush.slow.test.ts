@@ -96,7 +96,15 @@ test("a large flush changes no counter and no hold, and all are gone at once", (
     [size, get("k1"), add("k2", 1), settle("{k2}h"), get("k2"), get("{k2}name"), size],
     epochMs,
   );
-  expect(showAll(replies)).toEqual(["i:0", "nil", "i:1", "e:GONE", "i:1", "nil", "i:1"]);
+  expect(showAll(replies)).toEqual([
+    "i:0",
+    "nil",
+    "i:1",
+    expect.stringMatching(/^\[b:SETTLED,.*,nil\]\]$/),
+    "i:1",
+    "nil",
+    "i:1",
+  ]);
   const hash = feed.machine.stateHash();
   expect([feed.machine.hasBacklog, restoreFrom(feed.machine.snapshot()).stateHash()]).toEqual([false, hash]);
 });

@@ -242,8 +242,25 @@ describe("a hold whose window has ended", () => {
   });
 });
 
-test("if a counter is gone, nothing is booked, and the hold can be settled without it", () => {
+test("a counter that is gone gets nothing, not even an excess, and does not stop the others", () => {
   const bench = withCredit();
+  bench.run(set("d", "5", 10));
+  bench.run(hold("job", 9_000, { c: -8, d: 1 }));
+  bench.tick(10);
+  expect(bench.run({ ...settleWith("job", { c: -2, d: 1 }), step: "part" })).toEqual([
+    "OPEN",
+    "198",
+    "0",
+    ["d", "1", null],
+  ]);
+  expect(bench.run(settleWith("job", { c: -9, d: 4 }))).toEqual(["SETTLED", "191", "0", ["d", "4", null]]);
+  expect(bench.get("d")).toBeNull();
+});
+
+test("at feature level 2, a counter that is gone stops the settlement", () => {
+  const bench = new ShardBench();
+  bench.level = 2;
+  bench.run(set("c", "200"));
   bench.run(set("d", "5", 10));
   bench.run(hold("job", 9_000, { c: -8, d: -1 }));
   bench.tick(10);

@@ -69,7 +69,7 @@ test("a transaction that fails takes the hold back, and FLUSHALL what was held",
   bench.run(hold("a", 9_000, { "j:1": -3 }));
   bench.run({ type: "flush", database: 0 });
   expect(available(bench, "j:1")).toBe("3");
-  expect(bench.run(settle("a"))).toEqual("GONE");
+  expect(bench.run(settle("a"))).toEqual(["SETTLED", "0", ["j:1", "-3", null]]);
 });
 
 test("room for the counter is kept, so that what was held can be settled", () => {

@@ -16,6 +16,7 @@ const hourMs = 3_600_000;
 
 /** The kinds of replies that were seen, so that the test cannot pass because nothing happens. */
 function kindOf(operation: Operation, reply: string): string {
+  if (operation.type === "settle" && reply.endsWith(",nil]]") && operation.step === undefined) return "settle unbooked";
   if (operation.type === "settle" && reply.endsWith("]]")) return "settle for a past window";
   return `${operation.type} ${reply.startsWith("e:") ? reply : reply.startsWith("[b:") ? reply.slice(1, 7) : "done"}`;
 }
@@ -69,7 +70,7 @@ test("also under rules that change, and if everything is deleted meanwhile", () 
     { weight: 3, arbitrary: tameRules },
     { weight: 1, arbitrary: tameFlush },
   );
-  expectKinds(compareWithModel(drawn, 100), "settle e:GONE");
+  expectKinds(compareWithModel(drawn, 100), "settle unbooked");
 });
 
 test("also with grants and windows that end, and in transactions", () => {
@@ -113,7 +114,7 @@ const kinds = [
   "hold e:IDEMPOTENCY_MISMATCH",
   "settle b:SETT",
   "settle b:LATE",
-  "settle e:GONE",
+  "settle unbooked",
   "settle e:OUT_OF_BOUNDS",
   "settle e:HOLD_ENDED",
   "settle e:NO_HOLD",

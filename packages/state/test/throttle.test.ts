@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import type { Operation } from "../src/operations/operations.ts";
 import { Bench, bytes, type Plain } from "./bench.ts";
+import { add, bound, decide, prepare, ShardBench } from "./transactions/shard-bench.ts";
 
 type Throttle = Extract<Operation, { readonly type: "throttle" }>;
 
@@ -45,7 +46,7 @@ test("stores when all tokens are back, in nanoseconds, and the key expires then"
   const bench = new Bench();
   const rate = { maxBurst: 6, count: 7, periodSeconds: 1 };
   bench.run(take(2, rate));
-  expect(bench.get("user")).toBe(String(1_000n * 1_000_000n + 2n * 142_857_142n));
+  expect(bench.get("user")).toBe("1285714285+5/7");
   bench.tick(285);
   expect(bench.get("user")).not.toBeNull();
   bench.tick(1);
@@ -71,7 +72,7 @@ test("a bucket without room lets nothing pass", () => {
 test("refuses rates that are none, and keys that hold a text", () => {
   const bench = new Bench();
   const max = 2n ** 63n - 1n;
-  for (const rate of [{ count: 0 }, { periodSeconds: 0 }, { maxBurst: -2 }, { count: max }, { periodSeconds: max }]) {
+  for (const rate of [{ count: 0 }, { periodSeconds: 0 }, { maxBurst: -2 }, { periodSeconds: max }]) {
     expect(bench.run(take(1, rate))).toBe("INVALID_ARGUMENT");
   }
   expect(bench.run(take(1, { maxBurst: max }))).toBe("INVALID_ARGUMENT");
@@ -99,4 +100,52 @@ test("under an idempotency key it takes once, and a refusal is forgotten after a
   expect(once("b", take(1, slow))).toEqual([1, 5, 0, 3_600, 18_000]);
   bench.tick(60_000);
   expect(bench.machine.statistics.idempotencyEntries).toBe(1);
+});
+
+test.each([7, 450e6, 7e9, 1e12 + 1])(
+  "refills exactly %d tokens a minute, also if they are taken one by one",
+  (count) => {
+    const bench = new Bench();
+    const rate = { maxBurst: 10 * count + 499, count, periodSeconds: 60 };
+    const remaining = (quantity: number): number => Number((bench.run(take(quantity, rate)) as Plain[])[2]);
+    expect(remaining(10 * count)).toBe(500);
+    for (let left = 499; left >= 0; left--) expect(remaining(1)).toBe(left);
+    bench.tick(9 * 60_000);
+    expect(remaining(0)).toBe(9 * count);
+  },
+);
+
+test("a bucket of feature level 2 keeps its tokens", () => {
+  const bench = Object.assign(new Bench(), { level: 2 });
+  const rate = { maxBurst: 1e10 - 1, count: 7e9, periodSeconds: 60 };
+  expect(numbers(bench.run(take(7e9, rate)))).toEqual([0, 1e10, 3e9, -1, 56]);
+  expect(bench.get("user")).toBe("57000000000");
+  expect(bench.run(take(1, { count: 2e9 }))).toBe("INVALID_ARGUMENT");
+  bench.level = 3;
+  expect(numbers(bench.run(take(0, rate)))).toEqual([0, 1e10, 3e9, -1, 60]);
+});
+
+test("a bucket under bounds stays an integer", () => {
+  const bench = new Bench();
+  bench.run(bound("user", 0, 2n ** 62n));
+  expect(numbers(bench.run(take(1, { count: 7 })))).toEqual([0, 5, 4, -1, 1]);
+  expect(bench.get("user")).toBe("1142857142");
+});
+
+test.each([
+  ["all", 3, null],
+  ["each", 3, "1"],
+  ["all", 2, "1"],
+] as const)("a limited bucket in a transaction of %s at feature level %i leaves %s", (atomicity, level, expected) => {
+  const bench = Object.assign(new Bench(), { level });
+  bench.run(take(5));
+  bench.run({ type: "transaction", watches: [], conditions: [], atomicity, operations: [add("n", 1), take(1)] });
+  expect(bench.get("n")).toBe(expected);
+});
+
+test.each([prepare, decide])("a limited bucket refuses a step over shards, and says when to retry", (step) => {
+  const bench = new ShardBench();
+  bench.run(take(4));
+  const detail = { key: key.key, available: 1, windowEndMs: 3_000 };
+  expect(bench.step(step(1, [take(3)]))).toMatchObject({ type: "refused", code: "OUT_OF_BOUNDS", detail });
 });

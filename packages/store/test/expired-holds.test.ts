@@ -29,7 +29,7 @@ test.each([5, 5_000])("one with a key of %i bytes takes no memory, and is settle
 });
 
 test.each([
-  [0, "GONE"],
+  [0, "nil"],
   [1, "LATE"],
 ])("after a flush of database %i, settling one says %s", async (database, word) => {
   const shard = await afterExpiry("stock", [{ type: "flush", database }]);

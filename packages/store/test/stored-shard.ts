@@ -57,7 +57,9 @@ export function apply(machine: CounterMachine, commands: readonly Command[], aft
   for (const command of commands) builder.command(command);
   const position = lsn(machine.appliedLsn + 1);
   const id = { node: 1, incarnation: position % 2 ** 32, number: 1, epoch: machine.epoch };
-  expect(machine.beginRecord(position, builder.finish(id, machine.logTimeMs + afterMs))).toBe("apply");
+  expect(machine.beginRecord(position, builder.finish(id, machine.logTimeMs + afterMs, machine.featureLevelMax))).toBe(
+    "apply",
+  );
   const replies: string[] = [];
   while (machine.remainingCommands > 0) {
     if (machine.applyNext() !== commandWasRun) replies.push(replyText(machine.outcome));

@@ -47,6 +47,12 @@ export function entriesOfNew(database: number): 1 | 2 {
   return database < firstFieldDatabase ? 1 : 2;
 }
 
+/** What an outcome depends on besides the entries of its keys. */
+export interface Moment {
+  readonly logTimeMs: number;
+  readonly featureLevel: number;
+}
+
 /** Tests only: watches what each operation, and each step of a transaction, touches while it is applied. */
 export interface AccessChecker {
   during<Work extends { readonly type: string }, Result>(

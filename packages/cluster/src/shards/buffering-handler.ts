@@ -15,6 +15,7 @@ import {
   type ShardSummary,
   type ReturnedRequest,
 } from "@quipu/shard";
+import { firstFeatureLevel } from "@quipu/state";
 import { type Command, isRead, type Operation } from "@quipu/state";
 
 interface HeldRequest {
@@ -42,7 +43,14 @@ export class BufferingHandler implements ShardHandler {
     this.#clock = clock;
     this.#stampNowMs = stampNowMs;
     const { statistics, databases, position: appliedLsn } = emptyTotals;
-    this.summary = { statistics, databases, appliedLsn, logTimeMs: stampNowMs(), presentMs: stampNowMs() };
+    this.summary = {
+      statistics,
+      databases,
+      appliedLsn,
+      logTimeMs: stampNowMs(),
+      presentMs: stampNowMs(),
+      featureLevel: firstFeatureLevel,
+    };
   }
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {

@@ -374,6 +374,12 @@ function meaningOfOne(name: string, words: CommandArguments, reply: ReplyValue):
       return noIf(namedResult("throttle", items).isLimited === 1);
     case "increx":
       return noIf(isZero(namedResult("addWithin", items).applied ?? null), has("SATURATE", 2) ? "unknown" : "yes");
+    case "q.settle": {
+      const isUnbooked = items.some((item) => namedResult("pastBooking", itemsOf(item)).windowEndMs === null);
+      const no =
+        "GONE a counter of the hold has expired or was flushed; the hold is settled, and only the other counters were changed";
+      return isUnbooked && keywordAt(words, 2) !== "PART" ? { no } : "yes";
+    }
     case "q.hold":
       return has("UPTO", 3) ? "unknown" : "yes";
     case "eval":

@@ -7,6 +7,7 @@
 import { type Frozen, type Int64, int64Parse, invariant, lsn, type NamedResult, QuipuError } from "@quipu/core";
 import { type Answer, type RequestHandler, submit } from "@quipu/shard";
 import {
+  atomicityAlone,
   type Condition,
   fieldName,
   firstFieldDatabase,
@@ -218,7 +219,7 @@ function guard(
   const condition = exists === false ? "ifAbsent" : wanted ? "ifPresent" : "always";
   const operation: Operation = change.type === "set" ? { ...change, condition } : change;
   if (watches.length + conditions.length === 0) return operation;
-  const atomicity = conditions.length > 0 ? "all" : "each";
+  const atomicity = conditions.length > 0 ? atomicityAlone(operation) : "each";
   return { type: "transaction", watches, conditions, atomicity, operations: [operation] };
 }
 

@@ -67,7 +67,9 @@ const settledReply = z
     pastWindows: z
       .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
       .describe("Amounts charged to the closed window that admitted the hold; they changed no current value"),
-    unbooked: heldAmounts.describe("Usage beyond the hold that a partial settlement could not cover; stop the job"),
+    unbooked: heldAmounts.describe(
+      "Amounts of counters that are gone, and usage beyond the hold that a partial settlement could not cover",
+    ),
   })
   .meta({ id: "SettledHold" });
 

@@ -88,6 +88,10 @@ export class RemoteSummary implements ShardSummary {
     return this.#state.logTimeMs;
   }
 
+  get featureLevel(): number {
+    return this.#state.featureLevel;
+  }
+
   get presentMs(): number {
     return this.#nowMs();
   }

@@ -188,7 +188,10 @@ export function summariesOf(
 }
 
 /** The figures that a node knows about a shard, whether or not it has a replica. A machine is also a summary. */
-export type ShardSummary = Pick<CounterMachine, "logTimeMs" | "presentMs" | "appliedLsn" | "statistics" | "databases">;
+export type ShardSummary = Pick<
+  CounterMachine,
+  "logTimeMs" | "presentMs" | "appliedLsn" | "statistics" | "databases" | "featureLevel"
+>;
 
 /** The request handler of one shard. */
 export interface ShardHandler extends RequestHandler {

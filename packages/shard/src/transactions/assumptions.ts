@@ -16,7 +16,9 @@ import {
   type CommandPlan,
   isTimeInDoubt,
   isWholeOrNothing,
+  type Moment,
   type Operation,
+  refusalOfBucket,
   refusalOf,
   type ScriptOperation,
 } from "@quipu/state";
@@ -46,13 +48,22 @@ export interface Revision {
  * Compares the votes with the assumptions. `outcomes` are those of the votes, by index, and undefined for successful
  * additions. `isAtLimit` is true if the user has exhausted a resource.
  */
-export function revise(flat: FlatTransaction, outcomes: Votes, isAtLimit: boolean, scripts?: ScriptPass): Revision {
+export function revise(
+  flat: FlatTransaction,
+  outcomes: Votes,
+  isAtLimit: boolean,
+  now: () => Moment,
+  scripts?: ScriptPass,
+): Revision {
   let attemptFailure: AttemptFailure | undefined;
   let hasNewRun = false;
   const assumptions = flat.commands.map(({ operation, assumption }, index) => {
     const plan = flat.replies[index] as CommandPlan;
     const own = outcomes.slice(plan.index, plan.index + plan.count);
-    const voted = { assumption, plan, own, isAll: flat.atomicity === "all" };
+    const isAll = flat.atomicity === "all";
+    // The shards have run their operations as those of a MULTI, in which a limited bucket is no error.
+    const limited = isAll && operation.type === "throttle" ? refusalOfBucket(operation, own[0], now()) : undefined;
+    const voted = { assumption, plan, own: limited === undefined ? own : [limited], isAll };
     const isScript = scripts !== undefined && isSharedScript(operation);
     if (!isScript) scripts?.skip(operation);
     // Its votes lack the changes of that script. They could undo what an earlier attempt has learned, again and again.

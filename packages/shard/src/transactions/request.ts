@@ -11,6 +11,7 @@ import {
   isWholeOrNothing,
   keysForStep,
   type Operation,
+  type Moment,
   type OutcomeValue,
   refusedAt,
   replyOf,
@@ -234,9 +235,14 @@ export class Request {
   /** Compares the votes with the assumptions, and runs scripts on the images that they have brought. */
   async #review(outcomes: Votes): Promise<AttemptFailure | Amendment | undefined> {
     const { scripts, once, steps } = this.#options;
-    const reviseWith = (pass?: ScriptPass): Revision => revise(this.#flat, outcomes, this.#isAtLimit, pass);
+    const attempt = this.#attempt as Attempt;
+    const now = (): Moment => ({
+      logTimeMs: attempt.logTimeMs,
+      featureLevel: steps.featureLevel(attempt.participants),
+    });
+    const reviseWith = (pass?: ScriptPass): Revision => revise(this.#flat, outcomes, this.#isAtLimit, now, pass);
     const { assumptions, attemptFailure } = this.#hasScripts
-      ? await scripts.withPass(() => (this.#attempt as Attempt).logTimeMs, once !== null, reviseWith)
+      ? await scripts.withPass(now, once !== null, reviseWith)
       : reviseWith();
     this.#revised = assumptions;
     if (attemptFailure !== wrongAssumption) return attemptFailure;

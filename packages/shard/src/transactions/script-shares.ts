@@ -11,6 +11,7 @@ import {
   itemsOf,
   keyText,
   type MachineLimits,
+  type Moment,
   noChanges,
   numberOf,
   type Operation,
@@ -171,7 +172,7 @@ export class SharedScripts {
 
   /** Calls `work` when it is its turn. */
   async withPass<Result>(
-    nowMs: () => number,
+    now: () => Moment,
     storesReplies: boolean,
     work: (pass: ScriptPass) => Result,
   ): Promise<Result> {
@@ -179,7 +180,7 @@ export class SharedScripts {
     const sandbox = this.#sandbox ?? new ScriptSandbox(this.#random.below(2 ** 32), this.#limits());
     // If `work` throws, the sandbox is in an unknown state.
     this.#sandbox = undefined;
-    sandbox.begin(nowMs(), this.#random.below(2 ** 32), this.#stepsMax());
+    sandbox.begin(now(), this.#random.below(2 ** 32), this.#stepsMax());
     const { spent } = sandbox;
     const result = work(new ScriptPass(sandbox, storesReplies));
     this.#stepsSinceBreak += sandbox.spent - spent;

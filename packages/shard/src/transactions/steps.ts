@@ -283,6 +283,11 @@ export class Steps {
     return slots.reduce((latest, slot) => Math.max(latest, summaryOf(this.handlerOf(slot)).logTimeMs), 0);
   }
 
+  /** Returns the highest feature level that is known to be in force on one of these shards. */
+  featureLevel(slots: readonly number[]): number {
+    return slots.reduce((highest, slot) => Math.max(highest, summaryOf(this.handlerOf(slot)).featureLevel), 0);
+  }
+
   /** Estimates the latest timestamp that the next records of these shards will get. */
   stampNowMs(slots: readonly number[]): number {
     return slots.reduce((latest, slot) => Math.max(latest, this.handlerOf(slot).stampNowMs()), 0);

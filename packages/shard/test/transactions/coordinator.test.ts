@@ -3,7 +3,7 @@ import { QuipuError, SeededRandom } from "@quipu/core";
 import { effort } from "@quipu/processes/testing";
 import { keySlot } from "@quipu/routing";
 import type { Command, CommitProtocol, OnceCommand, Operation, OutcomeValue, TransactionCommand } from "@quipu/state";
-import { commandText } from "@quipu/state/testing";
+import { commandText, sha1 } from "@quipu/state/testing";
 import { describe as suite, expect, test } from "vitest";
 import { Coordinator } from "../../src/mod.ts";
 import { describe, RecordingCaller } from "../../src/testing/recording-caller.ts";
@@ -55,6 +55,46 @@ async function whole(shards: TestShards, command: Command): Promise<string> {
 }
 
 suite.each(["two", "three"] as const)("%s phases", (protocol) => {
+  const on = (name: string) => ({ database: 0, key: bytes(name) });
+  const all = (...operations: Operation[]) =>
+    ({ type: "transaction", watches: [], conditions: [], atomicity: "all", operations }) as const;
+  const hold = (amounts: Record<string, number>): Operation => ({
+    ...{ type: "hold", ...on("job"), lifetimeMs: 60_000, owner: null, upTo: false, spread: null },
+    amounts: Object.entries(amounts).map(([name, delta]) => ({ key: bytes(name), delta })),
+  });
+  const settle = { type: "settle", ...on("job"), amounts: null, counters: [], indexes: [], parts: 0 } as const;
+  const take = { type: "throttle", ...on("a"), maxBurst: 0, count: 7, periodSeconds: 3_600, quantity: 1 } as const;
+
+  test.each([
+    ["an addition", { type: "add", ...on("b"), delta: 1 } as const],
+    ["a settlement, which has probes", settle],
+  ])("a limited bucket refuses a transaction with %s", async (_, other) => {
+    const world = new World(protocol);
+    await world.run(hold({ b: 1, c: 1 }));
+    await world.run(all(take, { type: "add", ...on("c"), delta: 1 }));
+    const before = world.shards.read("b");
+    expect(await world.run(all(other, take))).toContain("OUT_OF_BOUNDS");
+    expect(world.shards.read("b")).toBe(before);
+  });
+
+  test("a script over shards reads a bucket that a shard has written", async () => {
+    const world = new World(protocol);
+    await world.run(all(take, { type: "add", ...on("b"), delta: 1 }));
+    const source = bytes("return redis.call('CL.THROTTLE', KEYS[1], 0, 7, 3600)[1]");
+    const keys = [bytes("a"), bytes("b")];
+    const script = { type: "runScript", database: 0, hash: sha1(source), source, keys, args: [] } as const;
+    expect(await world.run(script)).toContain(":1");
+  });
+
+  test("a counter that is gone does not stop the settlement of those on other shards", async () => {
+    const world = new World(protocol);
+    const expire = { type: "set", ...on("a"), value: bytes("0"), condition: "always", returnPrevious: false } as const;
+    await world.run(all({ ...expire, expiry: { type: "in", ms: 1_000 } }, hold({ a: 5, b: 5, c: 5 })));
+    await world.pass(() => false);
+    expect(await world.run(settle)).toContain("SETTLED");
+    expect(["a", "b", "c"].map((name) => world.shards.read(name))).toEqual(["nil", "5", "5"]);
+  });
+
   test.each(seeds)("behaves like a single machine, seed %i", async (seed) => {
     const random = new SeededRandom(seed);
     const [one, several] = [testShards(1), new World(protocol)];

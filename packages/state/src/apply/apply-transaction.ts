@@ -11,6 +11,7 @@ import { removeOverdueKey } from "../access/overdue.ts";
 import { fenced } from "../access/present-lock.ts";
 import { isKeyInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";
+import { refusalOfBucket } from "../operations/buckets.ts";
 import {
   applyOperation,
   canBeUndone,
@@ -84,7 +85,7 @@ export function runOrUndo(
 }
 
 /**
- * Applies operations in order. With "all" it stops at the first error and returns its index as `failedAt`; otherwise
+ * Applies operations in order. With "all" it stops at the first error or limited bucket, and returns its index as `failedAt`; otherwise
  * `failedAt` is -1.
  */
 export function runOperations(
@@ -96,7 +97,9 @@ export function runOperations(
   const outcomes: OutcomeValue[] = [];
   for (const operation of operations) {
     size?.note(operation);
-    const outcome = applyOperation(state, operation);
+    let outcome = applyOperation(state, operation);
+    if (operation.type === "throttle" && atomicity === "all")
+      outcome = refusalOfBucket(operation, outcome, state) ?? outcome;
     outcomes.push(outcome);
     if (outcome.type === "error" && atomicity === "all") return { outcomes, failedAt: outcomes.length - 1 };
   }

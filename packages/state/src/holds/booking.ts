@@ -1,10 +1,12 @@
 /**
  * Plans and books the amount of one counter in a settlement. A held amount always fits, whatever happened to the counter
  * meanwhile, and counts for the window that admitted it. Everything else must fit the bounds of the current window: more
- * than was held, counters that the hold did not name, and the amounts of an expired hold.
+ * than was held, counters that the hold did not name, and the amounts of an expired hold. A counter that has expired or was
+ * flushed gets nothing, because a new one under its key would lack its expiry.
  */
 import { type ErrorCode, type Int64, int64Saturate } from "@quipu/core";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import type { Position } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import {
@@ -31,7 +33,7 @@ export interface Booking extends Amount {
   /** The held parts of `delta`. */
   readonly spent: readonly Portion[];
   readonly past: readonly (PastWindow & { readonly mark: Position })[];
-  /** The excess that was left out. */
+  /** What was left out: an excess without room, or the amount of a counter that is gone. */
   readonly unbooked: Int64;
 }
 
@@ -80,15 +82,16 @@ export function planBooking(
 ): Booking | OutcomeValue {
   const { counters } = state;
   const [{ database }, { key }] = [hold, total];
-  const drawn = own === undefined ? { spent: none, past: none, excess: total.delta } : draw(state, hold, total, own);
+  const drawn: Drawn | OutcomeValue =
+    own === undefined ? { spent: none, past: none, excess: total.delta } : draw(state, hold, total, own);
   if ("type" in drawn) return drawn;
   const { spent, past, excess } = drawn;
-  let delta = isCapped ? 0 : excess;
+  const unbooked = isCapped || drawn.isLost === true ? excess : 0;
+  let delta = minus(excess, unbooked);
   for (const portion of spent) delta = afterSteps(delta, portion.delta, 1);
   const entry = own !== undefined && own.counter >= 0 ? own.counter : counters.lookup(database, key, 0, key.length);
   const counter = entry >= 0 && counters.isPresent(entry) ? entry : -1;
   const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : 0;
-  const unbooked = isCapped ? excess : 0;
   const isGone = own !== undefined && own.amount.mark !== null && own.counter < 0;
   const amount = { database, key, delta };
   const conflict = refusalOfIntent(state, amount);
@@ -104,7 +107,11 @@ export function planBooking(
   return { key, delta, counter, next: afterSteps(value, delta, 1), spent, past, unbooked };
 }
 
-type Drawn = Pick<Booking, "spent" | "past"> & { readonly excess: Int64 };
+interface Drawn extends Pick<Booking, "spent" | "past"> {
+  readonly excess: Int64;
+  /** Set if the excess was held in a counter that is gone for another reason than the end of its window. */
+  readonly isLost?: true;
+}
 
 /** Takes the increase of a total from the portions of the hold, the oldest first. */
 function draw(state: State, hold: SettledHold, total: Amount, own: OwnAmount): Drawn | OutcomeValue {
@@ -126,7 +133,10 @@ function draw(state: State, hold: SettledHold, total: Amount, own: OwnAmount): D
         ? state.counters.windows.find({ database, key }, mark as Position)
         : undefined;
     const windowEndMs = isGone ? (kept?.endMs ?? endedWindowMs(state, { database, key }, portion, hold.openedAtMs)) : 0;
-    if (isGone && windowEndMs === 0) return goneCounter("GONE", hold.name, key);
+    if (isGone && windowEndMs === 0)
+      return state.featureLevel < version2Level
+        ? goneCounter("GONE", hold.name, key)
+        : { spent, past, excess, isLost: true };
     if (!isOpen || portion.delta === 0) continue;
     const delta = isSmaller(excess, portion.delta) ? excess : portion.delta;
     excess = minus(excess, delta);

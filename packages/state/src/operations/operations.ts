@@ -18,6 +18,7 @@ import type { IntentMode, KeyIntents } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
 import { isKeyInDoubt, isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
+import { type BucketKind, bucketKinds } from "./buckets.ts";
 import { type ChannelKind, channelKinds } from "./channels.ts";
 import { type CounterKind, counterKinds } from "./counters.ts";
 import { type CustomerKind, customerKinds } from "./customers.ts";
@@ -36,6 +37,7 @@ import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
 import { type WindowKind, windowKinds } from "./windows.ts";
 
 type EveryKind =
+  | BucketKind
   | ChannelKind
   | CounterKind
   | StringKind
@@ -57,6 +59,7 @@ export type ReadOperation = ReadBy<EveryKind>;
 export type Operation = WriteOperation | ReadOperation;
 
 const table: Kinds<EveryKind> = {
+  ...bucketKinds,
   ...channelKinds,
   ...counterKinds,
   ...stringKinds,

@@ -3,6 +3,7 @@ import { codec, resultItems } from "@quipu/core";
 import { keyFields, userNameCodec } from "@quipu/tables/common/codec-fields";
 import { collectionValue, companionContent } from "@quipu/tables/common/counter-entry";
 import { periodDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { bookLimits, grantLimits } from "@quipu/tables/common/limits";
 import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
@@ -73,6 +74,8 @@ interface Affected {
   readonly source: number;
   /** Its keys with windows, unless a longer prefix has a period. */
   readonly keys: readonly Uint8Array[];
+  /** Those keys, and the ones that only have closed windows. Empty if it has its own period. */
+  readonly known: readonly Uint8Array[];
   /** Its current window. Undefined if it has never had a period or a window. */
   readonly current: Span | undefined;
   /** The earliest start of the current windows of its keys. */
@@ -98,16 +101,15 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
   };
   const keys = keysIn(database);
   const windowOf = (key: Uint8Array): Span => (periods.timesFor(database, key) as WindowTimes).at(logTimeMs);
+  const known = entry >= 0 ? [] : [...keys, ...keysIn(windowDatabaseOf(database))];
   // Without a period, its keys may have different windows. The one that ends last stands for all.
   const spans =
     entry >= 0
       ? [spanOf(periods.get(entry), logTimeMs)]
-      : [...keys, ...keysIn(windowDatabaseOf(database))]
-          .filter((key) => outlastsOverdue(state, { database, key }))
-          .map(windowOf);
+      : known.filter((key) => outlastsOverdue(state, { database, key })).map(windowOf);
   const [current] = spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
   const startMs = spans.reduce((earliestMs, span) => Math.min(earliestMs, span.startMs), Infinity);
-  return { entry, source, keys, current, startMs };
+  return { entry, source, keys, known, current, startMs };
 }
 
 /**
@@ -173,6 +175,19 @@ function hasKeptKey(state: State, database: number, keys: readonly Uint8Array[])
   return ids.some((id) => state.hasIntent(id) && hasEnded(state, id));
 }
 
+/**
+ * True if the period starts a subscription, and does not move the billing day of a customer who has had the rule's
+ * windows so far. Throws OutOfSteps.
+ */
+function isSignUp(state: State, { database, period }: SetPeriod, { source, known, startMs }: Affected): boolean {
+  if (source >= 0 || state.featureLevel < version2Level) return false;
+  if (period.anchorMs >= anchorAt(windowOfPeriod({ period, first: null }), startMs)) return true;
+  return known.every((key) => {
+    state.budget.spend(state.counters.windows.bytesOf({ database, key }) >> 3);
+    return closedWindowsForRead(state, { database, key }).every(({ used }) => used === 0);
+  });
+}
+
 function periodOutcome(isNew: boolean, { startMs, endMs }: Span): OutcomeValue {
   return array(resultItems("period", { isNew: Number(isNew), startMs, endMs }).map(integer));
 }
@@ -184,7 +199,8 @@ export interface SetPeriod extends KeyName {
 
 /**
  * Q.PERIOD: gives all keys of a customer that have windows these ones. The result `period` of `resultFields` | error. The
- * current window keeps its use, and ends as after a change of a rule (`endAfterChange`).
+ * current window keeps its use, and ends as after a change of a rule (`endAfterChange`). After a sign-up, it lasts at least
+ * as long as the first period, or a call that came just before would give that period's limit twice.
  */
 export const setPeriod: WriteKind<SetPeriod> = {
   ...ofCustomer,
@@ -212,7 +228,10 @@ export const setPeriod: WriteKind<SetPeriod> = {
       return refusal("ABORTED", key, "busy");
     const first: FirstWindow | undefined = current && {
       startMs: affected.startMs,
-      endMs: endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
+      endMs: Math.max(
+        endAfterChange(windowOfPeriod(regular), current, logTimeMs, before?.period),
+        isSignUp(state, operation, affected) ? spanOf(regular, logTimeMs).endMs : 0,
+      ),
       cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
     };
     const span = first ?? spanOf(regular, logTimeMs);

@@ -25,6 +25,11 @@ export interface TransactionCommand {
   readonly protocol?: CommitProtocol;
 }
 
+/** Returns the atomicity of a transaction that only gives one operation its conditions. A limited bucket keeps its reply. */
+export function atomicityAlone({ type }: Operation): TransactionCommand["atomicity"] {
+  return type === "throttle" ? "each" : "all";
+}
+
 /** A command under an idempotency key. A repetition gets the first outcome. */
 export interface OnceCommand {
   readonly type: "once";

@@ -4,7 +4,8 @@
  */
 import { type Int64, int64Compare, int64Negate } from "@quipu/core";
 import type { ExpiryChange } from "@quipu/tables/common/codec-fields";
-import { type AddWithin, type CompareAndSet, isThrottleRate } from "../operations/counters.ts";
+import { isThrottleRate } from "../operations/buckets.ts";
+import type { AddWithin, CompareAndSet } from "../operations/counters.ts";
 import type { WriteOperation } from "../operations/operations.ts";
 import {
   type CommandArguments,
@@ -147,10 +148,10 @@ function planCompareAndSet(args: CommandArguments, { database }: PlanContext): P
 }
 
 /** `CL.THROTTLE key max_burst count period [quantity]`, as in the module redis-cell. */
-function planThrottle(args: CommandArguments, { database }: PlanContext): Plan {
+function planThrottle(args: CommandArguments, { database, featureLevel }: PlanContext): Plan {
   if (args.length > 6) throw new Refusal(wrongArity("cl.throttle"));
   const rate = { maxBurst: int64At(args, 2), count: int64At(args, 3), periodSeconds: int64At(args, 4) };
-  if (!isThrottleRate(rate)) throw new Refusal(noSuchRateText);
+  if (!isThrottleRate(rate, featureLevel)) throw new Refusal(noSuchRateText);
   const quantity = args.length === 6 ? int64At(args, 5) : 1;
   return { operation: { type: "throttle", database, key: keyAt(args, 1), ...rate, quantity }, format: formatInteger };
 }

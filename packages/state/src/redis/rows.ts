@@ -121,6 +121,8 @@ export interface PlanContext {
   readonly database: number;
   /** In a script, these numbers follow from its place in the log. */
   readonly random: Random;
+  /** The level in force, in a script. Other commands are checked against it when they are applied. */
+  readonly featureLevel?: number | undefined;
   /** The subscribers of this node. Absent in scripts, whose results must be the same on every node. */
   readonly subscribers?: { receiversOf(channel: Uint8Array, isSharded: boolean): number } | undefined;
 }

@@ -53,6 +53,7 @@ export interface CallContext {
   /** Throws a Refusal. */
   apply(operation: Operation): OutcomeValue;
   database(): number;
+  featureLevel(): number;
   /** The time of the script, in µs since 1970. */
   timeUs(): number;
   /** Returns the bytes of a word. Do not change them. */
@@ -89,7 +90,11 @@ export function runCall(name: string, words: readonly string[], context: CallCon
   // A command on a hash copies its key once for each field.
   const keyBytes = keyIndexes(command, args).reduce((sum, index) => sum + (words[index]?.length ?? 0), 0);
   runtime.walkString(keyBytes * (1 + keyRepetitions(name, args)));
-  const { operation, format, show } = command.action.plan(args, { database: context.database(), random });
+  const { operation, format, show } = command.action.plan(args, {
+    database: context.database(),
+    featureLevel: context.featureLevel(),
+    random,
+  });
   const outcome = context.apply(operation);
   if (outcome.type === "error") throw new Refusal(scriptErrorText(outcome));
   if (outcome.type === "integer" && format === formatInteger) return Number(outcome.value);

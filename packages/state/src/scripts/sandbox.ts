@@ -10,7 +10,7 @@ import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/o
 import type { Publication } from "@quipu/tables/common/publication";
 import { encodeRules } from "@quipu/tables/rules/rule";
 import { ScriptClock } from "@quipu/tables/scripts/script-clock";
-import { State } from "@quipu/tables/state";
+import { type Moment, State } from "@quipu/tables/state";
 import { changesInJournal, redoEntries } from "../access/key-changes.ts";
 import { decodeImage, encodeImage, imageOf, imagesBytesMax, type KeyImage } from "../access/key-image.ts";
 import { removeOverdueKey } from "../access/overdue.ts";
@@ -60,11 +60,16 @@ export class ScriptSandbox {
   }
 
   /** Begins a request, whose scripts share its steps and the size of its reply. `seed` is that of `math.random`. */
-  begin(logTimeMs: number, seed: number, stepsMax: number = this.#state.limits.requestStepsMax): void {
+  begin(
+    { logTimeMs, featureLevel }: Moment,
+    seed: number,
+    stepsMax: number = this.#state.limits.requestStepsMax,
+  ): void {
     const state = this.#state;
     state.budget.begin(stepsMax);
     state.context.outcomeBytesLeft = state.limits.outcomeBytesMax;
     state.logTimeMs = logTimeMs;
+    state.featureLevel = featureLevel;
     state.scriptClock = new ScriptClock();
     state.lsn = lsn(seed);
   }

@@ -136,6 +136,7 @@ export class StateScriptRunner implements ScriptRunner {
       const context = {
         apply,
         database: () => this.#present.call.database,
+        featureLevel: () => this.#state.featureLevel,
         timeUs: () => (this.#present.timeUs ??= this.#nextTimeUs()),
         bytesOf: (word: string) => bytesOf(this.#present, word),
       };

@@ -107,9 +107,17 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
     ]);
   if (before !== undefined && termsOf(before.period) === termsOf(period)) return replyOf(0, current as Span);
   const regular = { period, first: null };
+  const isSignUp =
+    current !== undefined &&
+    state.customerOf(database, name) === "" &&
+    (period.anchorMs >= anchorAt(windowOfPeriod(regular), earliestStartOf(spans)) ||
+      namesIn(state.books, database)
+        .filter((each) => follows(state, database, name, each))
+        .every((each) => state.booksOf(database, each).windows.every(({ used }) => used === 0n)));
+  const paidUntilMs = isSignUp ? spanOf(regular, state.logTimeMs).endMs : 0;
   const first = current && {
     startMs: earliestStartOf(spans),
-    endMs: endAfterChange(windowOfPeriod(regular), current, state.logTimeMs, before?.period),
+    endMs: Math.max(endAfterChange(windowOfPeriod(regular), current, state.logTimeMs, before?.period), paidUntilMs),
     cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
   };
   const span = first ?? spanOf(regular, state.logTimeMs);

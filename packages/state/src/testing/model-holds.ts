@@ -330,17 +330,21 @@ function planBooking(
   if (opened * total.delta < 0n || (isLower && !isPart)) return error("INVALID_ARGUMENT");
   let excess = isLower ? 0n : total.delta - booked;
   const taken: (ModelPortion & { readonly endMs: number | undefined })[] = [];
+  let isLeftOut = isCapped;
   for (const portion of portions) {
     const delta = known.state !== "open" ? 0n : abs(excess) < abs(portion.delta) ? excess : portion.delta;
     const kept = delta === 0n ? undefined : windowOfHold(state, database, key, portion)?.endMs;
-    if (excess !== 0n && kept === undefined && isLost(state, known, key, portion)) return gone("GONE", known.id, key);
+    if (excess !== 0n && kept === undefined && isLost(state, known, key, portion)) {
+      isLeftOut = true;
+      break;
+    }
     const endMs = isGone(state, database, key, portion) ? (kept ?? endedWindow(state, known, key, portion)) : undefined;
     taken.push({ ...portion, delta, endMs });
     excess -= delta;
   }
   const spending = taken.filter((each) => each.delta !== 0n && each.endMs === undefined);
   const past = taken.filter((each) => each.delta !== 0n && each.endMs !== undefined);
-  const [unbooked, beyond] = isCapped ? [excess, 0n] : [0n, excess];
+  const [unbooked, beyond] = isLeftOut ? [excess, 0n] : [0n, excess];
   const delta = spending.reduce((sum, each) => sum + each.delta, beyond);
   const wasGone = portions[0] !== undefined && isGone(state, database, key, portions[0]);
   const isPromised =

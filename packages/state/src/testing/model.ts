@@ -213,7 +213,12 @@ export class Model {
     if (atomicity === "all" && operations.some(({ type }) => neverUndone.includes(type)))
       return error("INVALID_ARGUMENT");
     const before = atomicity === "all" ? this.state.save() : undefined;
-    const replies = operations.map((operation, index) => this.#operation(operation, index));
+    const replies = operations.map((operation, index) => {
+      const reply = this.#operation(operation, index);
+      const isLimited =
+        operation.type === "throttle" && isRefusal(operation, replyText(reply)) && reply.type !== "error";
+      return isLimited && atomicity === "all" ? error("OUT_OF_BOUNDS") : reply;
+    });
     const failed = replies.find((reply) => reply.type === "error");
     if (before === undefined || failed === undefined) return array(...replies);
     this.state.restore(before);

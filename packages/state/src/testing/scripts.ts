@@ -24,6 +24,7 @@ export function libraryFunctionNames(): readonly string[] {
     redisLibrary(lua.runtime, {
       apply: () => ok,
       database: () => 0,
+      featureLevel: () => 0,
       timeUs: () => 0,
       bytesOf: bytesOfString,
     }),

@@ -142,6 +142,7 @@ export class ShardBench extends Bench {
     copy.lsn = this.lsn;
     copy.number = this.number;
     copy.timeMs = this.timeMs;
+    copy.level = this.level;
     return copy;
   }
 

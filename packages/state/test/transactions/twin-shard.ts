@@ -1,5 +1,6 @@
 /** Two copies of a shard that must stay equal: one restarts from snapshots now and then, and the other never does. */
 import type { Lsn } from "@quipu/core";
+import { featureLevelMax } from "@quipu/tables/common/feature-level";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
 import { decodeStepAnswer, type StepAnswer } from "@quipu/tables/transactions/answers";
 import { commandWaits, commandWasRun, CounterMachine, type MachineOptions } from "../../src/machine/machine.ts";
@@ -46,7 +47,7 @@ export class TwinShard {
   #apply(command: Command | undefined, timeMs: number): OutcomeValue | "waits" | "nothing" {
     if (command !== undefined) this.#builder.command(command);
     const lsn = ++this.#lsn as Lsn;
-    const record = this.#builder.finish({ node: 1, incarnation: 1, number: lsn }, timeMs);
+    const record = this.#builder.finish({ node: 1, incarnation: 1, number: lsn }, timeMs, featureLevelMax);
     applyFromFiles(this.#twin, lsn, record);
     const { machine } = this;
     machine.beginRecord(lsn, record);

@@ -10,6 +10,8 @@ import { requireSupported } from "@quipu/core";
 export const firstFeatureLevel = 1;
 /** The lowest level at which this version can run a cluster. */
 export const featureLevelMin = 1;
+/** The level from which commands have the meanings of version 2.0. */
+export const version2Level = 3;
 /** The highest level that this version understands. A new cluster begins at this level. */
 export const featureLevelMax = 3;
 

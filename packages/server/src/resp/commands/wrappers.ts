@@ -1,5 +1,12 @@
 /** `Q.ONCE` and `Q.FENCE`, the commands that wrap another command. */
-import { type Condition, isOnDatabase, type Operation, ownedId, type TransactionCommand } from "@quipu/state";
+import {
+  atomicityAlone,
+  type Condition,
+  isOnDatabase,
+  type Operation,
+  ownedId,
+  type TransactionCommand,
+} from "@quipu/state";
 import {
   type CommandArguments,
   formatByContext,
@@ -235,6 +242,6 @@ function fenced(fences: readonly Condition[], { command, format, context }: Inne
   if (command.type === "transaction") {
     return { command: { ...command, conditions: [...fences, ...command.conditions] }, format, context };
   }
-  const alone = { watches: [], conditions: fences, atomicity: "all", operations: [command] } as const;
+  const alone = { watches: [], conditions: fences, atomicity: atomicityAlone(command), operations: [command] } as const;
   return { command: { type: "transaction", ...alone }, format: formatByContext, context: onlyReply(context ?? format) };
 }
