@@ -1,6 +1,8 @@
 # Builds a Quipu image from a clone of the repository:
 #   docker build -f deploy/Dockerfile -t quipu .
-#   docker run -p 7379:7379 -p 7380:7380 -v quipu:/data -e QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)" quipu
+#   export QUIPU_ADMIN_SECRET="$(openssl rand -hex 32)"
+#   docker run -p 127.0.0.1:7379:7379 -v quipu:/data -e QUIPU_ADMIN_SECRET -e QUIPU_INSECURE=true quipu
+# For other machines, replace QUIPU_INSECURE with QUIPU_TLS (docs/operate/deploy.md#docker).
 ARG NODE_IMAGE=docker.io/library/node:24-bookworm-slim
 
 FROM ${NODE_IMAGE} AS build
@@ -18,7 +20,8 @@ RUN ln -s /opt/quipu/node_modules/.bin/quipu /usr/local/bin/quipu \
 USER 10001:10001
 VOLUME /data
 EXPOSE 7379 7380 7381 7382
-# A container's 127.0.0.1 is unreachable from outside. Binding to all addresses requires an admin secret.
+# A container's 127.0.0.1 is unreachable from outside. Binding to all addresses requires an admin secret, and
+# QUIPU_TLS or QUIPU_INSECURE.
 ENV QUIPU_DATA=/data QUIPU_BIND=0.0.0.0
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s CMD ["node", "/opt/quipu/node_modules/quipudb/bundle/healthcheck.js"]
 # The script replaces itself with Node.js, so signals reach the server.

@@ -16,6 +16,8 @@ x-environment: &environment
   QUIPU_ADMIN_SECRET: ${QUIPU_ADMIN_SECRET:?set it to the output of openssl rand -hex 32}
   QUIPU_CLUSTER_SECRET: ${QUIPU_CLUSTER_SECRET:?set it to the output of openssl rand -hex 32}
   QUIPU_CLUSTER_PEERS: n1=n1:7381,n2=n2:7381,n3=n3:7381
+  # No TLS, because the ports are published only on 127.0.0.1. To publish them elsewhere, set QUIPU_TLS instead.
+  QUIPU_INSECURE: "true"
 services:
   n1:
     <<: *node

@@ -13,9 +13,13 @@ services:
     deploy:
       replicas: 2
     environment:
-      QUIPU_DATASTORE: postgres://quipu@postgres/quipu
+      QUIPU_DATASTORE: postgres://quipu@postgres/quipu?sslmode=disable
       QUIPU_DATASTORE_PASSWORD: ${QUIPU_DATASTORE_PASSWORD:?set it to the output of openssl rand -hex 32}
       QUIPU_ADMIN_SECRET: ${QUIPU_ADMIN_SECRET:?set it to the output of openssl rand -hex 32}
+      # No TLS, because the ports are published only on 127.0.0.1. To publish them elsewhere, set QUIPU_TLS instead.
+      QUIPU_INSECURE: "true"
+      # Creates a cluster whenever the database has none. Remove it if you use your own database.
+      QUIPU_INIT: "true"
     # Each node gets random host ports, and keeps its cache in the image's anonymous /data volume.
     ports: ["127.0.0.1::7379", "127.0.0.1::7380"]
     # Nodes wait until PostgreSQL is ready.

@@ -10,6 +10,8 @@ services:
     image: quipu
     environment:
       QUIPU_ADMIN_SECRET: ${QUIPU_ADMIN_SECRET:?set it to the output of openssl rand -hex 32}
+      # No TLS, because the ports are published only on 127.0.0.1. To publish them elsewhere, set QUIPU_TLS instead.
+      QUIPU_INSECURE: "true"
     ports:
       - "127.0.0.1:7379:7379"
       - "127.0.0.1:7380:7380"

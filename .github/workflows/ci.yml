@@ -13,9 +13,14 @@ jobs:
   test:
     runs-on: ubuntu-latest
     timeout-minutes: 40
+    strategy:
+      fail-fast: false
+      matrix:
+        # The oldest supported version, and that of deploy/Dockerfile.
+        node: [20, 24]
     # scripts/install-peers.sh needs Debian 12. Some tests mount a small disk, which takes privileges.
     container:
-      image: node:20-bookworm
+      image: node:${{ matrix.node }}-bookworm
       options: --init --privileged
     steps:
       - uses: actions/checkout@v5

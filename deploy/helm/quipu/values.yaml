@@ -11,8 +11,8 @@ image:
 
 # Required. An existing Secret, which the pods mount at /etc/quipu/secrets. Its keys:
 #   admin-secret         the admin token
-#   cluster-secret       with built-in replication: the secret that the nodes share. In a datastore, the database stores
-#                        one unless you set settings.cluster-secret-file to /etc/quipu/secrets/cluster-secret
+#   cluster-secret       the secret that the nodes share. Not used in a datastore with `insecure`, or in a release that
+#                        began without it, unless settings.cluster-secret-file is /etc/quipu/secrets/cluster-secret
 #   datastore-password   in a datastore: the password of the user in the URL
 secretName: ""
 
@@ -27,6 +27,9 @@ datastore:
   url: ""
   # Set this to false if the datastore needs no password.
   hasPassword: true
+  # Whether `helm install` creates a cluster if the datastore has none. Set it to false if you will restore a backup
+  # there. With Argo CD, which runs the hook at every sync, set it to false after the first one.
+  init: true
   # An existing Secret with the datastore's ca.crt, and with tls.crt and tls.key if it asks for a client certificate.
   tlsSecretName: ""
 
@@ -37,8 +40,15 @@ storage:
   className: ""
 
 tls:
-  # An existing Secret with tls.crt, tls.key and ca.crt, as created by cert-manager. Turns on TLS for clients and between nodes.
+  # Required unless `insecure` is set. An existing Secret with tls.crt, tls.key and ca.crt, as created by cert-manager, for
+  # clients and between nodes. The certificate needs the names under which clients reach the Service.
   secretName: ""
+
+# Allows pods without TLS, and a cluster secret stored in the datastore. Anyone on the network can read tokens and data.
+insecure: false
+
+# An existing ServiceAccount, such as one with access to the archive's bucket. Defaults to that of the namespace.
+serviceAccountName: ""
 
 autoscaling:
   # What sets the number of pods (docs/operate/autoscaling.md):
@@ -53,7 +63,8 @@ autoscaling:
   cpuPercent: 70
   # Required for keda. For example: http://prometheus.monitoring:9090
   prometheusUrl: ""
-  query: max(quipu_nodes_wanted{job="quipu"})
+  # Defaults to the highest quipu_nodes_wanted of this release, selected by the labels `namespace` and `pod`.
+  query: ""
 
 # Any other settings of `quipu start` (docs/reference/settings.md). For example:
 #   shards: 4

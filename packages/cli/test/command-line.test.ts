@@ -41,7 +41,7 @@ describe("usage", () => {
     ["no data directory", ["start"], /--data is required/],
     ["a port out of range", ["start", "--data", "x", "--resp-port", "70000"], /--resp-port: "70000"/],
     ["a public bind", ["start", "--data", "x", "--bind", "0.0.0.0"], /QUIPU_ADMIN_SECRET[\s\S]*PUBLIC_BIND_REFUSED/],
-    ["a missing file", ["rules", "apply", "no-such-file"], /no-such-file cannot be read/],
+    ["a missing file", ["rules", "apply", "no-such-file"], /cannot read no-such-file/],
     ["an invalid endpoint", ["status", "--endpoint", "nonsense"], /not a valid address/],
   ])("%s: a hint and exit code 2", async (_name, args, message) => {
     const result = await run(args);

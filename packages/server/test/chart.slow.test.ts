@@ -3,10 +3,12 @@ import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { version } from "@quipu/core";
+import { silentLog } from "@quipu/platform/process/log";
 import { toolPath, toolsMissing } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { describe, expect, test } from "vitest";
 import { parseAllDocuments } from "yaml";
+import { Exposure } from "../src/config/exposure.ts";
 import { loadConfiguration } from "../src/config/load.ts";
 import { type Configuration, settingNames, settings } from "../src/config/settings.ts";
 
@@ -34,7 +36,8 @@ interface Resource {
   readonly spec: { readonly template?: { readonly metadata: { readonly labels: object }; readonly spec: Pod } };
 }
 
-const required = { image: { repository: "example/quipu" }, secretName: "keys" };
+const required = { image: { repository: "example/quipu" }, secretName: "keys", tls: { secretName: "certificate" } };
+const plain = { tls: { secretName: "" } };
 const datastore = { url: "postgres://quipu@db/shop?sslmode=verify-full" };
 const keda = { mode: "keda", prometheusUrl: "http://prometheus:9090" };
 
@@ -43,8 +46,8 @@ function helm(words: readonly string[], values: object): { status: number | null
   return spawnSync(toolPath("helm"), [...words, chart, "--values", "-"], { input, encoding: "utf8" });
 }
 
-function render(values: object): readonly Resource[] {
-  const { stdout, stderr } = helm(["template", "shop"], values);
+function render(values: object, ...flags: readonly string[]): readonly Resource[] {
+  const { stdout, stderr } = helm(["template", "shop", ...flags], values);
   expect(stderr).toBe("");
   return parseAllDocuments(stdout).map((each) => each.toJS() as Resource);
 }
@@ -128,7 +131,7 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
 
   test("in a datastore, the pods have no lasting volume, and get the password from a file", () => {
     const all = render({ datastore: { ...datastore, tlsSecretName: "authority" } });
-    expect(namesOf(all)).toEqual(["Deployment shop", "PodDisruptionBudget shop", "Service shop"]);
+    expect(namesOf(all)).toEqual(["Deployment shop", "Job shop-init", "PodDisruptionBudget shop", "Service shop"]);
     expect(podOf(all).volumes).toContainEqual({ name: "data", emptyDir: {} });
     const { service } = configurationOf(podOf(all), "shop-x");
     expect(service).toMatchObject({ engine: "postgresql", login: { passwords: { values: ["p$w 'd"] } } });
@@ -143,6 +146,37 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     for (const files of [tls?.files, cluster?.tls]) expect(files?.ca).toContain("CERTIFICATE");
     const probe = { httpGet: { scheme: "HTTPS" } };
     expect(pod.containers[0]).toMatchObject({ livenessProbe: probe, readinessProbe: probe });
+  });
+
+  test.each([{}, { datastore }])("a new cluster is protected, or says that it is insecure: %j", (values) => {
+    const configurationWith = (changes: object, ...flags: string[]) =>
+      configurationOf(podOf(render({ ...values, ...changes }, ...flags)), "shop-0");
+    const byDefault = configurationWith({});
+    expect([byDefault.insecure, new Exposure(byDefault, silentLog).risk]).toEqual([false, undefined]);
+    expect(configurationWith({ ...plain, insecure: true }).insecure).toBe(true);
+    expect(configurationWith(plain, "--is-upgrade")).toMatchObject({ insecure: false, tls: undefined });
+  });
+
+  test("only an installation creates the cluster in a datastore, with the nodes' access to it", () => {
+    const values = { datastore: { ...datastore, tlsSecretName: "authority" }, serviceAccountName: "archiver" };
+    const all = render(values);
+    const hook = all.filter(({ kind }) => kind === "Job");
+    expect(hook).toMatchObject([{ metadata: { annotations: { "helm.sh/hook": "pre-install" } } }]);
+    expect(podOf(hook).containers).toMatchObject([{ args: ["cluster", "init", "--datastore", "$(QUIPU_DATASTORE)"] }]);
+    const env = podOf(all).containers[0].env.filter(({ name }) => name.startsWith("QUIPU_DATASTORE"));
+    const { volumes } = podOf(all);
+    for (const pod of [podOf(all), podOf(hook)]) expect(pod).toMatchObject({ serviceAccountName: "archiver", volumes });
+    expect(podOf(hook).containers[0].env).toEqual(env);
+    expect(configurationOf(podOf(all), "shop-x").init).toBe(false);
+    for (const other of [render(values, "--is-upgrade"), render({ datastore: { ...datastore, init: false } })])
+      expect(namesOf(other)).not.toContain("Job shop-init");
+  });
+
+  test("KEDA reads only this release's metric, and takes a missing one for an error", () => {
+    const query = 'max(quipu_nodes_wanted{namespace="prod",pod=~"shop-[0-9]+"})';
+    expect(specOf(render({ autoscaling: keda }, "--namespace", "prod"), "ScaledObject")).toMatchObject({
+      triggers: [{ metadata: { query, ignoreNullValues: "false" } }],
+    });
   });
 
   test("passes on settings of every type", () => {
@@ -169,6 +203,8 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
   test.each<readonly [string, object]>([
     ["image.repository is required", { image: { repository: "" } }],
     ["secretName is required", { secretName: "" }],
+    ["accept the risk with insecure=true", plain],
+    ["use datastore.init", { datastore, settings: { init: true } }],
     ["replicaCount", { replicaCount: 5 }],
     ["needs at least 3", { replicas: 2 }],
     ["is not the URL of a datastore", { datastore: { url: "mysql://db" } }],
@@ -183,7 +219,7 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     ["less than replicas (10)", { replicas: 10, autoscaling: keda }],
     ["settings.resp-port is set by the chart", { settings: { "resp-port": 6379 } }],
     ["use tls.secretName", { settings: { tls: "/tls" } }],
-    ["tls-optional needs tls.secretName", { settings: { "tls-optional": true } }],
+    ["tls-optional needs tls.secretName", { ...plain, insecure: true, settings: { "tls-optional": true } }],
     ["lock out the probes", { settings: { "require-client-certificates": true } }],
     ...settingNames
       .filter((name) => settings[name].isSecret)

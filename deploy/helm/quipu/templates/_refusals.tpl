@@ -13,6 +13,10 @@
 {{- if not .Values.secretName }}
 {{- fail "secretName is required: create a Secret with the keys that values.yaml lists, and set its name" }}
 {{- end }}
+{{- /* In an upgrade, the nodes decide: a cluster keeps its transport until quipu cluster upgrade --finish. */}}
+{{- if and .Release.IsInstall (not .Values.tls.secretName) (not .Values.insecure) }}
+{{- fail "tls.secretName is required, or anyone on the network can read tokens and data: set it, or accept the risk with insecure=true" }}
+{{- end }}
 
 {{- if $url }}
 {{- if not (regexMatch "^(postgres|postgresql|etcd|zookeeper)://." $url) }}
@@ -56,7 +60,7 @@
 
 {{- $secrets := list "admin-secret" "cluster-secret" "datastore-password" "webhook-secret" }}
 {{- $fixed := list "data" "bind" "resp-port" "http-port" "cluster-port" "peer-port" "peer-bind" "name" "advertise" "join" "cluster-peers" }}
-{{- $elsewhere := dict "datastore" "datastore.url" "datastore-tls" "datastore.tlsSecretName" "tls" "tls.secretName" "admin-secret-file" "secretName" "datastore-password-file" "secretName" }}
+{{- $elsewhere := dict "datastore" "datastore.url" "datastore-tls" "datastore.tlsSecretName" "tls" "tls.secretName" "insecure" "insecure" "init" "datastore.init" "admin-secret-file" "secretName" "datastore-password-file" "secretName" }}
 {{- if not $url }}{{ $_ := set $elsewhere "cluster-secret-file" "secretName" }}{{ end }}
 {{- range $name, $value := .Values.settings }}
 {{- if has $name $secrets }}

@@ -43,11 +43,13 @@ spec:
         scaleDown: { selectPolicy: Disabled }
         {{- end }}
   triggers:
-    # The number of pods equals the value of the metric. It doesn't change while Prometheus is unreachable.
+    # The number of pods equals the value of the metric. It doesn't change while the metric is missing.
     - type: prometheus
       metricType: AverageValue
       metadata:
         serverAddress: {{ quote $scaling.prometheusUrl }}
-        query: {{ quote $scaling.query }}
+        query: {{ $scaling.query | default (include "quipu.query" .) | quote }}
         threshold: "1"
+        # KEDA would read an empty result as 0.
+        ignoreNullValues: "false"
 {{- end }}

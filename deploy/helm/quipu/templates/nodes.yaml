@@ -38,16 +38,8 @@ spec:
       annotations: {{- toYaml . | nindent 8 }}
       {{- end }}
     spec:
-      automountServiceAccountToken: false
-      enableServiceLinks: false
+      {{- include "quipu.pod" . | nindent 6 }}
       terminationGracePeriodSeconds: 60
-      securityContext:
-        runAsNonRoot: true
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: { type: RuntimeDefault }
       {{- if $datastore.url }}
       topologySpreadConstraints:
         - maxSkew: 1
@@ -65,22 +57,9 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "quipu.selector" . | nindent 20 }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets:
-        {{- range . }}
-        - name: {{ quote . }}
-        {{- end }}
-      {{- end }}
       containers:
         - name: quipu
-          image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "quipu.container" . | nindent 10 }}
           ports:
             - { name: redis, containerPort: 7379 }
             - { name: http, containerPort: 7380 }
@@ -90,11 +69,10 @@ spec:
             - name: QUIPU_ADMIN_SECRET_FILE
               value: /etc/quipu/secrets/admin-secret
             {{- if $datastore.url }}
-            - name: QUIPU_DATASTORE
-              value: {{ quote $datastore.url }}
-            {{- if $datastore.hasPassword }}
-            - name: QUIPU_DATASTORE_PASSWORD_FILE
-              value: /etc/quipu/secrets/datastore-password
+            {{- include "quipu.datastoreEnv" . | nindent 12 }}
+            {{- if and (include "quipu.hasOwnSecret" .) (not (hasKey .Values.settings "cluster-secret-file")) }}
+            - name: QUIPU_CLUSTER_SECRET_FILE
+              value: /etc/quipu/secrets/cluster-secret
             {{- end }}
             {{- else }}
             - name: QUIPU_CLUSTER_SECRET_FILE
@@ -114,9 +92,9 @@ spec:
             - name: QUIPU_TLS
               value: /etc/quipu/tls
             {{- end }}
-            {{- if $datastore.tlsSecretName }}
-            - name: QUIPU_DATASTORE_TLS
-              value: /etc/quipu/datastore-tls
+            {{- if .Values.insecure }}
+            - name: QUIPU_INSECURE
+              value: "true"
             {{- end }}
             {{- range $setting, $value := .Values.settings }}
             - name: QUIPU_{{ $setting | upper | replace "-" "_" }}
@@ -135,29 +113,10 @@ spec:
             httpGet: { path: /readyz, port: http, scheme: {{ $scheme }} }
             periodSeconds: 2
             timeoutSeconds: 5
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
-          {{- $mounted := dict "secrets" .Values.secretName "tls" .Values.tls.secretName "datastore-tls" $datastore.tlsSecretName }}
-          volumeMounts:
-            - { name: data, mountPath: /data }
-            {{- range $volume, $secret := $mounted }}
-            {{- if $secret }}
-            - { name: {{ $volume }}, mountPath: /etc/quipu/{{ $volume }}, readOnly: true }
-            {{- end }}
-            {{- end }}
       volumes:
         {{- if $datastore.url }}
         # Only a cache.
         - name: data
           emptyDir: {}
         {{- end }}
-        {{- range $volume, $secret := $mounted }}
-        {{- if $secret }}
-        # 288 is mode 0440. Quipu rejects world-readable secrets.
-        - name: {{ $volume }}
-          secret: { secretName: {{ quote $secret }}, defaultMode: 288 }
-        {{- end }}
-        {{- end }}
+        {{- include "quipu.secretVolumes" . | nindent 8 }}
