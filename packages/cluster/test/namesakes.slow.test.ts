@@ -1,7 +1,7 @@
 /** A new machine takes the place of a node. The cluster refuses that only while the node really runs. */
 import { OperatedCluster } from "@quipu/simulator/testing";
-import { describe, expect, onTestFinished, test } from "vitest";
-import { count, isMember, started } from "./operators.ts";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { count, isMember, stallLog, started } from "./operators.ts";
 
 /** Hosts 1 to 3 are the initial members. The others start with `--name` set to `newName`. */
 class Namesakes extends OperatedCluster {
@@ -101,4 +101,51 @@ test("an operator can replace a node without --force right after its death, and 
   expect(await replace()).toContain("n3 is alive; stop it first");
   cluster.crash(3);
   expect(await replace()).toContain("start n3 with an empty data directory");
+});
+
+describe("a node whose disk hangs, but whose process runs,", () => {
+  const address = { host: "10.0.0.4", port: 7380 };
+
+  async function withSickNode(): Promise<Namesakes> {
+    const cluster = await threeNodes(1);
+    cluster.host(3).complete = () => undefined;
+    await count(cluster, 1);
+    await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.sickness !== undefined);
+    return cluster;
+  }
+
+  test("is not taken for down", async () => {
+    const cluster = await withSickNode();
+    expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain("n3 is alive");
+  });
+
+  test("keeps its address until it has stopped, because its links would undo the change", async () => {
+    const cluster = await withSickNode();
+    const replace = () => cluster.operate(1, { type: "replace", name: "n3", address, force: true });
+    expect(await replace()).toContain("n3 is still running at 10.0.0.3:7380");
+    cluster.crash(3);
+    expect(await replace()).toContain("start n3 at 10.0.0.4:7380");
+    await cluster.run(5_000);
+    expect(cluster.host(1).up.topology?.registry?.nodes[2]).toMatchObject({ address });
+  });
+});
+
+describe("a forced replacement of a node that does not answer requests", () => {
+  async function withSilentNode(): Promise<OperatedCluster> {
+    const cluster = await started({ nodes: 3 });
+    vi.spyOn(cluster.host(3).up, "applyFeatureLevel").mockReturnValue(new Promise(() => undefined));
+    return cluster;
+  }
+
+  test("says what it waits for before the forwarded request times out", async () => {
+    const cluster = await withSilentNode();
+    await stallLog(cluster);
+    const answer = await cluster.operate(2, { type: "replace", name: "n3", force: true });
+    expect(answer).toMatch(/^INDOUBT: n3 is being replaced: the log of shard 1 needs n3/);
+  });
+
+  test("succeeds", async () => {
+    const cluster = await withSilentNode();
+    expect(await cluster.operate(2, { type: "replace", name: "n3", force: true })).toContain("start n3");
+  });
 });

@@ -363,7 +363,7 @@ describe("the removal of the only node through which the others reach each other
     cluster.passes = (from, to) => !cut.includes(10 * from + to);
     await cluster.run(3_000);
     expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(
-      /n3 is being removed; do not stop it yet: the remaining voters can't reach each other without it/,
+      /n3 is being removed; do not stop it yet: other nodes can't reach each other without it/,
     );
     expect([stateOf(cluster, 3), await count(cluster, 1)]).toEqual(["decommissioning", "1:2"]);
     return cluster;
@@ -422,4 +422,31 @@ test("a replacement ends although the voters reach each other only through the n
   held.release();
   await cluster.result(Promise.all([answer, serving]));
   expect(await count(cluster, 3)).toBe("1:3");
+});
+
+describe("the only relay of a node that the metadata group can do without", () => {
+  test.each([
+    [{ type: "remove", name: "n3" }, "you can stop its process"],
+    [{ type: "drain", name: "n3", isCancelled: false }, "n3 is drained"],
+  ] as const)("is not given up by %j until the network is repaired", async (request, done) => {
+    const cluster = await started({ nodes: 3, joined: 1 });
+    cluster.passes = (from, to) => (from !== 4 && to !== 4) || from === 3 || to === 3;
+    await cluster.run(3_000);
+    expect(await cluster.operate(1, request)).toMatch(/^INDOUBT.*can't reach each other without it/);
+    expect(await count(cluster, 4)).toBe("1:2");
+    cluster.passes = () => true;
+    expect(await cluster.operate(1, request)).toContain(done);
+  });
+
+  test("is needed too if the leader can reach that node, but another one cannot", async () => {
+    const cluster = await started({ nodes: 5 });
+    const cuts = [
+      [1, 5],
+      [2, 5],
+      [2, 4],
+    ].map(String);
+    cluster.passes = (from, to) => !cuts.includes(String([from, to].sort()));
+    await cluster.run(3_000);
+    expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT.*can't reach each other/);
+  });
 });

@@ -82,10 +82,9 @@ async function addressOfLostNamesake(request: AdmitRequest, admin: AdminContext)
     const advice = "Start the new node with a different --name, or without --name";
     throw refuse(`a node named ${name} is already running at ${formatAddress(address)}. ${advice}`);
   }
-  // A node that is still starting, or is sick, does not count as running.
+  // A node that is still starting has no links yet.
   const isNew = admin.clock.monotonicMs() - (admin.admittedMs.get(node) ?? -Infinity) < startMsMax;
-  const isLinked = admin.node.reachable.some((member) => nodeOf(member) === node);
-  if (liveness === "unknown" || isNew || isLinked) throw mayBeRunning(namesake);
+  if (liveness !== "down" || isNew) throw mayBeRunning(namesake);
   return address;
 }
 

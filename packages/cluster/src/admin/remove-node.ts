@@ -6,7 +6,7 @@
 import { nodeOf } from "@quipu/consensus";
 import { formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
 import { z } from "zod";
-import { lackOfVoters, runningMembers, whyVotersNeed } from "../controllers/node-controller.ts";
+import { lackOfVoters, runningMembers, whyRelays, whyVotersNeed } from "../controllers/node-controller.ts";
 import { type DecommissionNode, shardThatNeeds } from "../topology/node-life.ts";
 import { isDeparting, nodeNumbered, type RegisteredNode } from "../topology/node-registry.ts";
 import { drainMoves } from "../topology/shard-steps.ts";
@@ -53,7 +53,8 @@ export const drainNode: AdminOperation<DrainRequest> = {
       await topology.change({ type: "drainNode", node });
     await admin.waitFor(untilMs, `${name} is being drained`, () => {
       if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was canceled`);
-      return whyNeeded(admin, registered) ?? whyInCharge(admin, registered);
+      const { view } = admin.requireLeader();
+      return whyNeeded(admin, registered) ?? whyInCharge(admin, registered) ?? whyRelays(view, registered, admin.node);
     });
     const how = `quipu cluster remove ${name}`;
     const text = hasVote(admin, node)
@@ -75,8 +76,9 @@ export const removeNode: AdminOperation<RemoveRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ name }, admin) {
+    const untilMs = admin.deadlineMs();
     const registered = await current(admin, name);
-    await decommission(admin, { type: "decommissionNode", node: registered.node });
+    await decommission(admin, { type: "decommissionNode", node: registered.node }, untilMs);
     return removalAnswer(admin, registered);
   },
 };
@@ -95,13 +97,23 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
   runsOn: ["cluster"],
   isResumable: true,
   async run({ name, address, force }, admin) {
-    const { node, address: former, replacements = 0 } = await current(admin, name);
+    const untilMs = admin.deadlineMs();
+    const registered = await current(admin, name);
+    const { node, address: former, replacements = 0 } = registered;
     if (nodeOf(admin.requireLeader().view.member) === node)
       throw refuse(`${name} is the leader, so it is alive and does not need to be replaced`);
+    const replacedAt = address ?? former;
     const isAlive = (await livenessOf(admin, node)) !== "down";
+    // The leader stores the address of every node that is connected, which would undo the replacement.
+    if (isAlive && !isSameAddress(replacedAt, former) && !isDeparting(registered)) {
+      const advice = "Stop it first. If you can't, drain and remove it, and give the new machine another name";
+      throw refuse(`${name} is still running at ${formatAddress(former)}. ${advice}`);
+    }
     if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
-    const [replacedAt, running] = [address ?? former, isAlive || !force ? admin.nodes.running : undefined];
-    await decommission(admin, { type: "decommissionNode", node, replacedAt, replacements, from: former, running });
+    const { running: all } = admin.nodes;
+    const running = all.includes(node) || !force ? all : undefined;
+    const change = { type: "decommissionNode", node, replacedAt, replacements, from: former, running } as const;
+    await decommission(admin, change, untilMs);
     const after = nodeNumbered(admin.topology.registry, node);
     if (after === undefined || (after.replacements ?? 0) <= replacements || !isSameAddress(after.address, replacedAt))
       throw refuse(`the replacement of ${name} was canceled`);
@@ -117,9 +129,9 @@ async function current(admin: AdminContext, name: string): Promise<RegisteredNod
 }
 
 /** Begins the departure of a node, and resolves when it is complete or was cancelled. */
-function decommission(admin: AdminContext, change: DecommissionNode): Promise<void> {
+function decommission(admin: AdminContext, change: DecommissionNode, untilMs: number): Promise<void> {
   const [{ topology }, { node }] = [admin, change];
-  return admin.inTurn(async (untilMs) => {
+  return admin.inTurn(async () => {
     // A refusal says that the node stays, but a departure that is stored goes on as soon as the voters are back.
     if (topology.registry?.nodes.find(isDeparting)?.node !== node) requireOthers(admin, node);
     await topology.change(change);

@@ -102,24 +102,46 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
   return `only ${running.length} of the ${voters.length} remaining voters would be running and healthy. Start the others first, or follow the advice in quipu status`;
 }
 
+const onlyRelay = "other nodes can't reach each other without it. Repair the network between them, or add another node";
+
 /**
- * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or with the
- * messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
+ * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or others need
+ * the messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
  */
-export function whyVotersNeed(
-  view: CoreView,
-  { node, replacedAt }: RegisteredNode,
-  peers: Health & Routes,
-): string | undefined {
-  const members = membersOf(view.configuration);
-  // The new machine of a replacement may be running already. It can't become a member until the old one has left.
-  const stays = (hop: MemberId): boolean =>
-    nodeOf(hop) === node ? replacedAt !== undefined && !members.includes(hop) : members.includes(hop);
+export function whyVotersNeed(view: CoreView, departing: RegisteredNode, peers: Health & Routes): string | undefined {
+  const stays = staysAsHop(view, departing, peers);
   // A voter that only this node can reach is as little help as a sick one.
   const isCutOff = (member: MemberId): boolean => peers.isSick(member) || !peers.nextHops(member).some(stays);
-  if (lackOfVoters(view, node, { isSick: isCutOff }) === undefined) return undefined;
-  return (
-    lackOfVoters(view, node, peers) ??
-    "the remaining voters can't reach each other without it. Repair the network between them, or add another node"
-  );
+  if (lackOfVoters(view, departing.node, { isSick: isCutOff }) === undefined) return whyRelays(view, departing, peers);
+  return lackOfVoters(view, departing.node, peers) ?? onlyRelay;
+}
+
+/**
+ * Describes that two other members have no route but through the node. Any two may share a shard, or forward requests to
+ * each other. The leader can relay between all that it reaches directly, so only the others need a closer look.
+ */
+export function whyRelays(view: CoreView, leaving: RegisteredNode, peers: Health & Routes): string | undefined {
+  const stays = staysAsHop(view, leaving, peers);
+  const others = membersOf(view.configuration).filter((member) => member !== view.member && stays(member));
+  const dependsOnIt = (hops: readonly MemberId[]): boolean =>
+    hops.some((hop) => nodeOf(hop) === leaving.node) && !hops.some(stays);
+  const isNeeded = others.some((member) => {
+    const hops = peers.nextHops(member);
+    const sharedWith = (other: MemberId): readonly MemberId[] =>
+      peers.nextHops(other).filter((hop) => hops.includes(hop));
+    return !hops.includes(member) && others.some((other) => dependsOnIt(sharedWith(other)));
+  });
+  return isNeeded ? onlyRelay : undefined;
+}
+
+/** Returns a test for the members that can pass on messages when the node is gone. */
+function staysAsHop(
+  view: CoreView,
+  { node, replacedAt }: RegisteredNode,
+  { isSick }: Health,
+): (hop: MemberId) => boolean {
+  const members = membersOf(view.configuration);
+  // The new machine of a replacement may be running already. It can't become a member until the old one has left.
+  return (hop) =>
+    !isSick(hop) && (nodeOf(hop) === node ? replacedAt !== undefined && !members.includes(hop) : members.includes(hop));
 }
