@@ -59,8 +59,7 @@ export class MembershipController {
     if (isLeader && isCheckDue) this.#demote();
     if (!isCheckDue) {
       // Ask more often for a group with a placement: a shard that is being moved waits for this member to join.
-      const isSoon = nowTicks % settings.announceTicks === 0 && membersOf(configuration).length === 0;
-      if (isSoon && this.#placement !== undefined) this.#askToJoin();
+      if (nowTicks % settings.announceTicks === 0 && this.#isAwaited) this.#askToJoin();
       return;
     }
     if (isLeader) this.#expel();
@@ -86,6 +85,15 @@ export class MembershipController {
     if (members.includes(member)) return isWanted && this.#host.leadership.leader === undefined;
     // It may have been removed, and be wanted again before it has discarded its replica.
     return isWanted || members.some((other) => nodeOf(other) === nodeOf(member));
+  }
+
+  /** True if a move may wait for this member. An initial learner that hears no leader may have been removed meanwhile. */
+  get #isAwaited(): boolean {
+    const { configuration, leadership, member } = this.#host;
+    if (membersOf(configuration).length === 0) return this.#placement !== undefined;
+    return (
+      leadership.leader === undefined && isLearner(configuration, member) && this.#placement?.stays(member) === true
+    );
   }
 
   get #placement(): GroupPlacement | undefined {
