@@ -23,7 +23,7 @@ async function withRoom(freeBytes: number) {
       for (const log of logs) await log.append([new Uint8Array(64 * kibibyte)]);
     return Math.round((model.clock.monotonicMs() - startMs) / 1000);
   };
-  return { room, open, secondsFor };
+  return { room, open, secondsFor, nowMs: () => model.clock.monotonicMs() };
 }
 
 test.each([
@@ -47,12 +47,29 @@ test("an append that would wait too long is refused, but not one of the metadata
   const { room, open, secondsFor } = await withRoom(0);
   const [log, metadata] = [await open("a"), await open("metadata-a")];
   await log.append([new Uint8Array(900 * kibibyte)]);
-  const refusal = await log.append([new Uint8Array(1)]).catch((error: unknown) => error);
+  const refusal = await log.append([new Uint8Array(64 * kibibyte)]).catch((error: unknown) => error);
   expect(refusal).toBeInstanceOf(QuipuError);
   expect(refusal).toMatchObject({ code: "OVERLOADED", outcome: "definite" });
   expect(await secondsFor([metadata], 4 * mebibyte)).toBe(0);
   room.usedBytes = 0;
-  expect(await log.append([new Uint8Array(1)])).toEqual({ first: 2, last: 2 });
+  expect(await log.append([new Uint8Array(64 * kibibyte)])).toEqual({ first: 2, last: 2 });
+});
+
+test("small appends pass at once beside large ones", async () => {
+  const { open, nowMs } = await withRoom(0);
+  const [large, small] = [await open("a"), await open("b")];
+  await large.append([new Uint8Array(900 * kibibyte)]);
+  const startMs = nowMs();
+  for (let count = 0; count < 34; count++) await small.append([new Uint8Array(100)]);
+  expect(nowMs() - startMs).toBeLessThan(500);
+});
+
+test("small appends alone keep to the rate too", async () => {
+  const { open, nowMs } = await withRoom(0);
+  const log = await open("a");
+  const startMs = nowMs();
+  for (let count = 0; count < 256; count++) await log.append([new Uint8Array(8 * kibibyte)]);
+  expect(Math.round((nowMs() - startMs) / 1000)).toBe(7);
 });
 
 test.each([

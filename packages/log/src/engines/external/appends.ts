@@ -194,10 +194,11 @@ export class Appends {
       if (this.#queue.length === 0) return "refused";
     }
     // No await may come between these steps, because all logs of the node share the throttle.
-    const throttledMs = throttle?.waitMs() ?? 0;
+    const { count, bytes } = this.#nextBatch();
+    const throttledMs = throttle?.waitMs(bytes) ?? 0;
     if (throttledMs > 0) return await this.#holdBack(throttledMs);
-    const sent = this.#take(at);
-    throttle?.count(sent.bytes.length);
+    const sent = this.#take(at, count);
+    throttle?.count(bytes);
     this.#sent = sent;
     try {
       return await this.#seeThrough(sent);
@@ -206,21 +207,27 @@ export class Appends {
     }
   }
 
-  /** Takes as many waiting appends as one batch holds. */
-  #take(at: LogHead): Sent {
-    const { settings, valueBytesMax, random, checksumSeed } = this.#options;
-    const appends: Pending[] = [];
-    const records: Uint8Array[] = [];
+  /** Returns how many of the waiting appends one batch holds, and its size. */
+  #nextBatch(): { readonly count: number; readonly bytes: number } {
+    const { settings, valueBytesMax } = this.#options;
+    let count = 0;
+    let records = 0;
     let bytes = batchBytesMax([]);
     for (const pending of this.#queue) {
       const more = pending.bytes - batchBytesMax([]);
-      const isFull = bytes + more > valueBytesMax || records.length + pending.records.length > settings.batchRecordsMax;
-      if (isFull && appends.length > 0) break;
-      appends.push(pending);
-      for (const record of pending.records) records.push(record);
+      records += pending.records.length;
+      if (count > 0 && (bytes + more > valueBytesMax || records > settings.batchRecordsMax)) break;
+      count += 1;
       bytes += more;
     }
-    this.#queue = this.#queue.slice(appends.length);
+    return { count, bytes };
+  }
+
+  /** Makes a batch of the first `count` waiting appends. */
+  #take(at: LogHead, count: number): Sent {
+    const { random, checksumSeed } = this.#options;
+    const appends = this.#queue.splice(0, count);
+    const records = appends.flatMap((pending) => pending.records);
     for (const pending of appends) this.#queuedBytes -= pending.bytes;
     const batch: Batch = { id: drawId(random, this.#writer), number: at.nextBatch, first: at.tail, records };
     const encoded = encodeBatch(batch, checksumSeed);

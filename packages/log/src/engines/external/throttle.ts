@@ -14,25 +14,47 @@ const bytesPerMsMin = (256 * 1024) / 1000;
 /** Appends may be this far ahead of the rate before they wait. */
 const burstMs = 1_000;
 
+/** A batch up to this size, some hundreds of additions, need not wait for the large ones of other logs. */
+const smallBytesMax = 16 * 1024;
+/** The share of the rate at which small batches pass meanwhile. They count against the whole rate too. */
+const smallShare = 0.5;
+
 export class Throttle {
   readonly #service: Pick<ExternalService, "room">;
   readonly #clock: Pick<Clock, "monotonicMs">;
-  /** The rate at the last call of `waitMs`. */
-  #bytesPerMs = Infinity;
-  /** The time at which that rate catches up with the appends so far. */
-  #caughtUpMs = 0;
+  readonly #all = new Pace();
+  readonly #small = new Pace();
 
   constructor(service: Pick<ExternalService, "room">, clock: Pick<Clock, "monotonicMs">) {
     this.#service = service;
     this.#clock = clock;
   }
 
-  /** Returns the time until the next batch may be sent. Always 0 for a service without a known limit. */
-  waitMs(): number {
+  /** Returns the time until a batch of this size may be sent. Always 0 for a service without a known limit. */
+  waitMs(bytes: number): number {
     const { room } = this.#service;
     const nowMs = this.#clock.monotonicMs();
     const bytesPerMs =
       room === undefined ? Infinity : Math.max(bytesPerMsMin, (shareMax * room.bytesMax - room.usedBytes) / fillMs);
+    const waitMs = this.#all.waitMs(nowMs, bytesPerMs);
+    return bytes > smallBytesMax ? waitMs : Math.min(waitMs, this.#small.waitMs(nowMs, smallShare * bytesPerMs));
+  }
+
+  /** Counts a batch that is sent, right after `waitMs` returned 0 for this size. */
+  count(bytes: number): void {
+    this.#all.count(bytes);
+    if (bytes <= smallBytesMax) this.#small.count(bytes);
+  }
+}
+
+/** How far some appends are ahead of a rate. */
+class Pace {
+  /** The rate at the last call of `waitMs`. */
+  #bytesPerMs = Infinity;
+  /** The time at which that rate catches up with the appends so far. */
+  #caughtUpMs = 0;
+
+  waitMs(nowMs: number, bytesPerMs: number): number {
     let aheadMs = Math.max(0, this.#caughtUpMs - nowMs);
     // A higher rate catches up sooner. A lower one applies only to later appends, or a single upload would stop all writes.
     if (bytesPerMs > this.#bytesPerMs) aheadMs *= this.#bytesPerMs / bytesPerMs;
@@ -41,7 +63,6 @@ export class Throttle {
     return Math.max(0, Math.floor(aheadMs - burstMs));
   }
 
-  /** Counts a batch that is sent, right after `waitMs` returned 0. */
   count(bytes: number): void {
     this.#caughtUpMs += bytes / this.#bytesPerMs;
   }
