@@ -18,7 +18,7 @@ import pg from "pg";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { admin, Books, Nodes, timeoutMs } from "./datastore-processes.ts";
 import { untilTestEnds } from "./datastore-services.ts";
-import { ask, datastoreFlags } from "./service-processes.ts";
+import { ask, datastoreFlags, urlOf } from "./service-processes.ts";
 
 const root = temporaryDirectory();
 const patiently = { timeout: 2 * timeoutMs, interval: 100 };
@@ -152,8 +152,11 @@ describe.skipIf(etcdMissing() !== undefined)(
       return {
         post: (target: string, body: object) =>
           fetch(`http://127.0.0.1:${ports[0]}/v3/${target}`, { method: "POST", body: JSON.stringify(body) }),
-        restore: (mebibytes: number) =>
-          runCli(["restore", "--from", backup, "--datastore", url], { QUIPU_ETCD_QUOTA_MEBIBYTES: String(mebibytes) }),
+        restore: (mebibytes: number, historySeconds = "") =>
+          runCli(["restore", "--from", backup, "--datastore", url], {
+            QUIPU_ETCD_QUOTA_MEBIBYTES: String(mebibytes),
+            QUIPU_ETCD_HISTORY_SECONDS: historySeconds,
+          }),
         async expectRestored(): Promise<void> {
           expect(await ask(await startServer(...(await datastoreFlags(url))), "EXISTS", ...keys)).toBe(keys.length);
         },
@@ -173,7 +176,8 @@ describe.skipIf(etcdMissing() !== undefined)(
       const versions = 128;
       for (let at = 0; at < versions; at++)
         await post("kv/put", { key: btoa("other"), value: randomBytes(2 ** 16).toString("base64") });
-      expect((await restore(16)).stderr).toContain("Compact and defragment it");
+      expect((await restore(16)).stderr).toContain('keys of other clients, such as "other"');
+      expect((await restore(16, "0")).stderr).toContain("Compact and defragment it");
       await post("kv/compaction", { revision: versions + 1, physical: true });
       // etcd may count the freed pages as used until its next write.
       const usedBytes = async (): Promise<number> => {
@@ -181,7 +185,7 @@ describe.skipIf(etcdMissing() !== undefined)(
         return Number(((await (await post("maintenance/status", {})).json()) as { dbSizeInUse: string }).dbSizeInUse);
       };
       await expect.poll(usedBytes, patiently).toBeLessThan(2 * 2 ** 20);
-      expect(await restore(16)).toMatchObject({ code: 0 });
+      expect(await restore(16, "0")).toMatchObject({ code: 0 });
       await expectRestored();
     });
   },
@@ -189,8 +193,7 @@ describe.skipIf(etcdMissing() !== undefined)(
 
 for (const { scheme, missing, start, roomMebibytes } of smallServices) {
   describe.skipIf(missing !== undefined)(scheme, { timeout: 5 * timeoutMs }, () => {
-    const startService = async (): Promise<string> =>
-      `${scheme}://127.0.0.1:${(await untilTestEnds(start())).ports[0]}/shop`;
+    const startService = async (): Promise<string> => urlOf(scheme, (await untilTestEnds(start())).endpoints, "/shop");
 
     test("refuses new keys before its own limit, and takes them again after deletions", async () => {
       const flags = await datastoreFlags(await startService());

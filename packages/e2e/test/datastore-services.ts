@@ -49,7 +49,7 @@ async function etcd(copyOf?: string): Promise<Service> {
 
 async function zooKeeper(copyOf?: LocalService): Promise<Service> {
   const servers = await untilTestEnds(startZooKeeper({ copyOf }));
-  const urlOf = (place: string): string => `zookeeper://127.0.0.1:${servers.ports[0]}/${place}`;
+  const urlOf = (place: string): string => `zookeeper://127.0.0.1:${servers.ports[0]}/${place}?allow-data-loss=true`;
   return { servers, urlOf, copy: async () => ({ ...(await zooKeeper(servers)), hasSameFingerprint: true }) };
 }
 

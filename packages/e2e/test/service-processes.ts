@@ -7,9 +7,10 @@ import { connect } from "quipudb-client";
 /** Three services and three nodes share two cores. */
 const startTimeoutMs = 60_000;
 
-/** Returns the URL of a datastore in etcd or ZooKeeper. */
-export function urlOf(scheme: string, endpoints: readonly string[]): string {
-  return `${scheme}://${endpoints.map((each) => each.replace("http://", "")).join(",")}`;
+/** Returns the URL of a datastore in etcd or ZooKeeper. Debian's ZooKeeper is a release that can lose data. */
+export function urlOf(scheme: string, endpoints: readonly string[], prefix = ""): string {
+  const query = scheme === "zookeeper" ? "?allow-data-loss=true" : "";
+  return `${scheme}://${endpoints.map((each) => each.replace("http://", "")).join(",")}${prefix}${query}`;
 }
 
 /** Returns the flags of a node in a datastore. */

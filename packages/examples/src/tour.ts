@@ -29,7 +29,7 @@ const startTimeoutMs = 60_000;
 const datastores = [
   { name: "PostgreSQL", missing: postgresMissing, start: startPostgres, url: "postgres://postgres@HOST/postgres" },
   { name: "etcd", missing: etcdMissing, start: startEtcd, url: "etcd://HOST" },
-  { name: "ZooKeeper", missing: zooKeeperMissing, start: startZooKeeper, url: "zookeeper://HOST" },
+  { name: "ZooKeeper", missing: zooKeeperMissing, start: startZooKeeper, url: "zookeeper://HOST?allow-data-loss=true" },
 ] as const;
 
 export class Tour {

@@ -54,7 +54,7 @@ export class EtcdClient {
       const shareMs = kind === "read" ? Math.max(leftMs / 2, requestTimeoutMs / 5) : leftMs;
       const token = await this.#tokenOf();
       if (this.#isClosed) throw new QuipuError("NOQUORUM", "etcd: the connection is closed");
-      const answer = await transport.post(path, text, token, shareMs);
+      const answer = await transport.send(path, text, token, shareMs);
       if (answer.ok) {
         const reply = parseReply<Reply>(answer.body);
         if (reply !== undefined) return reply;
@@ -66,7 +66,7 @@ export class EtcdClient {
         continue;
       }
       this.#failed(transport, failure);
-      const mayRepeat = failure.isUntouched || (kind === "read" && failure.code === undefined);
+      const mayRepeat = failure.write === "unsent" || (kind === "read" && failure.code === undefined);
       const hasTime = clock.monotonicMs() < untilMs && attempt < Math.min(attemptsMax, 2 * this.#transports.length);
       if (!mayRepeat || !hasTime) throw toError(kind, failure);
     }
@@ -97,6 +97,13 @@ export class EtcdClient {
       stream = this.#transport().stream(path, JSON.stringify(body), token, onLine, end);
     }, end);
     return { close: () => void close() };
+  }
+
+  /** Returns the Prometheus metrics of the member in use, which need no login. Undefined if it does not give them. */
+  async metrics(): Promise<string | undefined> {
+    if (this.#isClosed) return undefined;
+    const answer = await this.#transport().send("/metrics", undefined, undefined, this.#settings.requestTimeoutMs);
+    return answer.ok ? answer.body : undefined;
   }
 
   /** Calls `action` after `ms`, unless the returned function is called first. */
@@ -151,7 +158,7 @@ export class EtcdClient {
     const body = JSON.stringify({ name, password });
     for (let attempt = 1; ; attempt++) {
       const transport = this.#transport();
-      const answer = await transport.post("/v3/auth/authenticate", body, undefined, requestTimeoutMs / 2);
+      const answer = await transport.send("/v3/auth/authenticate", body, undefined, requestTimeoutMs / 2);
       const token = answer.ok ? parseReply<{ readonly token?: unknown }>(answer.body)?.token : undefined;
       if (typeof token === "string") return token;
       const failure = answer.ok ? answeredFailure(transport.endpoint, 200, "no token") : answer.failure;

@@ -11,7 +11,9 @@
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type ExternalLog, isMetadataLog, type LogHead } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
+import { EndedWrite } from "./failure.ts";
 import {
+  base64,
   bytesOf,
   isAbsent,
   isUnchanged,
@@ -63,18 +65,31 @@ export class EtcdLog implements ExternalLog {
     if (!isMetadataLog(this.#name)) this.#quota.checkRoom();
     const key = this.#batchKey(at.nextBatch);
     const head = headNote(this.#name, at.nextBatch + 1, tail);
-    const reply = await this.#client.call<TxnReply>("write", "/v3/kv/txn", {
+    const request = {
       compare: [isUnchanged(this.#key("t"), at.token), isAbsent(this.#key("s")), isAbsent(key)],
       success: [put(key, batch), put(this.#key("t"), head), { request_range: this.#marks }],
-      failure: [{ request_range: this.#marks }, { request_range: { ...range(key), keys_only: true } }],
+      failure: [{ request_range: this.#marks }, { request_range: range(key) }],
+    };
+    const reply = await this.#client.call<TxnReply>("write", "/v3/kv/txn", request).catch(async (error: unknown) => {
+      throw error instanceof EndedWrite ? await this.#settled(error, at) : error;
     });
     const [first, second, third] = (reply.responses ?? []).map((response) => response.response_range);
     if (reply.succeeded === true) return this.#headOf(third ?? {});
     const now = this.#headOf(first ?? {});
-    if (now.token === at.token && !now.sealed && second?.kvs !== undefined) {
+    const stored = second?.kvs?.[0];
+    if (stored === undefined) return undefined;
+    if (now.token === at.token && !now.sealed)
       throw notOurs(key, "it exists, but according to the head of the log it is not written yet");
-    }
+    // A proxy that gets no answer may send the request again, and then returns the second answer.
+    if (stored.value === base64(batch))
+      throw new QuipuError("LOG_APPEND_UNKNOWN", `etcd key ${key}: it was sent twice`);
     return undefined;
+  }
+
+  /** Returns the error of an append, which is definite if the head shows that no batch was written. */
+  async #settled(error: EndedWrite, at: LogHead): Promise<QuipuError> {
+    const now = await this.head().catch(() => undefined);
+    return now?.token === at.token ? new QuipuError(error.code, error.message) : error;
   }
 
   async read(from: number, bytesMax: number): Promise<readonly Uint8Array[]> {

@@ -1,9 +1,9 @@
 /** The options for an etcd cluster: how to reach it, and how much of it to use. */
-import type { Clock, QuipuError } from "@quipu/core";
+import type { Clock } from "@quipu/core";
 
 /**
- * The fill level of etcd's database. `warn`: half of the quota is in use. `full`: 80 % is in use, or the file has
- * reached 95 % of the quota; appends fail with LOG_FULL, except those of the metadata.
+ * The fill level of etcd's database. `warn`: half of the quota is in use. `full`: 80 % is in use, the file has
+ * reached 95 % of the quota, or etcd has raised its alarm; appends fail with LOG_FULL, except those of the metadata.
  */
 export interface Pressure {
   readonly level: "ok" | "warn" | "full";
@@ -12,6 +12,8 @@ export interface Pressure {
   /** The part of the file that is in use; the rest is free for new revisions. */
   readonly usedBytes: number;
   readonly quotaBytes: number;
+  /** True while etcd refuses all writes with its alarm NOSPACE. */
+  readonly hasAlarm: boolean;
 }
 
 /** PEM texts: the certificate authority of the servers, and this client's certificate and key. */
@@ -19,6 +21,16 @@ export interface EtcdTls {
   readonly ca?: string | undefined;
   readonly cert?: string | undefined;
   readonly key?: string | undefined;
+}
+
+export interface EtcdLimits {
+  /** The most that Quipu takes etcd's quota to be. If etcd reports a smaller one, that counts. Default: 2 GiB. */
+  readonly quotaBytes?: number | undefined;
+  /**
+   * The operator's choice: revisions of all of etcd's clients are compacted at this age, or with 0 never. Without a
+   * choice, etcd is compacted only while it has no keys but Quipu's.
+   */
+  readonly compactAfterMs?: number | undefined;
 }
 
 export interface EtcdOptions {
@@ -34,27 +46,21 @@ export interface EtcdOptions {
   readonly requestTimeoutMs?: number;
   /** Timeout of a connection attempt. Default: 1 s. */
   readonly connectTimeoutMs?: number;
-  /** etcd's `--quota-backend-bytes`, which the API does not report. Default: 2 GiB, like etcd's own. */
-  readonly quotaBytes?: number;
   /** Maximum size of one value; etcd's `--max-request-bytes` must be at least 1.5 times as large. Default: 1 MiB. */
   readonly valueBytesMax?: number;
-  /**
-   * Compacts revisions of the whole cluster that are older than this. Default: 5 minutes. 0: never, because the
-   * operator compacts the cluster.
-   */
-  readonly compactAfterMs?: number;
-  /**
-   * Called at each check, for limits that change while the service is open. If it returns undefined, the options
-   * `quotaBytes` and `compactAfterMs` apply.
-   */
-  readonly presentLimits?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
+  /** Returns the limits in effect. It is called at each check, because they change while the service is open. */
+  readonly limits?: () => EtcdLimits;
+  /** False for a tool that only visits: it neither compacts nor defragments. Default: true. */
+  readonly isMaintaining?: boolean;
+  /** The history that stays if etcd has only Quipu's keys. Default: 5 minutes, far more than a watch lags. */
+  readonly ownHistoryMs?: number;
   /**
    * The interval at which the database's size is checked and it is compacted. Default: 5 s, in which a busy log writes
    * a few megabytes.
    */
   readonly checkIntervalMs?: number;
-  /** Called when etcd refuses to report its size or to compact, for example because the user lacks the right. */
-  readonly onRefusal?: (error: QuipuError) => void;
+  /** Called at each check that finds that etcd can't be measured, compacted or freed without the operator. */
+  readonly onProblem?: (text: string) => void;
   /** Called when the pressure level has changed. */
   readonly onPressure?: (pressure: Pressure) => void;
 }
@@ -69,12 +75,12 @@ const defaults = {
   prefix: "/quipu/",
   requestTimeoutMs: 5000,
   connectTimeoutMs: 1000,
-  quotaBytes: 2048 * mebibyte,
   valueBytesMax: mebibyte,
-  compactAfterMs: 5 * 60_000,
+  isMaintaining: true,
+  ownHistoryMs: 5 * 60_000,
   checkIntervalMs: 5000,
-  presentLimits: () => undefined,
-  onRefusal: () => undefined,
+  limits: () => ({}),
+  onProblem: () => undefined,
 };
 
 export function withDefaults(options: EtcdOptions): EtcdSettings {

@@ -1,6 +1,6 @@
 /**
- * Monitors and compacts etcd's database. etcd keeps every revision until it is compacted. Once the database reaches its
- * quota, etcd refuses all writes until an operator clears the alarm, so Quipu tries to stop its appends before that.
+ * Measures etcd's database. Once that reaches its quota, etcd refuses all writes until its alarm is cleared, so Quipu
+ * tries to stop its appends before that.
  */
 import type { EtcdSettings, Pressure } from "./options.ts";
 import { QuipuError } from "@quipu/core";
@@ -15,24 +15,24 @@ const fullRatio = 0.8;
 /** A node checks again after it has written this share of the quota, because a burst could pass the rest between two timers. */
 const pollRatio = 1 / 256;
 /** etcd's alarm depends on the file size, regardless of free space inside the file. */
-const fileFullRatio = 0.95;
+export const fileFullRatio = 0.95;
+/** The default of etcd's `--quota-backend-bytes`. */
+const quotaBytesDefault = 2048 * 1024 * 1024;
+/** The metrics are some 100 kB, and the quota in them changes only when etcd restarts. */
+const quotaAgeMsMax = 60_000;
 
 export class Quota {
   readonly #client: EtcdClient;
   readonly #settings: EtcdSettings;
-  #pressure: Pressure;
-  /** Revisions, and when each was the newest; oldest first. */
-  readonly #revisions: { readonly atMs: number; readonly revision: number }[] = [];
-  #compacted = 0;
+  #pressure: Pressure = { level: "ok", fileBytes: 0, usedBytes: 0, quotaBytes: quotaBytesDefault, hasAlarm: false };
+  /** The quota in etcd's metrics, and when they were read. */
+  #reported: { readonly quotaBytes: number | undefined; readonly atMs: number } | undefined;
   /** The bytes that this node has written since it last read the status. */
   #writtenBytes = 0;
-  #endTimer: (() => void) | undefined;
-  #isClosed = false;
 
   constructor(client: EtcdClient, settings: EtcdSettings) {
     this.#client = client;
     this.#settings = settings;
-    this.#pressure = { level: "ok", fileBytes: 0, usedBytes: 0, quotaBytes: settings.quotaBytes };
   }
 
   get pressure(): Pressure {
@@ -55,63 +55,79 @@ export class Quota {
 
   /** Throws LOG_FULL if the rest of the quota is needed for the writes that free room. */
   checkRoom(): void {
-    const { level, fileBytes, usedBytes, quotaBytes } = this.#pressure;
+    const { level, fileBytes, usedBytes, quotaBytes, hasAlarm } = this.#pressure;
     if (level !== "full") return;
-    throw new QuipuError(
-      "LOG_FULL",
-      `etcd: its database has ${fileBytes} bytes, ${usedBytes} in use, of a quota of ${quotaBytes}; ` +
-        "compact and defragment it, or raise its quota and the etcd-quota-mebibytes setting",
-    );
+    const size = `${fileBytes} bytes, ${usedBytes} in use, of a quota of ${quotaBytes}`;
+    const advice = "compact and defragment it, or raise its quota and the etcd-quota-mebibytes setting";
+    const alarm = hasAlarm ? ", and then run: etcdctl alarm disarm" : "";
+    throw new QuipuError("LOG_FULL", `etcd: its database has ${size}; ${advice}${alarm}`);
   }
 
-  /** Checks now, and then periodically. A failed check leaves the pressure as it was. */
+  /** Measures the database. If that fails, the pressure stays as it was. */
   async poll(): Promise<void> {
-    this.#endTimer?.();
     this.#writtenBytes = 0;
     try {
-      const status = await this.#client.call<StatusReply>("read", "/v3/maintenance/status", {});
-      this.#see(status);
-      await this.#compact(Number(status.header?.revision ?? 0));
+      const status = await this.#status();
+      this.#see(status, Number(status.dbSizeQuota ?? 0) || (await this.#quotaInMetrics()));
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
-      // These two are normal: etcd may be switched off after the log has left it, and another node may compact first.
-      if (error.code !== "NOQUORUM" && error.code !== "LOG_APPEND_UNKNOWN") this.#settings.onRefusal(error);
+      // The logs report an etcd that is away.
+      if (error.code === "NOQUORUM") return;
+      const advice = "Give Quipu's user the role root, or let it read /metrics";
+      this.#settings.onProblem(`the size of etcd is unknown, so it may fill up (${error.message}). ${advice}`);
     }
-    // Another check may have run meanwhile.
-    this.#endTimer?.();
-    if (!this.#isClosed) this.#endTimer = this.#client.later(this.#settings.checkIntervalMs, () => void this.poll());
   }
 
-  close(): void {
-    this.#isClosed = true;
-    this.#endTimer?.();
+  /** Some releases, such as 3.5.28 and 3.6.0, tell their status only to users with the role root. */
+  async #status(): Promise<StatusReply> {
+    try {
+      return await this.#client.call<StatusReply>("read", "/v3/maintenance/status", {});
+    } catch (error) {
+      const isRefused = error instanceof QuipuError && error.code === "INVALID_CONFIGURATION";
+      const metrics = isRefused ? await this.#client.metrics() : undefined;
+      const fileBytes = gaugeIn(metrics, "etcd_mvcc_db_total_size_in_bytes");
+      if (fileBytes === undefined) throw error;
+      return {
+        dbSize: String(fileBytes),
+        dbSizeInUse: String(gaugeIn(metrics, "etcd_mvcc_db_total_size_in_use_in_bytes") ?? fileBytes),
+        dbSizeQuota: String(gaugeIn(metrics, quotaGauge) ?? 0),
+      };
+    }
   }
 
-  #see(status: StatusReply): void {
-    const { onPressure, presentLimits } = this.#settings;
-    const { quotaBytes } = presentLimits() ?? this.#settings;
+  /** Before version 3.6, only the metrics have the quota. While etcd is full, the operator may be raising it. */
+  async #quotaInMetrics(): Promise<number | undefined> {
+    const { clock, checkIntervalMs } = this.#settings;
+    const atMs = clock.monotonicMs();
+    const ageMsMax = this.#pressure.level === "ok" ? quotaAgeMsMax : checkIntervalMs;
+    if (this.#reported === undefined || atMs - this.#reported.atMs >= ageMsMax) {
+      const quotaBytes = gaugeIn(await this.#client.metrics(), quotaGauge) ?? this.#reported?.quotaBytes;
+      this.#reported = { quotaBytes, atMs };
+    }
+    return this.#reported.quotaBytes;
+  }
+
+  #see(status: StatusReply, reportedBytes: number | undefined): void {
+    const { onPressure, limits } = this.#settings;
+    // A negative quota means that etcd has none.
+    const ownBytes = reportedBytes !== undefined && reportedBytes > 0 ? reportedBytes : Infinity;
+    const quotaBytes = Math.min(limits().quotaBytes ?? quotaBytesDefault, ownBytes);
     const fileBytes = Number(status.dbSize ?? 0);
     const usedBytes = Number(status.dbSizeInUse ?? fileBytes);
-    const isFull = usedBytes >= fullRatio * quotaBytes || fileBytes >= fileFullRatio * quotaBytes;
+    const hasAlarm = status.errors?.some((text) => text.includes("NOSPACE")) === true;
+    const isFull = hasAlarm || usedBytes >= fullRatio * quotaBytes || fileBytes >= fileFullRatio * quotaBytes;
     const before = this.#pressure.level;
     const isHigh = usedBytes >= (before === "ok" ? warnRatio : calmRatio) * quotaBytes;
     const level = isFull ? "full" : isHigh ? "warn" : "ok";
-    this.#pressure = { level, fileBytes, usedBytes, quotaBytes };
+    this.#pressure = { level, fileBytes, usedBytes, quotaBytes, hasAlarm };
     if (level !== before) onPressure?.(this.#pressure);
   }
+}
 
-  /** Compacts up to the revision that was the newest `compactAfterMs` ago. Several nodes may do this at once. */
-  async #compact(revision: number): Promise<void> {
-    const { clock, presentLimits } = this.#settings;
-    const { compactAfterMs } = presentLimits() ?? this.#settings;
-    if (compactAfterMs === 0) return;
-    const nowMs = clock.monotonicMs();
-    this.#revisions.push({ atMs: nowMs, revision });
-    let old = 0;
-    while ((this.#revisions[0]?.atMs ?? nowMs) <= nowMs - compactAfterMs)
-      old = this.#revisions.shift()?.revision ?? old;
-    if (old <= this.#compacted) return;
-    this.#compacted = old;
-    await this.#client.call("write", "/v3/kv/compaction", { revision: String(old) });
-  }
+const quotaGauge = "etcd_server_quota_backend_bytes";
+
+/** Returns the value of a gauge without labels, in Prometheus' text format. */
+function gaugeIn(metrics: string | undefined, name: string): number | undefined {
+  const value = Number(new RegExp(`^${name} (\\S+)$`, "m").exec(metrics ?? "")?.[1]);
+  return Number.isFinite(value) ? value : undefined;
 }

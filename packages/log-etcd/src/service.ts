@@ -22,6 +22,7 @@ import {
 } from "./wire.ts";
 import { type EtcdOptions, type EtcdSettings, type Pressure, withDefaults } from "./options.ts";
 import { Quota } from "./quota.ts";
+import { Upkeep } from "./upkeep.ts";
 
 /** Pause before a watch is reopened; polling is about as fast. */
 const watchPauseMs = 200;
@@ -45,6 +46,7 @@ class Service implements EtcdService {
   readonly #settings: EtcdSettings;
   readonly #client: EtcdClient;
   readonly #quota: Quota;
+  readonly #upkeep: Upkeep;
   #ready: Promise<void> | undefined;
 
   constructor(settings: EtcdSettings) {
@@ -57,6 +59,7 @@ class Service implements EtcdService {
     this.valueBytesMax = innerBytesMax(valueBytesMax);
     this.#client = new EtcdClient(settings);
     this.#quota = new Quota(this.#client, settings);
+    this.#upkeep = new Upkeep(this.#client, this.#quota, settings);
     const values = new EtcdValues(this.#client, prefix, this.valueBytesMax, () => this.#isOurs());
     this.registers = values.registers;
     this.blobs = {
@@ -80,6 +83,10 @@ class Service implements EtcdService {
   async measureRoom(): Promise<void> {
     await this.#isOurs();
     await this.#quota.poll();
+  }
+
+  checkFounding(): Promise<void> {
+    return this.#upkeep.requireChoice();
   }
 
   /** A restored snapshot has another cluster id, and copied keys have other revisions. */
@@ -136,7 +143,7 @@ class Service implements EtcdService {
   }
 
   close(): Promise<void> {
-    this.#quota.close();
+    this.#upkeep.close();
     this.#client.close();
     return Promise.resolve();
   }
@@ -151,22 +158,28 @@ class Service implements EtcdService {
   }
 
   async #claim(): Promise<void> {
+    const key = `${this.#settings.prefix}format`;
+    // A full etcd refuses a transaction that could write, even if its condition fails.
+    const { kvs } = await this.#client.call<RangeReply>("read", "/v3/kv/range", range(key));
+    const mark = kvs?.find((pair) => keyOf(pair) === key) ?? (await this.#setMark(key));
+    if (mark !== undefined) readNote(key, "cluster", bytesOf(mark));
+    await this.#quota.poll();
+    this.#upkeep.start();
+  }
+
+  /** Marks an empty prefix. Returns the mark of another node that came first. */
+  async #setMark(key: string): Promise<KeyValue | undefined> {
     const { prefix } = this.#settings;
-    const key = `${prefix}format`;
     const everything = range(prefix, endOfPrefix(prefix), 1);
     const reply = await this.#client.call<TxnReply>("read", "/v3/kv/txn", {
       compare: [isAbsent(prefix, endOfPrefix(prefix))],
       success: [put(key, writeNote("cluster", {}))],
       failure: [{ request_range: range(key) }, { request_range: { ...everything, keys_only: true } }],
     });
-    if (reply.succeeded !== true) {
-      const [mark, first] = (reply.responses ?? []).map((response) => response.response_range?.kvs?.[0]);
-      if (mark === undefined) {
-        throw notOurs(first === undefined ? prefix : keyOf(first), `it is under ${prefix}, which is not Quipu's`);
-      }
-      readNote(key, "cluster", bytesOf(mark));
-    }
-    await this.#quota.poll();
+    if (reply.succeeded === true) return undefined;
+    const [mark, first] = (reply.responses ?? []).map((response) => response.response_range?.kvs?.[0]);
+    if (mark !== undefined) return mark;
+    throw notOurs(first === undefined ? prefix : keyOf(first), `it is under ${prefix}, which is not Quipu's`);
   }
 
   #base(log: string): string {

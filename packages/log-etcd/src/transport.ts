@@ -53,8 +53,8 @@ export class Transport {
     return this.#url.protocol === "https:";
   }
 
-  /** Sends one request. Never rejects: a failure is part of the answer. */
-  post(path: string, body: string, token: string | undefined, timeoutMs: number): Promise<Answer> {
+  /** Sends one request: a POST, or without a body a GET. Never rejects: a failure is part of the answer. */
+  send(path: string, body: string | undefined, token: string | undefined, timeoutMs: number): Promise<Answer> {
     return new Promise((resolve) => {
       let isSent = false;
       const request = this.#request(path, body, token, this.#currentAgent(), () => {
@@ -135,18 +135,18 @@ export class Transport {
 
   #request(
     path: string,
-    body: string,
+    body: string | undefined,
     token: string | undefined,
     agent: HttpAgent | HttpsAgent | false,
     onConnected: (socket: Socket) => void,
   ): ClientRequest {
     const headers = {
       "content-type": "application/json",
-      "content-length": Buffer.byteLength(body),
+      "content-length": Buffer.byteLength(body ?? ""),
       ...(token === undefined ? {} : { authorization: token }),
     };
     const make = this.#isTls ? httpsRequest : httpRequest;
-    const request = make(new URL(path, this.#url), { method: "POST", headers, agent });
+    const request = make(new URL(path, this.#url), { method: body === undefined ? "GET" : "POST", headers, agent });
     request.on("socket", (socket: Socket) => {
       if (socket.connecting) socket.once(this.#isTls ? "secureConnect" : "connect", () => onConnected(socket));
       else onConnected(socket);

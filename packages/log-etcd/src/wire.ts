@@ -14,7 +14,7 @@ export interface KeyValue {
 }
 
 export interface RangeReply {
-  readonly header?: { readonly cluster_id?: string };
+  readonly header?: { readonly cluster_id?: string; readonly revision?: string };
   readonly kvs?: readonly KeyValue[];
   readonly more?: boolean;
 }
@@ -25,9 +25,12 @@ export interface TxnReply {
 }
 
 export interface StatusReply {
-  readonly header?: { readonly revision?: string };
   readonly dbSize?: string;
   readonly dbSizeInUse?: string;
+  /** Since etcd 3.6. */
+  readonly dbSizeQuota?: string;
+  /** The cluster's alarms, among others. */
+  readonly errors?: readonly string[];
 }
 
 export interface WatchLine {
@@ -107,10 +110,11 @@ export function notOurs(key: string, what: string): QuipuError {
   return new QuipuError("LOG_CORRUPT", `etcd key ${key}: ${what}`);
 }
 
-/** Parses a reply of etcd. Returns undefined if it is not JSON. */
+/** Parses a reply of etcd. Returns undefined if it is not a JSON object. */
 export function parseReply<Reply>(text: string): Reply | undefined {
   try {
-    return JSON.parse(text) as Reply;
+    const reply: unknown = JSON.parse(text);
+    return reply instanceof Object ? (reply as Reply) : undefined;
   } catch {
     return undefined;
   }
@@ -134,6 +138,11 @@ export function readNote(key: string, kind: string, bytes: Uint8Array): Readonly
   if (note?.["quipu"] !== kind) throw notOurs(key, `its value is not a Quipu ${kind}`);
   requireSupported(`etcd key ${key} has format`, numberOf(key, note, "format", 1), format);
   return note;
+}
+
+/** True if the value is a note of this kind, in any format. */
+export function isNote(kind: string, bytes: Uint8Array): boolean {
+  return parseNote(bytes)?.["quipu"] === kind;
 }
 
 function parseNote(bytes: Uint8Array): Readonly<Record<string, unknown>> | null {

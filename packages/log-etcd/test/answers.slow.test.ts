@@ -6,6 +6,7 @@ import type { QuipuError } from "@quipu/core";
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import { afterEach, expect, test } from "vitest";
+import { connectionFailure, toError } from "../src/failure.ts";
 import { etcdService } from "../src/mod.ts";
 import { clock, encode, textOf } from "./harness.ts";
 
@@ -54,7 +55,7 @@ async function nobody(): Promise<string> {
 }
 
 async function write(endpoints: readonly string[]): Promise<QuipuError | undefined> {
-  const service = etcdService({ endpoints, clock, requestTimeoutMs: 300, connectTimeoutMs: 200, compactAfterMs: 0 });
+  const service = etcdService({ endpoints, clock, requestTimeoutMs: 300, connectTimeoutMs: 200 });
   try {
     await service.blobs.remove("a");
     return undefined;
@@ -66,22 +67,44 @@ async function write(endpoints: readonly string[]): Promise<QuipuError | undefin
 }
 
 test.each([
-  ["etcdserver: request timed out", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: request timed out, possibly due to previous leader failure", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: request timed out, possibly due to connection lost", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: leader changed", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: no leader", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: server stopped", "LOG_APPEND_UNKNOWN"],
-  ["context deadline exceeded", "LOG_APPEND_UNKNOWN"],
-  ["something that etcd says one day", "LOG_APPEND_UNKNOWN"],
-  ["etcdserver: mvcc: database space exceeded", "LOG_FULL"],
-  ["etcdserver: too many requests", "NOQUORUM"],
-  ["etcdserver: request is too large", "INVALID_CONFIGURATION"],
-  ["etcdserver: permission denied", "INVALID_CONFIGURATION"],
-])("a write that is answered with %s is %s", async (text, code) => {
+  ["etcdserver: request timed out", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: request timed out, possibly due to previous leader failure", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: request timed out, possibly due to connection lost", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: leader changed", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: no leader", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: server stopped", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: corrupt cluster", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["grpc: trying to send message larger than max (9 vs. 8)", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["context deadline exceeded", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["something that etcd says one day", "LOG_APPEND_UNKNOWN", "unknown"],
+  ["etcdserver: mvcc: database space exceeded", "LOG_FULL", "unknown"],
+  ["etcdserver: too many requests", "NOQUORUM", "definite"],
+  ["etcdserver: request is too large", "INVALID_CONFIGURATION", "definite"],
+  ["etcdserver: permission denied", "INVALID_CONFIGURATION", "definite"],
+])("a write that is answered with %s is %s, %s", async (text, code, outcome) => {
   const { endpoint, asked } = await member(onWrite(says(text)));
-  expect(await write([endpoint])).toMatchObject({ code, message: `etcd ${endpoint}: ${text}` });
+  expect(await write([endpoint])).toMatchObject({ code, outcome, message: `etcd ${endpoint}: ${text}` });
   expect(asked.filter((url) => url === "/v3/kv/deleterange")).toHaveLength(1);
+});
+
+test.each([
+  [408, "Request Timeout", "LOG_APPEND_UNKNOWN"],
+  [429, "too many requests", "LOG_APPEND_UNKNOWN"],
+  [499, "", "LOG_APPEND_UNKNOWN"],
+  [400, "Bad Request", "INVALID_CONFIGURATION"],
+  [200, "null", "LOG_APPEND_UNKNOWN"],
+])("a write that a proxy answers with %i %s may have been passed on", async (status, body, code) => {
+  const { endpoint } = await member(onWrite(answer(status, body)));
+  expect(await write([endpoint])).toMatchObject({ code, outcome: "unknown" });
+});
+
+test.each([
+  ["ERR_SSL_DECRYPTION_FAILED_OR_BAD_RECORD_MAC", true, "LOG_APPEND_UNKNOWN", "unknown"],
+  ["EPROTO", true, "LOG_APPEND_UNKNOWN", "unknown"],
+  ["EPROTO", false, "INVALID_CONFIGURATION", "definite"],
+])("the TLS error %s of a write (sent: %s) is %s", (tlsCode, isSent, code, outcome) => {
+  const failure = connectionFailure("https://etcd", Object.assign(new Error("TLS"), { code: tlsCode }), isSent);
+  expect(toError("write", failure)).toMatchObject({ code, outcome });
 });
 
 test("a write without an answer, or whose connection breaks, is unknown and sent once", async () => {
@@ -132,7 +155,7 @@ test("a member that stands still is left for the next one, and not asked first a
   const still = await member(() => undefined);
   const there = await member(answer(200, { succeeded: true }));
   const endpoints = [still.endpoint, there.endpoint];
-  const service = etcdService({ endpoints, clock, requestTimeoutMs: 400, compactAfterMs: 0 });
+  const service = etcdService({ endpoints, clock, requestTimeoutMs: 400 });
   for (let i = 0; i < 5; i++) await service.registers.get("a");
   expect(still.asked).toHaveLength(1);
   await service.close();
@@ -172,7 +195,7 @@ test("a read that takes too long asks for less the next time, down to one batch"
     let body = "";
     request.on("data", (chunk: Buffer) => (body += chunk.toString()));
     request.on("end", () => {
-      const { limit } = JSON.parse(body) as { readonly limit?: number };
+      const { limit } = JSON.parse(body || "{}") as { readonly limit?: number };
       if (limit !== undefined) limits.push(limit);
       // Simulates a gateway that is slow with large values.
       if (limit !== undefined && limit > 1) return;
@@ -187,7 +210,7 @@ test("a read that takes too long asks for less the next time, down to one batch"
       );
     });
   });
-  const service = etcdService({ endpoints: [endpoint], clock, requestTimeoutMs: 400, compactAfterMs: 0 });
+  const service = etcdService({ endpoints: [endpoint], clock, requestTimeoutMs: 400 });
   const log = await service.openLog("a");
   let found: readonly Uint8Array[] | undefined;
   while (found === undefined) found = await log.read(1, 8 * 1024 * 1024).catch(() => undefined);

@@ -50,3 +50,13 @@ export function encode(text: string): string {
 export function pause(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
+
+/** Overwrites a key until etcd, which must have a small quota, raises its alarm. */
+export async function raiseAlarm(endpoint: string, key = "other"): Promise<void> {
+  const value = Buffer.alloc(512 * 1024).toString("base64");
+  try {
+    for (;;) await ask(endpoint, "/v3/kv/put", { key: encode(key), value });
+  } catch (error) {
+    if (!String(error).includes("space exceeded")) throw error;
+  }
+}

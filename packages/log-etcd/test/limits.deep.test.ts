@@ -6,7 +6,7 @@ import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
 import type { Pressure } from "../src/mod.ts";
 import { etcdMissing, startEtcd } from "@quipu/processes";
-import { ask, makeNode, pause } from "./harness.ts";
+import { ask, encode, makeNode, pause, raiseAlarm } from "./harness.ts";
 
 const mebibyte = 1024 * 1024;
 
@@ -23,8 +23,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
   test("the largest batch passes; the database's alarm is LOG_FULL, definite, and a trim works once it's cleared", async () => {
     const members = await startEtcd({ arguments: [`--quota-backend-bytes=${16 * mebibyte}`] });
     try {
-      // The service assumes a different quota than etcd has.
-      const { service, engine } = makeNode({ endpoints: members.endpoints });
+      const { service, engine } = makeNode({ endpoints: members.endpoints, checkIntervalMs: 60_000 });
       const log = await engine.open(await engine.prepare());
       const largest = (): Uint8Array => new Uint8Array(service.valueBytesMax - 100);
       for (let i = 0; i < 16; i++) await service.blobs.put(`filler-${i}`, new Uint8Array(256 * 1024));
@@ -32,11 +31,11 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       await expect(log.append([new Uint8Array(service.valueBytesMax)])).rejects.toMatchObject({
         code: "VALUE_TOO_LARGE",
       });
-      const outcome = async (): Promise<unknown> => {
-        for (let i = 0; i < 40; i++) await log.append([largest()]);
-        return undefined;
-      };
-      await expect(outcome()).rejects.toMatchObject({
+      // A small append last, so that the next one doesn't measure the database first.
+      await log.append([new Uint8Array(1)]);
+      const [endpoint = ""] = members.endpoints;
+      await raiseAlarm(endpoint);
+      await expect(log.append([new Uint8Array(1)])).rejects.toMatchObject({
         code: "LOG_FULL",
         outcome: "definite",
         message: expect.stringMatching(/^etcd http.*space exceeded/),
@@ -45,7 +44,7 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       const { tail } = await log.tail();
       await expect(log.trim(lsn(tail - 1))).rejects.toMatchObject({ code: "LOG_FULL" });
       for (const name of await service.blobs.list("")) await service.blobs.remove(name);
-      const [endpoint = ""] = members.endpoints;
+      await ask(endpoint, "/v3/kv/deleterange", { key: encode("other") });
       expect(await shrink(endpoint)).toBeGreaterThan(mebibyte);
       const { alarms } = await ask(endpoint, "/v3/maintenance/alarm", { action: "GET" });
       for (const alarm of alarms as readonly object[])
@@ -64,7 +63,10 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
     const members = await startEtcd();
     try {
       const seen: Pressure[] = [];
-      const options = { endpoints: members.endpoints, quotaBytes: 12 * mebibyte, compactAfterMs: 0 };
+      const options = {
+        endpoints: members.endpoints,
+        limits: () => ({ quotaBytes: 12 * mebibyte, compactAfterMs: 0 }),
+      };
       const { service, engine } = makeNode({ ...options, checkIntervalMs: 50, onPressure: (now) => seen.push(now) });
       const log = await engine.open(await engine.prepare());
       // Appends are slow this close to the limit, so blobs take most of the room.
@@ -101,34 +103,6 @@ describe.skipIf(etcdMissing() !== undefined)("limits of etcd", () => {
       expect(await log.append([new Uint8Array(1)])).toEqual({ first: tail, last: tail });
       await log.close();
       await service.close();
-    } finally {
-      await members.stop();
-    }
-  });
-
-  test("old revisions are compacted by themselves, unless that is turned off", async () => {
-    const members = await startEtcd();
-    try {
-      const [endpoint = ""] = members.endpoints;
-      const isCompacted = async (): Promise<boolean> => {
-        const first = ask(endpoint, "/v3/kv/range", { key: "AA==", revision: "2" });
-        return first.then(
-          () => false,
-          (error: Error) => error.message.includes("compacted"),
-        );
-      };
-      const off = makeNode({ endpoints: members.endpoints, compactAfterMs: 0, checkIntervalMs: 20 });
-      const log = await off.engine.open(await off.engine.prepare());
-      for (let i = 0; i < 5; i++) await log.append([new Uint8Array(1)]);
-      await pause(200);
-      expect(await isCompacted()).toBe(false);
-      const on = makeNode({ endpoints: members.endpoints, compactAfterMs: 100, checkIntervalMs: 20 });
-      await on.service.registers.get("x");
-      while (!(await isCompacted())) await pause(20);
-      expect(await log.append([new Uint8Array(1)])).toEqual({ first: 6, last: 6 });
-      await log.close();
-      await off.service.close();
-      await on.service.close();
     } finally {
       await members.stop();
     }

@@ -13,10 +13,12 @@ import {
   exists,
   getChildren,
   getData,
+  isPublic,
   type Node,
   type Operation,
   readAll,
   remove,
+  setAccess,
   setData,
   type Stat,
   transaction,
@@ -33,6 +35,8 @@ const pauseMs = 20;
  * followed by empty ones, which keep the average below this.
  */
 const averageTransactionBytes = 32 * 1024;
+/** Enough requests to share the servers' syncs, and well below the 1,000 that a server lets wait. */
+const restrictedAtOnceMax = 200;
 
 export class Client {
   /** The endpoints, as readable text. */
@@ -107,6 +111,26 @@ export class Client {
       const found = await Promise.all(paths.map((path) => this.#session.ask(exists(path, false))));
       return found.map((reply, index) => this.#present(paths[index] ?? "", reply));
     });
+  }
+
+  /** True if this client has a user, but the node was created without one, and so is open to everybody. */
+  async isLeftOpen(path: string): Promise<boolean> {
+    if (this.#access === "everybody") return false;
+    return (
+      (await this.#insist("read", async () => this.#present(path, await this.#session.ask(isPublic(path))))) === true
+    );
+  }
+
+  /** Leaves the nodes, and all below them, to this client's user alone. Each is changed after those below it. */
+  async restrict(paths: readonly string[]): Promise<void> {
+    for (let at = 0; at < paths.length; at += restrictedAtOnceMax) {
+      const some = paths.slice(at, at + restrictedAtOnceMax);
+      const children = await this.listLatest("/", some);
+      await this.restrict(children.flatMap((names = [], index) => names.map((name) => `${some[index]}/${name}`)));
+      await this.#insist("write", () =>
+        Promise.all(some.map(async (path) => this.#codeOf(path, await this.#session.ask(setAccess(path, "creator"))))),
+      );
+    }
   }
 
   /** Sends the transaction once; rejects with LOG_APPEND_UNKNOWN if no answer arrives. */
@@ -319,7 +343,8 @@ export class Client {
 
   /** If an earlier attempt may have been applied, no failure is definite. */
   #afterDoubt(error: unknown, mayBeDone: boolean): unknown {
-    if (!mayBeDone || !(error instanceof QuipuError) || error.code !== "NOQUORUM") return error;
-    return new QuipuError("LOG_APPEND_UNKNOWN", error.message, { cause: error });
+    if (!mayBeDone || !(error instanceof QuipuError)) return error;
+    const errorCode = error.code === "NOQUORUM" ? "LOG_APPEND_UNKNOWN" : error.code;
+    return new QuipuError(errorCode, error.message, { outcome: "unknown", cause: error });
   }
 }

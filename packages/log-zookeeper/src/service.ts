@@ -17,8 +17,9 @@ import {
 } from "./layout.ts";
 import { ZooKeeperLog } from "./log.ts";
 import { Usage } from "./usage.ts";
-import type { Endpoint } from "./wire/connection.ts";
+import { lossyRelease } from "./versions.ts";
 import { code, type Operation } from "./wire/protocol.ts";
+import type { Endpoint } from "./wire/socket.ts";
 
 export interface ZooKeeperOptions {
   /** `host`, `host:port` or `[address]:port` of servers of one ensemble; the client uses any of them. */
@@ -27,6 +28,10 @@ export interface ZooKeeperOptions {
   readonly prefix?: string;
   /** User and password (ZooKeeper's scheme `digest`). Only this user can access the nodes that Quipu creates. */
   readonly credentials?: { readonly user: string; readonly password: string };
+  /** Returns the current certificates. With it, the endpoints are the servers' `secureClientPort`. */
+  readonly tls?: Endpoint["tls"];
+  /** True if the operator accepts a release that can lose acknowledged changes. */
+  readonly allowsDataLoss?: boolean;
   /**
    * The time for which a server keeps a silent session; default 6,000. The client notices a dead server after two
    * thirds of it.
@@ -81,6 +86,8 @@ class ZooKeeperService implements ExternalService {
   readonly blobs: BlobStore;
   readonly #layout: Layout;
   readonly #client: Client;
+  /** The servers whose release matters. */
+  readonly #checked: readonly Endpoint[];
   readonly #appendsMax: number;
   readonly #bytesMax: number;
   readonly #usage: Usage;
@@ -88,11 +95,12 @@ class ZooKeeperService implements ExternalService {
 
   constructor(options: ZooKeeperOptions) {
     const prefix = checkPrefix(options.prefix ?? "/quipu");
-    const endpoints = options.endpoints.map(parseEndpoint);
+    const endpoints = options.endpoints.map((each) => ({ ...parseEndpoint(each), tls: options.tls }));
     if (endpoints.length === 0) throw misconfigured("no endpoint is given");
     this.valueBytesMax = options.valueBytesMax ?? valueBytesMaxDefault;
     this.#appendsMax = options.appendsMax ?? appendsMaxDefault;
     this.#layout = layoutOf(prefix);
+    this.#checked = options.allowsDataLoss === true ? [] : endpoints;
     this.#client = new Client({
       endpoints,
       credentials: checkCredentials(options.credentials),
@@ -117,6 +125,17 @@ class ZooKeeperService implements ExternalService {
 
   measureRoom(): Promise<void> {
     return this.#usage.measure();
+  }
+
+  async risk(): Promise<string | undefined> {
+    // The servers that are down can't be asked, so wait until one is up.
+    await this.#client.readSeen([this.#layout.format]);
+    return await lossyRelease(this.#checked);
+  }
+
+  async checkFounding(): Promise<void> {
+    const risk = await this.risk();
+    if (risk !== undefined) throw new QuipuError("INVALID_CONFIGURATION", risk);
   }
 
   /** A copy of a node is created by another transaction, at another time. */
@@ -182,6 +201,7 @@ class ZooKeeperService implements ExternalService {
         if (version === undefined)
           throw this.#client.error("LOG_CORRUPT", `${format} shows that ${prefix} does not belong to Quipu`);
         requireSupported(`${this.description} has format`, version, formatVersion);
+        if (await this.#client.isLeftOpen(prefix)) await this.#client.restrict([prefix]);
         return this.#client;
       }
       if (foundPrefix !== undefined && foundPrefix.children > 0) {

@@ -6,7 +6,7 @@ import { lsn } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
 import { afterAll, afterEach, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
-import { opCode } from "../src/wire/protocol.ts";
+import { code, opCode } from "../src/wire/protocol.ts";
 import { bytes, closeServices, newPrefix, openService, text } from "./harness.ts";
 import { Proxy } from "./proxy.ts";
 
@@ -62,6 +62,24 @@ describe.skipIf(missing !== undefined)(`zookeeper behind a proxy${missing === un
     await expect.poll(() => log.head().catch(() => undefined), { timeout: 30_000 }).toBeDefined();
     expect(await appendTo(log, head, "x")).toBeUndefined();
     expect((await log.read(1, 100)).map(text)).toEqual(["x"]);
+  });
+
+  test.each([-1, -4, -5, -7, -122])(
+    "an append that the server answers with error %i may be in the log",
+    async (error) => {
+      const { proxy, log, truth } = await openBoth();
+      const at = await log.head();
+      proxy.errors.push(error);
+      await expect(appendTo(log, at, "a")).rejects.toMatchObject({ code: "LOG_APPEND_UNKNOWN" });
+      expect(await truth.head()).toMatchObject({ nextBatch: 2 });
+    },
+  );
+
+  test("a refusal of a second attempt does not make the first one definite", async () => {
+    const { proxy, log, truth } = await openBoth();
+    proxy.errors.push(-5, code.noAuth);
+    await expect(log.seal()).rejects.toMatchObject({ code: "INVALID_CONFIGURATION", outcome: "unknown" });
+    expect(await truth.head()).toMatchObject({ sealed: true });
   });
 
   test("a request that is not idempotent is not repeated: the second answer would claim that nothing was done", async () => {

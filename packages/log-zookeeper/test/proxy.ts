@@ -10,6 +10,8 @@ export class Proxy {
   readonly sessions: bigint[] = [];
   /** The codes of the operations that came by. */
   readonly operations: number[] = [];
+  /** The error codes that replace the next answers, after the server has executed their requests. */
+  readonly errors: number[] = [];
   readonly #server: Server;
   readonly #sockets = new Set<Socket>();
   #waiting: { readonly operation: number; readonly resolve: () => void }[] = [];
@@ -38,6 +40,9 @@ export class Proxy {
         isFirst = false;
       });
       server.on("data", (chunk) => {
+        // Length, request id and last transaction come before the code. Pings and events have negative ids.
+        const error = chunk.length >= 20 && chunk.readInt32BE(4) > 0 ? this.errors.shift() : undefined;
+        if (error !== undefined) chunk.writeInt32BE(error, 16);
         if (this.mode !== "drop-answers") client.write(chunk);
       });
     });

@@ -427,3 +427,22 @@ test("a long outage of the service is reported with its cause; a short one is no
   await log.append([record("a")]);
   expect(log.problem).toBeUndefined();
 });
+
+test("a reader that is behind outlasts a service that refuses its login for a while", async () => {
+  const cluster = new TestService();
+  const parameters = await cluster.engine().prepare();
+  await (await open(cluster, parameters)).log.append([record("a")]);
+  const service = cluster.cluster.connect();
+  const openLog = service.openLog.bind(service);
+  let refusals = 3;
+  service.openLog = async (name) => {
+    const log = await openLog(name);
+    const read = log.read.bind(log);
+    log.read = (...range) =>
+      refusals-- > 0 ? Promise.reject(new QuipuError("INVALID_CONFIGURATION", "permission denied")) : read(...range);
+    return log;
+  };
+  const late = await open(cluster, parameters, { service });
+  await untilTime(cluster, 2_000);
+  expect(late).toMatchObject({ texts: ["a"], damages: [] });
+});

@@ -34,6 +34,8 @@ function endpointsOf(ports: readonly number[]): string {
 }
 
 export function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): string {
+  // Debian's ZooKeeper is a release that can lose data.
+  if (name === "zookeeper") return `zookeeper://${endpointsOf(ports)}?allow-data-loss=true`;
   if (name !== "postgresql") return `${name}://${endpointsOf(ports)}`;
   return `postgres://postgres@${endpointsOf(ports)}/postgres?schema=${schema}`;
 }

@@ -159,8 +159,9 @@ export function wentBack(description: string, evidence: string): QuipuError {
   return new QuipuError("LOG_CORRUPT", `${what}. ${ways}. ${adopt}`);
 }
 
-/** Returns the root of a cluster that is about to be created. */
+/** Returns the root of a cluster that is about to be created. Rejects as {@link ExternalService.checkFounding} does. */
 export async function newRoot(service: ExternalService, cluster: number, phase: Root["phase"]): Promise<Root> {
+  await service.checkFounding?.();
   return { format, cluster, secretHashes: [], fingerprint: await service.fingerprint(), phase };
 }
 

@@ -2,13 +2,9 @@
  * One TCP connection to one server, including the handshake. Requests are answered in the order of sending. When the
  * connection ends, unanswered requests are lost, and may have been executed.
  */
-import { connect, type Socket } from "node:net";
+import type { Socket } from "node:net";
 import { authenticate, code, JuteError, JuteReader, JuteWriter, ping, type Request, requestId } from "./protocol.ts";
-
-export interface Endpoint {
-  readonly host: string;
-  readonly port: number;
-}
+import { type Endpoint, openSocket } from "./socket.ts";
 
 /** The data needed to resume a session on another connection. */
 export interface SessionState {
@@ -57,6 +53,11 @@ interface Pending {
 /** The maximum size of an answer. The largest are a list of about 100,000 names, or a value. */
 const frameBytesMax = 32 * 1024 * 1024;
 const requestIdMax = 0x7fff_ffff;
+/**
+ * Only these show what has become of a request. A server applies a transaction before it builds the reply, and answers
+ * any exception after that with -5 (FinalRequestProcessor).
+ */
+const knownCodes: ReadonlySet<number> = new Set(Object.values(code));
 
 export class Connection {
   readonly #options: ConnectionOptions;
@@ -76,14 +77,13 @@ export class Connection {
 
   constructor(options: ConnectionOptions) {
     this.#options = options;
-    this.#socket = connect({ ...options.endpoint, noDelay: true });
+    this.#socket = openSocket(options.endpoint, () => this.#greet());
     this.#connectTimer = setTimeout(
       () => this.end(`no session in ${options.connectTimeoutMs} ms`),
       options.connectTimeoutMs,
     );
-    this.#socket.once("connect", () => this.#greet());
     this.#socket.on("data", (chunk: Buffer) => this.#take(chunk));
-    this.#socket.once("error", (error) => this.end(error.message));
+    this.#socket.on("error", (error) => this.end(error.message));
     this.#socket.once("close", () =>
       // A server without a quorum accepts a connection and then closes it.
       this.end(
@@ -211,7 +211,8 @@ export class Connection {
       pending.reject(new Unanswered(cause, false));
       return this.end(cause, isExpired);
     }
-    pending.answer(replyCode, reader);
+    if (knownCodes.has(replyCode)) pending.answer(replyCode, reader);
+    else pending.reject(new Unanswered(`the server failed with code ${replyCode}`, true));
     this.#pending.delete(id);
   }
 

@@ -9,6 +9,8 @@ export const opCode = {
   exists: 3,
   getData: 4,
   setData: 5,
+  getAcl: 6,
+  setAcl: 7,
   getChildren: 8,
   ping: 11,
   check: 13,
@@ -102,6 +104,21 @@ export const exists = (path: string, watch: boolean): Request<Stat> =>
 export const getChildren = (path: string): Request<readonly string[]> =>
   request(opCode.getChildren, new JuteWriter().string(path).boolean(false), (body) => body.strings());
 
+/** Asks whether everybody has any right on the node. */
+export const isPublic = (path: string): Request<boolean> =>
+  request(opCode.getAcl, new JuteWriter().string(path), (body) => {
+    const schemes = Array.from({ length: body.int() }, () => {
+      body.int();
+      const scheme = body.string();
+      body.string();
+      return scheme;
+    });
+    return schemes.includes("world");
+  });
+
+export const setAccess = (path: string, access: Access): Request<void> =>
+  request(opCode.setAcl, writeAccess(new JuteWriter().string(path), access).int(anyVersion), nothing);
+
 export const create = (path: string, value: Uint8Array, access: Access): Request<void> =>
   request(opCode.create, writeCreate(new JuteWriter(), path, value, access), nothing);
 
@@ -154,11 +171,13 @@ const persistent = 0;
 const everyPermission = 31;
 
 function writeCreate(writer: JuteWriter, path: string, value: Uint8Array, access: Access): JuteWriter {
-  writer.string(path).buffer(value).int(1).int(everyPermission);
+  return writeAccess(writer.string(path).buffer(value), access).int(persistent);
+}
+
+function writeAccess(writer: JuteWriter, access: Access): JuteWriter {
+  writer.int(1).int(everyPermission);
   // "auth" stands for the users that this connection is authenticated as.
-  if (access === "creator") writer.string("auth").string("");
-  else writer.string("world").string("anyone");
-  return writer.int(persistent);
+  return access === "creator" ? writer.string("auth").string("") : writer.string("world").string("anyone");
 }
 
 function writeMultiHeader(writer: JuteWriter, operation: number): void {

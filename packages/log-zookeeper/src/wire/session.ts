@@ -3,8 +3,9 @@
  * one when the old one has expired. It holds nothing that would end with the session (no ephemeral nodes). Resuming it
  * guarantees an order: a request of an earlier connection is executed before the new ones, or never.
  */
-import { Connection, type Endpoint, type Reply, type SessionState, Unanswered } from "./connection.ts";
+import { Connection, type Reply, type SessionState, Unanswered } from "./connection.ts";
 import { anyVersion, closeSession, codeName, type Request, transaction } from "./protocol.ts";
+import type { Endpoint } from "./socket.ts";
 
 export interface SessionOptions {
   /** Tried in turn, beginning with a random one. */

@@ -3,7 +3,7 @@
  *
  *     postgres://user:password@host:5432/database?schema=quipu&sslmode=verify-full
  *     etcd://user:password@host:2379/prefix
- *     zookeeper://user:password@host:2181/prefix
+ *     zookeeper://user:password@host:2181/prefix?allow-data-loss=true
  */
 import type { DatastoreKind } from "@quipu/core";
 import type { PostgresqlServer } from "@quipu/log-postgresql";
@@ -23,10 +23,12 @@ export interface DatastoreUrl {
   readonly user: string | undefined;
   readonly password: string | undefined;
   readonly postgres?: PostgresUrl;
+  /** True if the operator accepts a release of ZooKeeper that can lose acknowledged changes. */
+  readonly allowsDataLoss?: boolean;
 }
 
 /** What a client needs to connect to a datastore. */
-export interface ServiceSettings extends Pick<DatastoreUrl, "engine" | "endpoints" | "prefix"> {
+export interface ServiceSettings extends Pick<DatastoreUrl, "engine" | "endpoints" | "prefix" | "allowsDataLoss"> {
   /** Only PostgreSQL can have a password without a name. */
   readonly login: { readonly name: string | undefined; readonly passwords: SecretList } | undefined;
   readonly tls: CertificateFiles | undefined;
@@ -64,8 +66,13 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
       throw invalidConfiguration(`${where}: encode % in the user name or password as %25`);
     }
   };
-  if (query !== "") throw invalidConfiguration(`${where}: ${engine} URLs take no parameters`);
+  const allowsDataLoss = engine === "zookeeper" && query === "allow-data-loss=true";
+  if (query !== "" && !allowsDataLoss) {
+    const except = engine === "zookeeper" ? " but allow-data-loss=true" : "";
+    throw invalidConfiguration(`${where}: ${engine} URLs take no parameters${except}`);
+  }
   return {
+    ...(allowsDataLoss && { allowsDataLoss }),
     engine,
     text: `${scheme}://${user === undefined ? "" : `${user}@`}${hostList}${path}`,
     endpoints: hosts.map((host) => `${host?.[1]}:${host?.[2] ?? defaultPort}`),
@@ -100,5 +107,6 @@ export function datastoreSettings(url: DatastoreUrl, secrets: DatastoreSecrets =
   const settings = { engine, endpoints, prefix, login: passwords && { name, passwords } };
   if (postgres !== undefined) return { ...settings, tls: postgres.tls, servers: postgres.servers };
   const required = { certificate: false, ca: true };
-  return { ...settings, tls: tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", required) };
+  const files = tls === undefined ? undefined : new CertificateFiles(tls, "--datastore-tls", required);
+  return { ...settings, tls: files, ...(url.allowsDataLoss === true && { allowsDataLoss: true }) };
 }

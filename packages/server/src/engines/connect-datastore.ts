@@ -1,6 +1,7 @@
 /** Connects to a datastore: etcd, ZooKeeper or PostgreSQL. The client code of each is loaded only when it is needed. */
-import { type Clock, QuipuError } from "@quipu/core";
+import type { Clock } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
+import type { EtcdLimits } from "@quipu/log-etcd";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
 import type { ServiceSettings } from "../config/datastore-url.ts";
@@ -16,7 +17,9 @@ export interface ConnectOptions {
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
   /** Returns the limits on the use of etcd that are in effect. Without them, those of `@quipu/log-etcd` apply. */
-  readonly etcd?: () => { readonly quotaBytes: number; readonly compactAfterMs: number } | undefined;
+  readonly etcd?: () => EtcdLimits | undefined;
+  /** True if this is no node. Only nodes compact etcd, because only they know the cluster's settings. */
+  readonly isTool?: boolean;
   /** The directory for the marks of logs in PostgreSQL. If undefined, the marks are lost when the process stops. */
   readonly directory?: string;
   /** Gets a warning while PostgreSQL may have only one copy of each change, and undefined when that is over. */
@@ -32,7 +35,7 @@ export async function connectDatastore(options: ConnectOptions): Promise<Externa
 }
 
 async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalService> {
-  const { clock, log, etcd: presentLimits } = options;
+  const { clock, log, etcd: limits, isTool = false } = options;
   const { endpoints, login, tls } = options.settings;
   const health = options.monitor?.healthOf("etcd quota");
   const { etcdService } = await import("@quipu/log-etcd");
@@ -40,10 +43,11 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
     endpoints: endpoints.map((each) => `${tls === undefined ? "http" : "https"}://${each}`),
     prefix: `${prefix}/`,
     clock,
-    presentLimits: () => presentLimits?.(),
+    limits: () => limits?.() ?? {},
+    isMaintaining: !isTool,
     ...(login?.name === undefined ? {} : { user: { name: login.name, passwords: () => login.passwords.values } }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
-    onRefusal: (error) => health?.failed(error.message, 0),
+    onProblem: (text) => health?.failed(text, 0, true),
     onPressure: (pressure) => {
       if (pressure.level === "ok") log.info({ ...pressure }, "etcd has free space again");
       else
@@ -56,14 +60,15 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
 }
 
 async function zooKeeper(
-  { settings: { endpoints, login, tls } }: ConnectOptions,
+  { settings: { endpoints, login, tls, allowsDataLoss = false } }: ConnectOptions,
   prefix: string,
 ): Promise<ExternalService> {
-  if (tls !== undefined) throw new QuipuError("INVALID_CONFIGURATION", "TLS to ZooKeeper is not supported");
   const { zooKeeperService } = await import("@quipu/log-zookeeper");
   return zooKeeperService({
     endpoints,
     prefix,
+    allowsDataLoss,
+    tls: tls && (() => ({ ca: tls.ca, cert: tls.certificate, key: tls.key })),
     ...(login?.name === undefined
       ? {}
       : { credentials: { user: login.name, password: login.passwords.values[0] ?? "" } }),

@@ -28,8 +28,7 @@ export function datastoreTargetOf(
   let isClosed = false;
   closers.add("the wait for the datastore", () => void (isClosed = true));
   const onWaiting = (reason: string): void => log.warn({}, `waiting for the datastore: ${reason}`);
-  const etcdQuotaBytes = settings?.etcd?.quotaBytes;
-  const access: DatastoreAccess = { datastore, service, onWaiting, isStopped: () => isClosed, etcdQuotaBytes };
+  const access: DatastoreAccess = { datastore, service, onWaiting, isStopped: () => isClosed, etcd: settings?.etcd };
   const standbyOf = endpoints.join();
   const hasPromoted = async (): Promise<boolean> =>
     (await withConnection(access, (connection) => checkImport(connection.service, standbyOf))) !== undefined;
@@ -42,7 +41,10 @@ export function datastoreTargetOf(
             "ABORTED",
             "another standby was promoted into it. Restart this server to join that cluster",
           );
-        await withConnection(access, (connection) => requireRoom(connection.service, bytes));
+        await withConnection(access, async (connection) => {
+          await connection.service.checkFounding?.();
+          await requireRoom(connection.service, bytes);
+        });
       } catch (error) {
         if (!(error instanceof QuipuError)) throw error;
         throw new QuipuError(

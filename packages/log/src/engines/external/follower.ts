@@ -221,7 +221,7 @@ export class Follower implements ReaderSource {
       try {
         return await this.#readFrom(from).catch((error: unknown) => this.#gapFrom(from, error));
       } catch (error) {
-        if (!isUnreachable(error)) throw error;
+        if (isPermanent(error)) throw error;
         await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
       }
     }

@@ -11,9 +11,11 @@
  * - `NOQUORUM` (definite): the service is unreachable or has no leader, and nothing was done.
  * - `LOG_APPEND_UNKNOWN` (unknown): no answer came; the write may be done, or may still happen. Only for writes.
  * - `LOG_CORRUPT`: the log's keys were removed, or hold data that the driver did not write. Nothing was overwritten.
- * - `LOG_FULL` (definite): the service refuses more data (etcd's quota). Near its limit, a service still accepts
- *   what frees room: appends to the log of the metadata, blobs, registers, trims and removals.
+ * - `LOG_FULL`: the service refuses more data (etcd's quota). Near its limit, a service still accepts what frees room:
+ *   appends to the log of the metadata, blobs, registers, trims and removals.
  * - `INVALID_CONFIGURATION`: the service refuses the user, password, certificate or prefix.
+ *
+ * A write may have been done despite the last two. Only the error's `outcome` tells.
  */
 import type { Lsn } from "@quipu/core";
 import type { MetadataStore } from "../../loglet.ts";
@@ -47,6 +49,10 @@ export interface ExternalService {
   readonly room?: { readonly usedBytes: number; readonly bytesMax: number } | undefined;
   /** Brings {@link ExternalService.room} up to date. Absent if the service has no known limit. */
   measureRoom?(): Promise<void>;
+  /** Describes a known way in which this service loses data, and what to do, unless the operator has accepted that. */
+  risk?(): Promise<string | undefined>;
+  /** Rejects with INVALID_CONFIGURATION if the operator has to decide something before a cluster is founded here. */
+  checkFounding?(): Promise<void>;
   /**
    * Identifies this instance of the data. It stays the same across restarts, failovers and upgrades, and differs in a
    * logical copy, such as a restored dump. A copy of the servers' files has the fingerprint of the original.
