@@ -2,8 +2,10 @@
  * Many costly requests do not add up to one long pause, and none of them fails for that
  * (docs/design/state-machine.md#step-budget).
  */
+import { CounterMachine } from "@quipu/state";
 import { scriptOf } from "@quipu/state/testing";
 import { expect, test } from "vitest";
+import { Replica } from "../src/mod.ts";
 import { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { type World, world } from "./replica-world.ts";
 
@@ -47,4 +49,40 @@ test("after a costly record, scripts get a record and a turn each, until they ar
 
 test("costly reads that waited together are made in several turns", async () => {
   expect(await turnsOf(await world(), "read", 4)).toEqual([1, 1, 1, 1]);
+});
+
+test("a replica that is short of CPU replays its log in short turns, and reads each record once", async () => {
+  const { log, clock, replica: first, add } = await world();
+  for (let tag = 0; tag < 50; tag++) {
+    add(new RecordingCaller(), tag, "k");
+    await clock.settle();
+  }
+  first.close();
+  const [machine, read, starts] = [new CounterMachine(), log.read.bind(log), [] as number[]];
+  log.read = (from, onDelivery) => {
+    starts.push(from);
+    return read(from, onDelivery);
+  };
+  const tail = log.records.length;
+  const onApplied = () => void (clock.nowMs += 30);
+  const identity = { node: 1, incarnation: 2 };
+  const replica = new Replica({
+    log,
+    machine,
+    clock,
+    identity,
+    onApplied,
+    onFatal: (error) => expect.fail(String(error)),
+  });
+  const started = replica.start();
+  while (machine.appliedLsn < tail) {
+    const sinceMs = clock.nowMs;
+    await clock.settle();
+    expect(clock.nowMs - sinceMs).toBeLessThan(200);
+    clock.advance(1);
+  }
+  await clock.settle();
+  await started;
+  expect(starts).toEqual([1, tail + 1]);
+  replica.close();
 });

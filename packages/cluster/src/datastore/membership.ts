@@ -85,6 +85,8 @@ interface Watched {
 /** The most warnings about one outage. Its cause may change with each attempt. */
 const causesMax = 8;
 const checkIntervalMs = 100;
+/** With a twentieth of a core, a single garbage collection takes seconds. */
+const slowRefuteFactor = 5;
 /** The interval at which the leader scrubs the metadata. */
 const scrubIntervalMs = 60_000;
 /** A datastore that takes longer to answer counts as away. */
@@ -217,7 +219,7 @@ export class Membership {
     if (nowMs - this.#syncedMs >= slowMs / 4) await this.#timed(datastore.topology.sync());
     for (const other of others) {
       const { open } = this.#watched.get(memberOfNode(other)) ?? {};
-      const dueMs = Math.max((open?.sinceMs ?? Infinity) + settings.refuteMs, this.#awayMs + settings.calmMs);
+      const dueMs = Math.max((open?.sinceMs ?? Infinity) + refuteMsOf(other, settings), this.#awayMs + settings.calmMs);
       if (open !== undefined && nowMs >= dueMs) await this.#evict(other, open.suspicion);
     }
   }
@@ -290,6 +292,15 @@ export class Membership {
     this.#scrubbedMs = nowMs;
     await metadata.scrubCheckpoint();
   }
+}
+
+/**
+ * A node that is known to load slowly gets more time to refute, because its successor would have to load everything again.
+ * It has said so itself, or has refuted before. Other nodes that fail while they start are evicted as soon as any.
+ */
+function refuteMsOf({ state, process }: RegisteredNode, { refuteMs }: MembershipSettings): number {
+  const isSlow = state === "joining" && (process?.isAside === true || (process?.suspicions ?? 0) > 1);
+  return isSlow ? slowRefuteFactor * refuteMs : refuteMs;
 }
 
 /**

@@ -75,6 +75,8 @@ export class HealthWatch {
   #aside: Lag | undefined;
   /** Set while this node cannot use a datastore that others can. They then evict it, even if they need its replicas. */
   #cutOff: Lag | undefined;
+  /** Set while a node in a datastore loads, once its process has been starved, even if the others cannot spare it. */
+  #slowStart: Sickness | undefined;
   #calmMs = calmMsMin;
   #returnedMs = -Infinity;
   /** The reports of the previous check. A node whose event loop is blocked sends no new one. */
@@ -98,12 +100,16 @@ export class HealthWatch {
   get sickness(): Sickness | undefined {
     const { isHung, lag: text } = this.syncs.reading ?? {};
     if (isHung === true && text !== undefined && !this.#isInDatastore) return { part: "disk", text };
-    const lag = this.#aside ?? this.#cutOff;
+    const lag = this.#aside ?? this.#cutOff ?? this.#slowStart;
     return lag && { part: lag.part, text: lag.text };
   }
 
   get isAside(): boolean {
     return this.#aside !== undefined;
+  }
+
+  get startsSlowly(): boolean {
+    return this.#slowStart !== undefined;
   }
 
   /** True if a part is slow, however briefly. The nodes then compare their reports at the usual pace. */
@@ -130,6 +136,8 @@ export class HealthWatch {
     this.#earlier = reports;
     // Without a peer, no lag is a reason to stay aside (K2).
     const found = this.#pauses === undefined ? undefined : this.#worstLag();
+    if (!this.#isInDatastore || node?.isServing === true) this.#slowStart = undefined;
+    else if (found?.part === "process") this.#slowStart = found;
     // After a freeze of the process, calls seem to hang whose results are waiting for it.
     const present = found?.part === "process" || nowMs - this.#checkedMs < laggingMs || before ? found : undefined;
     this.#checkedMs = nowMs;

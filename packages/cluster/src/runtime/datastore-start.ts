@@ -34,7 +34,7 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
   readonly mayFound?: boolean | undefined;
   /** Returns the memory that the node may use. The limit of a container can change. */
   readonly memoryBytes: () => number;
-  readonly health: Pick<HealthWatch, "isAside" | "datastoreReads">;
+  readonly health: Pick<HealthWatch, "isAside" | "startsSlowly" | "datastoreReads">;
   readonly settings?: Partial<MembershipSettings> | undefined;
 }
 
@@ -104,7 +104,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { log, monitor, onFatal } = options;
     const archiving = archivingOf(datastore, watch, self, reachable);
     const context = { clock, log, monitor, onFatal };
-    const state = { reachable, isServing, isAside: (): boolean => entry.health.isAside || node()?.isFull === true };
+    const isAside = (): boolean => entry.health.isAside || entry.health.startsSlowly || node()?.isFull === true;
+    const state = { reachable, isServing, isAside };
     const onEvicted = (): void => node()?.abandon();
     membership = new Membership({
       ...context,

@@ -93,9 +93,10 @@ export class Replica implements ReplicaHandler {
   #isSplitting = false;
   /** True while applying is paused until a later turn, after many steps, before damage, or while the node is out. */
   #isPausing = false;
-  /** While the next record waits for the disk: the deliveries that follow, from that record on. */
-  #waitingForDisk: LogDelivery[] | undefined;
-  #readingSinceMs = 0;
+  /** While the next record waits for the disk or for its turn: the deliveries that follow, from that record on. */
+  #waiting: LogDelivery[] | undefined;
+  /** Undefined unless the next record waits for the disk. */
+  #readingSinceMs: number | undefined;
   #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
   #recordBytesApplied = 0;
@@ -348,7 +349,7 @@ export class Replica implements ReplicaHandler {
 
   /** The time for which the next record has been waiting for blocks from the disk, or 0 if it does not. */
   get readingMs(): number {
-    return this.#waitingForDisk === undefined ? 0 : this.#clock.monotonicMs() - this.#readingSinceMs;
+    return this.#readingSinceMs === undefined ? 0 : this.#clock.monotonicMs() - this.#readingSinceMs;
   }
 
   /** See {@link Batcher.flush}. */
@@ -384,13 +385,14 @@ export class Replica implements ReplicaHandler {
 
   #take(delivery: LogDelivery): void {
     if (this.#isOver) return;
-    if (this.#waitingForDisk !== undefined) return this.#keep(this.#waitingForDisk, delivery);
+    if (this.#waiting !== undefined) return this.#keep(this.#waiting, delivery);
     if (this.#gate?.isOut === true) return this.#pause(outPollMs);
     try {
       if (delivery.type === "gap") return this.#takeGap(delivery);
       this.logDamage = undefined;
       let position: number = delivery.first;
       const pauseAtSteps = this.machine.spentSteps + stepsPerTurn;
+      const turnEndMs = this.#isStarted ? undefined : this.#clock.monotonicMs() + this.#loadingTurnMs;
       const isChecked = this.#isCheckedReplay(delivery.records);
       for (const record of delivery.records) {
         // A machine with a backlog takes no hashes.
@@ -400,7 +402,12 @@ export class Replica implements ReplicaHandler {
           break;
         }
         const at = lsn(position++);
-        if (this.#waitsForDisk(at, delivery.records, at - delivery.first)) break;
+        const next = at - delivery.first;
+        if (next > 0 && turnEndMs !== undefined && this.#clock.monotonicMs() > turnEndMs) {
+          this.#waitForTurn(at, delivery.records.slice(next));
+          break;
+        }
+        if (this.#waitsForDisk(at, delivery.records, next)) break;
         this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
         if (this.#isOver) return;
@@ -463,15 +470,31 @@ export class Replica implements ReplicaHandler {
   #waitsForDisk(position: Lsn, records: readonly Uint8Array[], next: number): boolean {
     const reading = this.machine.readAhead(records, next);
     if (reading === undefined) return false;
-    const waiting: LogDelivery[] = [{ type: "records", first: position, records: records.slice(next) }];
-    this.#waitingForDisk = waiting;
     this.#readingSinceMs = this.#clock.monotonicMs();
-    void reading.then(() => {
-      this.#waitingForDisk = undefined;
-      for (const delivery of waiting) this.#take(delivery);
-      if (this.#subscription === undefined && this.#waitingForDisk === undefined && !this.#isOver) this.#readAgain();
-    });
+    this.#takeAfter(reading, position, records.slice(next));
     return true;
+  }
+
+  get #loadingTurnMs(): number {
+    return Math.max(1, loadingTurnMs / (this.#gate?.replicas.size || 1));
+  }
+
+  /** Applies these records in a later turn. Until then it reads no more, so that the log does not pile up in memory. */
+  #waitForTurn(first: Lsn, records: readonly Uint8Array[]): void {
+    this.#subscription?.close();
+    this.#subscription = undefined;
+    this.#takeAfter(sleep(this.#clock, 1), first, records);
+  }
+
+  #takeAfter(wait: Promise<unknown>, first: Lsn, records: readonly Uint8Array[]): void {
+    const waiting: LogDelivery[] = [{ type: "records", first, records }];
+    this.#waiting = waiting;
+    void wait.then(() => {
+      this.#waiting = undefined;
+      this.#readingSinceMs = undefined;
+      for (const delivery of waiting) this.#take(delivery);
+      if (this.#subscription === undefined && this.#waiting === undefined && !this.#isOver) this.#readAgain();
+    });
   }
 
   /** Keeps a delivery until the disk has answered. If that takes long, the log has to deliver the later ones again. */
@@ -623,6 +646,11 @@ export class Replica implements ReplicaHandler {
 
 /** Enough for the records that arrive during a usual read. A delivery may have some megabytes. */
 const waitingDeliveriesMax = 8;
+/**
+ * The time in each turn that the loading replicas of a node take together. A node that is short of CPU still answers its
+ * peers then, and is not taken for dead.
+ */
+const loadingTurnMs = 100;
 /** About 5 ms of work. */
 const backlogPerTurn = 50_000;
 /** The interval at which the replica of a node that has dropped out checks if it is back. */
