@@ -24,6 +24,12 @@ import { repliesOfEach } from "./sharing.ts";
 export type Resolve = (result: OperationResult) => void;
 export type Reject = (error: QuipuError) => void;
 
+/**
+ * How a call is sent: in a batch of the session; as a complete command outside the session; as such a command under an
+ * idempotency key; or as a part of a transaction that several calls share.
+ */
+export type Sending = "session" | "command" | { readonly idempotencyKey: string } | "sharer";
+
 /** The sender of a batch. */
 export interface Lane {
   /** The writer for the words of the operation that it has accepted last. */
@@ -45,9 +51,13 @@ type Phase =
 export type Form =
   /** One complete command, as it is and without a session: see `commands.ts`. */
   | { readonly type: "command" }
+  /** One command under an idempotency key, with the time of its first attempt by the clock of `session`. */
+  | { readonly type: "once"; readonly session: Session; readonly key: string; readonly atMs: number }
   /** Plain GETs, without a session. */
   | { readonly type: "reads"; readonly keys: readonly string[] }
   | { readonly type: "numbered"; readonly session: Session; readonly number: number; readonly lowestOpen: number };
+
+const departed: Reject = () => undefined;
 
 export class Batch {
   readonly lane: Lane;
@@ -55,7 +65,13 @@ export class Batch {
   answerLater: ((answer: () => void) => void) | undefined = undefined;
   /** The position of the batch among those of all lanes, by its first operation. Never changes. */
   readonly sequence: number;
+  /** The deadline of the calls that have no limit of their own. */
   readonly deadlineMs: number;
+  sending: Sending = "session";
+  /** The calls that have a limit of their own, by their `reject`. Undefined if there are none. */
+  limited: Set<Reject> | undefined = undefined;
+  /** True if it is repeated while transactions have reserved its keys, instead of failing with ABORTED. */
+  waitsForKeys = false;
   /** The operations as words in multibulk form; set when the batch accepts no more. */
   body: Uint8Array | undefined = undefined;
   /** Number of words in the body. */
@@ -84,7 +100,12 @@ export class Batch {
 
   readonly #asked: Operation[] = [];
   readonly #resolves: Resolve[] = [];
+  /** `departed` for an operation whose caller has got an error, but which may have been applied. */
   readonly #rejects: Reject[] = [];
+  /** For each operation, the offset of its words in the body, and their number. */
+  readonly #starts: number[] = [];
+  readonly #wordCounts: number[] = [];
+  #departures = 0;
   /** The keys, as long as the batch contains only reads. */
   #readKeys: string[] | undefined = [];
   /** The older batches for which this one is held. Undefined if there are none. */
@@ -119,12 +140,12 @@ export class Batch {
 
   /** True if the batch is sent as a single transaction or command. */
   get isAlone(): boolean {
-    return this.form?.type === "command" || this.#asked[0] === transaction;
+    return this.isCommand || this.#asked[0] === transaction;
   }
 
-  /** See {@link Operation.waitsForKeys}. */
-  get waitsForKeys(): boolean {
-    return this.#asked[0]?.waitsForKeys === true;
+  /** True if it is one command outside the session, with or without an idempotency key. */
+  get isCommand(): boolean {
+    return this.sending !== "session" && this.sending !== "sharer";
   }
 
   takes({ stepShare = 0 }: Operation): boolean {
@@ -141,7 +162,7 @@ export class Batch {
   }
 
   /** True if an attempt may have been applied without an answer. Those that have not ended may still be. */
-  get #isUnknown(): boolean {
+  get isUnknown(): boolean {
     return this.inDoubt || this.pending > 0;
   }
 
@@ -189,11 +210,57 @@ export class Batch {
     this.#asked.push(operation);
     this.#resolves.push(resolve);
     this.#rejects.push(reject);
+    this.#starts.push(this.lane.words.length);
+    this.#wordCounts.push(words);
     this.words += words;
+    if (operation.waitsForKeys === true) this.waitsForKeys = true;
     this.stepShare += operation.stepShare ?? 0;
     this.weight += operation.weight ?? 1;
     if (operation === get) this.#readKeys?.push(key);
     else this.#readKeys = undefined;
+  }
+
+  /** The calls that share the deadline of the batch and still wait, by their `reject`. */
+  get unlimited(): readonly Reject[] {
+    return this.#rejects.filter((reject) => reject !== departed && this.limited?.has(reject) !== true);
+  }
+
+  /** The number of calls that wait for an answer. */
+  get callers(): number {
+    return this.#rejects.length - this.#departures;
+  }
+
+  /** Returns the outcome of a call that ends without an answer. For reads it is definite, because they change nothing. */
+  outcomeOf(reject: Reject): Outcome {
+    return this.#outcomeAt(this.#rejects.indexOf(reject));
+  }
+
+  #outcomeAt(index: number): Outcome {
+    const operation = this.#asked[index];
+    return this.isUnknown && operation !== get && operation?.isRead !== true ? "unknown" : "definite";
+  }
+
+  /** Forgets a caller whose operation has to stay, because retries must have the same bytes. */
+  depart(reject: Reject): void {
+    this.#rejects[this.#rejects.indexOf(reject)] = departed;
+    this.#departures++;
+  }
+
+  /** Takes a call out of a sealed batch that was never applied. */
+  remove(reject: Reject): void {
+    const { body } = this;
+    const index = this.#rejects.indexOf(reject);
+    invariant(
+      body !== undefined && !this.isUnknown && index >= 0,
+      "a call is removed from a batch that must not change",
+    );
+    const start = this.#starts[index] as number;
+    const size = (this.#starts[index + 1] ?? body.length) - start;
+    this.body = body.copyWithin(start, start + size).subarray(0, body.length - size);
+    this.words -= this.#wordCounts[index] as number;
+    for (const list of [this.#asked, this.#resolves, this.#rejects, this.#starts, this.#wordCounts, this.#readKeys])
+      list?.splice(index, 1);
+    for (let at = index; at < this.#starts.length; at++) this.#starts[at] = (this.#starts[at] as number) - size;
   }
 
   /** Gives each transaction a batch of its own. They take the place of this one, which ends with the last of them. */
@@ -218,7 +285,7 @@ export class Batch {
     this.#end();
     if (this.answerLater === undefined) this.#answer(replies);
     else {
-      this.inDoubt = this.#isUnknown;
+      this.inDoubt = this.isUnknown;
       this.answerLater(() => this.#answer(replies));
     }
   }
@@ -226,7 +293,7 @@ export class Batch {
   #answer(replies: readonly ReplyValue[]): void {
     const own = this.sharers === undefined ? replies : repliesOfEach(this.sharers, replies[0]);
     for (let index = 0; index < this.#resolves.length; index++) {
-      const result = readResult(this.#asked[index] as Operation, own[index], this.#isUnknown);
+      const result = readResult(this.#asked[index] as Operation, own[index], this.isUnknown);
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
@@ -242,14 +309,11 @@ export class Batch {
    * refusals, and the user may still have had the rights at that attempt.
    */
   #withOutcome(error: QuipuError): QuipuError {
-    const isUnknown = error.code === "NOT_PERMITTED" && this.#readKeys === undefined && this.#isUnknown;
+    const isUnknown = error.code === "NOT_PERMITTED" && this.#readKeys === undefined && this.isUnknown;
     return isUnknown ? new QuipuError(error.code, error.message, { outcome: "unknown" }) : error;
   }
 
-  /**
-   * Fails every operation. The outcome is definite only if that of every attempt was; for reads it always is, because
-   * they change nothing.
-   */
+  /** Fails every operation. The outcome of a change is definite only if that of every attempt was. */
   fail(
     code: ErrorCode,
     message: string,
@@ -258,9 +322,8 @@ export class Batch {
     if (this.isSettled) return;
     this.#end();
     this.answerLater?.(() => undefined);
-    const isRead = this.#readKeys !== undefined || (this.form?.type === "command" && this.#asked[0]?.isRead === true);
-    const outcome: Outcome = this.#isUnknown && !isRead ? "unknown" : "definite";
-    for (const reject of this.#rejects) reject(new QuipuError(code, message, { outcome, ...more }));
+    for (const [index, reject] of this.#rejects.entries())
+      reject(new QuipuError(code, message, { outcome: this.#outcomeAt(index), ...more }));
   }
 }
 
@@ -293,7 +356,7 @@ export class Attempt implements Expectation {
   }
 
   receive(reply: ReplyValue): boolean {
-    if (this.batch.form?.type === "command") {
+    if (this.batch.isCommand) {
       // Even "sold out" counts as a refusal of this attempt only: the server forgets it after a minute, and a late copy
       // of the request may then still be applied. So it is definite only if there are no other attempts.
       if (reply instanceof ReplyError) this.#owner.refused(this, reply);
@@ -413,6 +476,11 @@ export class BatchQueue {
     for (const open of this.#lists) if ((open.batch?.deadlineMs ?? Infinity) < timeMs) open.seal();
   }
 
+  /** Closes `batch` for further operations. */
+  seal(batch: Batch): void {
+    for (const open of this.#lists) if (batch === open.batch) open.seal();
+  }
+
   /** Chooses the open batch for an operation of `lane` that stays behind `earlier`. It must not be older than they. */
   select(lane: Lane, earlier: readonly Batch[], isSharer: boolean): void {
     this.#open = isSharer ? this.#freeSharers : this.#free;
@@ -434,7 +502,7 @@ export class BatchQueue {
   next(): Batch | undefined {
     while (this.#passed < Math.min(passedMax, this.#waiting.length)) {
       const batch = this.#waiting[this.#passed] as Batch;
-      for (const open of this.#lists) if (batch === open.batch) open.seal();
+      this.seal(batch);
       if (batch.isOver) this.shift();
       else if (batch.release()) return batch;
       else this.#passed++;

@@ -60,7 +60,7 @@ export class Bulk {
         };
         try {
           const words = countedWords(command);
-          enqueue(this.#lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false, settle, settle);
+          enqueue(this.#lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, "session", settle, settle);
         } catch (error) {
           if (!(error instanceof QuipuError)) throw error;
           settle(error);

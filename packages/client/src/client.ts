@@ -13,13 +13,23 @@ import {
   optionWords,
   runCommand,
   sendAlone,
+  underKey,
   withFence,
 } from "./commands.ts";
 import { Counter } from "./counter.ts";
 import { Customer } from "./customer.ts";
+import { type CallOptions, callOptions, checkLimit, isOwnLimit, type Limit } from "./deadline.ts";
 import { type Address, parseAddress } from "./endpoints.ts";
 import { Hash } from "./hash.ts";
-import { type Amounts, Hold, type HoldOptions, allHoldOptions, openHold } from "./hold.ts";
+import {
+  type Amounts,
+  Hold,
+  type HoldOptions,
+  allHoldOptions,
+  checkCompleteById,
+  openHold,
+  patientTerms,
+} from "./hold.ts";
 import { Lanes } from "./lanes.ts";
 import { lead, type LeadOptions, type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 import { type Operation, type Reply, transaction, type TransactionWords } from "./operations.ts";
@@ -47,18 +57,20 @@ import {
   type TransactionOptions,
   transactionResults,
 } from "./transaction.ts";
+import type { Unbooked } from "./unfinished.ts";
 import { watch, type WatchEvent, type WatchOptions } from "./watch.ts";
 import { type FoundWindows, rangeOptions, rangeWords, scanWindows, type WindowRange } from "./windows.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
-export interface ListOptions {
+/** `timeoutMs` applies to each request of the iteration. */
+export interface ListOptions extends CallOptions {
   /** The prefix of the keys to list. Default: all counters. */
   readonly prefix?: string;
 }
 
 export interface WindowListOptions extends ListOptions, WindowRange {}
 
-export interface HoldListOptions {
+export interface HoldListOptions extends CallOptions {
   /** Lists only holds on this counter, with only their amount of it. Required if the user may not read all keys. */
   readonly key?: string;
   readonly owner?: string;
@@ -68,7 +80,7 @@ export interface HoldListOptions {
   readonly limit?: number;
 }
 
-export interface LockListOptions {
+export interface LockListOptions extends CallOptions {
   /** The prefix of the names. Required if the user may not read all keys. */
   readonly prefix?: string;
   readonly owner?: string;
@@ -141,7 +153,7 @@ export class Client {
       learned: (nodes) => this.#lanes.follow(nodes),
       lost: (_, cause) => {
         this.#lastLoss = cause;
-        for (const lane of this.#lanes.all) lane.linkLost(cause);
+        for (const lane of this.#lanes.all) lane.linkLost();
         this.#giveUpIfFinal();
         this.#heardLoss();
       },
@@ -198,7 +210,7 @@ export class Client {
     const steps = build(builder);
     checkSteps(steps);
     const words = builder.take();
-    const replies = words === undefined ? [] : await this.#send(words, options);
+    const replies = words === undefined ? [] : await this.#commit(words, builder.settlements, options);
     const results = transactionResults(words?.asked ?? [], replies);
     return withJson(steps.map(({ index }) => results[index])) as StepResults<Steps>;
   }
@@ -214,24 +226,38 @@ export class Client {
     return await runCommand(this.#lanes, words, options);
   }
 
-  #send(
+  #commit(
     encoded: TransactionWords,
-    { commitProtocol, idempotencyKey, fence }: TransactionOptions,
+    settlements: readonly Unbooked[],
+    options: TransactionOptions,
   ): Promise<readonly ReplyValue[]> {
+    if (settlements.length === 0) return this.#send(encoded, options);
+    const settle = async (): Promise<readonly ReplyValue[]> => {
+      const unchecked = settlements.filter(({ amounts }) => amounts !== null);
+      if (unchecked.length > 0) await Promise.all(unchecked.map((each) => checkCompleteById(this.#lanes, each)));
+      return await this.#send(encoded, patientTerms(options));
+    };
+    return this.#lanes.unfinished.finish(settle, options, settlements);
+  }
+
+  #send(encoded: TransactionWords, options: TransactionOptions & Limit): Promise<readonly ReplyValue[]> {
     return new Promise((resolve, reject) => {
       const { keys, words, body } = encoded;
+      const { commitProtocol, idempotencyKey, fence } = options;
       const take = resolve as Resolve;
       const hasOptions = commitProtocol !== undefined || idempotencyKey !== undefined || fence !== undefined;
-      if (!hasOptions && this.#lanes.share(encoded, take, reject)) return;
-      const fences = fence === undefined ? [] : ["IF", fence.name, "LOCKED", digitsOf(fence.token)];
-      const before = [...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]), ...fences];
-      const once = idempotencyKey === undefined ? [] : ["Q.ONCE", idempotencyKey, "Q.TRANSACTION"];
-      for (const word of [...once, ...before]) checkText(word, "a transaction option");
-      const isAlone = once.length > 0;
-      const count = words + before.length + (isAlone ? once.length : 1);
-      const out = this.#lanes.begin(transaction, withFence(keys, fence), count, take, reject, body.length, isAlone);
-      if (!isAlone) out?.raw(transaction.word);
-      for (const word of [...once, ...before]) out?.bulkText(word);
+      if (!hasOptions && !isOwnLimit(options) && this.#lanes.share(encoded, take, reject)) return;
+      const once = idempotencyKey === undefined ? undefined : underKey(idempotencyKey);
+      const head = [
+        ...(once === undefined ? [transaction.name] : [...once.head, "Q.TRANSACTION"]),
+        ...(commitProtocol === undefined ? [] : ["PROTOCOL", commitProtocol]),
+        ...(fence === undefined ? [] : ["IF", fence.name, "LOCKED", digitsOf(fence.token)]),
+      ];
+      for (const word of head) checkText(word, "a transaction option");
+      const count = head.length + words;
+      const all = withFence(keys, fence);
+      const out = this.#lanes.begin(transaction, all, count, take, reject, body.length, once?.sending, options);
+      for (const word of head) out?.bulkText(word);
       out?.raw(body);
     });
   }
@@ -251,7 +277,8 @@ export class Client {
    * Acquires a lock, or resolves to null if others hold it for all of `waitMs`. The lock is renewed until you release
    * it or an `await using` scope ends; its `signal` aborts if it is lost. Pass it as `fence` to all changes that it
    * protects.
-   * @throws QuipuError CONNECTION_LOST: no server has answered by a second after `waitMs`, or within `requestTimeoutMs`
+   * @throws QuipuError CONNECTION_LOST: no server has answered by a second after `waitMs`, or within `requestTimeoutMs`;
+   * or `timeoutMs` is over. A lock that is granted after that is released.
    */
   lock(name: string, options: LockOptions = {}): Promise<Lock | null> {
     return takeLock(this.#lockPorts, name, options);
@@ -268,9 +295,8 @@ export class Client {
    * @throws QuipuError as {@link Counter.set}
    */
   async presence(key: string, options: PresenceOptions = {}): Promise<Presence | null> {
-    checkOptions(options, { value: true, forMs: true, waitMs: true, owner: true, signal: true });
-    const { clock } = this.#options.ports;
-    return await makePresence(this.counter(key), (lockOptions) => this.lock(key, lockOptions), clock, options);
+    checkOptions(options, { value: true, forMs: true, waitMs: true, owner: true, ...callOptions });
+    return await makePresence(this.counter(key), this.#lockPorts, options);
   }
 
   /**
@@ -288,19 +314,25 @@ export class Client {
 
   /** Lists open holds, oldest first. The server scans every hold, so use {@link Hold.info} to look one up by id. */
   async holds(options: HoldListOptions = {}): Promise<readonly HoldInfo[]> {
-    checkOptions(options, { key: true, owner: true, olderThanMs: true, limit: true });
+    checkOptions(options, { key: true, owner: true, olderThanMs: true, limit: true, ...callOptions });
     const { key, owner, olderThanMs, limit } = options;
     const filter = [...optionWords("KEY", key), ...optionWords("OWNER", owner), ...optionWords("OLDER", olderThanMs)];
-    return await sendAlone(this.#lanes, listHolds, key ?? [], ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)]);
+    return await sendAlone(
+      this.#lanes,
+      listHolds,
+      key ?? [],
+      ["Q.HOLDS", ...filter, ...optionWords("COUNT", limit)],
+      options,
+    );
   }
 
   /** Lists lock holders and waiters. */
   async locks(options: LockListOptions = {}): Promise<readonly ListedLock[]> {
-    checkOptions(options, { prefix: true, owner: true, limit: true });
+    checkOptions(options, { prefix: true, owner: true, limit: true, ...callOptions });
     const { prefix = "", owner, limit } = options;
     checkText(prefix, "a prefix");
     const filter = ["MATCH", prefixPattern(prefix), ...optionWords("OWNER", owner), ...optionWords("COUNT", limit)];
-    return await sendAlone(this.#lanes, listLocks, [], ["Q.LOCKS", ...filter]);
+    return await sendAlone(this.#lanes, listLocks, [], ["Q.LOCKS", ...filter], options);
   }
 
   /** Returns a handle for a hold created by another call or process. Sends no request. */
@@ -316,36 +348,38 @@ export class Client {
    * @throws QuipuError BOUND_EXCLUDES_VALUE: counters break the rule; the message names some
    */
   async setRule(prefix: string, rule: RuleProperties | string, options: RuleOptions = {}): Promise<void> {
-    checkOptions(options, { force: true });
+    checkOptions(options, { force: true, ...callOptions });
     await setRule(this.#lanes, prefix, rule, options);
   }
 
   /** Deletes the rule of a prefix. Resolves to false if there was none. */
   async deleteRule(prefix: string, options: RuleOptions = {}): Promise<boolean> {
-    checkOptions(options, { force: true });
+    checkOptions(options, { force: true, ...callOptions });
     return await deleteRule(this.#lanes, prefix, options);
   }
 
   /** Lists the rules whose prefix begins with `prefix`. */
-  async rules(prefix: string = ""): Promise<readonly ListedRule[]> {
-    return await listRules(this.#lanes, prefix);
+  async rules(prefix: string = "", options: CallOptions = {}): Promise<readonly ListedRule[]> {
+    checkOptions(options, callOptions);
+    return await listRules(this.#lanes, prefix, options);
   }
 
   /** Reads up to 16,384 counters at one point in time. Missing counters are 0n. */
-  getMany(keys: readonly string[]): Promise<readonly bigint[]> {
-    return this.#readAll(readMany, keys);
+  getMany(keys: readonly string[], options: CallOptions = {}): Promise<readonly bigint[]> {
+    return this.#readAll(readMany, keys, options);
   }
 
   /** Reads the available amounts of several counters at one point in time. See {@link Counter.available}. */
-  available(keys: readonly string[]): Promise<readonly (bigint | null)[]> {
-    return this.#readAll(availableMany, keys);
+  available(keys: readonly string[], options: CallOptions = {}): Promise<readonly (bigint | null)[]> {
+    return this.#readAll(availableMany, keys, options);
   }
 
-  async #readAll<Item>(read: Operation, keys: readonly string[]): Promise<readonly Item[]> {
+  async #readAll<Item>(read: Operation, keys: readonly string[], options: CallOptions): Promise<readonly Item[]> {
+    checkOptions(options, callOptions);
     if (typeof keys === "string") throw new QuipuError("INVALID_ARGUMENT", "pass the keys as an array");
     if (keys.length === 0) return [];
     for (const key of keys) checkKey(key);
-    return await sendAlone(this.#lanes, read, keys, [read.name, ...keys]);
+    return await sendAlone(this.#lanes, read, keys, [read.name, ...keys], options);
   }
 
   /**
@@ -354,13 +388,13 @@ export class Client {
    */
   list(options: ListOptions = {}): AsyncGenerator<CounterInfo, void, undefined> {
     return this.#scan<CounterInfo>(["SCAN"], options, (key) =>
-      sendAlone(this.#lanes, foundInfoOf(key), key, ["Q.INFO", key]),
+      sendAlone(this.#lanes, foundInfoOf(key), key, ["Q.INFO", key], options),
     );
   }
 
   /** Lists the rules for single keys ({@link Counter.setRule}), in the same way as {@link list}. */
   keyRules(options: ListOptions = {}): AsyncGenerator<KeyRule, void, undefined> {
-    return this.#scan(["Q.RULE", "SCAN"], options, (key) => readKeyRule(this.#lanes, key));
+    return this.#scan(["Q.RULE", "SCAN"], options, (key) => readKeyRule(this.#lanes, key, options));
   }
 
   /**
@@ -368,11 +402,17 @@ export class Client {
    * counter that has a window in the range appears once, even if that window closes during the iteration.
    */
   async *windows(options: WindowListOptions = {}): AsyncGenerator<KeyWindows, void, undefined> {
-    checkOptions(options, { prefix: true, ...rangeOptions });
+    checkOptions(options, { prefix: true, ...rangeOptions, ...callOptions });
     const filter = [...matchWords(options), ...rangeWords(options)];
     let cursor = "0";
     do {
-      const page: FoundWindows = await sendAlone(this.#lanes, scanWindows, [], ["Q.WINDOWSCAN", cursor, ...filter]);
+      const page: FoundWindows = await sendAlone(
+        this.#lanes,
+        scanWindows,
+        [],
+        ["Q.WINDOWSCAN", cursor, ...filter],
+        options,
+      );
       yield* page.keys;
       cursor = page.cursor;
     } while (cursor !== "0");
@@ -383,13 +423,13 @@ export class Client {
     options: ListOptions,
     read: (key: string) => Promise<Item | null>,
   ): AsyncGenerator<Item, void, undefined> {
-    checkOptions(options, { prefix: true });
+    checkOptions(options, { prefix: true, ...callOptions });
     const match = matchWords(options);
     let cursor = "0";
     let count = searchedKeysMin;
     do {
       const words = [...command, cursor, ...match, "COUNT", String(count)];
-      const found = await sendAlone<FoundKeys>(this.#lanes, scan, [], words);
+      const found = await sendAlone<FoundKeys>(this.#lanes, scan, [], words, options);
       const infos = found.keys.map(read);
       for (const info of await Promise.all(infos)) if (info !== null) yield info;
       // If few keys have the prefix, scan more at a time.
@@ -408,16 +448,25 @@ export class Client {
   }
 
   /**
-   * Closes the connections. Unanswered operations fail with CONNECTION_LOST, with outcome `unknown` if they were sent
-   * and `definite` otherwise, so await them first. Later calls fail in the same way. Release your locks before closing.
+   * Closes the connections. It first waits for settlements and releases that are in progress, for `timeoutMs` (default:
+   * 5,000). Other unanswered calls fail with CONNECTION_LOST, with outcome `unknown` if they were sent and `definite`
+   * otherwise, so await them first. Later calls fail in the same way. Release your locks before closing.
+   * @throws UnbookedError if settlements remain unconfirmed. It lists them, and the client is closed all the same.
    */
-  close(): Promise<void> {
+  async close(options: CallOptions = {}): Promise<void> {
+    checkOptions(options, callOptions);
+    checkLimit(options);
+    const { unfinished } = this.#lanes;
+    const isConnected = this.#pool.links.some(({ connection }) => connection !== undefined);
+    const draining = unfinished.drain(options, isConnected);
+    if (draining !== undefined) await draining;
     for (const lock of this.#locks) lock.abandon();
     for (const lane of this.#lanes.all) lane.close();
     this.#slow.close();
     this.#lockWaits.close();
     this.#watches.close();
-    return new Promise((resolve) => this.#pool.close(resolve));
+    const [unbooked] = await Promise.all([unfinished.close(), new Promise<void>((done) => this.#pool.close(done))]);
+    if (unbooked !== undefined) throw unbooked;
   }
 
   /** @internal Resolves when every session is usable. Used by {@link connect}. */

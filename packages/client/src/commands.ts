@@ -4,15 +4,15 @@
  * Such a command is part of the session like any other call. With an idempotency key it is a separate request, because
  * the key also detects a retry by another process.
  */
-import crypto from "node:crypto";
 import { type OptionNames, QuipuError } from "@quipu/core";
 import { checkRecord, checkSize, checkText, exactInt64, toInt64, isLonger, wordText } from "./arguments.ts";
-import type { Reject, Resolve } from "./batch.ts";
+import type { Reject, Resolve, Sending } from "./batch.ts";
+import { type CallOptions, callOptions, type Limit } from "./deadline.ts";
 import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
 import { keyBytesMax } from "./options.ts";
 
-export interface ChangeOptions {
+export interface ChangeOptions extends CallOptions {
   /**
    * Identifies a request that may be retried by another process, or by this one after a restart. A change with the same
    * key is made once in 24 hours, and retries get the first result. Use a new key for each new request. Within one
@@ -27,7 +27,7 @@ export interface ChangeOptions {
   readonly fence?: Fence;
 }
 
-export const changeOptions: OptionNames<ChangeOptions> = { idempotencyKey: true, fence: true };
+export const changeOptions: OptionNames<ChangeOptions> = { idempotencyKey: true, fence: true, ...callOptions };
 
 /** The name and fencing token of a lock. A {@link Lock} can be used as a fence. */
 export interface Fence {
@@ -41,16 +41,37 @@ export function needsOwnRequest(options: ChangeOptions): boolean {
   return options.idempotencyKey !== undefined || options.fence !== undefined;
 }
 
-/** Returns the `Q.ONCE` and `Q.FENCE` words that precede a change for which {@link needsOwnRequest} is true. */
-export function outerWords(options: ChangeOptions): readonly string[] {
-  const { idempotencyKey, fence } = options;
-  if (idempotencyKey !== undefined) checkText(idempotencyKey, "an idempotency key");
+const uuid7 = /^[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}$/i;
+
+/**
+ * Returns how to send a command under an idempotency key, and the words that precede it. The dispatcher adds the time of
+ * the first attempt, so that no retry runs after the server has forgotten the key. A UUIDv7 has an earlier time already.
+ */
+export function underKey(idempotencyKey: string): { readonly sending: Alone; readonly head: readonly string[] } {
+  checkText(idempotencyKey, "an idempotency key");
+  if (uuid7.test(idempotencyKey)) return { sending: "command", head: ["Q.ONCE", idempotencyKey] };
+  return { sending: { idempotencyKey }, head: [] };
+}
+
+type Alone = Exclude<Sending, "session" | "sharer">;
+
+/** Sends a change for which {@link needsOwnRequest} is true. */
+export function sendOnce<Result>(
+  lanes: Lanes,
+  operation: Operation,
+  keys: readonly Key[],
+  words: readonly (string | Uint8Array)[],
+  options: ChangeOptions & Limit,
+): Promise<Result> {
   // Always use an idempotency key, so that a retry gets the first reply even if the lock is lost in between.
-  const once = ["Q.ONCE", idempotencyKey ?? crypto.randomUUID()];
-  if (fence === undefined) return once;
-  checkRecord(fence, "a fence");
-  checkText(fence.name, "a lock name");
-  return [...once, "Q.FENCE", fence.name, digitsOf(fence.token)];
+  const { idempotencyKey = lanes.uniqueId(), fence } = options;
+  const { sending, head } = underKey(idempotencyKey);
+  if (fence !== undefined) {
+    checkRecord(fence, "a fence");
+    checkText(fence.name, "a lock name");
+  }
+  const guard = fence === undefined ? [] : ["Q.FENCE", fence.name, digitsOf(fence.token)];
+  return send(lanes, operation, withFence(keys, fence), [...head, ...guard, ...words], sending, options);
 }
 
 /** The expiry of a counter; give at most one of the two. An expired counter is deleted, with its bounds. */
@@ -135,26 +156,25 @@ export async function sendChange<Result>(
   lanes: Lanes,
   operation: Operation,
   words: readonly [name: string, key: string, ...rest: readonly string[]],
-  options: ChangeOptions,
+  options: ChangeOptions & Limit,
   otherKeys: readonly string[] = [],
   key: string = words[1],
 ): Promise<Result> {
-  if (!needsOwnRequest(options)) return await send(lanes, operation, key, [`*${words.length}`, ...words], false);
-  const all = [...outerWords(options), ...words];
-  return await sendAlone(lanes, operation, withFence([key, ...otherKeys], options.fence), all);
+  if (needsOwnRequest(options)) return await sendOnce(lanes, operation, [key, ...otherKeys], words, options);
+  return await send(lanes, operation, key, [`*${words.length}`, ...words], "session", options);
 }
 
 /**
- * Sends a command as a separate request, outside the session. Sending it twice must be harmless: it must be a read, or
- * have an idempotency key.
+ * Sends a command as a separate request, outside the session. Sending it twice must be harmless.
  */
 export function sendAlone<Result>(
   lanes: Lanes,
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
+  limit?: Limit,
 ): Promise<Result> {
-  return send(lanes, operation, keys, words, true);
+  return send(lanes, operation, keys, words, "command", limit);
 }
 
 /** An argument of a command: text, a number, or arbitrary bytes. */
@@ -216,11 +236,10 @@ export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOpt
   const words = countedWords(given);
   if (!needsOwnRequest(options)) {
     refuseScript(given[0]);
-    return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, false);
+    return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, "session", options);
   }
-  const all = [...outerWords(options), ...words.slice(1)];
   // Only the server knows which arguments are keys.
-  return sendAlone(lanes, plainCommand, withFence(words.slice(countedKeyAt), options.fence), all);
+  return sendOnce(lanes, plainCommand, words.slice(countedKeyAt), words.slice(1), options);
 }
 
 function send<Result>(
@@ -228,7 +247,8 @@ function send<Result>(
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
-  isAlone: boolean,
+  sending: Alone | "session",
+  limit: Limit | undefined,
 ): Promise<Result> {
   return new Promise((resolve, reject) => {
     // Check before `begin`, because an exception after it would leave half an operation in the batch.
@@ -236,7 +256,7 @@ function send<Result>(
       if (word instanceof Uint8Array) checkSize(word, "an argument");
       else checkText(word, "an argument");
     }
-    enqueue(lanes, operation, keys, words, isAlone, resolve as Resolve, reject);
+    enqueue(lanes, operation, keys, words, sending, resolve as Resolve, reject, limit);
   });
 }
 
@@ -246,13 +266,14 @@ export function enqueue(
   operation: Operation,
   keys: Keys,
   words: readonly (string | Uint8Array)[],
-  isAlone: boolean,
+  sending: Alone | "session",
   resolve: Resolve,
   reject: Reject,
+  limit?: Limit,
 ): void {
   let length = 0;
   for (const word of words) length += word.length;
-  const out = lanes.begin(operation, keys, words.length, resolve, reject, length, isAlone);
+  const out = lanes.begin(operation, keys, words.length, resolve, reject, length, sending, limit);
   for (const word of words) {
     if (typeof word === "string") out?.bulkText(word);
     else out?.bulk(word);

@@ -17,7 +17,9 @@ import {
   revokeWords,
   sendAlone,
   sendChange,
+  sendOnce,
 } from "./commands.ts";
+import { type CallOptions, callOptions, checkLimit } from "./deadline.ts";
 import type { Lanes } from "./lanes.ts";
 import { type HistoryOptions, readHistory } from "./history.ts";
 import {
@@ -167,8 +169,8 @@ export class Counter {
   }
 
   /** Reads the current value, including the effect of this client's earlier calls; 0n if the counter does not exist. */
-  get(): Promise<bigint> {
-    return this.#submit<bigint>(get, 0);
+  get(options?: CallOptions): Promise<bigint> {
+    return this.#submit<bigint>(get, 0, undefined, undefined, options);
   }
 
   /**
@@ -198,9 +200,9 @@ export class Counter {
   }
 
   /** Reads the usage of the open window and of each kept window ({@link RuleProperties.keep}). */
-  async windows(range: WindowRange = {}): Promise<KeyWindows> {
-    checkOptions(range, rangeOptions);
-    return await sendAlone(this.#lanes, readWindows, this.key, ["Q.WINDOWS", this.key, ...rangeWords(range)]);
+  async windows(range: WindowRange & CallOptions = {}): Promise<KeyWindows> {
+    checkOptions(range, { ...rangeOptions, ...callOptions });
+    return await sendAlone(this.#lanes, readWindows, this.key, ["Q.WINDOWS", this.key, ...rangeWords(range)], range);
   }
 
   /**
@@ -209,25 +211,28 @@ export class Counter {
    * has no minimum.
    * @returns null if there is no limit: for a quota with `max: null`, or a counter with windows and no bounds
    */
-  available(): Promise<bigint | null> {
-    return sendAlone(this.#lanes, available, this.key, ["Q.AVAILABLE", this.key]);
+  async available(options: CallOptions = {}): Promise<bigint | null> {
+    checkOptions(options, callOptions);
+    return await sendAlone(this.#lanes, available, this.key, ["Q.AVAILABLE", this.key], options);
   }
 
   /** Reads the value, bounds, expiry, holds and grants. Null if the counter does not exist, unless it is a quota. */
-  info(): Promise<CounterInfo | null> {
-    return sendAlone(this.#lanes, infoOf(this.key), this.key, ["Q.INFO", this.key]);
+  async info(options: CallOptions = {}): Promise<CounterInfo | null> {
+    checkOptions(options, callOptions);
+    return await sendAlone(this.#lanes, infoOf(this.key), this.key, ["Q.INFO", this.key], options);
   }
 
   /**
    * Reads the latest changes: when, by how much, and by which request. They come from the server's archive, which is a
-   * few seconds behind, and reading them takes seconds. Other calls do not wait for this one, and `requestTimeoutMs`
-   * does not apply.
+   * few seconds behind, and reading them takes seconds. Other calls do not wait for this one. It has no deadline
+   * unless you pass `timeoutMs`.
    * @throws QuipuError NOT_FOUND (the server has no archive, or the archive has no backup), OVERLOADED (it takes longer
    * than a minute)
    */
   async history(options: HistoryOptions = {}): Promise<CounterHistory> {
-    checkOptions(options, { sinceMs: true, untilMs: true, limit: true });
-    return await readHistory(this.#slow, this.key, options);
+    checkOptions(options, { sinceMs: true, untilMs: true, limit: true, ...callOptions });
+    checkLimit(options);
+    return await this.#lanes.unfinished.wait(readHistory(this.#slow, this.key, options), options, "definite");
   }
 
   /**
@@ -279,8 +284,9 @@ export class Counter {
   }
 
   /** Reads this key's rule. Null if only prefix rules apply. */
-  rule(): Promise<KeyRule | null> {
-    return readKeyRule(this.#lanes, this.key);
+  async rule(options: CallOptions = {}): Promise<KeyRule | null> {
+    checkOptions(options, callOptions);
+    return await readKeyRule(this.#lanes, this.key, options);
   }
 
   /** Deletes the rule for this one key. Resolves to false if there was none. */
@@ -313,11 +319,10 @@ export class Counter {
    */
   async renameTo(key: string, options: RenameOptions = {}): Promise<boolean> {
     checkOptions(options, { ...changeOptions, onlyIfAbsent: true });
-    // The two keys may be on different shards, so a session cannot detect a retry.
-    const idempotencyKey = options.idempotencyKey ?? crypto.randomUUID();
     checkKey(key);
     const words = [options.onlyIfAbsent === true ? "RENAMENX" : "RENAME", this.key, key] as const;
-    return await sendChange(this.#lanes, whether, words, { ...options, idempotencyKey }, [key]);
+    // The two keys may be on different shards, so a session cannot detect a retry.
+    return await sendOnce(this.#lanes, whether, [this.key, key], words, options);
   }
 
   /**
@@ -339,8 +344,15 @@ export class Counter {
    * Queues a short operation with `count` arguments after the key. An undefined argument stands for an invalid 64-bit
    * integer, and rejects the call.
    */
-  #submit<Result>(operation: Operation, count: 0 | 1 | 2, first?: Int64 | null, second?: Int64): Promise<Result> {
+  #submit<Result>(
+    operation: Operation,
+    count: 0 | 1 | 2,
+    first?: Int64 | null,
+    second?: Int64,
+    options?: CallOptions,
+  ): Promise<Result> {
     return new Promise<Result>((resolve, reject) => {
+      if (options !== undefined) checkOptions(options, callOptions);
       if ((count > 0 && first === undefined) || (count > 1 && second === undefined)) {
         reject(notInt64());
         return;
@@ -353,6 +365,8 @@ export class Counter {
         resolve as Resolve,
         reject as Reject,
         this.key.length,
+        "session",
+        options,
       );
       if (words === undefined) return;
       words.raw(operation.word);

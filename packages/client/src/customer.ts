@@ -4,11 +4,11 @@
  *   await client.customer("use:{acme}").setPeriod({ every: "month", zone: "Europe/Berlin", from: "2027-01-17" });
  *   const { keys } = await client.customer("{acme}").info();
  */
-import crypto from "node:crypto";
 import { checkOptions, namedResult } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText } from "./arguments.ts";
-import { type ChangeOptions, optionWords, sendAlone, sendChange } from "./commands.ts";
+import { type ChangeOptions, optionWords, sendAlone, sendOnce } from "./commands.ts";
+import { type CallOptions, callOptions } from "./deadline.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, itemsOf, type Operation, operation, readOnly, textOf } from "./operations.ts";
 import { counterInfoOf } from "./reads.ts";
@@ -29,7 +29,7 @@ export interface Period {
 }
 
 /** Changes to a customer cannot be fenced by a lock. */
-export type CustomerChangeOptions = Pick<ChangeOptions, "idempotencyKey">;
+export type CustomerChangeOptions = Omit<ChangeOptions, "fence">;
 
 const periodCommand: Operation = operation("Q.PERIOD", (reply) => {
   const { isNew, startMs, endMs } = namedResult("period", itemsOf(reply));
@@ -110,9 +110,15 @@ export class Customer {
    * @throws QuipuError VALUE_TOO_LARGE, TOO_MANY_STEPS: ask for a shorter range or a longer prefix, or use
    * {@link Client.windows}
    */
-  async info(range: WindowRange = {}): Promise<CustomerInfo> {
-    checkOptions(range, rangeOptions);
-    return await sendAlone(this.#lanes, readCustomer, this.name, ["Q.CUSTOMER", this.name, ...rangeWords(range)]);
+  async info(range: WindowRange & CallOptions = {}): Promise<CustomerInfo> {
+    checkOptions(range, { ...rangeOptions, ...callOptions });
+    return await sendAlone(
+      this.#lanes,
+      readCustomer,
+      this.name,
+      ["Q.CUSTOMER", this.name, ...rangeWords(range)],
+      range,
+    );
   }
 
   /**
@@ -134,9 +140,8 @@ export class Customer {
     words: readonly string[],
     options: CustomerChangeOptions,
   ): Promise<Result> {
-    checkOptions(options, { idempotencyKey: true });
+    checkOptions(options, { idempotencyKey: true, ...callOptions });
     // Not in a batch, because a large customer needs all the steps of a request.
-    const { idempotencyKey = crypto.randomUUID() } = options;
-    return await sendChange(this.#lanes, command, [name, this.name, ...words], { idempotencyKey });
+    return await sendOnce(this.#lanes, command, [this.name], [name, this.name, ...words], options);
   }
 }

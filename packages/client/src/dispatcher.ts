@@ -10,10 +10,21 @@
  * repetitions.
  */
 import { Buffer } from "node:buffer";
-import { type ErrorCode, invariant, QuipuError } from "@quipu/core";
+import { type ErrorCode, formatAddress, invariant, QuipuError } from "@quipu/core";
 import { appendCommand, type ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
-import { Attempt, type AttemptOwner, Batch, BatchQueue, type Form, type Lane, type Reject } from "./batch.ts";
+import {
+  Attempt,
+  type AttemptOwner,
+  Batch,
+  BatchQueue,
+  type Form,
+  type Lane,
+  type Reject,
+  type Resolve,
+  type Sending,
+} from "./batch.ts";
 import type { Connection } from "./connection.ts";
+import { type Ending, endingError, type Limit, patienceMs, patiently, watchLimit } from "./deadline.ts";
 import { Backoff, type Link } from "./link.ts";
 import { type Operation, transaction } from "./operations.ts";
 import {
@@ -26,7 +37,7 @@ import {
   type ResolvedOptions,
 } from "./options.ts";
 import type { AttemptResult, Pool } from "./pool.ts";
-import { isRefusal, isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
+import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Route } from "./route.ts";
 import { SessionSource } from "./session.ts";
 import { SharingLimit } from "./sharing.ts";
@@ -43,11 +54,10 @@ const earlyInFlightMax = 4;
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
 
-/**
- * How a call is sent: in a batch of the session; as a complete command outside the session; or as a part of a
- * transaction that several calls share.
- */
-export type Sending = "session" | "command" | "sharer";
+export interface Caller {
+  readonly resolve: Resolve;
+  readonly reject: Reject;
+}
 
 export class Dispatcher implements AttemptOwner, Lane {
   readonly route: Route;
@@ -59,8 +69,8 @@ export class Dispatcher implements AttemptOwner, Lane {
   readonly #backoff: Backoff;
   readonly #sharingLimit = new SharingLimit();
   readonly #out = new RespWriter(3, (bytes) => Buffer.allocUnsafe(bytes));
-  /** The error with which the last connection was lost. */
-  #lastLoss: QuipuError | undefined = undefined;
+  /** The last refusal of a batch or a session, until a batch is answered or the connection is lost. */
+  #lastRefusal: QuipuError | undefined = undefined;
   /**
    * Batches whose latest attempt is unanswered, in the order of sending; all on the link of the route. At most
    * batchesInFlightMax.
@@ -68,6 +78,8 @@ export class Dispatcher implements AttemptOwner, Lane {
   readonly #inFlight = new InFlight();
   /** Batches that are not settled, by sequence. */
   readonly #unsettled = new Set<Batch>();
+  /** Those of them whose deadline has not come, by sequence. */
+  readonly #timed = new Set<Batch>();
   /** Number of unsettled batches that have a number. While there are any, reads are sent in order after them. */
   #numbered = 0;
   #flushScheduled = false;
@@ -108,6 +120,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     bodyBytes: number,
     sending: Sending,
     earlier: readonly Batch[],
+    isPatient: boolean,
     reject: Reject,
   ): Batch | undefined {
     if (this.#closed) {
@@ -121,29 +134,76 @@ export class Dispatcher implements AttemptOwner, Lane {
       return undefined;
     }
     const bytes = bodyBytes + operationOverheadBytes;
-    const refusal = this.#open.admit(bytes);
+    const refusal = this.#open.admit(bytes, isPatient);
     if (refusal !== undefined) {
       reject(new QuipuError("OVERLOADED", refusal));
       return undefined;
     }
     if (this.#queue.openWeight >= operationsPerBatchMax && this.#inFlight.size < earlyInFlightMax) this.#flushEarly();
     if (!this.#flushScheduled) this.wake();
-    const isCommand = sending === "command";
+    const isCommand = sending !== "session";
     this.#queue.select(this, earlier, sending === "sharer");
     const batch =
       sending === "sharer"
         ? this.#queue.openForSharer(this.#sharingLimit.value, this.#newBatch)
         : this.#queue.openFor(operation, words, bodyBytes, isCommand || operation === transaction, this.#newBatch);
-    if (isCommand) batch.form = { type: "command" };
+    batch.sending = sending;
     for (const each of earlier) batch.follow(each);
     batch.bytes += bytes;
     return batch;
   }
 
+  /** Adds a call that has a limit of its own to the batch that {@link batchFor} has returned. */
+  pushLimited(batch: Batch, operation: Operation, key: string, words: number, caller: Caller, limit: Limit): void {
+    let stop: () => void;
+    const resolve: Resolve = (result) => {
+      stop();
+      caller.resolve(result);
+    };
+    const reject: Reject = (error) => {
+      stop();
+      caller.reject(error);
+    };
+    const watch = ({ timeoutMs, signal, isPatient, onDoubt }: Limit): void => {
+      if (isPatient === true) batch.waitsForKeys = true;
+      const usualMs = Math.max(this.#options.requestTimeoutMs || Infinity, isPatient === true ? patienceMs : 0);
+      stop = watchLimit(this.#options.ports.clock, timeoutMs ?? usualMs, signal, (ending) => {
+        // Its answer waits for its turn.
+        if (batch.isSettled) return;
+        if (onDoubt === undefined || !batch.isUnknown) return this.#giveUp(batch, reject, ending);
+        watch(patiently);
+        onDoubt(endingError(ending, "unknown", this.trouble(batch)));
+      });
+    };
+    batch.push(operation, key, words, resolve, reject);
+    (batch.limited ??= new Set()).add(reject);
+    watch(limit);
+  }
+
   /** Called when a link was lost and its attempts have been notified. Another link may be available. */
-  linkLost(cause: QuipuError): void {
-    this.#lastLoss = cause;
+  linkLost(): void {
+    if (this.route.isCut) this.#lastRefusal = undefined;
     this.wake();
+  }
+
+  /** Returns what keeps `batch` from being answered at this moment. By default, that is the oldest one. */
+  trouble(batch: Batch | undefined = this.#unsettled.values().next().value): QuipuError | undefined {
+    if (batch === undefined) return undefined;
+    const { links } = this.#pool;
+    const own = batch.lastRefusal;
+    const isRefused = own !== undefined && own.code !== "CONNECTION_LOST";
+    if (links.every(({ connection }) => connection === undefined)) {
+      const losses = links.flatMap(({ lastLoss }) => lastLoss ?? []);
+      if (losses.length <= 1) return losses[0] ?? own;
+      return new QuipuError("CONNECTION_LOST", losses.map(({ message }) => message).join("; "), { cause: losses[0] });
+    }
+    if (isRefused) return own;
+    if (batch.pending === 0 && this.#lastRefusal !== undefined) return this.#lastRefusal;
+    const link = batch.pending > 0 ? batch.attempt?.link : this.route.link;
+    if (link?.connection === undefined) return own ?? link?.lastLoss;
+    const what = batch.pending > 0 ? "has not answered" : "has not answered earlier requests";
+    const before = own === undefined ? "" : `; an earlier attempt of this call failed: ${own.message}`;
+    return new QuipuError("CONNECTION_LOST", `${formatAddress(link.endpoint)} is connected, but ${what}${before}`);
   }
 
   /** Fails all open operations and refuses new ones. */
@@ -166,6 +226,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#ended(attempt, "succeeded");
     this.#inFlight.delete(batch);
     this.#backoff.reset();
+    this.#lastRefusal = undefined;
     this.route.succeeded();
     if (!batch.isOver && batch.sharers !== undefined) {
       if (batch.isRefusedBy(replies[0])) this.#stopSharing(batch);
@@ -191,6 +252,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     if (this.#queue.length > 0) this.wake();
     if (batch.isOver) return;
     batch.lastRefusal = replyQuipuError(error);
+    this.#lastRefusal = isPassing ? batch.lastRefusal : undefined;
     if (code === "INDOUBT" || isHalfApplied) batch.inDoubt = true;
     if (this.#isInProgress(batch)) return;
     if (batch.sharers !== undefined && code !== "SESSION_EXPIRED") {
@@ -209,8 +271,11 @@ export class Dispatcher implements AttemptOwner, Lane {
     }
     // An earlier attempt may still return the actual result.
     if (batch.pending > 0 || batch.isOver) return;
-    if (code === "SESSION_EXPIRED" && batch.form?.type === "numbered") {
-      this.#sessions.expired(batch.form.session);
+    const { form } = batch;
+    // A key is too old at its first attempt if this machine was suspended. The next session brings the right time.
+    const isKeyTooOld = code === "IDEMPOTENCY_EXPIRED" && form?.type === "once";
+    if (isKeyTooOld || (code === "SESSION_EXPIRED" && form?.type === "numbered")) {
+      this.#sessions.expired(form.session);
       if (!batch.inDoubt) {
         // Every attempt was refused, so the batch was never applied and may be sent in another session.
         this.#closeNumber(batch);
@@ -265,6 +330,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     const deadlineMs = requestTimeoutMs === 0 ? Infinity : ports.clock.monotonicMs() + requestTimeoutMs;
     const batch = this.#open.newBatch(this, deadlineMs);
     this.#unsettled.add(batch);
+    this.#timed.add(batch);
     if (this.#cancelDeadline === undefined && requestTimeoutMs > 0) this.#watchDeadline(requestTimeoutMs);
     return batch;
   };
@@ -298,12 +364,14 @@ export class Dispatcher implements AttemptOwner, Lane {
     const nowMs = this.#pool.balanced ? this.#options.ports.clock.monotonicMs() : 0;
     const link = this.#cancelPause === undefined ? this.route.choose(this.#inFlight.size > 0, nowMs) : undefined;
     const connection = link?.connection;
-    if (link === undefined || connection === undefined) {
-      const { requestTimeoutMs, ports } = this.#options;
-      // Later operations must not share the older deadline of the open batch.
-      this.#queue.sealDueBefore(ports.clock.monotonicMs() + requestTimeoutMs * (1 - deadlineSpread));
-      return;
-    }
+    if (link !== undefined && connection !== undefined) this.#send(link, connection, nowMs);
+    if (this.#queue.length === 0) return;
+    const { requestTimeoutMs, ports } = this.#options;
+    // Later operations must not share the older deadline of the open batch.
+    this.#queue.sealDueBefore(ports.clock.monotonicMs() + requestTimeoutMs * (1 - deadlineSpread));
+  }
+
+  #send(link: Link, connection: Connection, nowMs: number): void {
     if (this.#sessions.wanted()) this.#requestSession(connection);
     for (let batch = this.#queue.first(); batch !== undefined; batch = this.#queue.next()) {
       if (!this.#hasRoomFor(batch)) break;
@@ -332,10 +400,15 @@ export class Dispatcher implements AttemptOwner, Lane {
    * Returns the form of a batch, or undefined if it needs a session and there is none yet. Reads that follow no write of
    * this client need no number, because repeating them is harmless.
    */
-  #chooseForm({ readKeys }: Batch): Form | undefined {
+  #chooseForm({ readKeys, sending }: Batch): Form | undefined {
+    if (sending === "command") return { type: "command" };
     if (readKeys !== undefined && this.#numbered === 0) return { type: "reads", keys: readKeys };
     const session = this.#sessions.usable();
     if (session === undefined) return undefined;
+    if (typeof sending === "object") {
+      const atMs = Math.max(0, Math.floor(this.#options.ports.clock.monotonicMs() + session.clockOffsetMs));
+      return { type: "once", session, key: sending.idempotencyKey, atMs };
+    }
     this.#numbered++;
     const number = session.open();
     return { type: "numbered", session, number, lowestOpen: session.lowestOpen };
@@ -393,6 +466,7 @@ export class Dispatcher implements AttemptOwner, Lane {
 
   #requestSession(connection: Connection): void {
     const { bytes, expectation } = this.#sessions.request((error) => {
+      this.#lastRefusal = error;
       if (error !== undefined) this.#pause();
       this.wake();
     });
@@ -413,29 +487,44 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#cancelDeadline = this.#options.ports.clock.setTimer(delayMs, () => {
       this.#cancelDeadline = undefined;
       const now = this.#options.ports.clock.monotonicMs();
-      for (const batch of this.#unsettled) {
+      for (const batch of this.#timed) {
         if (batch.deadlineMs > now) {
           this.#watchDeadline(batch.deadlineMs - now);
           return;
         }
+        this.#timed.delete(batch);
         for (const part of batch.parts) this.#expire(part);
       }
     });
   }
 
-  /**
-   * Fails a batch that has reached its deadline. If an attempt is in flight, or ended without an answer, the outcome is
-   * unknown.
-   */
+  /** Fails the calls that share the deadline of a batch. */
   #expire(batch: Batch): void {
     if (batch.sharers !== undefined) this.#sharingLimit.failed();
-    // After a lost connection, the latest loss says why there is no new one.
-    const isLost = batch.lastRefusal === undefined || batch.lastRefusal.code === "CONNECTION_LOST";
-    const refusal = (isLost ? this.#lastLoss : undefined) ?? batch.lastRefusal;
-    const isDefinite = !batch.inDoubt && batch.pending === 0;
-    const code = isDefinite && refusal !== undefined && isRefusal(refusal.code) ? refusal.code : "CONNECTION_LOST";
-    const why = refusal === undefined ? "" : `: ${refusal.message}`;
-    this.#fail(batch, code, `no reply within ${this.#options.requestTimeoutMs} ms${why}`, refusal);
+    this.#queue.seal(batch);
+    const ending: Ending = { type: "timeout", timeoutMs: this.#options.requestTimeoutMs };
+    if (batch.limited !== undefined) {
+      for (const reject of batch.unlimited) this.#giveUp(batch, reject, ending);
+      return;
+    }
+    const { code, message, cause } = endingError(ending, batch.isUnknown ? "unknown" : "definite", this.trouble(batch));
+    this.#forget(batch);
+    batch.fail(code, message, { cause });
+  }
+
+  /** Fails one call of a batch. Unless it may have been applied, it is never sent. The batch ends with its last caller. */
+  #giveUp(batch: Batch, reject: Reject, ending: Ending): void {
+    const error = endingError(ending, batch.outcomeOf(reject), this.trouble(batch));
+    this.#queue.seal(batch);
+    if (batch.isUnknown) batch.depart(reject);
+    else {
+      // A number must not be used for other bytes.
+      this.#closeNumber(batch);
+      batch.remove(reject);
+      this.#open.releaseOne();
+    }
+    if (batch.callers === 0) this.#fail(batch, error.code, error.message);
+    reject(error);
   }
 
   #fail(batch: Batch, code: ErrorCode, message: string, cause?: QuipuError): void {
@@ -451,15 +540,17 @@ export class Dispatcher implements AttemptOwner, Lane {
       if (whole.phase.parts.size > 0) return;
     }
     this.#unsettled.delete(whole);
+    this.#timed.delete(whole);
     this.#open.release(whole);
     if (whole !== batch) whole.settle([]);
   }
 
-  /** Releases the batch's number in its session, because its reply will not be requested again. */
+  /** Drops the batch's form, and releases its number in the session, because its reply will not be requested again. */
   #closeNumber(batch: Batch): void {
-    if (batch.form?.type !== "numbered") return;
-    batch.form.session.close(batch.form.number);
+    const { form } = batch;
     batch.form = undefined;
+    if (form?.type !== "numbered") return;
+    form.session.close(form.number);
     this.#numbered--;
   }
 }
@@ -514,6 +605,13 @@ function writeBatch(out: RespWriter, { body, words }: Batch, form: Form): void {
     case "command":
       out.arrayHeader(words);
       break;
+    case "once":
+      out.arrayHeader(4 + words);
+      out.bulkText("Q.ONCE");
+      out.bulkText(form.key);
+      out.bulkText("AT");
+      out.bulkInteger(form.atMs);
+      break;
     case "numbered":
       out.arrayHeader(4 + words);
       out.bulkText("Q.BATCH");
@@ -539,11 +637,15 @@ export class OpenOperations {
     this.#operationsMax = operationsMax;
   }
 
-  /** Adds an operation of `bytes` and returns undefined, or returns why it is refused. */
-  admit(bytes: number): string | undefined {
-    if (this.#operations >= this.#operationsMax)
+  /**
+   * Adds an operation of `bytes` and returns undefined, or returns why it is refused. New calls fill the limits during an
+   * outage, so those that are patient may take as much again.
+   */
+  admit(bytes: number, isPatient: boolean): string | undefined {
+    const factor = isPatient ? 2 : 1;
+    if (this.#operations >= this.#operationsMax * factor)
       return `${this.#operations} operations are already waiting for a reply`;
-    if (this.#bytes + bytes > bytesOpenMax)
+    if (this.#bytes + bytes > bytesOpenMax * factor)
       return `operations totaling ${this.#bytes} bytes are already waiting for a reply`;
     this.#operations++;
     this.#bytes += bytes;
@@ -554,6 +656,11 @@ export class OpenOperations {
     const batch = new Batch(lane, ++this.#lastSequence, deadlineMs);
     this.batches.set(batch.sequence, batch);
     return batch;
+  }
+
+  /** Called when an operation is removed from its batch. Its bytes count until the batch ends. */
+  releaseOne(): void {
+    this.#operations--;
   }
 
   release({ sequence, operations, bytes }: Batch): void {

@@ -24,6 +24,7 @@ export const commonFailureCodes = [
   "NOT_READY",
   "INDOUBT",
   "CONNECTION_LOST",
+  "CANCELED",
   "SESSION_EXPIRED",
   "IDEMPOTENCY_MISMATCH",
   "IDEMPOTENCY_EXPIRED",

@@ -5,6 +5,7 @@
 import { checkOptions } from "@quipu/core";
 import { checkKey } from "./arguments.ts";
 import { type ChangeOptions, changeOptions, digitsOf, sendAlone, sendChange } from "./commands.ts";
+import { type CallOptions, callOptions } from "./deadline.ts";
 import type { Lanes } from "./lanes.ts";
 import {
   add,
@@ -62,14 +63,16 @@ export class Hash {
   }
 
   /** Reads the value of a field; 0n if it does not exist. */
-  get(field: string): Promise<bigint> {
-    return this.#send(getField, ["HGET", this.key, field]);
+  async get(field: string, options: CallOptions = {}): Promise<bigint> {
+    checkOptions(options, callOptions);
+    return await this.#send(getField, ["HGET", this.key, field], options);
   }
 
   /** Reads all fields and their values at one point in time. */
-  getAll(): Promise<ReadonlyMap<string, bigint>> {
+  async getAll(options: CallOptions = {}): Promise<ReadonlyMap<string, bigint>> {
+    checkOptions(options, callOptions);
     // In a batch, this call would share the request's budget of steps with other calls, and could fail because of them.
-    return sendAlone(this.#lanes, getAllFields, this.key, ["HGETALL", this.key]);
+    return await sendAlone(this.#lanes, getAllFields, this.key, ["HGETALL", this.key], options);
   }
 
   /** Sets the value of a field, and creates the field and the hash if they do not exist. */
@@ -83,14 +86,15 @@ export class Hash {
   }
 
   /** Reads the number of fields. */
-  async size(): Promise<number> {
-    return (await this.#send<{ readonly count: number }>(countFields, ["HLEN", this.key])).count;
+  async size(options: CallOptions = {}): Promise<number> {
+    checkOptions(options, callOptions);
+    return (await this.#send<{ readonly count: number }>(countFields, ["HLEN", this.key], options)).count;
   }
 
   async #send<Result>(
     asked: Operation,
     words: readonly [name: string, key: string, ...rest: readonly string[]],
-    options: ChangeOptions = {},
+    options: ChangeOptions,
   ): Promise<Result> {
     checkOptions(options, changeOptions);
     return await sendChange(this.#lanes, asked, words, options);

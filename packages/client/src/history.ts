@@ -2,11 +2,12 @@
 import { QuipuError } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { digitsOf } from "./commands.ts";
+import type { CallOptions } from "./deadline.ts";
 import { invalidReply, itemsOf, type Operation, readInteger, readOnly, readResult, textOf } from "./operations.ts";
 import { CounterChange, type ChangeAuthor, CounterHistory } from "./results.ts";
 import type { SlowRequests } from "./slow-requests.ts";
 
-export interface HistoryOptions {
+export interface HistoryOptions extends CallOptions {
   /** The start of the period, in milliseconds since the Unix epoch. Default: a week ago. */
   readonly sinceMs?: number;
   /** The end of the period, in milliseconds since the Unix epoch. Default: now. */

@@ -14,15 +14,17 @@ import {
   changeOptions,
   digitsOf,
   needsOwnRequest,
-  outerWords,
   sendAlone,
   sendChange,
-  withFence,
+  sendOnce,
 } from "./commands.ts";
+import { type CallOptions, callOptions, type Limit, patienceMs, patiently } from "./deadline.ts";
 import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
 import { holdInfoOf } from "./reads.ts";
+import { isOutage } from "./reply-errors.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
+import type { Unbooked } from "./unfinished.ts";
 
 /** The amount to add to each counter, by key. Negative amounts subtract. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -33,7 +35,8 @@ export interface HoldOptions extends ChangeOptions {
   /**
    * The name of the hold, by which other processes can settle it and this request can be retried. Default: the key of
    * the first counter with a random suffix, so that any user who may change that counter may use the hold. Required
-   * with an `idempotencyKey`.
+   * with an `idempotencyKey`. If the call fails with an unknown outcome, a hold without an id is released in the
+   * background. One with an id stays, so that you can retry the call.
    */
   readonly id?: string;
   /** A name for the holder, which `Q.HOLDS` shows. */
@@ -77,9 +80,10 @@ export const settleCommand: Operation = holdOperation("Q.SETTLE", (reply) => {
     else pastWindows.push({ key: textOf(past.key) ?? "", amount, windowEndMs: Number(past.windowEndMs) });
   }
   const word = textOf(state);
-  if (word === "OPEN") return new PartResult({ values, pastWindows, unbooked: Object.fromEntries(unbooked) });
+  const fields = { values, pastWindows, unbooked: Object.fromEntries(unbooked) };
+  if (word === "OPEN") return new PartResult(fields);
   return word === "SETTLED" || word === "LATE"
-    ? new SettleResult({ isLate: word === "LATE", values, pastWindows })
+    ? new SettleResult({ isLate: word === "LATE", ...fields })
     : invalidReply;
 });
 
@@ -108,7 +112,10 @@ export class Hold implements AsyncDisposable {
   readonly #lanes: Lanes;
   /** True if all its counters are known to be in the slot of its id. */
   readonly #isTogether: boolean;
+  /** True once it has ended, or a settlement may end it. */
   #isOver = false;
+  /** The settlements in progress, which a release must not overtake. */
+  readonly #bookings = new Set<Promise<unknown>>();
 
   /** Use {@link Client.hold} or {@link Client.holdById}. */
   constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
@@ -120,27 +127,48 @@ export class Hold implements AsyncDisposable {
 
   /**
    * Closes the hold and adds the held amounts, or `amounts` if given, to the counters. The remainder is released. After
-   * {@link Hold.settlePart}, `amounts` are totals that include the earlier parts.
+   * {@link Hold.settlePart}, `amounts` are totals that include the earlier parts. They must name every counter of the
+   * hold, with 0 if nothing of it was used.
+   *
+   * A settlement is retried for six minutes, so that it outlasts a failover. `timeoutMs` and `signal` end only your
+   * wait: it goes on in the background, and {@link Client.close} names it if it fails.
    * @throws QuipuError OUT_OF_BOUNDS (the amount exceeds the hold or the hold has expired, and not enough is
-   * available), INVALID_ARGUMENT (the opposite sign, or less than is already settled), GONE (a counter was flushed or
-   * has expired): the hold remains. HOLD_ENDED (already settled or released, and not under this `idempotencyKey`),
-   * NO_HOLD (it ended more than an hour ago)
+   * available), INVALID_ARGUMENT (a missing counter, the opposite sign, or less than is already settled), GONE (below
+   * feature level 3, a counter was flushed or has expired): the hold remains. HOLD_ENDED (already settled or released,
+   * and not under this `idempotencyKey`), NO_HOLD (it ended more than an hour ago)
    */
   async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {
-    const result = await this.#change<SettleResult>(settleCommand, amountWords(amounts ?? {}), options, amounts ?? {});
-    this.#isOver = true;
-    return result;
+    checkOptions(options, changeOptions);
+    const settlement = settlementOf(this.id, amounts, false);
+    const isKnown = this.amounts.size > 0;
+    if (isKnown) checkComplete(settlement, [...this.amounts.keys()]);
+    const words = amountWords(amounts ?? {});
+    return await this.#book(settlement, options, async () => {
+      const wasOver = this.#isOver;
+      this.#isOver = true;
+      try {
+        if (!isKnown && amounts !== undefined) await checkCompleteById(this.#lanes, settlement);
+        return await this.#change<SettleResult>(settleCommand, words, patientTerms(options), settlement.amounts ?? {});
+      } catch (error) {
+        // Unless the settlement was refused, a release would keep a retry from booking the usage.
+        if (!isOutage(error) && error instanceof QuipuError && error.outcome === "definite") this.#isOver = wasOver;
+        throw error;
+      }
+    });
   }
 
   /**
    * Settles the usage so far and keeps the hold open. If the process dies, that much stays settled. Only the increase
    * in `totals` is added, and a lower total changes nothing. Held amounts are always settled. If an excess cannot be
-   * covered, the call still succeeds and reports it in `unbooked`.
+   * covered, the call still succeeds and reports it in `unbooked`. It is retried like {@link Hold.settle}.
    * @throws QuipuError HOLD_ENDED (including after expiry, when {@link Hold.settle} can still settle the totals),
    * NO_HOLD, GONE, INVALID_ARGUMENT (the opposite sign, or a counter that is not in the hold)
    */
   async settlePart(totals: Amounts, options: ChangeOptions = {}): Promise<PartResult> {
-    return await this.#change(settleCommand, ["PART", ...amountWords(totals)], options, totals);
+    checkOptions(options, changeOptions);
+    const words = ["PART", ...amountWords(totals)];
+    const send = (): Promise<PartResult> => this.#change(settleCommand, words, patientTerms(options), totals);
+    return await this.#book(settlementOf(this.id, totals, true), options, send);
   }
 
   /**
@@ -149,6 +177,7 @@ export class Hold implements AsyncDisposable {
    * @throws QuipuError OUT_OF_BOUNDS (not enough is available; the hold is unchanged), and as {@link Hold.settlePart}
    */
   async grow(totals: Amounts, options: ChangeOptions = {}): Promise<readonly bigint[]> {
+    checkOptions(options, changeOptions);
     const grown = await this.#change<readonly bigint[]>(growCommand, amountWords(totals), options, totals);
     for (const [at, key] of Object.keys(totals).entries())
       if (this.#amounts.has(key)) this.#amounts.set(key, grown[at] as bigint);
@@ -156,11 +185,18 @@ export class Hold implements AsyncDisposable {
   }
 
   /**
-   * Closes the hold and makes its amounts available again. Partial settlements are kept.
+   * Closes the hold and makes its amounts available again. Partial settlements are kept. If the call times out or is
+   * canceled, the release goes on in the background.
    * @throws QuipuError HOLD_ENDED, NO_HOLD
    */
   async release(options: ChangeOptions = {}): Promise<void> {
-    await this.#change<undefined>(releaseCommand, [], options);
+    checkOptions(options, changeOptions);
+    const release = async (): Promise<void> => {
+      if (this.#bookings.size > 0) await Promise.allSettled(this.#bookings);
+      await this.#change<undefined>(releaseCommand, [], patientTerms(options));
+    };
+    const { timeoutMs = this.#lanes.requestTimeoutMs } = options;
+    await this.#lanes.unfinished.finish(release, { ...options, timeoutMs });
     this.#isOver = true;
   }
 
@@ -171,17 +207,19 @@ export class Hold implements AsyncDisposable {
    */
   async extend(forMs: number, options: ChangeOptions = {}): Promise<number> {
     checkOptions(options, changeOptions);
-    const words = [...givenWords(options), "Q.EXTEND", this.id, digitsOf(forMs)];
+    const words = ["Q.EXTEND", this.id, digitsOf(forMs)];
     // Sending it twice is harmless.
-    return Number(await sendAlone<bigint>(this.#lanes, extendCommand, withFence([this.id], options.fence), words));
+    const send = needsOwnRequest(options) ? sendOnce : sendAlone;
+    return Number(await send<bigint>(this.#lanes, extendCommand, [this.id], words, options));
   }
 
   /** Looks up the state and the amounts. Null if there is no such hold, or it ended more than an hour ago. */
-  info(): Promise<HoldInfo | null> {
-    return sendAlone(this.#lanes, holdInfoOf(this.id), this.id, ["Q.HOLDINFO", this.id]);
+  async info(options: CallOptions = {}): Promise<HoldInfo | null> {
+    checkOptions(options, callOptions);
+    return await readHold(this.#lanes, this.id, options);
   }
 
-  /** Releases the hold unless it has been settled. Never fails: a hold that cannot be released now expires later. */
+  /** Releases the hold unless it has been settled, or may have been. Never fails. */
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#isOver) return;
     try {
@@ -191,14 +229,22 @@ export class Hold implements AsyncDisposable {
     }
   }
 
+  #book<Result>(settlement: Unbooked, options: CallOptions, send: () => Promise<Result>): Promise<Result> {
+    const start = (): Promise<Result> => {
+      const booking = send().finally(() => this.#bookings.delete(booking));
+      this.#bookings.add(booking);
+      return booking;
+    };
+    return this.#lanes.unfinished.finish(start, options, [settlement]);
+  }
+
   /** Sends a change of the hold, exactly once. `more` has any other counters that the command changes. */
   #change<Result>(
     command: Operation,
     words: readonly string[],
-    options: ChangeOptions,
-    more: Amounts = {},
+    options: ChangeOptions & Limit,
+    more: object = {},
   ): Promise<Result> {
-    checkOptions(options, changeOptions);
     const others = Object.keys(more).filter((key) => !this.amounts.has(key));
     const isTogether = this.#isTogether && (others.length === 0 || areTogether([this.id, ...others]));
     // A session detects a retry only within one shard.
@@ -217,12 +263,39 @@ function areTogether(keys: readonly string[]): boolean {
   return keys.every((key, at) => at === 0 || slotOf(key) === slot);
 }
 
-/**
- * Returns the words for an idempotency key or a fence only if the options have one. For commands that are safe to retry
- * without a key.
- */
-function givenWords(options: ChangeOptions): readonly string[] {
-  return needsOwnRequest(options) ? outerWords(options) : [];
+/** Returns the options of a request that goes on when its caller's own limit is reached. */
+export function patientTerms({ signal: _, timeoutMs = 0, ...terms }: ChangeOptions): ChangeOptions & Limit {
+  return { ...terms, ...patiently, ...(timeoutMs > patienceMs && { timeoutMs }) };
+}
+
+function readHold(lanes: Lanes, id: string, limit: Limit): Promise<HoldInfo | null> {
+  return sendAlone(lanes, holdInfoOf(id), id, ["Q.HOLDINFO", id], limit);
+}
+
+/** @throws QuipuError INVALID_ARGUMENT if `amounts` are empty: the server would take that for all that is held. */
+export function settlementOf(holdId: string, amounts: Amounts | undefined, isPart: boolean): Unbooked {
+  if (amounts === undefined) return { holdId, amounts: null, isPart };
+  checkRecord(amounts, "the amounts");
+  const totals = Object.entries(amounts).map(([key, amount]) => [key, digitsOf(amount)] as const);
+  if (totals.length === 0) {
+    const text = "the amounts are empty: name every counter of the hold, with 0 if nothing of it was used";
+    throw new QuipuError("INVALID_ARGUMENT", text);
+  }
+  return { holdId, amounts: Object.fromEntries(totals), isPart };
+}
+
+/** @throws QuipuError INVALID_ARGUMENT if the settlement omits a held counter, which the server would not charge. */
+export function checkComplete({ holdId, amounts }: Unbooked, heldKeys: readonly string[]): void {
+  const missing = amounts === null ? [] : heldKeys.filter((key) => !Object.hasOwn(amounts, key));
+  if (missing.length === 0) return;
+  const text = `the settlement of ${holdId} omits ${missing.join(", ")}: name every counter of the hold, with 0 if nothing of it was used`;
+  throw new QuipuError("INVALID_ARGUMENT", text);
+}
+
+/** Like {@link checkComplete}, but asks the server for the counters. They never change during the life of a hold. */
+export async function checkCompleteById(lanes: Lanes, settlement: Unbooked): Promise<void> {
+  const held = await readHold(lanes, settlement.holdId, patiently);
+  checkComplete(settlement, Object.keys(held?.amounts ?? {}));
 }
 
 export function amountWords(amounts: Amounts): readonly string[] {
@@ -250,9 +323,15 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
   // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
   const isTogether = areTogether([id, ...keys]);
-  const held: readonly bigint[] = await (needsOwnRequest(terms) || isTogether
-    ? sendChange<readonly bigint[]>(lanes, holdCommand, words, terms, keys)
-    : sendAlone<readonly bigint[]>(lanes, holdCommand, [id, ...keys], words));
+  const send = (limit: HoldOptions & Limit): Promise<readonly bigint[]> =>
+    needsOwnRequest(terms) || isTogether
+      ? sendChange(lanes, holdCommand, words, limit, keys)
+      : sendAlone(lanes, holdCommand, [id, ...keys], words, limit);
+  const release = (): Promise<void> => new Hold(id, new Map(), lanes).release({ timeoutMs: Infinity });
+  // The caller may retry a hold that has an id, also in another process. A release would end that job.
+  const held = await (given === undefined
+    ? lanes.unfinished.take((onDoubt) => send({ ...terms, onDoubt }), release)
+    : send(terms));
   const totals = new Map<string, bigint>();
   keys.forEach((key, index) => totals.set(key, held[index] as bigint));
   return new Hold(id, totals, lanes, isTogether);

@@ -9,16 +9,19 @@
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
 import crypto from "node:crypto";
+import type { QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
-import type { Batch, Reject, Resolve } from "./batch.ts";
+import type { Batch, Reject, Resolve, Sending } from "./batch.ts";
+import { checkLimit, endingError, isOwnLimit, type Limit } from "./deadline.ts";
 import type { ClusterNode } from "./discovery.ts";
-import { Dispatcher, OpenOperations, type Sending } from "./dispatcher.ts";
+import { Dispatcher, OpenOperations } from "./dispatcher.ts";
 import { type Operation, transaction, type TransactionWords } from "./operations.ts";
 import type { ResolvedOptions } from "./options.ts";
 import type { Pool } from "./pool.ts";
 import { mayShare } from "./sharing.ts";
 import { Turns } from "./turns.ts";
+import { Unfinished } from "./unfinished.ts";
 
 export type Key = string | Uint8Array;
 
@@ -37,6 +40,7 @@ interface Overlapping {
 }
 
 export class Lanes {
+  readonly unfinished: Unfinished;
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
   readonly #turns: Turns;
@@ -61,6 +65,7 @@ export class Lanes {
     this.#options = options;
     this.#pool = pool;
     this.#turns = new Turns(options.ports.clock);
+    this.unfinished = new Unfinished(options.ports.clock, () => this.trouble());
     this.#open = new OpenOperations(options.maxPendingOperations);
     while (this.#lanes.length < options.sessions) this.#addLane();
     this.#isDivided = options.sessions > 1 || (pool.balanced && options.followLeaders);
@@ -73,13 +78,24 @@ export class Lanes {
     return this.#lanes;
   }
 
+  /** The deadline of a call that has none of its own. */
+  get requestTimeoutMs(): number {
+    return this.#options.requestTimeoutMs || Infinity;
+  }
+
+  /** Returns what keeps requests from being answered at this moment. */
+  trouble(): QuipuError | undefined {
+    const troubles = this.#lanes.flatMap((lane) => lane.trouble() ?? []);
+    return troubles.find(({ code }) => code !== "CONNECTION_LOST") ?? troubles[0];
+  }
+
   uniqueId(): string {
     return this.#options.ports.uniqueId?.() ?? crypto.randomUUID();
   }
 
   /**
    * Accepts an operation; the caller appends its words (bulk strings) to the returned writer. Returns undefined if the
-   * operation was rejected. `isCommand` is true if the words are a complete command, which is sent outside the session.
+   * operation was rejected.
    */
   begin(
     operation: Operation,
@@ -88,12 +104,22 @@ export class Lanes {
     resolve: Resolve,
     reject: Reject,
     bodyBytes: number,
-    isCommand = false,
+    sending: Exclude<Sending, "sharer"> = "session",
+    limit?: Limit,
   ): RespWriter | undefined {
+    const own = limit !== undefined && isOwnLimit(limit) ? limit : undefined;
+    if (own !== undefined) checkLimit(own);
+    if (own?.signal?.aborted === true) {
+      reject(endingError({ type: "abort", reason: own.signal.reason }, "definite"));
+      return undefined;
+    }
     const slots = this.#isDivided ? slotsOf(keys) : undefined;
-    const batch = this.#batchFor(operation, slots, words, bodyBytes, isCommand ? "command" : "session", reject);
-    batch?.push(operation, typeof keys === "string" ? keys : "", words, resolve, reject);
-    return batch?.lane.words;
+    const batch = this.#batchFor(operation, slots, words, bodyBytes, sending, own?.isPatient === true, reject);
+    if (batch === undefined) return undefined;
+    const key = typeof keys === "string" ? keys : "";
+    if (own === undefined) batch.push(operation, key, words, resolve, reject);
+    else (batch.lane as Dispatcher).pushLimited(batch, operation, key, words, { resolve, reject }, own);
+    return batch.lane.words;
   }
 
   /**
@@ -104,7 +130,7 @@ export class Lanes {
     const { keys, words, body } = sharer;
     const slots = this.#leaders > 1 && mayShare(sharer) ? slotsOf(keys) : undefined;
     if (typeof slots !== "object") return false;
-    const batch = this.#batchFor(transaction, slots, words, body.length, "sharer", reject);
+    const batch = this.#batchFor(transaction, slots, words, body.length, "sharer", false, reject);
     batch?.push(transaction, "", words, resolve, reject);
     batch?.sharers?.push(sharer);
     batch?.lane.words.raw(body);
@@ -118,6 +144,7 @@ export class Lanes {
     words: number,
     bodyBytes: number,
     sending: Sending,
+    isPatient: boolean,
     reject: Reject,
   ): Batch | undefined {
     const isSharer = sending === "sharer";
@@ -128,10 +155,10 @@ export class Lanes {
     // A hold on a shard that does not answer must not hold up the lane of a leader that has no part in it.
     const staysAway = coordinator !== undefined && operation !== transaction && !this.#leadsAny(coordinator, slots);
     const lane = (staysAway ? undefined : coordinator) ?? this.#choose(slots ?? 0, earlier);
-    const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, reject);
+    const batch = lane.batchFor(operation, words, bodyBytes, sending, earlier, isPatient, reject);
     if (batch === undefined) return undefined;
     if (batch.operations === 0 && this.#lanes.length > this.#options.sessions) {
-      const isAlone = sending === "command" || operation === transaction;
+      const isAlone = batch.isCommand || operation === transaction;
       const turn = isSpread ? this.#turns.joinTransactions(batch) : this.#turns.join(lane, isAlone);
       batch.answerLater = (answer) => this.#turns.ended(turn, answer);
     }

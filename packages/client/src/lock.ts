@@ -13,6 +13,15 @@ import { checkOptions, type Clock, QuipuError, sleep } from "@quipu/core";
 import type { ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { digitsOf, type Fence, sendAlone, sendChange } from "./commands.ts";
+import {
+  type CallOptions,
+  callOptions,
+  checkLimit,
+  endingError,
+  type Limit,
+  patiently,
+  watchLimit,
+} from "./deadline.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, type Operation, operation, readInteger } from "./operations.ts";
 import { isOutage } from "./reply-errors.ts";
@@ -36,8 +45,10 @@ export interface LockOptions {
   readonly owner?: string;
   /** How long the lock stays unavailable if it expires without being released, in milliseconds. Default: 1,000. */
   readonly delayMs?: number;
-  /** Aborts the wait for the lock. */
+  /** Aborts the wait for the lock. The call then rejects with the signal's reason. */
   readonly signal?: AbortSignal;
+  /** The deadline of the whole call in milliseconds. Unlike at the end of `waitMs`, the call then rejects. */
+  readonly timeoutMs?: number;
 }
 
 const forMsDefault = 30_000;
@@ -122,13 +133,17 @@ export class Lock implements AsyncDisposable, Fence {
 
   /**
    * Releases the lock. Call it when the work is over, even if the lock was lost, so that others get it sooner. Resolves
-   * to false if it was lost.
+   * to false if it was lost. If the call times out or is canceled, the release goes on in the background.
    */
-  async release(): Promise<boolean> {
+  async release(options: CallOptions = {}): Promise<boolean> {
+    checkOptions(options, callOptions);
+    const { lanes } = this.#ports;
+    const { timeoutMs = lanes.requestTimeoutMs } = options;
+    checkLimit(options);
     this.#end();
     this.#ports.held.delete(this);
     this.#isReleased = true;
-    return (await unlock(this.#ports, this)) === 1n;
+    return (await lanes.unfinished.finish(() => unlock(this.#ports, this), { ...options, timeoutMs })) === 1n;
   }
 
   /** Releases the lock. Never fails: a lock that cannot be released now expires with its lease. */
@@ -203,7 +218,7 @@ async function renew({ lanes }: LockPorts, { name, token }: Fence, forMs: number
 }
 
 function unlock({ lanes }: LockPorts, { name, token }: Fence): Promise<bigint> {
-  return sendChange(lanes, unlockCommand, ["Q.UNLOCK", name, token.toString()], {});
+  return sendChange(lanes, unlockCommand, ["Q.UNLOCK", name, token.toString()], patiently);
 }
 
 /** Acquires a lock. Resolves to null if others hold it and it does not become free in time. */
@@ -215,20 +230,25 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
     shared: true,
     owner: true,
     delayMs: true,
-    signal: true,
+    ...callOptions,
   });
   checkText(name, "a lock name");
+  checkLimit(options);
   const { signal } = options;
   signal?.throwIfAborted();
   const waitMs = Number(digitsOf(options.waitMs ?? 0));
   const ended = new AbortController();
-  const abort = (): void => ended.abort(signal?.reason);
-  const progress = { isQueued: false };
+  const progress: Progress = { isQueued: false, error: undefined };
   const timeOut = (): void => {
-    const text = `no server replied to the request for the lock ${name} within its waitMs of ${waitMs} ms`;
+    const why = ports.lanes.trouble()?.message ?? progress.error?.message;
+    const text = `no server replied to the request for the lock ${name} within its waitMs of ${waitMs} ms${why === undefined ? "" : `: ${why}`}`;
     ended.abort(progress.isQueued ? waitIsOver : new QuipuError("CONNECTION_LOST", text));
   };
-  signal?.addEventListener("abort", abort, { once: true });
+  const stop = watchLimit(ports.clock, options.timeoutMs ?? Infinity, signal, (ending) => {
+    const taken = new QuipuError("CONNECTION_LOST", `others hold the lock ${name}`);
+    const trouble = progress.isQueued ? taken : (ports.lanes.trouble() ?? progress.error);
+    ended.abort(ending.type === "abort" ? ending.reason : endingError(ending, "unknown", trouble));
+  });
   const cancelTimer = options.waitMs === undefined ? undefined : ports.clock.setTimer(waitMs + answerMs, timeOut);
   try {
     return await new Promise((resolve, reject) => {
@@ -243,7 +263,7 @@ export async function takeLock(ports: LockPorts, name: string, options: LockOpti
     });
   } finally {
     cancelTimer?.();
-    signal?.removeEventListener("abort", abort);
+    stop();
   }
 }
 
@@ -253,35 +273,56 @@ interface Lease extends Fence {
   readonly sentAtMs: number;
 }
 
-/** `progress.isQueued` is true while the request waits behind others, and no outage has put its place in doubt. */
+interface Progress {
+  /** True while the request waits behind others, and no outage has put its place in doubt. */
+  isQueued: boolean;
+  /** The last failure of that wait. */
+  error: QuipuError | undefined;
+}
+
+/** Whatever ends this call, it leaves neither the lock nor a place in its queue behind. */
 async function acquire(
   ports: LockPorts,
   name: string,
   options: LockOptions & Required<Pick<LockOptions, "waitMs" | "signal">>,
-  progress: { isQueued: boolean },
+  progress: Progress,
 ): Promise<Lease | null> {
   const { clock, lanes, requests } = ports;
-  const { signal } = options;
+  const { signal, timeoutMs } = options;
   const forMs = Number(digitsOf(options.forMs ?? forMsDefault));
   const untilMs = clock.monotonicMs() + options.waitMs;
   for (let { waitMs } = options; ;) {
     const sentAtMs = clock.monotonicMs();
     const words = ["Q.LOCK", name, digitsOf(forMs), ...optionWords({ ...options, waitMs })] as const;
-    const { taken } = await sendChange<{ readonly taken: Taken }>(lanes, lockCommand, words, {});
+    const limit: Limit = { signal, ...(timeoutMs !== undefined && { timeoutMs }) };
+    const { taken } = await lanes.unfinished.take<{ readonly taken: Taken }>(
+      (onDoubt) => sendChange(lanes, lockCommand, words, { ...limit, onDoubt }),
+      async (late) => late?.taken && (await unlock(ports, { name, token: late.taken.token })),
+    );
     if (taken === null) return null;
     const fence = { name, token: taken.token };
     if (taken.isHeld) return { ...fence, forMs, sentAtMs };
     progress.isQueued = true;
-    const polling = { signal, onError: () => void (progress.isQueued = false) };
+    const polling = {
+      signal,
+      onError: (error: QuipuError) => void Object.assign(progress, { isQueued: false, error }),
+    };
     const giveUp = (): void => leave(ports, fence);
     if (signal.aborted) giveUp();
     signal.addEventListener("abort", giveUp);
     // The place in the wait queue already exists, so any server can be asked about it.
     const answers = requests.poll<bigint>(awaitCommand, () => ["Q.AWAIT", name, fence.token.toString()], polling);
-    const isGranted = (await answers.next()).value === 1n;
-    await answers.return();
-    const lease = isGranted ? await beginLease(ports, fence, forMs) : null;
-    signal.removeEventListener("abort", giveUp);
+    let lease: Lease | null;
+    try {
+      const isGranted = (await answers.next()).value === 1n;
+      await answers.return();
+      lease = isGranted ? await beginLease(ports, fence, forMs) : null;
+    } catch (error) {
+      giveUp();
+      throw error;
+    } finally {
+      signal.removeEventListener("abort", giveUp);
+    }
     waitMs = Math.floor(untilMs - clock.monotonicMs());
     // A waiter that was away for seconds has lost its place, and queues again.
     if (lease !== null || progress.isQueued || waitMs <= 0 || signal.aborted) return lease;
@@ -302,7 +343,7 @@ async function beginLease(ports: LockPorts, fence: Fence, forMs: number): Promis
 
 /** Gives up a lock, or a place in its wait queue. If that fails, either expires by itself. */
 function leave(ports: LockPorts, fence: Fence): void {
-  unlock(ports, fence).catch(() => undefined);
+  ports.lanes.unfinished.forget(unlock(ports, fence));
 }
 
 function optionWords({ waitMs = 0, permits, shared = false, owner, delayMs }: LockOptions): readonly string[] {

@@ -27,6 +27,7 @@ export type {
   ThrottleOptions,
 } from "./counter.ts";
 export type { Customer, CustomerChangeOptions, Period } from "./customer.ts";
+export type { CallOptions } from "./deadline.ts";
 export {
   commonFailureCodes,
   type Failure,
@@ -71,4 +72,5 @@ export type { ChangeEvent, WarningEvent, GapEvent, WatchEvent, WatchOptions } fr
 export type { WindowRange } from "./windows.ts";
 export type { KeyRule, KeyRuleOptions, ListedRule, RuleOptions, RuleProperties } from "./rules.ts";
 export type { Requirement, Step, StepResults, TransactionBuilder, TransactionOptions } from "./transaction.ts";
+export { type Unbooked, UnbookedError } from "./unfinished.ts";
 export type { TlsSettings } from "./ports.ts";

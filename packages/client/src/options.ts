@@ -85,7 +85,8 @@ export interface ClientOptions {
   readonly discover?: boolean;
   /**
    * How long an operation is retried before it fails, with outcome `unknown` if it may have been applied and `definite`
-   * otherwise. 0 retries forever. Default 30,000.
+   * otherwise. 0 retries forever. Default 30,000. A call can set its own `timeoutMs`, and settlements are retried for
+   * at least six minutes.
    */
   readonly requestTimeoutMs?: number;
   /** How long connect() retries. Default 10,000. */
@@ -100,7 +101,10 @@ export interface ClientOptions {
    * heartbeats. Keep it at or below 40% of your shortest lock's `forMs`. Default 4,000.
    */
   readonly silenceTimeoutMs?: number;
-  /** How long the server keeps a session, which it needs to detect retries. Default 600,000. */
+  /**
+   * How long the server keeps a session, which it needs to detect retries. A call can be retried for at least 60% of
+   * this time. Default 600,000.
+   */
   readonly sessionTtlMs?: number;
   /** The initial and maximum retry delays. The delay doubles after each attempt, with jitter. Default 10 and 1,000. */
   readonly initialBackoffMs?: number;

@@ -10,9 +10,9 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Counter } from "./counter.ts";
-import type { Lock, LockOptions } from "./lock.ts";
+import { type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 
-export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal"> {
+export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal" | "timeoutMs"> {
   /** The value of the counter. Default: 1. */
   readonly value?: bigint | number;
   /** How long the counter remains if this process dies, in milliseconds. Default: 30,000. */
@@ -81,16 +81,22 @@ export class Presence implements AsyncDisposable {
 /** Creates a presence. Resolves to null if another process owns the counter. */
 export async function makePresence(
   counter: Counter,
-  takeLock: (options: LockOptions) => Promise<Lock | null>,
-  clock: Pick<Clock, "setTimer">,
+  ports: LockPorts,
   { value = 1, forMs = forMsDefault, ...options }: PresenceOptions,
 ): Promise<Presence | null> {
-  const lock = await takeLock({ ...options, forMs });
+  const { clock, lanes } = ports;
+  const { signal, timeoutMs } = options;
+  const startMs = clock.monotonicMs();
+  const lock = await takeLock(ports, counter.key, { ...options, forMs });
   if (lock === null) return null;
+  const leftMs =
+    timeoutMs === undefined ? undefined : Math.max(1, Math.ceil(startMs + timeoutMs - clock.monotonicMs()));
+  const limit = { ...(signal && { signal }), ...(leftMs !== undefined && { timeoutMs: leftMs }) };
   try {
-    await counter.set(value, { expiresInMs: forMs, fence: lock });
+    await counter.set(value, { expiresInMs: forMs, fence: lock, ...limit });
   } catch (error) {
-    await lock[Symbol.asyncDispose]();
+    const isSet = error instanceof QuipuError && error.outcome === "unknown";
+    lanes.unfinished.forget(isSet ? new Presence(counter, lock, forMs, clock).release() : lock.release());
     throw error;
   }
   return new Presence(counter, lock, Number(forMs), clock);

@@ -79,6 +79,8 @@ export class SettleResult extends Result<SettleResult> {
   declare readonly values: readonly bigint[];
   /** Amounts charged to the window that admitted the hold, if that window has closed. They change no current value. */
   declare readonly pastWindows: readonly PastWindow[];
+  /** Usage of counters that were flushed or have expired, by key. The other counters are settled all the same. */
+  declare readonly unbooked: Readonly<Record<string, bigint>>;
 }
 
 /** The result of {@link Hold.settlePart}. */
@@ -86,7 +88,7 @@ export class PartResult extends Result<PartResult> {
   /** See {@link SettleResult}. */
   declare readonly values: readonly bigint[];
   declare readonly pastWindows: readonly PastWindow[];
-  /** Usage beyond the hold that could not be covered, by key. Empty if everything was settled. */
+  /** Usage beyond the hold that could not be covered, or of a counter that is gone, by key. Empty if everything was settled. */
   declare readonly unbooked: Readonly<Record<string, bigint>>;
 }
 

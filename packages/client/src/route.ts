@@ -25,6 +25,11 @@ export class Route {
     this.#pool = pool;
   }
 
+  /** The link that was chosen last. */
+  get link(): Link | undefined {
+    return this.#link;
+  }
+
   /** True if the link was lost, so that batches in flight will not be answered there. */
   get isCut(): boolean {
     return this.#link !== undefined && this.#link.connection === undefined;

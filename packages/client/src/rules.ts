@@ -4,6 +4,7 @@ import { RuleResult, withJson } from "./results.ts";
 import { replyText, type ReplyValue } from "@quipu/protocol";
 import { checkText } from "./arguments.ts";
 import { type ChangeOptions, digitsOf, sendAlone } from "./commands.ts";
+import type { CallOptions } from "./deadline.ts";
 import { everyKey, type Lanes } from "./lanes.ts";
 import {
   deleteCounter,
@@ -55,7 +56,7 @@ export interface RuleProperties {
   readonly refusals?: string | null;
 }
 
-export interface RuleOptions {
+export interface RuleOptions extends CallOptions {
   /** If true, the rule is changed even if existing counters break it, and they keep their values. */
   readonly force?: boolean;
 }
@@ -115,13 +116,20 @@ export function setRule(
   lanes: Lanes,
   prefix: string,
   rule: RuleProperties | string,
-  { force = false }: RuleOptions,
+  options: RuleOptions,
 ): Promise<void> {
+  const { force = false } = options;
   checkText(prefix, "a prefix");
   if (typeof rule !== "string") checkOptions(rule, ruleProperties);
   const words = typeof rule === "string" ? rule.split(" ") : wordsOf(rule);
   // Setting a rule twice is harmless.
-  return sendAlone(lanes, setCommand, everyKey, ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])]);
+  return sendAlone(
+    lanes,
+    setCommand,
+    everyKey,
+    ["Q.RULE", "SET", prefix, ...words, ...(force ? ["FORCE"] : [])],
+    options,
+  );
 }
 
 export function wordsOf(
@@ -150,14 +158,21 @@ export function wordsOf(
   ];
 }
 
-export function deleteRule(lanes: Lanes, prefix: string, { force = false }: RuleOptions): Promise<boolean> {
+export function deleteRule(lanes: Lanes, prefix: string, options: RuleOptions): Promise<boolean> {
+  const { force = false } = options;
   checkText(prefix, "a prefix");
-  return sendAlone(lanes, deleteCommand, everyKey, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])]);
+  return sendAlone(lanes, deleteCommand, everyKey, ["Q.RULE", "DEL", prefix, ...(force ? ["FORCE"] : [])], options);
 }
 
-export async function listRules(lanes: Lanes, prefix: string): Promise<readonly ListedRule[]> {
+export async function listRules(lanes: Lanes, prefix: string, options: CallOptions): Promise<readonly ListedRule[]> {
   // Changes of rules keep their order with every key, so any one key keeps the list in order with them.
-  const rules = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, [prefix], ["Q.RULE", "LIST", prefix]);
+  const rules = await sendAlone<readonly ReplyValue[]>(
+    lanes,
+    listCommand,
+    [prefix],
+    ["Q.RULE", "LIST", prefix],
+    options,
+  );
   const decoder = new TextDecoder();
   return rules.map((rule) => {
     const [name, properties] = (rule as readonly Uint8Array[]).map((text) => decoder.decode(text));
@@ -178,8 +193,8 @@ const keyRuleNames: Readonly<Record<string, keyof KeyRule>> = {
   "WARN ABOVE": "warnAbove",
 };
 
-export async function readKeyRule(lanes: Lanes, key: string): Promise<KeyRule | null> {
-  const lines = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, key, ["Q.RULE", "SHOW", key]);
+export async function readKeyRule(lanes: Lanes, key: string, options: CallOptions): Promise<KeyRule | null> {
+  const lines = await sendAlone<readonly ReplyValue[]>(lanes, listCommand, key, ["Q.RULE", "SHOW", key], options);
   const own = lines.flatMap((line) => {
     const { property = null, value = null, prefix } = namedResult("ruleLine", itemsOf(line));
     const [name, text] = [keyRuleNames[replyText(property) ?? ""], replyText(value)];

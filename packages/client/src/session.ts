@@ -8,24 +8,37 @@ import type { Expectation } from "./connection.ts";
 import { itemsOf } from "./operations.ts";
 import { isTemporary, notQuipu, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 
-/** After half of its lifetime a session is used only to repeat old batches; new ones use its successor. */
-const renewalShare = 0.5;
+/** The share of its lifetime after which a session's successor is requested. */
+const renewalShare = 1 / 3;
+/**
+ * After this share, a session only repeats its old batches. By default that leaves each batch `patienceMs`, in which a
+ * settlement can be retried.
+ */
+const usableShare = 0.4;
+/**
+ * The server keeps the replies from a session's lowest open number on, 1,024 at most. So a batch that is retried for
+ * long must not share its session with many later ones.
+ */
+const openSpanMax = 512;
 
 export class Session {
   readonly id: string;
   /** The monotonic time from which a successor should be requested. */
   readonly renewAtMs: number;
-  /** The monotonic time from which the server may refuse the id. */
-  readonly expiresAtMs: number;
+  /** The monotonic time from which it takes no new batches. */
+  readonly retiresAtMs: number;
+  /** What to add to the monotonic time to get the time of the cluster. This machine's date may be wrong. */
+  readonly clockOffsetMs: number;
   #lastNumber = 0;
   /** Numbers whose reply has not arrived; in insertion order, which is ascending. */
   readonly #open = new Set<number>();
 
   /** `requestedAtMs` is the time of the request, which is before the server started to count the session's lifetime. */
-  constructor(id: string, requestedAtMs: number, lifetimeMs: number) {
+  constructor(id: string, requestedAtMs: number, lifetimeMs: number, clockOffsetMs: number) {
     this.id = id;
     this.renewAtMs = requestedAtMs + lifetimeMs * renewalShare;
-    this.expiresAtMs = requestedAtMs + lifetimeMs;
+    this.retiresAtMs = requestedAtMs + lifetimeMs * usableShare;
+    this.clockOffsetMs = clockOffsetMs;
   }
 
   /** Allocates the next number: 1, 2, 3, … */
@@ -44,6 +57,10 @@ export class Session {
   get lowestOpen(): number {
     for (const number of this.#open) return number;
     return this.#lastNumber + 1;
+  }
+
+  get isCrowded(): boolean {
+    return this.#lastNumber - this.lowestOpen >= openSpanMax;
   }
 }
 
@@ -82,12 +99,14 @@ export class SessionSource {
   /** True if a session should be requested now. */
   wanted(): boolean {
     if (this.#requestedAtMs !== undefined) return false;
-    return this.#current === undefined || this.#clock.monotonicMs() >= this.#current.renewAtMs;
+    return (
+      this.#current === undefined || this.#current.isCrowded || this.#clock.monotonicMs() >= this.#current.renewAtMs
+    );
   }
 
   /** The session for batches that do not have one yet. */
   usable(): Session | undefined {
-    if (this.#current !== undefined && this.#clock.monotonicMs() >= this.#current.expiresAtMs)
+    if (this.#current !== undefined && this.#clock.monotonicMs() >= this.#current.retiresAtMs)
       this.#current = undefined;
     return this.#current;
   }
@@ -144,17 +163,9 @@ export class SessionSource {
       this.#firstFailed(error);
       return error;
     }
-    this.#current = new Session(id, requestedAtMs, this.#lifetimeMs(expiresAtMs));
+    const clockOffsetMs = expiresAtMs - this.#ttlMs - this.#clock.monotonicMs();
+    this.#current = new Session(id, requestedAtMs, this.#ttlMs, clockOffsetMs);
     this.#firstCame();
     return undefined;
-  }
-
-  /**
-   * The server may grant less than requested. The expiry is based on its own clock, so the remaining time by the local
-   * clock is used only if it is shorter and plausible. A wrong guess causes a SESSIONEXPIRED error, but no wrong count.
-   */
-  #lifetimeMs(expiresAtMs: number): number {
-    const leftMs = expiresAtMs - this.#clock.wallMs();
-    return leftMs > 0 && leftMs < this.#ttlMs ? leftMs : this.#ttlMs;
   }
 }

@@ -24,11 +24,13 @@ import {
 import {
   type Amounts,
   amountWords,
+  checkComplete,
   holdCommand,
   type HoldOptions,
   holdOptions,
   releaseCommand,
   settleCommand,
+  settlementOf,
 } from "./hold.ts";
 import {
   add,
@@ -49,6 +51,7 @@ import { transactionBytesMax, transactionOperationsMax } from "./options.ts";
 import { available } from "./reads.ts";
 import type { GrantResult, RevokeResult, RuleResult, SettleResult } from "./results.ts";
 import { type KeyRuleOptions, keyRuleOptions, setKeyRule, wordsOf } from "./rules.ts";
+import type { Unbooked } from "./unfinished.ts";
 
 export interface TransactionOptions extends ChangeOptions {
   /**
@@ -86,6 +89,10 @@ const pooledWriter = (): RespWriter => new RespWriter(3, (bytes) => Buffer.alloc
 
 /** Collects the operations of a transaction; nothing is sent until the `build` function returns. */
 export class TransactionBuilder {
+  /** @internal Its settlements of holds that were opened before it. */
+  readonly settlements: Unbooked[] = [];
+  /** The counters of the holds that it opens, by id. */
+  #opened: Map<string, readonly string[]> | undefined = undefined;
   /** Words in multibulk form. Most transactions have no requirements. */
   #requirements: RespWriter | undefined = undefined;
   readonly #operations = pooledWriter();
@@ -162,14 +169,19 @@ export class TransactionBuilder {
     const { id, forMs, owner, upTo = false } = options;
     const words = [digitsOf(forMs), ...optionWords("OWNER", owner), ...(upTo ? ["UPTO"] : []), ...amountWords(amounts)];
     this.#keys.push(...Object.keys(amounts));
+    (this.#opened ??= new Map()).set(id, Object.keys(amounts));
     return this.#command(holdCommand, ["Q.HOLD", id, ...words]);
   }
 
-  /** Settles the hold with this id: see {@link Hold.settle}. */
-  settle(id: string, amounts: Amounts = {}, options?: never): Step<SettleResult> {
+  /** Settles the hold with this id. The whole transaction is then retried as described in {@link Hold.settle}. */
+  settle(id: string, amounts?: Amounts, options?: never): Step<SettleResult> {
     refuseOptions(options);
-    const words = amountWords(amounts);
-    this.#keys.push(...Object.keys(amounts));
+    const settlement = settlementOf(id, amounts, false);
+    const opened = this.#opened?.get(id);
+    if (opened === undefined) this.settlements.push(settlement);
+    else checkComplete(settlement, opened);
+    const words = amountWords(amounts ?? {});
+    this.#keys.push(...Object.keys(amounts ?? {}));
     return this.#command(settleCommand, ["Q.SETTLE", id, ...words]);
   }
 

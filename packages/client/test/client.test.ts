@@ -228,6 +228,13 @@ describe("deadlines", () => {
     await watched;
   });
 
+  test("a settlement is retried while transactions have reserved its counters", async () => {
+    const client = await open({ initialBackoffMs: 0 });
+    const refusals = ["TRYAGAIN reserved", "TRYAGAIN reserved", "NOHOLD none"];
+    server.fault = () => `error:${refusals.shift()}`;
+    await expect(client.holdById("job").settle()).rejects.toMatchObject({ code: "NO_HOLD", outcome: "definite" });
+  });
+
   test("a silent connection is given up for another", async () => {
     const clock = new ManualClock();
     const client = await open({ requestTimeoutMs: 0, silenceTimeoutMs: 500, ports: { clock } });

@@ -4,6 +4,7 @@ import { sample } from "@quipu/processes/testing";
 import { type Client, connect } from "quipudb-client";
 import { afterEach, describe, expect, test } from "vitest";
 import { addMany, checkExact, FaultyProxy } from "quipudb-client/testing";
+import { type Session, SessionSource } from "../src/session.ts";
 import { type Fault, FakeServer } from "./fake-server.ts";
 import { ManualClock } from "./manual-clock.ts";
 
@@ -131,21 +132,21 @@ describe("idempotency keys", () => {
 });
 
 describe("sessions", () => {
-  test("a successor is used from half of its life on, numbers from 1", async () => {
+  test("a successor is used from a third of its life on, numbers from 1", async () => {
     server = new FakeServer();
     await server.start();
     const clock = new ManualClock();
     client = await connect(server.url, { ...impatient, sessionTtlMs: 1000, ports: { clock } });
     await client.counter("a").add();
     await client.counter("a").add();
-    clock.advance(500);
-    server.store.nowMs += 500;
+    clock.advance(350);
+    server.store.nowMs += 350;
     await client.counter("a").add(); // Still under the old one: nobody waits for the renewal.
     await server.until(() => server?.store.sessionsMade === 2);
     await client.counter("a").add();
     await client.counter("a").add();
     const sent = server.commands.filter((command) => command[0] === "Q.BATCH").map((command) => command.slice(1, 4));
-    const [first, second] = [`s1.${1_700_000_001_000}`, `s2.${1_700_000_001_500}`];
+    const [first, second] = [`s1.${1_700_000_001_000}`, `s2.${1_700_000_001_350}`];
     expect(sent).toEqual([
       [first, "1", "1"],
       [first, "2", "2"],
@@ -153,6 +154,17 @@ describe("sessions", () => {
       [second, "1", "1"],
       [second, "2", "2"],
     ]);
+  });
+
+  test("a successor is requested before a stuck batch makes the server keep too many replies", () => {
+    const sessions = new SessionSource(1000, new ManualClock());
+    sessions.request(() => undefined).expectation.receive(["s1", 1000]);
+    const session = sessions.usable() as Session;
+    session.open();
+    for (let batch = 0; batch < 500; batch++) session.close(session.open());
+    expect(sessions.wanted()).toBe(false);
+    for (let batch = 0; batch < 100; batch++) session.close(session.open());
+    expect(sessions.wanted()).toBe(true);
   });
 
   test("an expired session: what was never sent before goes under a new one", async () => {

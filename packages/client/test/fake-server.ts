@@ -169,7 +169,11 @@ export class FakeServer {
         return this.#batch(args, writer);
       case "Q.ONCE": {
         const fault = this.fault();
-        if (fault !== "drop-before") writeReply(writer, this.store.once(args[1] ?? "", args.slice(2)));
+        if (fault.startsWith("error:")) {
+          writer.error(fault.slice("error:".length));
+          return "none";
+        }
+        if (fault !== "drop-before") writeReply(writer, this.store.once(args[1] ?? "", args.slice(4)));
         return fault;
       }
       default:

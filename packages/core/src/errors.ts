@@ -61,7 +61,7 @@ export const errorCatalogue = {
   GONE: definite(
     409,
     "GONE",
-    "One of the hold's counters was flushed or has expired; nothing was settled, and the hold remains.",
+    "One of the hold's counters was flushed or has expired; nothing was changed, and the hold remains.",
   ),
   ONLY_UP: definite(409, "ONLYUP", "The counter's rule only allows increases; nothing changed."),
   KEPT: definite(409, "KEPT", "The counter's rule keeps its usage, so only additions may change it; nothing changed."),
@@ -117,6 +117,7 @@ export const errorCatalogue = {
   READ_ONLY: definite(409, "READONLY", "This cluster is a standby or was replaced, so it accepts no changes."),
   INDOUBT: unknown(504, "INDOUBT", "The server stopped waiting for the outcome; the change may have been made."),
   CONNECTION_LOST: unknown(503, "INDOUBT", "The connection closed before the reply; the change may have been made."),
+  CANCELED: unknown(503, "INDOUBT", "The signal of an SDK call aborted; the change may have been made."),
   SHUTTING_DOWN: definite(503, "OVERLOADED", "The server is stopping and accepts no new requests."),
   NOT_READY: definite(503, "OVERLOADED", "The server is not ready for requests yet; the message says why."),
   LOG_SEALED: definite(503, "OVERLOADED", "The log segment is closed; the record was not written to it."),

@@ -247,18 +247,17 @@ class Gateway {
       if ((await this.#reserve(() => hold.settlePart(totals(tokens)))) !== "refused") note(period, tokens);
     }
     if (vanishes) return "vanished";
-    if (period === undefined || random.chance(1, 20))
-      return await despiteConflicts(() => hold.release()).then(() => "failed");
+    if (period === undefined || random.chance(1, 20)) return await hold.release().then(() => "failed");
     while (period === "before" || period === "after") {
       await delay(random.below(streamMsMax));
       const isLast = random.chance(2, 3);
       note(period, isLast ? 1 + random.below(step) : step);
       if (isLast) break;
-      await despiteConflicts(() => hold.settlePart(totals(used)));
+      await hold.settlePart(totals(used));
       period = await this.#reserve(() => hold.grow(totals(used + step)));
       if (period !== "refused") this.#changes.growths += 1;
     }
-    const { pastWindows } = await despiteConflicts(() => hold.settle(totals(used)));
+    const { pastWindows } = await hold.settle(totals(used));
     return pastWindows.length > 0 ? "settledAfterEnd" : "settled";
   }
 

@@ -137,7 +137,8 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     expect(await job.info()).toMatchObject({ state: "open", owner: "web", amounts });
     expect(await client.holds({ owner: "web" })).toMatchObject([{ id: "job", amounts }]);
     expect(await client.holds({ key: "other" })).toEqual([]);
-    expect(await client.transaction((t) => [t.settle("job", { credit: -1 })])).toMatchObject([{ values: [500n] }]);
+    const used = { credit: -1, a: 0, b: 0, c: 0 };
+    expect(await client.transaction((t) => [t.settle("job", used)])).toMatchObject([{ values: [500n, 0n, 0n, 0n] }]);
     expect([(await job.info())?.state, await client.holdById("none").info()]).toEqual(["settled", null]);
     const short = await client.hold(amounts, { forMs: 1 });
     await expect.poll(() => short.info(), { timeout: 10_000 }).toMatchObject({ state: "expired", amounts });
@@ -261,7 +262,8 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
         code: "OUT_OF_BOUNDS",
         message: expect.stringMatching(/stock has 5, 2 of them held until /),
       });
-      if (isPaid) expect(await basket.settle()).toEqual({ isLate: false, values: [3n, 1n], pastWindows: [] });
+      if (isPaid)
+        expect(await basket.settle()).toEqual({ isLate: false, values: [3n, 1n], pastWindows: [], unbooked: {} });
     };
     await order(false);
     await stock.add(-5n);
@@ -273,7 +275,7 @@ describe.each(["one shard", "five shards"])("%s", (shards) => {
     const { id } = await client.hold({ stock: -9n }, { ...options, upTo: true });
     expect(await client.holdById(id).extend(1)).toBeGreaterThan(Date.now() + 50_000);
     const result = await client.holdById(id).settle({ stock: -1n, sold: 1n });
-    expect(JSON.stringify(result)).toBe('{"isLate":false,"values":["2","1"],"pastWindows":[]}');
+    expect(JSON.stringify(result)).toBe('{"isLate":false,"values":["2","1"],"pastWindows":[],"unbooked":{}}');
     await expect(client.holdById(id).release()).rejects.toMatchObject({ code: "HOLD_ENDED", outcome: "definite" });
   });
 
@@ -477,10 +479,19 @@ describe("each method fails with the codes that its type names", () => {
       HOLD_ENDED: [ended, (client) => client.hold({ b: 1n }, { forMs: 60_000, id: "ended" })],
     },
     settle: {
-      OUT_OF_BOUNDS: [bounded, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: -1n })],
-      OVERFLOW: [full, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
-      NOT_AN_INTEGER: [words, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ a: 1n })],
-      ONLY_UP: [grown, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ "up:a": -1n })],
+      OUT_OF_BOUNDS: [
+        bounded,
+        async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ b: 0, a: -1n }),
+      ],
+      OVERFLOW: [full, async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ b: 0, a: 1n })],
+      NOT_AN_INTEGER: [
+        words,
+        async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ b: 0, a: 1n }),
+      ],
+      ONLY_UP: [
+        grown,
+        async (client) => (await client.hold({ b: 1n }, { forMs: 60_000 })).settle({ b: 0, "up:a": -1n }),
+      ],
       HOLD_ENDED: [ended, (client) => client.holdById("ended").settle()],
       NO_HOLD: [nothing, (client) => client.holdById("none").settle()],
     },
@@ -550,7 +561,9 @@ describe("each method fails with the codes that its type names", () => {
     const client = await connect(`quipu://127.0.0.1:${server.port}`);
     afterTest(() => client.close());
     await client.setRule("kept:", { every: "year", keep: 1 });
-    expect(Object.keys(attempts[method]).toSorted()).toEqual(failureCodes[method].toSorted());
+    // Only a cluster below feature level 3 refuses a settlement because a counter is gone.
+    const codes = failureCodes[method].filter((code) => code !== "GONE" || method === "grow");
+    expect(Object.keys(attempts[method]).toSorted()).toEqual(codes.toSorted());
     for (const [code, [before, call]] of Object.entries(attempts[method])) {
       await client.counter("a").delete();
       await client.counter("a").deleteRule();

@@ -122,6 +122,7 @@ export type Effect =
   | "ended session refused"
   | "SDK call acknowledged"
   | "SDK hold settled"
+  | "SDK call given up at its own time-out"
   | "SDK transactions shared"
   | "SDK transaction sent again alone"
   | "SDK calls in order on two nodes"

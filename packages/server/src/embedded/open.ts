@@ -123,9 +123,9 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
   }
   const closers = new Closers();
   /** Rejects the calls in progress. The node itself is not closed, because a broken node must save nothing. */
-  let endCalls: (() => Promise<void>) | undefined;
+  let endCalls: Client["close"] | undefined;
   const onFatal = (error: unknown): void => {
-    void endCalls?.();
+    endCalls?.({ signal: AbortSignal.abort() }).catch(() => undefined);
     onFailure(clientError(error));
   };
   try {
@@ -136,9 +136,8 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     const ports = { connectSocket: serve(node, setup), clock: node.clock };
     const client = await connect("quipu://in-process:1", { ...options, discover: false, ports });
     endCalls = client.close.bind(client);
-    client.close = async (): Promise<void> => {
-      await endCalls?.();
-      await closers.closeAll();
+    client.close = async (closeOptions): Promise<void> => {
+      await endCalls?.(closeOptions).finally(() => closers.closeAll());
       if (node.watch?.lost !== undefined) throw clientError(node.watch.lost);
     };
     return node.testClock === undefined ? client : Object.assign(client, { clock: node.testClock });

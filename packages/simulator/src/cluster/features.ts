@@ -220,6 +220,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "ended session refused": runs("users"),
   "SDK call acknowledged": runs("sdk"),
   "SDK hold settled": runs("sdk"),
+  "SDK call given up at its own time-out": runs("sdk"),
   "SDK transactions shared": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,
   "SDK transaction sent again alone": (swarm) => runs("sdk")(swarm) && swarm.nodes > 1,
   "SDK calls in order on two nodes": (swarm) => runs("sdk")(swarm) && swarm.nodes > 3 && swarm.shards > 1,

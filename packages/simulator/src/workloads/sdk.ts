@@ -22,6 +22,9 @@ const callsMax = 4;
 /** The longest time for which a turn waits for its calls, so that a silent socket does not hold up other workloads. */
 const turnUsMax = 100_000;
 
+/** The longest time-out that a call sets for itself. */
+const ownTimeoutMsMax = 200;
+
 /** Amounts that no counter can take together. */
 const tooMuch = [2n ** 62n, 2n ** 62n];
 
@@ -259,7 +262,11 @@ export class SdkWorkload implements MixedWorkload {
     // A transaction is acknowledged before all shards have finished it, and only reads wait for that.
     const before = counters.flatMap(({ acknowledged }) => acknowledged.filter(({ isTransaction }) => !isTransaction));
     const open = first.calls.findLast((each) => each.outcome === "open" && areOrdered(each, call));
-    const options = random.chance(1, 4) ? { idempotencyKey: `${first.key}/${first.calls.length}` } : {};
+    const options = {
+      ...(random.chance(1, 4) && { idempotencyKey: `${first.key}/${first.calls.length}` }),
+      // Such a call may leave its batch before the others.
+      ...(random.chance(1, 6) && { timeoutMs: 1 + random.below(ownTimeoutMsMax) }),
+    };
     try {
       const values = call.isTransaction
         ? await client.transaction(
@@ -286,6 +293,7 @@ export class SdkWorkload implements MixedWorkload {
         () => `${first.key} got the refusal of another call`,
       );
       call.outcome = error.outcome;
+      if (options.timeoutMs !== undefined) effects.count("SDK call given up at its own time-out");
     }
     return call.outcome === "acknowledged";
   }
