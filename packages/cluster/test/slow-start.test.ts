@@ -6,7 +6,11 @@ import { expect, test } from "vitest";
 async function withLoadingNode() {
   const cluster = new DatastoreCluster(2);
   await cluster.startEach(1);
-  cluster.host(2).complete = (action) => void (cluster.registered(1).length < 2 && action());
+  cluster.wrap = (service) => {
+    const open = service.openLog.bind(service);
+    service.openLog = (log) => (log.startsWith("metadata") ? open(log) : new Promise(() => undefined));
+    return service;
+  };
   void cluster.start(2);
   await cluster.until(() => cluster.registered(1).length === 2);
   await cluster.run(1_000);
