@@ -111,7 +111,17 @@ export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
 export { OldestHoldsSearch, type OldHold } from "./searches/oldest-holds.ts";
 export type { OnlyUpCounter } from "./searches/only-up-search.ts";
 export { jumpOverLostChanges, type Jumps, recoveryWriter } from "./restore/lost-changes.ts";
-export { counterName, type GivenNumbers, onlyUpCounters, skipAhead, type Skipped } from "./restore/only-up.ts";
+export {
+  counterName,
+  type GivenNumbers,
+  type LaterRules,
+  noLaterRules,
+  onlyUpCounters,
+  skipAhead,
+  type Skipped,
+  withRulesOf,
+} from "./restore/only-up.ts";
+export { onlyUpPrefixes, problemOfSkip, requireSkip, type Skip } from "./restore/skip.ts";
 export { RestoreWriter } from "./restore/restore-writer.ts";
 export { WindowSearch } from "./searches/window-search.ts";
 export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";

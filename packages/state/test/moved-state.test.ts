@@ -5,6 +5,8 @@ import { replyText } from "@quipu/state/testing";
 import type { MergeStep } from "@quipu/tables/common/merge-command";
 import { describe, expect, test } from "vitest";
 import type { Command } from "../src/record/command.ts";
+import { recoveryWriter } from "../src/restore/lost-changes.ts";
+import { skipAhead } from "../src/restore/only-up.ts";
 import { bytesOf, epochMs } from "./support/arbitraries.ts";
 import { Feed } from "./support/harness.ts";
 import { lock, unlock } from "./support/lock-commands.ts";
@@ -78,6 +80,17 @@ describe.each([
     const expected = replyOf(twin);
     expect(replyOf(new Feed())).not.toEqual(expected);
     expect(replyOf(move(from, meanwhile))).toEqual(expected);
+  });
+
+  test("the floors of ONLYUP counters", () => {
+    const from = new Feed();
+    const list = { version: 1, rules: [{ database: 0, prefix: key, onlyUp: true }] };
+    from.apply([{ type: "adoptRules", database: null, list }], epochMs);
+    from.apply([{ type: "settleWindows", database: null, version: 1 }], epochMs);
+    const options = { given: new Map(), slots: moving, nowMs: epochMs, mayRaiseLevel: true };
+    skipAhead(from.machine, recoveryWriter(from.machine), 500, options);
+    from.position = from.machine.appliedLsn;
+    expect(move(from, []).apply([{ ...add, delta: 1 }], epochMs)).toEqual([{ type: "integer", value: 501 }]);
   });
 
   test("log time", () => {

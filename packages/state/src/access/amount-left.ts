@@ -3,6 +3,7 @@ import { type Int64, int64Saturate } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { State } from "@quipu/tables/state";
+import { firstValueOf } from "./first-value.ts";
 import { valueForRead } from "./grant-ends.ts";
 import { expiryOfNew } from "./windows.ts";
 
@@ -45,7 +46,7 @@ export function balanceOfMissing(state: State, { database, key }: KeyName, nowMs
   const id = counters.lookup(database, key, 0, key.length);
   const { amounts } = counters.heldNames;
   return {
-    value: 0,
+    value: firstValueOf(state, { database, key }, nowMs),
     minimum,
     maximum,
     namesMaximum,

@@ -2,7 +2,7 @@
  * Applies runs of equal additions: the hot path. It works on the bytes of the record, without an object for each
  * command.
  */
-import { type ByteReader, DecodeError, type ErrorCode, type Int64 } from "@quipu/core";
+import { type ByteReader, DecodeError, type ErrorCode, type Int64, int64Add } from "@quipu/core";
 import { databaseCount } from "@quipu/tables/common/codec-fields";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import {
@@ -19,6 +19,7 @@ import { type EffectiveRule, keepsWindows } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import { admittedOf, afterSteps, refusalOf } from "../common/fold.ts";
 import { isOutside } from "./bounds.ts";
+import { firstValueOf } from "./first-value.ts";
 import { detailOfRefusal } from "./hold-refusal.ts";
 import { isKeyInDoubt, timeInDoubt } from "./time-in-doubt.ts";
 import { createCounter } from "./windows.ts";
@@ -68,7 +69,12 @@ export function applyRun(
   if (!isPresent && database >= firstFieldDatabase && !mayCreate(state, database, bytes, start, end)) {
     return refuse(run, "WRONG_TYPE");
   }
-  const value = isPresent ? (counters.value(found) as Int64) : 0;
+  let value = isPresent ? (counters.value(found) as Int64) : 0;
+  if (!isPresent && counters.rules.floors.length > 0) {
+    value = firstValueOf(state, { database, key: bytes.subarray(start, end) });
+    // The table can insert only the key that it looked up last.
+    counters.lookup(database, bytes, start, end, hash);
+  }
   const isLimited = counters.rules.has(database) || (found >= 0 && counters.isLimitedItself(found));
   const admitted = isLimited
     ? admittedWithin(state, ruleAt(state, found, database, bytes, start, end), found, value, delta, count)
@@ -144,7 +150,7 @@ function admittedWithin(
     maximum = ignoresReserved ? counters.bound(id, maximumEnd) : counters.limit(id, maximumEnd);
   }
   // The first addition creates the counter, and a new counter must be within its bounds.
-  if ((id < 0 || !counters.isPresent(id)) && isOutside(delta, minimum, maximum)) return 0;
+  if ((id < 0 || !counters.isPresent(id)) && isOutside(int64Add(value, delta) ?? delta, minimum, maximum)) return 0;
   return admittedOf(value, delta, count, minimum, maximum);
 }
 
@@ -177,7 +183,7 @@ export function refusalOfAdd(
   if (key.length > state.limits.keyBytesMax) return "KEY_TOO_LARGE";
   const isPresent = id >= 0 && counters.isPresent(id);
   if (isPresent && !counters.isInteger(id)) return counters.collections.has(id) ? "WRONG_TYPE" : "NOT_AN_INTEGER";
-  const value = isPresent ? (counters.value(id) as Int64) : 0;
+  const value = isPresent ? (counters.value(id) as Int64) : firstValueOf(state, { database, key });
   const rule = ruleAt(state, id, database, key, 0, key.length);
   if (admittedWithin(state, rule, id, value, delta, 1) === 0) return refusalWithin(state, rule, id, delta);
   return isPresent ? null : state.refusalOfStoring(-1, database, key.length, 0);

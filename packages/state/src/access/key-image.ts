@@ -9,6 +9,7 @@ import { firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName, Position } from "@quipu/tables/common/keys";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { storeGrants } from "@quipu/tables/counters/grant-list";
+import { type Floors, floorsAbove, floorsCodec } from "@quipu/tables/rules/floors";
 import { type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
@@ -33,9 +34,11 @@ export interface KeyImage {
   readonly held: readonly Int64[];
   /** The rules whose prefixes the key has. */
   readonly rules: RuleList;
+  /** The floors whose prefixes the key has. They are encoded only if there are any, which needs feature level 3. */
+  readonly floors: Floors;
 }
 
-const imageCodec = codec.struct<KeyImage>({
+const imageCodec = codec.struct<Omit<KeyImage, "floors">>({
   bytes: codec.varint,
   entries: listOf(changeCodec),
   held: listOf(codec.int64),
@@ -75,7 +78,8 @@ export function imageOf(state: State, name: KeyName): KeyImage {
   const entries = id < 0 ? [] : entriesOf(state, id, bytes);
   for (const each of [state.counters.keyRules.idOf(database, key), state.counters.periods.idFor(database, key)])
     if (each >= 0) entries.push(entryOf(state, each, null, -1));
-  return { bytes, entries, held: heldOf(state, name), rules: { version, rules } };
+  const floors = floorsAbove(state.counters.rules.floors, database, key);
+  return { bytes, entries, held: heldOf(state, name), rules: { version, rules }, floors };
 }
 
 function entriesOf(state: State, id: number, bytes: number): EntryChange[] {
@@ -123,13 +127,14 @@ const writer = new ByteWriter(256);
 export function encodeImage(image: KeyImage): Uint8Array {
   writer.reset();
   imageCodec.write(writer, image);
+  if (image.floors.length > 0) floorsCodec.write(writer, image.floors);
   return writer.copy();
 }
 
 export function decodeImage(bytes: Uint8Array): KeyImage {
   const reader = new ByteReader();
   reader.reset(bytes);
-  return imageCodec.read(reader);
+  return { ...imageCodec.read(reader), floors: reader.remaining > 0 ? floorsCodec.read(reader) : [] };
 }
 
 /** Applies the changes that a script has made to the present image of one key. Version index 0 means "as it is". */

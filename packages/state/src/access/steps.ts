@@ -5,6 +5,7 @@ import { failure, type OutcomeValue, type Unmet } from "@quipu/tables/common/out
 import type { State } from "@quipu/tables/state";
 import { type Decimal, type DecimalFailure, parseDecimal, stepsOfDecimal, stepsOfDigits } from "../common/decimal.ts";
 import { refusalOfWrite } from "./bounds.ts";
+import { firstValueOf } from "./first-value.ts";
 import { refusalOfValue } from "./hold-refusal.ts";
 import { ensureCounter } from "./windows.ts";
 
@@ -17,7 +18,7 @@ export interface Step {
 export const stay = (outcome: Step["outcome"]): Step => ({ next: undefined, outcome });
 
 /**
- * Applies a step to the current value, or to 0 for a missing key, if bounds and limits allow it. `afterwards` runs
+ * Applies a step to the current value, or to the first value of a missing key, if bounds and limits allow it. `afterwards` runs
  * after the write; `objection` returns an error if `afterwards` is not possible for an existing key.
  */
 export function takeStep(
@@ -31,8 +32,10 @@ export function takeStep(
   const tooLarge = state.refusalOfLength(key);
   if (tooLarge !== null) return failure(tooLarge);
   const found = counters.find(database, key);
-  const step = stepFrom(found < 0 ? 0 : counters.value(found));
+  const first = found < 0 ? firstValueOf(state, { database, key }) : 0;
+  const step = stepFrom(found < 0 ? first : counters.value(found));
   if (step.next === undefined) return step.outcome;
+  if (first > 0 && typeof step.next !== "object" && step.next < first) return failure("ONLY_UP");
   const refusal = refusalOfWrite(state, { database, key }, found, step.next);
   if (refusal !== null) return refusalOfValue(state, { database, key }, step.next, refusal);
   const objected = found < 0 ? undefined : objection(found);

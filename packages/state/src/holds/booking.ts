@@ -20,6 +20,7 @@ import {
 } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
+import { firstValueOf } from "../access/first-value.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter } from "../access/windows.ts";
 import { admittedOf, afterSteps } from "../common/fold.ts";
@@ -91,7 +92,8 @@ export function planBooking(
   for (const portion of spent) delta = afterSteps(delta, portion.delta, 1);
   const entry = own !== undefined && own.counter >= 0 ? own.counter : counters.lookup(database, key, 0, key.length);
   const counter = entry >= 0 && counters.isPresent(entry) ? entry : -1;
-  const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : 0;
+  const first = counter < 0 ? firstValueOf(state, { database, key }) : 0;
+  const value = counter >= 0 && counters.isInteger(counter) ? (counters.value(counter) as Int64) : first;
   const isGone = own !== undefined && own.amount.mark !== null && own.counter < 0;
   const amount = { database, key, delta };
   const conflict = refusalOfIntent(state, amount);
@@ -152,9 +154,11 @@ type Addition = Amount & { readonly database: number };
  * True if a rule with OVERDRAFT allows the amount to be booked past the bounds, because it has already been consumed.
  * The value and its reservations must still fit into 64 bits.
  */
-function mayOverdraw({ counters }: State, id: number, { database, key, delta }: Addition, code: ErrorCode): boolean {
+function mayOverdraw(state: State, id: number, { database, key, delta }: Addition, code: ErrorCode): boolean {
+  const { counters } = state;
   if (code !== "OUT_OF_BOUNDS" || !counters.rules.find(database, key).overdraft) return false;
-  const value = id >= 0 && counters.isPresent(id) ? (counters.value(id) as Int64) : 0;
+  const value =
+    id >= 0 && counters.isPresent(id) ? (counters.value(id) as Int64) : firstValueOf(state, { database, key });
   const [lowest, highest] = id < 0 ? [null, null] : [counters.room(id, minimumEnd), counters.room(id, maximumEnd)];
   return admittedOf(value, delta, 1, lowest, highest) === 1;
 }

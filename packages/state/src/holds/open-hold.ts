@@ -22,6 +22,7 @@ import { endIn } from "@quipu/tables/holds/hold-ends";
 import type { State } from "@quipu/tables/state";
 import { refusalOfAdd } from "../access/apply-run.ts";
 import { isOutside } from "../access/bounds.ts";
+import { firstValueOf } from "../access/first-value.ts";
 import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { ensureCounter, isInWindow, markOf } from "../access/windows.ts";
 import type { Hold } from "./commands.ts";
@@ -219,8 +220,9 @@ export function holdFingerprint({ lifetimeMs, owner, upTo: isUpTo, amounts }: Om
 }
 
 /** As much of `wanted` as the counter has left, perhaps 0. */
-function upTo({ counters }: State, { database, key }: KeyName, id: number, wanted: Int64): Int64 {
-  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : 0;
+function upTo(state: State, { database, key }: KeyName, id: number, wanted: Int64): Int64 {
+  const { counters } = state;
+  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : firstValueOf(state, { database, key });
   if (typeof value === "object") return wanted; // Refused, because it is not an integer.
   const end = wanted > 0 ? maximumEnd : minimumEnd;
   const bound =
@@ -248,11 +250,12 @@ export function reserve(state: State, database: number, amount: Amount): HeldAmo
   return marked(state, amount, found < 0 ? openWindow(state, database, amount.key) : found);
 }
 
-/** Creates a missing counter with the value 0 if its rule has windows, and allows 0. Returns its id, or -1. */
+/** Creates a missing counter with its first value if its rule has windows, and allows that. Returns its id, or -1. */
 function openWindow(state: State, database: number, key: Uint8Array): number {
   const { times, minimum, maximum } = state.counters.rules.find(database, key);
-  if (times === null || isOutside(0, minimum, maximum)) return -1;
+  const first = firstValueOf(state, { database, key });
+  if (times === null || isOutside(first, minimum, maximum)) return -1;
   const id = ensureCounter(state, database, key);
-  state.counters.write(id, 0, state.lsn, state.index);
+  state.counters.write(id, first, state.lsn, state.index);
   return id;
 }

@@ -324,7 +324,7 @@ export abstract class MachineView {
   }
 
   /** The rules as this replica has them; they may be out of date. */
-  get rules(): Pick<RuleTable, "list" | "areWindowsSettled" | "changesKept"> {
+  get rules(): Pick<RuleTable, "list" | "areWindowsSettled" | "changesKept" | "floors" | "inherited"> {
     return this.state.counters.rules;
   }
 

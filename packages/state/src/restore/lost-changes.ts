@@ -7,6 +7,7 @@ import type { State } from "@quipu/tables/state";
 import type { CounterMachine } from "../machine/machine.ts";
 import { skipAhead } from "./only-up.ts";
 import { RestoreWriter } from "./restore-writer.ts";
+import type { Skip } from "./skip.ts";
 
 /** Entries in one slice: about a millisecond. */
 const sliceEntries = 5_000;
@@ -21,8 +22,7 @@ export function recoveryWriter(machine: CounterMachine): RestoreWriter {
 export interface Jumps {
   /** A position above all that the lost changes can have had. */
   readonly jumpsTo: number;
-  /** The amount by which ONLYUP counters jump ahead. */
-  readonly skip: number;
+  readonly skip: Skip;
   /** The current time in ms since the Unix epoch. Counters jump in its window, and fencing tokens by its amount. */
   readonly nowMs: number;
 }
@@ -45,7 +45,7 @@ export function* jumpOverLostChanges(
   machine.forgetLocks(0, nowMs);
   // `nowMs` may be wrong, and must not end an idempotency key or a hold.
   const onLeap = (byMs: number): void => machine.postponeEnds(byMs);
-  if (skip > 0) skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs, onLeap });
+  skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs, onLeap });
 }
 
 /**

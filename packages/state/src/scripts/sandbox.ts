@@ -8,6 +8,7 @@ import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { defaultLimits, type MachineLimits } from "@quipu/tables/common/limits";
 import { failure, outcomeBytes, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { Publication } from "@quipu/tables/common/publication";
+import { higherFloors } from "@quipu/tables/rules/floors";
 import { encodeRules } from "@quipu/tables/rules/rule";
 import { ScriptClock } from "@quipu/tables/scripts/script-clock";
 import { type Moment, State } from "@quipu/tables/state";
@@ -159,7 +160,7 @@ export class ScriptSandbox {
 
   #imageAfter(key: Loaded): Uint8Array {
     try {
-      return encodeImage({ ...imageOf(this.#state, key), rules: key.decoded.rules });
+      return encodeImage({ ...imageOf(this.#state, key), rules: key.decoded.rules, floors: key.decoded.floors });
     } catch (error) {
       // No further script of this request will run.
       if (error instanceof OutOfSteps) return key.image;
@@ -179,6 +180,7 @@ export class ScriptSandbox {
 
   #adoptRules(images: readonly KeyImage[]): void {
     const { rules } = this.#state.counters;
+    rules.setFloors(images.map(({ floors }) => floors).reduce(higherFloors, []));
     const all = new Map(
       images.flatMap((image) => image.rules.rules).map((rule) => [keyText(rule.database, rule.prefix), rule]),
     );

@@ -1,13 +1,15 @@
 /** Finishes a branch: its reservations become values, or are given back. Then the branch is forgotten. */
-import type { Int64 } from "@quipu/core";
+import { type Int64, int64Saturate } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
 import type { TransactionId } from "@quipu/tables/common/transaction-id";
 import type { State } from "@quipu/tables/state";
 import type { StepAnswer } from "@quipu/tables/transactions/answers";
 import type { Branch, EntryChange, Reservation } from "@quipu/tables/transactions/branch";
+import { firstValueOf } from "../access/first-value.ts";
 import { redoEntries } from "../access/key-changes.ts";
 import { presentLock } from "../access/present-lock.ts";
 import { createCounter } from "../access/windows.ts";
@@ -111,12 +113,23 @@ function become(state: State, reservation: Reservation): OutcomeValue | undefine
     const present = found >= 0 && counters.isPresent(found);
     const id = present ? found : createCounter(state, database, key, 0, key.length, found);
     // Only additions were applied since the reservation, and they left room for this one.
-    const value = afterSteps(counters.value(id) as Int64, reservation.delta, 1);
+    const value = present
+      ? afterSteps(counters.value(id) as Int64, reservation.delta, 1)
+      : valueOfNew(state, id, reservation);
     counters.write(id, value, state.lsn, state.index);
     return integer(value);
   }
   if (reservation.mode === "write") redoEntries(state, ownEntries(state, reservation.entries));
   return undefined;
+}
+
+/** Returns the value after the addition that creates a counter. A floor that came after the reservation gives way to it. */
+function valueOfNew(state: State, id: number, addition: KeyName & { readonly delta: Int64 }): Int64 {
+  const first = firstValueOf(state, addition);
+  if (first === 0) return addition.delta;
+  const sum = int64Saturate(BigInt(first) + BigInt(addition.delta));
+  const maximum = state.counters.bound(id, maximumEnd);
+  return maximum !== null && sum > maximum ? maximum : sum;
 }
 
 /** A machine with one slot lacks the keys of the others, so their changes would leave it with parts of large sets. */

@@ -25,6 +25,7 @@ import {
   rulesMax,
 } from "./rule.ts";
 import { type EffectiveRule, haveSameEnds, keepSameWindows, noRule, RuleSet, rulesInForce } from "./rule-set.ts";
+import { type Floors, floorsAfter, floorsCodec, higherFloors } from "./floors.ts";
 import { type KeptSince, keptSinceAfter, keptSinceCodec, laterOf } from "./kept-since.ts";
 import { bookLimits } from "../common/limits.ts";
 import { isWarningLevel } from "./warning-level.ts";
@@ -71,6 +72,8 @@ export class RuleTable implements StateTable, TrackedEntries {
   /** The position at which the current windows were adopted. */
   windowsSince: Position = { lsn: lsn(0), index: 0 };
   keptSince: KeptSince = [];
+  /** Empty below feature level 3. Change it with {@link setFloors}. */
+  floors: Floors = [];
   /** The encoded entry in the store: the list, the earlier retention and the fields of the windows. */
   #encoded: Uint8Array = new Uint8Array(0);
   /**
@@ -97,6 +100,13 @@ export class RuleTable implements StateTable, TrackedEntries {
   copy(list: RuleList): void {
     const set = new RuleSet(decodeRules(encodeRules(list)));
     this.#take(set, set);
+  }
+
+  setFloors(floors: Floors): void {
+    if (floors.length === 0 && this.floors.length === 0) return;
+    this.tracker.beforeChange(0);
+    this.floors = floors;
+    this.#encode();
   }
 
   /** False if no key of the database has a rule. */
@@ -199,6 +209,7 @@ export class RuleTable implements StateTable, TrackedEntries {
       // Counters that may only grow must also be visited, to remove their old expiry.
       this.areWindowsSettled = !set.hasWindows && !set.hasOnlyUp;
     }
+    this.floors = floorsAfter(this.floors, this.given, set);
     this.keptSince = keptSinceAfter(this.keptSince, this.given, set, logTimeMs);
     this.#take(set, rulesInForce(this.#set, set, logTimeMs));
     return "adopted";
@@ -240,6 +251,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     const hasChanges = this.#set !== this.given;
     codec.flag.write(writer, hasChanges);
     if (hasChanges) rulesCodec.write(writer, this.listInForce);
+    if (this.floors.length > 0) floorsCodec.write(writer, this.floors);
     this.#encoded = writer.copy();
   }
 
@@ -251,7 +263,7 @@ export class RuleTable implements StateTable, TrackedEntries {
   }
 
   isPresent(): boolean {
-    return this.list.version > 0;
+    return this.list.version > 0 || this.floors.length > 0;
   }
 
   hashEntry(_: number, hash: ContentHash): void {
@@ -284,7 +296,9 @@ export class RuleTable implements StateTable, TrackedEntries {
     this.keptSince = keptSinceCodec.read(reader);
     const readSet = (): RuleSet => new RuleSet(decodeRules(encodeRules(rulesCodec.read(reader))));
     const given = readSet();
-    this.#take(given, codec.flag.read(reader) ? readSet() : given);
+    const inForce = codec.flag.read(reader) ? readSet() : given;
+    this.floors = reader.remaining > 0 ? floorsCodec.read(reader) : [];
+    this.#take(given, inForce);
   }
 
   /**
@@ -304,6 +318,7 @@ export class RuleTable implements StateTable, TrackedEntries {
     }
     // No shard settles its windows before the counters of all shards have them.
     if (other.list.version >= this.list.version) this.areWindowsSettled = true;
+    this.floors = higherFloors(this.floors, other.floors);
     this.keptSince = laterOf(this.keptSince, other.keptSince);
     if (other.list.version > this.list.version) this.#take(other.given, other.#set);
     else this.#encode();
