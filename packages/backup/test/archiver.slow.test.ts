@@ -154,6 +154,34 @@ describe("the archive", () => {
     expect(archiver.lagMs).toBeGreaterThan(19_000);
   });
 
+  test.each([
+    { isAway: false, name: "has the records of a lagging replica before a snapshot replaces its log" },
+    { isAway: true, name: "keeps a lagging replica waiting only briefly while the store is away" },
+  ])("$name", async ({ isAway }) => {
+    const cluster = new TestCluster(3, {
+      settings: {
+        raft: { followerPinBytesMax: 0 },
+        snapshots: { chunkBytes: 64, windowChunks: 3, chunkTimeoutMs: 100, peerTimeoutMs: 1_000 },
+        checkpoints: { intervalMs: 60_000 },
+      },
+    });
+    await cluster.startAll();
+    await cluster.until(() => cluster.leader > 0);
+    const { leader } = cluster;
+    const behind = leader === 3 ? 2 : 3;
+    const sink = Object.assign(new MemoryArchive(), { isAway });
+    archiveOf(cluster, behind, sink);
+    await addSome(cluster, behind);
+    const applied = cluster.host(behind).up.machine.appliedLsn;
+    cluster.host(behind).isCut = true;
+    await addSome(cluster, leader);
+    await cluster.run(3_000);
+    for (const { number, up } of cluster.hosts) if (number !== behind) await during(cluster, up.checkpoint());
+    cluster.host(behind).isCut = false;
+    await cluster.until(() => cluster.host(behind).up.shard.status.snapshotsInstalled === 1, 8_000);
+    expect(sink.end >= applied).toBe(!isAway);
+  });
+
   test("has every record if another node takes over", async () => {
     const cluster = new TestCluster(3);
     await cluster.startAll();

@@ -574,6 +574,8 @@ export class NodeShards implements ShardSet {
       link: linkOf(shard),
       checkpointLink: this.#options.checkpointLinkOf?.(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#appliedOf(shard))),
+      // The archiver comes when the node has started, and the start may wait for this snapshot.
+      mayReplaceLog: () => this.#archiver?.requestLeave(shard) ?? true,
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
         this.#options.onRecord?.();
