@@ -6,6 +6,7 @@ import type { CommandLink } from "quipudb-client/pipeline";
 import { describe, expect, test } from "vitest";
 import { wordsOf } from "../src/outbox/command-words.ts";
 import { OnceSender, type Sent } from "../src/outbox/once-sender.ts";
+import { PostgresAway } from "../src/outbox/postgres-link.ts";
 import type { CommandRow, Settled } from "../src/outbox/row.ts";
 import { serveTable, Waker } from "../src/outbox/serve-table.ts";
 import { accessOf, wavesOf } from "../src/outbox/waves.ts";
@@ -313,6 +314,20 @@ describe("serving the table", () => {
     );
     return { limits, written };
   }
+
+  test("retries what the database refuses, but leaves the table to others if the database is away", async () => {
+    const errors = [new QuipuError("CONNECTION_LOST", "refused"), new PostgresAway("CONNECTION_LOST", "away")];
+    const service = {
+      rows: { exchange: () => Promise.reject(errors.shift() ?? new Error("asked again")) },
+      sender: { settle: () => Promise.resolve(nothing) },
+      waker: new Waker(new IdleClock()),
+      pause: () => Promise.resolve(),
+      onTrouble: () => undefined,
+    };
+    await expect(serveTable(service, { name: "table", token: 7n }, new AbortController().signal)).rejects.toThrow(
+      "away",
+    );
+  });
 
   test("looks behind the rows that wait, but not without end", async () => {
     const { limits } = await limitsFor({ ...nothing, open: 1000 }, { ...nothing, open: 9000 }, nothing);

@@ -18,6 +18,7 @@ import { quipuCommand } from "quipudb/quipu-command";
 import { afterAll, afterEach, beforeAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { ChildServer } from "@quipu/connectors/local-cluster/local-cluster";
 import { OnceSender } from "@quipu/connectors/outbox/once-sender";
+import { nameOf, PostgresLink } from "@quipu/connectors/outbox/postgres-link";
 import { PostgresRows, schema } from "@quipu/connectors/outbox/postgres-rows";
 import { nothingSettled } from "@quipu/connectors/outbox/row";
 import { serveTable, Waker } from "@quipu/connectors/outbox/serve-table";
@@ -206,6 +207,34 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     await there.end();
   });
 
+  test("a restored row that is older than the retention is refused, and runs if somebody retries it", async () => {
+    await pool.query(schema);
+    await pool.query("INSERT INTO quipu_outbox (command, created_at) VALUES ('INCR old', now() - interval '25 hours')");
+    await start();
+    await untilDone();
+    const { rows } = await pool.query("SELECT error FROM quipu_outbox");
+    expect(rows).toEqual([{ error: expect.stringMatching(/^IDEMPOTENCYEXPIRED /) }]);
+    expect(await client.run(["EXISTS", "old"])).toBe(0);
+    await pool.query("UPDATE quipu_outbox SET error = NULL");
+    await untilDone();
+    expect(await client.counter("old").get()).toBe(1n);
+  });
+
+  test("a physical copy of the database is served at the same time, but not beside Quipu 1.0.0", async () => {
+    const copies = await startPostgres({ hasReplica: true, isAsynchronous: true });
+    onTestFinished(() => copies.stop());
+    await copies.promote();
+    const links = copies.endpoints.map((address) => new PostgresLink({ address, name: "application" }));
+    onTestFinished(async () => void (await Promise.all(links.map((link) => link.close()))));
+    for (const link of links) await link.query(`${schema} INSERT INTO quipu_outbox (command) VALUES ('INCR copies')`);
+    const earlier = await client.lock((await nameOf(links[0] as PostgresLink, "quipu_outbox")).name);
+    for (const endpoint of copies.endpoints) await start(endpoint);
+    await until(async () => (await client.locks()).filter(({ state }) => state === "waiting").length === 2);
+    expect(await client.run(["EXISTS", "copies"])).toBe(0);
+    await earlier?.release();
+    await until(async () => (await client.counter("copies").get()) === 2n, takeOverMsMax);
+  });
+
   test("a table has one lock, also after a restore while it is served; another table has another one", async () => {
     const rows = new PostgresRows(address());
     onTestFinished(() => rows.close());
@@ -218,12 +247,12 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     );
     await pool.query("DROP TABLE quipu_outbox; ALTER TABLE copy RENAME TO quipu_outbox");
     expect(await rows.exchange(nothingSettled, 10)).toMatchObject([{ command: "INCR b" }]);
-    expect(await rows.name()).toBe(name);
+    expect(await rows.name()).toEqual(name);
     // The same address leads to another table: PostgreSQL looks into the schema of the user first.
     await pool.query("CREATE SCHEMA postgres; ALTER TABLE quipu_outbox SET SCHEMA postgres");
     onTestFinished(async () => void (await pool.query("DROP SCHEMA postgres CASCADE")));
-    expect(await rows.exchange(nothingSettled, 10)).toBeUndefined();
-    expect(await rows.name()).not.toBe(name);
+    await expect(rows.exchange(nothingSettled, 10)).rejects.toThrow("another table");
+    expect(await rows.name()).not.toEqual(name);
     expect(await rows.exchange(nothingSettled, 10)).toHaveLength(1);
   });
 

@@ -5,6 +5,7 @@
  * would leave an old version behind each time. PostgreSQL cannot remove those while any long transaction runs, such as
  * a report or pg_dump, and reads of the row would become slower by the second.
  */
+import { privateSql } from "./privileges.ts";
 
 export interface Tables {
   readonly schema: string;
@@ -84,6 +85,7 @@ export function creationOf(tables: Tables, hasSchema: boolean): string {
     `CREATE TABLE ${tables.blobs} (name text COLLATE "C" PRIMARY KEY, value bytea NOT NULL) WITH (${vacuum(50)})`,
     `ALTER TABLE ${tables.blobs} ALTER value SET STORAGE EXTERNAL`,
     appendFunction(tables),
+    privateSql(tableNames.map((name) => `"${tables.schema}".${name}`)),
   ];
   return `DO $quipu$ BEGIN ${steps.join(";\n")}; END $quipu$`;
 }

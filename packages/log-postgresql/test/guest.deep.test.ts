@@ -50,6 +50,14 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     expect(fingerprints.size).toBe(3);
   });
 
+  test("the database's default privileges do not open the tables", async () => {
+    const url = await newDatabase("generous");
+    await ask(url, "ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO PUBLIC");
+    await open({ endpoints: [url] }).createLog("a");
+    const readable = "relnamespace = 'quipu'::regnamespace AND has_table_privilege('public', oid, 'SELECT')";
+    expect(await ask(url, `SELECT relname FROM pg_class WHERE ${readable}`)).toEqual([]);
+  });
+
   test("appends to a renamed schema do not reach the one that has taken its name", async () => {
     await open({ schema: "taken" }).createLog("a");
     await ask(primary, "ALTER SCHEMA taken RENAME TO renamed");

@@ -3,6 +3,7 @@
  * changes`.
  */
 import { setTimeout as pause } from "node:timers/promises";
+import type { TableName } from "@quipu/connectors/outbox/postgres-link";
 import { type ErrorCode, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
@@ -31,8 +32,8 @@ const candidacyPauseMs = 1_000;
 
 export interface LeadWorkOptions {
   readonly client: Client;
-  /** Returns the name of the lock. Called again before each attempt to acquire it. */
-  readonly name: () => Promise<string>;
+  /** Returns the name for the locks. Called again before each attempt to acquire them. */
+  readonly name: () => Promise<TableName>;
   /** Does the leader's work. The signal aborts when the lock is lost or the process is stopping. */
   readonly work: (leadership: Lock, signal: AbortSignal) => Promise<void>;
   readonly log: Log;
@@ -88,20 +89,29 @@ export async function leadUntilStopped(
   await served.finally(watchSecrets([TrustedAuthorities.ofProcess()], { clock: new NodeClock(), log: options.log }));
 }
 
-/** Does the work whenever this process is the leader, until `signal` aborts. */
+/**
+ * Does the work whenever this process is the leader, until `signal` aborts. Each server has its own leader, because
+ * physical copies of a database have the same name (docs/design/interfaces.md#outbox). The leaders share the lock with
+ * the bare name, which excludes a process of Quipu 1.0.0.
+ */
 async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWorkOptions): Promise<void> {
+  const terms = { forMs: leaseMs, delayMs, signal };
+  const lead = async (table: TableName, leadership: Lock): Promise<void> => {
+    const shared = await client.lock(table.name, { ...terms, shared: true, waitMs: leaseMs });
+    if (shared === null) return onTrouble(`a process of an earlier version holds the lock ${table.name}`);
+    log.info({ token: String(leadership.token) }, "this process is active");
+    // oxlint-disable-next-line no-restricted-properties -- None is a timeout, and their controllers live as long.
+    const ends = AbortSignal.any([signal, leadership.signal, shared.signal]);
+    await work(leadership, ends).finally(() => shared[Symbol.asyncDispose]());
+    if (leadership.signal.aborted) log.warn({}, "this process lost its lock and is waiting to reacquire it");
+  };
   while (!signal.aborted) {
     try {
-      await client.lead(
-        await name(),
-        async (leadership) => {
-          log.info({ token: String(leadership.token) }, "this process is active");
-          // oxlint-disable-next-line no-restricted-properties -- Neither is a timeout, and their controllers live as long.
-          await work(leadership, AbortSignal.any([signal, leadership.signal]));
-          if (leadership.signal.aborted) log.warn({}, "this process lost its lock and is waiting to reacquire it");
-        },
-        { forMs: leaseMs, delayMs, signal, onError: ({ message }) => onTrouble(message) },
-      );
+      const table = await name();
+      await client.lead(`${table.name}@${table.server}`, (leadership) => lead(table, leadership), {
+        ...terms,
+        onError: ({ message }) => onTrouble(message),
+      });
     } catch (error) {
       if (signal.aborted) return;
       const isFinal =
@@ -140,4 +150,10 @@ export function checkDatabaseAddress(command: string, address: string | undefine
   if (address !== undefined && /^postgres(?:ql)?:\/\//.test(address)) return address;
   const text = `missing database address: quipu ${command} postgresql://user:password@host/database`;
   throw new QuipuError("INVALID_CONFIGURATION", text);
+}
+
+/** Logs the roles that have lost their privileges on a table. */
+export function tellRevoked(log: Log, roles: readonly string[]): void {
+  if (roles.length === 0) return;
+  log.warn({ roles }, "revoked what the database's default privileges had granted; GRANT what these roles need");
 }

@@ -22,7 +22,9 @@ Insert commands in your application's own transactions:
 Each command runs exactly once after the commit, in row order for each key, and
 its row is then deleted. A rejected or declined command keeps its row, with the
 reason in the error column. To keep a row and its reply, set the reference
-column. Rows of scripts are kept too.
+column. Rows of scripts are kept too. A row that is older than the retention of
+idempotency keys (24 hours) is rejected, because it may have run before a
+restore. To retry a rejected row, set its error to null.
 
 For failover, run it on several machines: only one is active at a time.
 

@@ -11,7 +11,14 @@ import { replyText, type ReplyValue } from "@quipu/protocol";
 import { respAddressOf } from "quipudb/admin/endpoint";
 import type { WatchOptions } from "quipudb-client";
 import { type Address, connectParsed, parseAddress, Pipeline } from "quipudb-client/pipeline";
-import { changesOf, checkDatabaseAddress, leadUntilStopped, type LeadWorkOptions, whenReachable } from "./lead-work.ts";
+import {
+  changesOf,
+  checkDatabaseAddress,
+  leadUntilStopped,
+  type LeadWorkOptions,
+  tellRevoked,
+  whenReachable,
+} from "./lead-work.ts";
 
 export interface ChangesOptions {
   readonly endpoint: string;
@@ -39,6 +46,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
   };
   try {
     await whenReachable(log, () => table.prepare(create));
+    tellRevoked(log, await whenReachable(log, () => table.makePrivate()));
     const onTrouble = changesOf((why) => log.warn({ why }, "changes are delayed"));
     const onWatchTrouble = changesOf((why) =>
       log.warn({ why }, "Quipu is not sending changes, so the table is falling behind"),
@@ -52,7 +60,7 @@ export async function runChanges(address: string, options: ChangesOptions): Prom
     const clock = new NodeClock();
     const work: LeadWorkOptions["work"] = (_, signal) =>
       followChanges({ ...source, table, prefix, signal, clock, pause, onTrouble });
-    const name = async (): Promise<string> => `${await table.name()}:${prefix}`;
+    const name: LeadWorkOptions["name"] = () => table.name().then((own) => ({ ...own, name: `${own.name}:${prefix}` }));
     await leadUntilStopped("quipu changes", { client, name, work, log, onTrouble }, close);
   } finally {
     await close();

@@ -8,7 +8,7 @@ import { createLog, type LogLevel } from "@quipu/platform/process/log";
 import { respAddressOf } from "quipudb/admin/endpoint";
 import type { Lock } from "quipudb-client";
 import { connectParsed, parseAddress, Pipeline } from "quipudb-client/pipeline";
-import { changesOf, checkDatabaseAddress, leadUntilStopped, whenReachable } from "./lead-work.ts";
+import { changesOf, checkDatabaseAddress, leadUntilStopped, tellRevoked, whenReachable } from "./lead-work.ts";
 
 export interface CommandsOptions {
   readonly endpoint: string;
@@ -39,7 +39,8 @@ export async function runOutbox(address: string | undefined, options: CommandsOp
     await whenReachable(log, async () => {
       if (options.create === true && (await rows.create())) log.info({}, "created the table quipu_outbox");
       // This throws if the table does not exist, which ends the command.
-      const table = await rows.name();
+      const { name: table } = await rows.name();
+      tellRevoked(log, await rows.makePrivate());
       const others = await rows.namesakes();
       if (others.length === 0) return;
       const text = "other schemas also have a quipu_outbox table, which this process ignores";

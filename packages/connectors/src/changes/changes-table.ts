@@ -6,21 +6,27 @@
  */
 import { randomUUID } from "node:crypto";
 import { QuipuError } from "@quipu/core";
+import { privateSql } from "@quipu/log-postgresql";
 import pg from "pg";
 import {
   changing,
   charactersLacking,
   hasAny,
+  nameOf,
   PostgresLink,
   requireAllRows,
-  tableNameSql,
+  requireSameTable,
+  type TableName,
 } from "../outbox/postgres-link.ts";
+import { makePrivate, markSql, type PrivateTables } from "../outbox/table-privileges.ts";
 
 // The table `quipu_changes`: the last value of each counter, for joins and reports. `quipu changes` keeps it up to
 // date.
 
 /** The PostgreSQL setting with which `quipu changes` marks its own transactions, so that the trigger ignores them. */
 const writerSetting = "quipu.writes_changes";
+
+const own: PrivateTables = { tables: ["quipu_changes", "quipu_changes_position"], column: "round" };
 
 /**
  * The SQL that creates the tables. `round` is internal to `quipu changes`: after it has read all counters again, rows
@@ -58,6 +64,8 @@ REVOKE ALL ON FUNCTION quipu_changes_refill FROM PUBLIC;
 CREATE TRIGGER quipu_changes_refill BEFORE INSERT OR UPDATE OF key, value, round OR DELETE OR TRUNCATE ON quipu_changes
   FOR EACH STATEMENT EXECUTE FUNCTION quipu_changes_refill();
 ALTER TABLE quipu_changes ENABLE ALWAYS TRIGGER quipu_changes_refill;
+${privateSql(own.tables, ["quipu_changes_refill()"])};
+${markSql(own)};
 `;
 
 export interface Progress {
@@ -85,6 +93,7 @@ export class ChangesTable {
   readonly #link: PostgresLink;
   readonly #prefix: string;
   readonly #onLeftOut: (key: string) => void;
+  #name: TableName | undefined;
   /** The version that the last write stored, and the one that the next write stores. */
   #version: string = randomUUID();
   #nextVersion: string = randomUUID();
@@ -122,22 +131,27 @@ WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill'
         "the table quipu_changes, its trigger quipu_changes_refill or the table quipu_changes_position is missing or disabled: run DROP TABLE IF EXISTS quipu_changes, and start again with --create";
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
-    for (const table of ["quipu_changes", "quipu_changes_position"]) await requireAllRows(this.#link, table);
+    for (const table of own.tables) await requireAllRows(this.#link, table);
+    requireSameTable(this.#name, await nameOf(this.#link, "quipu_changes"));
     // With overlapping prefixes, each process would delete the rows that the other has written last, because their
     // round differs.
-    const own = pg.escapeLiteral(this.#prefix);
+    const prefix = pg.escapeLiteral(this.#prefix);
     const [other] = await this.#link.query<{ readonly prefix: string }>(`SELECT prefix FROM quipu_changes_position
-WHERE prefix <> ${own} AND (starts_with(prefix, ${own}) OR starts_with(${own}, prefix))`);
+WHERE prefix <> ${prefix} AND (starts_with(prefix, ${prefix}) OR starts_with(${prefix}, prefix))`);
     if (other === undefined) return;
     const literal = pg.escapeLiteral(other.prefix);
-    const text = `the prefix ${own} overlaps with ${literal}, which is already in quipu_changes. Stop the process for that prefix, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
+    const text = `the prefix ${prefix} overlaps with ${literal}, which is already in quipu_changes. Stop the process for that prefix, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
 
   /** Returns the name that identifies this table in the name of its writers' lock. */
-  async name(): Promise<string> {
-    const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_changes"));
-    return row?.name ?? "quipu_changes";
+  async name(): Promise<TableName> {
+    return (this.#name = await nameOf(this.#link, "quipu_changes"));
+  }
+
+  /** See {@link makePrivate}. */
+  makePrivate(): Promise<readonly string[]> {
+    return makePrivate(this.#link, own);
   }
 
   /** Reads the position and round of the table, and adopts its version for this process's next write. */

@@ -6,6 +6,7 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { WatchEvent, WatchOptions } from "quipudb-client";
+import { PostgresAway } from "../outbox/postgres-link.ts";
 import type { ChangesTable, Progress, Values } from "./changes-table.ts";
 
 /** The maximum number of counters with unwritten changes. At this number, reading waits for the database. */
@@ -31,7 +32,10 @@ export interface FollowOptions {
   readonly onTrouble: (why: string | undefined) => void;
 }
 
-/** Keeps the table in sync with the counters. Resolves when `signal` aborts. */
+/**
+ * Keeps the table in sync with the counters. Resolves when `signal` aborts.
+ * @throws PostgresAway
+ */
 export async function followChanges(options: FollowOptions): Promise<void> {
   const { signal, table, pause, onTrouble } = options;
   while (!signal.aborted) {
@@ -124,7 +128,7 @@ async function follow(options: FollowOptions, { position, round }: Progress): Pr
   return isAsLeft ? { position: last, round } : undefined;
 }
 
-/** Retries `work` while the connection is lost. Resolves to undefined if `signal` aborts first. */
+/** Retries `work` while Quipu is away or PostgreSQL refuses it. Resolves to undefined if `signal` aborts first. */
 async function persistently<Result>(
   { signal, pause, onTrouble }: FollowOptions,
   work: () => Promise<Result>,
@@ -135,7 +139,8 @@ async function persistently<Result>(
       onTrouble(undefined);
       return result;
     } catch (error) {
-      if (!(error instanceof QuipuError) || error.code !== "CONNECTION_LOST") throw error;
+      if (!(error instanceof QuipuError) || error.code !== "CONNECTION_LOST" || error instanceof PostgresAway)
+        throw error;
       onTrouble(error.message);
       await pause(retryMs);
     }

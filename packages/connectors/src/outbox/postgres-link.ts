@@ -31,6 +31,12 @@ export interface PostgresLinkOptions {
   readonly answerTimeoutMs?: number;
 }
 
+/**
+ * PostgreSQL cannot be reached, or did not answer. The process then gives up its lock: another one may still reach the
+ * server, or serve the table on a restarted server under another lock.
+ */
+export class PostgresAway extends QuipuError {}
+
 /** One connection to PostgreSQL. After any failure the next query connects again. */
 export class PostgresLink {
   readonly #connect: () => Promise<Connection>;
@@ -44,10 +50,10 @@ export class PostgresLink {
   /**
    * Runs `text`, and resolves to the rows of its last statement. A commit that the synchronous standby has not
    * confirmed is a failure.
-   * @throws QuipuError CONNECTION_LOST, whatever the reason
+   * @throws QuipuError CONNECTION_LOST, whatever the reason; a {@link PostgresAway} unless the server refused `text`
    */
   async query<Row extends pg.QueryResultRow>(text: string): Promise<readonly Row[]> {
-    const connected = (this.#connection ??= this.#connect());
+    const connected = this.#connected();
     try {
       const connection = await connected;
       const result = (await connection.query<Row>(text)) as pg.QueryResult<Row> | readonly pg.QueryResult<Row>[];
@@ -59,8 +65,15 @@ export class PostgresLink {
       const isAnswered = cause instanceof pg.DatabaseError;
       connected.then((connection) => drop(connection, isAnswered)).catch(() => undefined);
       const why = cause instanceof QuipuError ? cause.message : `PostgreSQL: ${(cause as Error).message}`;
-      throw new QuipuError("CONNECTION_LOST", why, { cause });
+      const isRefused = isAnswered && !/^(?:08|57P)/.test(cause.code ?? "");
+      throw new (isRefused ? QuipuError : PostgresAway)("CONNECTION_LOST", why, { cause });
     }
+  }
+
+  /** Replaces a connection that was lost while it was idle. */
+  #connected(): Promise<Connection> {
+    const kept = this.#connection?.then((connection) => (connection.isLost ? this.#connect() : connection));
+    return (this.#connection = kept ?? this.#connect());
   }
 
   async close(): Promise<void> {
@@ -141,14 +154,32 @@ export function hasAny(text: string, characters: ReadonlySet<string>): boolean {
   return characters.size > 0 && Array.from(text).some((character) => characters.has(character));
 }
 
-// Identifies a PostgreSQL table by a name, for the lock of the processes that work on it.
+// Identifies a PostgreSQL table, for the lock of the processes that work on it.
+
+export interface TableName {
+  /** The same for every address of the table, after a restore into the same database, and on each physical copy. */
+  readonly name: string;
+  /** The start time of the server, which tells physical copies apart. */
+  readonly server: string;
+}
+
+/** Returns the query for a {@link TableName}. */
+export function tableNameSql(table: string): string {
+  return `SELECT format('${table}:%s:%s:%s', current_database(), system_identifier, relnamespace::regnamespace) AS name,
+  (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint::text AS server
+FROM pg_control_system(), pg_class WHERE pg_class.oid = '${table}'::regclass`;
+}
+
+export async function nameOf(link: Pick<PostgresLink, "query">, table: string): Promise<TableName> {
+  const [row] = await link.query<TableName>(tableNameSql(table));
+  return row as TableName;
+}
 
 /**
- * Returns the query for the table's name. The name is the same for every address of the table, on a promoted standby,
- * and after a restore into the same database. A copy elsewhere has another name, so that other processes can work on it
- * at the same time.
+ * Checks that the address still leads to the table whose lock this process has taken, if it has taken one.
+ * @throws PostgresAway otherwise
  */
-export function tableNameSql(table: string): string {
-  return `SELECT format('${table}:%s:%s:%s', current_database(), system_identifier, relnamespace::regnamespace) AS name
-FROM pg_control_system(), pg_class WHERE pg_class.oid = '${table}'::regclass`;
+export function requireSameTable(locked: TableName | undefined, { name, server }: TableName): void {
+  if (locked === undefined || (locked.name === name && locked.server === server)) return;
+  throw new PostgresAway("CONNECTION_LOST", "PostgreSQL has restarted, or the address leads to another table");
 }

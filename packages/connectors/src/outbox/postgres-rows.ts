@@ -1,18 +1,30 @@
 /** The rows of `quipu_outbox`. */
 import { QuipuError } from "@quipu/core";
+import { privateSql } from "@quipu/log-postgresql";
 import pg from "pg";
-import { changing, charactersLacking, PostgresLink, requireAllRows, tableNameSql } from "./postgres-link.ts";
+import {
+  changing,
+  charactersLacking,
+  nameOf,
+  PostgresLink,
+  requireAllRows,
+  requireSameTable,
+  type TableName,
+  tableNameSql,
+} from "./postgres-link.ts";
 import type { CommandRow, Settled } from "./row.ts";
+import { makePrivate, markSql, type PrivateTables } from "./table-privileges.ts";
 
 // The table `quipu_outbox`. An application inserts commands in its own transactions; `quipu outbox` runs them and
-// deletes their rows, or writes the result into them. docs/design/interfaces.md#outbox,
-// docs/design/interfaces.md#outbox.
+// deletes their rows, or writes the result into them. docs/design/interfaces.md#outbox.
 
 /** The longest command. It is limited because the commands of a thousand rows are in memory together. */
 const commandCharactersMax = 65_536;
 
 /** The condition for rows whose command is still to be run. */
 const isOpenSql = "error IS NULL AND done_at IS NULL";
+
+const own: PrivateTables = { tables: ["quipu_outbox"], column: "once" };
 
 /**
  * The SQL that creates the table.
@@ -43,12 +55,17 @@ COMMENT ON COLUMN quipu_outbox.reference IS 'Your own id. A row that has one sta
 COMMENT ON COLUMN quipu_outbox.error IS 'Why the command was refused. Set it to null to try again';
 CREATE INDEX quipu_outbox_open ON quipu_outbox (id) WHERE ${isOpenSql};
 CREATE INDEX quipu_outbox_reference ON quipu_outbox (reference) WHERE reference IS NOT NULL;
+${privateSql(own.tables)};
+${markSql(own)};
 `;
 
 const name = "quipu outbox";
 
-/** The interval between checks for row-level security, which somebody may switch on while this process runs. */
-const securityCheckMs = 1_000;
+/** The interval between checks of the table. Somebody may switch on row-level security while this process runs. */
+const checkIntervalMs = 1_000;
+
+/** After an exchange that is faster than this, a statement may have more rows. */
+const quickMs = 1_000;
 
 /** The result for a row that stays in the table. Null is stored as NULL. */
 interface Kept {
@@ -57,19 +74,38 @@ interface Kept {
   readonly reply: string | null;
 }
 
+/** The key for the retry of a refused row: a UUID of version 8 that begins with the time of the refusal. */
+const retryKeySql = `overlay(replace(gen_random_uuid()::text, '-', '')
+      PLACING lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0') || '8' FROM 1)::uuid`;
+const isRetrySql = "substr(once::text, 15, 1) = '8'";
+const refusedAtSql = "to_timestamp(('x' || left(replace(once::text, '-', ''), 12))::bit(48)::bigint / 1000.0)";
+
+/**
+ * Returns the earliest time at which a row without `sent_at` may have been sent: the database may be a backup from
+ * before that. Quipu refuses the row if it would have forgotten its key by now (P4).
+ *
+ * For a retry, that is the time of the refusal, unless this process `isUpToDate` and so sees the retry arrive.
+ */
+function earliestSendingSql(isUpToDate: boolean): string {
+  const retry = isUpToDate ? "clock_timestamp()" : refusedAtSql;
+  return `least(clock_timestamp(), greatest('epoch', CASE WHEN ${isRetrySql} THEN ${retry} ELSE created_at END))`;
+}
+
 /**
  * Returns one message, and so one commit, that deletes the finished rows, writes the results into those that stay, and
- * takes the next ones.
+ * takes the next ones. A message with several statements cannot have parameters.
  *
  * Only one process has rows in progress, so an open row that another process has taken was left behind, and is taken
  * too. `once` identifies rows, because a restored database reuses ids.
  *
  * Deleted rows stay in the index until the next vacuum. Only a plain index scan marks them as dead, so that the next
- * scan skips them quickly; therefore the other kinds of scan are disabled. `SET LOCAL` ends with the message, even
- * behind a proxy. A message with several statements cannot have parameters.
+ * scan skips them quickly. Therefore the other kinds of scan are disabled, but only for the search, because the
+ * application's triggers run in the statement that follows.
  */
-function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: number): string {
-  const ids = (rows: readonly CommandRow[]): string => `'{${rows.map(({ id }) => id).join()}}'::bigint[]`;
+function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: number, isUpToDate: boolean): string {
+  // The planner cannot see the length of such an array, and so always looks its ids up in the index.
+  const hidden = (array: string): string => `ARRAY(SELECT unnest(${array}::bigint[]))`;
+  const ids = (rows: readonly CommandRow[]): string => hidden(`'{${rows.map(({ id }) => id).join()}}'`);
   const keys = (rows: readonly CommandRow[]): string => `'{${rows.map(({ once }) => once).join()}}'::uuid[]`;
   const keptRows = kept.map(({ row }) => row);
   const texts = (column: "error" | "reply"): string =>
@@ -77,41 +113,50 @@ function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: 
   return `${changing}
 SET LOCAL enable_seqscan = off;
 SET LOCAL enable_bitmapscan = off;
+SELECT FROM set_config('quipu.next', ARRAY(
+  SELECT id FROM quipu_outbox
+  WHERE ${isOpenSql} AND once <> ALL (${keys([...done, ...keptRows])})
+  ORDER BY id LIMIT ${limit}
+)::text, true);
+SET LOCAL enable_seqscan = DEFAULT;
+SET LOCAL enable_bitmapscan = DEFAULT;
 WITH done AS (
   DELETE FROM quipu_outbox WHERE id = ANY (${ids(done)}) AND once = ANY (${keys(done)})
 ), kept AS (
   UPDATE quipu_outbox AS c SET error = r.error, reply = r.reply::jsonb,
     done_at = CASE WHEN r.error IS NULL THEN clock_timestamp() END,
     sent_at = CASE WHEN r.error IS NULL THEN c.sent_at END,
-    once = CASE WHEN r.error IS NULL THEN c.once ELSE gen_random_uuid() END
+    once = CASE WHEN r.error IS NULL THEN c.once ELSE ${retryKeySql} END
   FROM unnest(${keys(keptRows)}, ${texts("error")}, ${texts("reply")}) AS r (once, error, reply)
-  WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once
+  WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once AND c.done_at IS NULL
 )
-UPDATE quipu_outbox SET sent_at = coalesce(sent_at, clock_timestamp())
-WHERE id = ANY (ARRAY(
-  SELECT id FROM quipu_outbox
-  WHERE ${isOpenSql} AND once <> ALL (${keys([...done, ...keptRows])})
-  ORDER BY id LIMIT ${limit}
-)) AND ${isOpenSql}
-RETURNING id, once, command, sent_at, reference IS NOT NULL AS has_reference, (${tableNameSql("quipu_outbox")}) AS name`;
+UPDATE quipu_outbox SET sent_at = coalesce(sent_at, ${earliestSendingSql(isUpToDate)})
+WHERE id = ANY (${hidden("current_setting('quipu.next')")}) AND ${isOpenSql}
+RETURNING id, once, command, reference IS NOT NULL AS has_reference,
+  floor(extract(epoch FROM sent_at) * 1000)::bigint AS sent_at_ms,
+  (SELECT to_json(t) FROM (${tableNameSql("quipu_outbox")}) AS t) AS "table"`;
 }
 
 interface TableRow {
   readonly id: string;
   readonly once: string;
   readonly command: string;
-  readonly sent_at: Date;
+  /** Not a timestamp, whose text depends on the session's DateStyle. */
+  readonly sent_at_ms: string;
   readonly has_reference: boolean;
-  /** The name of the table, from `tableNameSql`. */
-  readonly name: string;
+  readonly table: TableName;
 }
 
 export class PostgresRows {
   readonly #link: PostgresLink;
   readonly #vacuumLink: PostgresLink;
   readonly #vacuum: Vacuum;
-  #name: string | undefined;
+  #name: TableName | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
+  /** True if this process has taken all open rows, and has not lost sight of the table since. */
+  #isUpToDate = false;
+  /** The most rows for one statement. It falls after a failure, so that slow triggers fit into the timeouts. */
+  #rowsMax = Number.POSITIVE_INFINITY;
 
   constructor(address: string) {
     this.#link = new PostgresLink({ address, name });
@@ -131,15 +176,19 @@ export class PostgresRows {
    * Returns the name that identifies the table in the lock of the processes that serve it.
    * @throws QuipuError INVALID_CONFIGURATION if there is no table, or this role cannot see all its rows
    */
-  async name(): Promise<string> {
+  async name(): Promise<TableName> {
     if (!(await this.#exists())) {
       const text = "the quipu_outbox table does not exist: add --create, or put the output of --schema in a migration";
       throw new QuipuError("INVALID_CONFIGURATION", text);
     }
     await requireAllRows(this.#link, "quipu_outbox");
-    const [row] = await this.#link.query<{ readonly name: string }>(tableNameSql("quipu_outbox"));
-    this.#name = row?.name ?? "quipu_outbox";
-    return this.#name;
+    this.#isUpToDate = false;
+    return (this.#name = await nameOf(this.#link, "quipu_outbox"));
+  }
+
+  /** See {@link makePrivate}. */
+  makePrivate(): Promise<readonly string[]> {
+    return makePrivate(this.#link, own);
   }
 
   /**
@@ -156,25 +205,35 @@ export class PostgresRows {
   /**
    * Stores the results in `settled`, and takes up to `limit` rows, in the order of their ids. It can be retried after a
    * failure.
-   *
-   * Resolves to undefined if the address leads to another table than when {@link PostgresRows.name} was called. Other
-   * processes may serve that table under its own lock.
+   * @throws PostgresAway also if the address leads to another table or server than when {@link PostgresRows.name} was
+   * called. Other processes may serve that table under its own lock.
    */
-  async exchange(settled: Settled, limit: number): Promise<readonly CommandRow[] | undefined> {
-    if (performance.now() - this.#checkedAtMs >= securityCheckMs) {
+  async exchange(settled: Settled, limit: number): Promise<readonly CommandRow[]> {
+    const wasUpToDate = this.#isUpToDate;
+    this.#isUpToDate = false;
+    if (performance.now() - this.#checkedAtMs >= checkIntervalMs) {
       await requireAllRows(this.#link, "quipu_outbox");
+      requireSameTable(this.#name, await nameOf(this.#link, "quipu_outbox"));
       this.#checkedAtMs = performance.now();
     }
-    const kept = await this.#storable(settled);
-    const rows = await this.#link.query<TableRow>(exchangeSql(settled.done, kept, limit));
-    this.#vacuum.deleted(settled.done.length + kept.length);
-    if (this.#name !== undefined && rows.some(({ name: current }) => current !== this.#name)) return undefined;
+    const startMs = performance.now();
+    const done = [...settled.done];
+    const kept = [...(await this.#storable(settled))];
+    while (done.length + kept.length > this.#rowsMax) {
+      const some = done.splice(0, this.#rowsMax);
+      await this.#send(some, kept.splice(0, this.#rowsMax - some.length), 0, false);
+    }
+    const rowsMax = Math.min(limit, this.#rowsMax);
+    const rows = await this.#send(done, kept, rowsMax, wasUpToDate);
+    if (performance.now() - startMs < quickMs) this.#rowsMax *= 2;
+    if (rows[0] !== undefined) requireSameTable(this.#name, rows[0].table);
+    this.#isUpToDate = wasUpToDate || rows.length < rowsMax;
     return rows
-      .map(({ id, once, command, sent_at, has_reference }) => ({
+      .map(({ id, once, command, sent_at_ms, has_reference }) => ({
         id,
         once,
         command,
-        sentAtMs: sent_at.getTime(),
+        sentAtMs: Number(sent_at_ms),
         hasReference: has_reference,
       }))
       .sort((one, other) => (BigInt(one.id) < BigInt(other.id) ? -1 : 1));
@@ -182,6 +241,22 @@ export class PostgresRows {
 
   async close(): Promise<void> {
     await Promise.all([this.#link.close(), this.#vacuumLink.close()]);
+  }
+
+  async #send(
+    done: readonly CommandRow[],
+    kept: readonly Kept[],
+    limit: number,
+    isUpToDate: boolean,
+  ): Promise<readonly TableRow[]> {
+    try {
+      const rows = await this.#link.query<TableRow>(exchangeSql(done, kept, limit, isUpToDate));
+      this.#vacuum.deleted(done.length + kept.length);
+      return rows;
+    } catch (error) {
+      this.#rowsMax = Math.ceil(Math.max(done.length + kept.length, limit, 1) / 4);
+      throw error;
+    }
   }
 
   /** Replaces the characters in errors and replies that the database cannot store with question marks. */

@@ -6,7 +6,7 @@ export interface CommandRow {
   /** The idempotency key. */
   readonly once: string;
   readonly command: string;
-  /** The time at which a process first took this row, by the clock of the database. */
+  /** The earliest time at which a process may have sent this row, by the clock of the database. */
   readonly sentAtMs: number;
   /** True if the application has given the row its own id, and wants to read the result. */
   readonly hasReference: boolean;

@@ -2,6 +2,7 @@
 import { type Clock, QuipuError, withTimeout } from "@quipu/core";
 import type { Fence } from "quipudb-client";
 import type { OnceSender, Sent } from "./once-sender.ts";
+import { PostgresAway } from "./postgres-link.ts";
 import type { PostgresRows } from "./postgres-rows.ts";
 import { type CommandRow, nothingSettled, type Settled } from "./row.ts";
 
@@ -27,16 +28,13 @@ const rowsPerExchange = 1000;
  */
 const rowsPerExchangeMax = 5000;
 
-/**
- * The pause between attempts. A database restart or failover takes seconds, and so does the election of a shard's
- * leader.
- */
+/** The pause between attempts. The election of a shard's leader takes seconds. */
 const retryMs = 200;
 
 /**
  * Serves the table. Resolves when `signal` aborts and the results so far are stored, when another process has the lock
- * of `fence`, or when the lock must be released and acquired again, for example because the address leads to another
- * table.
+ * of `fence`, or when the lock must be released and acquired again.
+ * @throws PostgresAway
  */
 export async function serveTable(service: TableService, fence: Fence, signal: AbortSignal): Promise<void> {
   const { sender, waker, pause, onSettled } = service;
@@ -63,10 +61,7 @@ export async function serveTable(service: TableService, fence: Fence, signal: Ab
   if (settled !== nothingSettled) await service.rows.exchange(settled, 0).catch(ignoreLoss);
 }
 
-/**
- * Retries the exchange until the database answers. Resolves to undefined if `signal` aborts first, or if the address
- * leads to another table than that of the lock.
- */
+/** Retries the exchange while the database refuses it. Resolves to undefined if `signal` aborts first. */
 async function exchange(
   { rows, pause, onTrouble }: TableService,
   settled: Settled,
@@ -76,10 +71,10 @@ async function exchange(
   while (!signal.aborted) {
     try {
       const taken = await rows.exchange(settled, limit);
-      if (taken?.length === 0) onTrouble(undefined);
+      if (taken.length === 0) onTrouble(undefined);
       return taken;
     } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
+      if (!(error instanceof QuipuError) || error instanceof PostgresAway) throw error;
       onTrouble(error.message);
       await pause(retryMs);
     }
