@@ -2,9 +2,9 @@
  * Sends the commands of rows to Quipu, each with the idempotency key of its row, and retries them until they are
  * answered.
  *
- * `AT` says when the row was first sent. So if Quipu has forgotten the key since, it refuses the command instead of
- * running it twice. `Q.FENCE` refuses the command if another process has taken the table's lock
- * (docs/design/interfaces.md#outbox).
+ * `AT` is the earliest time at which the row may have been sent. So if Quipu could have forgotten the key since, it
+ * refuses the command instead of running it twice. `Q.FENCE` refuses the command if another process has taken the
+ * table's lock (docs/design/interfaces.md#outbox).
  */
 import { type Clock, namedResult, redisErrorText, sleep } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
@@ -256,7 +256,7 @@ const tooLongText =
 
 function errorOf({ code, text }: ReplyError): string {
   return code === "IDEMPOTENCYEXPIRED"
-    ? `${text}. It was sent before, and Quipu no longer knows whether it was applied: check the counter, then delete this row or set its error to null`
+    ? `${text}. The row is too old for Quipu to know whether it was applied, as after a restore of PostgreSQL: check the counter, then delete this row or set its error to null`
     : text;
 }
 
