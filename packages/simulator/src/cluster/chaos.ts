@@ -47,6 +47,8 @@ export interface ChaosOptions {
 
 const perTenThousand = 10_000;
 const wallJumpsMs = [-3_600_000, -2_500, -40, 40, 2_500, 600_000] as const;
+/** Longer than holds and locks last, so that adopting the jump ends them. */
+const suspendMs = 90_000;
 /** The shortest pause: a long garbage collection. */
 const pauseUsMin = 1_000;
 /** The longest time for which a flapping link stays up or down. */
@@ -449,6 +451,11 @@ export class Chaos {
       // Each machine has an error of its own. A majority whose clocks agree to the second is trusted, by design.
       const byMs = strayMs + host.node * straysApartMs;
       return host.wall.stray(random.chance(2, 3) ? byMs : -byMs, random.below(strayUsMax));
+    }
+    if (random.chance(1, 4)) {
+      host.met("all wall clocks jump, as after a suspend");
+      for (const each of this.#options.hosts) each.wall.jump(suspendMs);
+      return;
     }
     const byMs = wallJumpsMs[random.below(wallJumpsMs.length)] as number;
     host.met(byMs < 0 ? "wall clock set back" : "wall clock set forward");
