@@ -59,3 +59,15 @@ test.each([
     clock.advance(10_000);
   }
 });
+
+test("a nearly full datastore keeps the log of an archiver through a long round, until it stores nothing for a minute", () => {
+  const [kept, clock] = setUp(() => true);
+  let progressMs = 0;
+  kept.add(0, { position: 7, recordBytesBefore: 0, progressMs: () => progressMs });
+  const limits = [true, true, true, true, false, false].map((hasStored) => {
+    clock.advance(31_000);
+    if (hasStored) progressMs = clock.monotonicMs();
+    return kept.limitOf(0, { position: 9, recordBytes: 0 });
+  });
+  expect(limits).toEqual([7, 7, 7, 7, 7, Infinity]);
+});

@@ -195,6 +195,8 @@ export class LogArchiver {
   #archivedMs: number;
   /** The time since which every round has failed. Undefined if the last round succeeded. */
   #failingSinceMs: number | undefined;
+  /** The time at which a piece was last stored. Those of failing rounds don't count, because they free nothing. */
+  progressMs: number | undefined;
   gaps = 0;
 
   constructor(options: LogArchiverOptions) {
@@ -452,6 +454,7 @@ export class LogArchiver {
         await sink.write(shard, { after, end: last }, piece.chunks, piece.tag);
         if (this.#isGivenUp) throw new QuipuError("SHUTTING_DOWN", "the server is stopping");
         note({ after, end: last });
+        if (this.#failingSinceMs === undefined) this.progressMs = clock.monotonicMs();
       } else if (after === 0 && isLogBeginning(last)) note({ after, end: last });
       // An empty range shows the other replicas what the leader lacks, also if no record follows.
       else if (isLeader && last <= end) note({ after: last, end: last });

@@ -26,6 +26,8 @@ interface KeptLog {
   /** True for a backup, which keeps one position throughout and ends by itself. Other readers move theirs forward. */
   readonly isFixed?: boolean | undefined;
   readonly isAbandoned?: (() => boolean) | undefined;
+  /** Returns when the reader last stored something. The archiver moves its positions only after a whole round. */
+  readonly progressMs?: (() => number | undefined) | undefined;
   /** The time since which this position has kept records in a nearly full datastore. */
   blocksSinceMs?: number | undefined;
 }
@@ -116,11 +118,12 @@ export class KeptLogs {
     return applied.recordBytes - recordBytesBefore <= bytesMax && !this.#blocksForTooLong(kept, applied);
   }
 
-  /** Once true, it stays true. Otherwise the same position would fill the datastore again after each trim. */
+  /** It stays true until the reader makes progress. Otherwise the same position would fill the datastore again after each trim. */
   #blocksForTooLong(kept: KeptLog, applied: AppliedLog): boolean {
     const { clock, isNearlyFull } = this.#options;
     const nowMs = clock.monotonicMs();
-    if (nowMs - (kept.blocksSinceMs ?? nowMs) >= blockingMsMax) return true;
+    const stuckSinceMs = Math.max(kept.blocksSinceMs ?? nowMs, kept.progressMs?.() ?? -Infinity);
+    if (nowMs - stuckSinceMs >= blockingMsMax) return true;
     const isBlocking = kept.isFixed !== true && kept.position < applied.position && isNearlyFull();
     kept.blocksSinceMs = isBlocking ? (kept.blocksSinceMs ?? nowMs) : undefined;
     return false;

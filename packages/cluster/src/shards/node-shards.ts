@@ -516,6 +516,7 @@ export class NodeShards implements ShardSet {
       recordBytesBefore: this.#appliedOf(shard).recordBytes,
       bytesMax,
       isFixed: reader === "backup",
+      progressMs: reader === "archiver" ? () => this.#archiver?.progressMs : undefined,
       isAbandoned,
     });
   }
@@ -618,6 +619,7 @@ export function watchedShards(shards: NodeShards, cluster?: string): WatchedShar
  * without a trim.
  */
 interface ArchiveNeeds {
+  readonly progressMs?: number | undefined;
   mayDrop(shard: number, upTo: number): boolean;
   requestLeave(shard: number): boolean;
 }
