@@ -5,7 +5,7 @@ import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/proc
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { ask, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
+import { ask, datastoreFlags, eventually, Load, startInDatastore, statusOf, urlOf } from "./service-processes.ts";
 
 /** The node has not applied all of its records yet. */
 async function beganAboveSnapshot(server: ChildServer): Promise<boolean> {
@@ -65,4 +65,18 @@ describe.skipIf(missing !== undefined)("a cluster in ZooKeeper", () => {
       expect(await ask(three, "GET", "large-2")).toHaveLength(600_000);
     },
   );
+
+  test("no cluster is founded or joined on a release that loses data, or in the open", async () => {
+    const accepted = urlOf("zookeeper", zooKeeper.endpoints, "/guarded");
+    const plain = accepted.replace(/\?.*/, "");
+    const init = (url: string, ...flags: string[]) => runCli(["cluster", "init", "--datastore", url, ...flags]);
+    expect((await init(plain)).stderr).toContain("can lose acknowledged changes");
+    // This address is not loopback, but leads to the same servers.
+    const remote = accepted.replaceAll("127.0.0.1", "0.0.0.0");
+    expect((await init(remote)).stderr).toContain("add a user and a password, or accept the risk with --insecure");
+    expect((await init(remote, "--insecure")).stdout).toContain("was created");
+    const ports = ["--resp-port", "0", "--http-port", "0"];
+    const { code, stderr } = await runCli(["start", ...ports, ...(await datastoreFlags(plain))]);
+    expect([code, stderr]).toEqual([2, expect.stringContaining("?allow-data-loss=true")]);
+  });
 });

@@ -51,7 +51,6 @@ test("by default, the server listens on the fixed ports of this machine only", (
     changeSettings: [],
     webhookSecrets: [],
     etcdQuotaMebibytes: 2048,
-    etcdHistorySeconds: 300,
     checkpointSeconds: 5,
     trustClock: false,
     logLevel: "info",

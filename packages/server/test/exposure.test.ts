@@ -30,6 +30,9 @@ test.each([
   [{ datastore, tls }, /^the node has no cluster secret of its own/],
   [{ datastore: "etcd://127.0.0.1,10.0.0.7", tls }, /no cluster secret/],
   [{ datastore: "postgres://quipu@localhost/shop", tls, bind: "0.0.0.0" }, /no cluster secret/],
+  [{ ...secret, tls, datastore: "etcd://10.0.0.7" }, /data in etcd. Either set --datastore-tls DIR, or/],
+  [{ ...secret, tls, datastore: "zookeeper://q:pw@10.0.0.7" }, /Either set --datastore-tls DIR, or/],
+  [{ ...secret, tls, datastore: "zookeeper://10.0.0.7", "datastore-tls": tls }, /Either add a user and a password/],
 ])("case %# needs --insecure, except in an unfinished upgrade", (flags, reason) => {
   for (const level of [undefined, 3]) expect(() => exposureOf(flags).admit(level)).toThrow(reason);
   const old = exposureOf(flags);
@@ -46,6 +49,8 @@ test.each([
   { ...secret, datastore, bind: "0.0.0.0", tls },
   { ...secret, join: "10.0.0.2:7381", "peer-tls": tls },
   { datastore, "peer-bind": "127.0.0.1" },
+  { ...secret, tls, datastore: "etcd://10.0.0.7", "datastore-tls": tls },
+  { ...secret, tls, datastore: "zookeeper://q:pw@10.0.0.7", "datastore-tls": tls },
 ])("case %# is protected", (flags) => {
   const exposure = exposureOf(flags);
   expect([exposure.admit(undefined), exposure.risk]).toEqual([undefined, undefined]);
@@ -61,6 +66,14 @@ test.each([
   const trial = exposureOf(flags);
   expect([trial.admit(undefined), trial.risk]).toEqual(["127.0.0.1", undefined]);
   expect(exposureOf(flags).admit(2)).toBeUndefined();
+});
+
+test("a datastore that loses data is refused even with --insecure, except in an unfinished upgrade", () => {
+  const lossy = (): Exposure =>
+    Object.assign(exposureOf({ datastore: "zookeeper://localhost", insecure: true }), { datastoreRisk: "it is lossy" });
+  for (const level of [undefined, 3]) expect(() => lossy().admit(level)).toThrow("it is lossy");
+  const old = lossy();
+  expect([old.admit(2), old.risk]).toEqual([undefined, "it is lossy"]);
 });
 
 test("a new server that is exposed does not start", async () => {

@@ -6,12 +6,15 @@ import { invariant, QuipuError } from "@quipu/core";
 import { type DatastoreAccess, withConnection } from "quipudb/backup/datastore-connection";
 import { restoreInto, type RestoreIntoOptions } from "quipudb/backup/restore-into";
 import { datastoreSettings, parseDatastoreUrl } from "quipudb/config/datastore-url";
+import { linkRiskOf } from "quipudb/config/exposure";
+import { settings } from "quipudb/config/settings";
 import { withTemporaryWorkspace } from "./interrupt.ts";
 import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 
 export interface DatastoreFlags {
   readonly datastore?: string;
   readonly datastoreTls?: string;
+  readonly insecure?: boolean;
 }
 
 export type Restore = (
@@ -40,7 +43,11 @@ export function datastoreOf(flags: DatastoreFlags): DatastoreAccess | undefined 
     passwordFile: env["QUIPU_DATASTORE_PASSWORD_FILE"],
     tls,
   };
-  return { datastore, service: datastoreSettings(datastore, secrets), onWaiting };
+  const service = datastoreSettings(datastore, secrets);
+  const isInsecure = flags.insecure ?? settings.insecure.type(env["QUIPU_INSECURE"] || false, "QUIPU_INSECURE");
+  const risk = isInsecure === true ? undefined : linkRiskOf(service);
+  if (risk !== undefined) throw new QuipuError("INVALID_CONFIGURATION", risk);
+  return { datastore, service, onWaiting };
 }
 
 /** Returns the start of the command that runs a node in `place`, which is a directory or a URL without its password. */

@@ -22,7 +22,8 @@ export function divergenceOption(): Option {
 export function datastoreOptions(command: Command, help: string): Command {
   return command
     .option("--datastore <URL>", `${help} (QUIPU_DATASTORE; password in QUIPU_DATASTORE_PASSWORD)`)
-    .option("--datastore-tls <DIR>", "directory with the datastore's ca.crt (QUIPU_DATASTORE_TLS)");
+    .option("--datastore-tls <DIR>", "directory with the datastore's ca.crt (QUIPU_DATASTORE_TLS)")
+    .option("--insecure", "allow etcd or ZooKeeper on other machines without TLS or a user (QUIPU_INSECURE)");
 }
 
 export function restoreCommand(): Command {

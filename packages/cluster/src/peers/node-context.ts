@@ -69,6 +69,8 @@ export const featureLevelOfChoice = 3;
 export interface ExposurePort {
   /** What others could read, and what the operator has to do. Undefined if nothing is at risk, or the risk is accepted. */
   readonly risk: string | undefined;
+  /** The node sets it to its datastore's `ExternalService.risk` before it asks to be admitted. */
+  datastoreRisk?: string | undefined;
   /**
    * Lets the node run in a cluster at this feature level, which is undefined for a new one. Returns the host on which it
    * has to listen for peers, or undefined for that of its settings. Throws PUBLIC_BIND_REFUSED.

@@ -71,6 +71,8 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   const onHeadRead = (log: string, read: Promise<unknown>): void =>
     void (isMetadataLog(log) && entry.health.datastoreReads.time(read));
   const engine = { ...entry.engine, onRefusal: writes.onRefusal, onHeadRead };
+  const risk = await untilAnswered({ ...options, onWaiting }, async () => await entry.service.risk?.());
+  if (options.exposure !== undefined) options.exposure.datastoreRisk = risk;
   // A node that a new cluster would refuse must neither found one, nor choose its secret.
   const root = await untilAnswered({ ...options, onWaiting }, () => rootRegister(entry.service).get());
   if (root === undefined || root.secretHashes?.length === 0) options.admit(undefined);

@@ -6,9 +6,11 @@ import { type ExposurePort, featureLevelOfChoice } from "@quipu/cluster";
 import { isLoopback, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
+import type { ServiceSettings } from "./datastore-url.ts";
 import type { Configuration } from "./settings.ts";
 
 export class Exposure implements ExposurePort {
+  datastoreRisk: string | undefined;
   readonly #configuration: Configuration;
   readonly #log: Pick<Log, "warn">;
   /** Set once the node may run. It is not asked again, so the promotion of a standby cannot fail here. */
@@ -20,7 +22,12 @@ export class Exposure implements ExposurePort {
   }
 
   get risk(): string | undefined {
-    return riskOf(this.#configuration, this.#admitted?.peerHost ?? this.#configuration.cluster?.listen.host);
+    const { cluster, service, insecure } = this.#configuration;
+    return (
+      this.datastoreRisk ??
+      riskOf(this.#configuration, this.#admitted?.peerHost ?? cluster?.listen.host) ??
+      (insecure || service === undefined ? undefined : linkRiskOf(service))
+    );
   }
 
   admit(featureLevel: number | undefined): string | undefined {
@@ -35,6 +42,7 @@ export class Exposure implements ExposurePort {
       this.#log.warn({}, `the upgrade cannot be finished while ${risk}`);
       return undefined;
     }
+    if (risk === this.datastoreRisk) throw new QuipuError("INVALID_CONFIGURATION", risk);
     if (namesOnlyLoopback(this.#configuration)) return "127.0.0.1";
     throw new QuipuError("PUBLIC_BIND_REFUSED", risk);
   }
@@ -66,19 +74,33 @@ function riskOf({ insecure, bind, tls, cluster }: Configuration, peerHost: strin
   return `the node ${problems.join(". It also ")}. Either ${choices}`;
 }
 
+/** Describes what others could read of an etcd or a ZooKeeper on another machine, and what to do. */
+export function linkRiskOf(service: ServiceSettings): string | undefined {
+  const { engine, login, tls } = service;
+  if (engine === "postgresql" || isLocal(service)) return undefined;
+  const remedies = [
+    ...(tls === undefined ? ["set --datastore-tls DIR"] : []),
+    // Without a user, ZooKeeper gives every client all rights on the nodes that Quipu creates.
+    ...(engine === "zookeeper" && login === undefined ? ["add a user and a password"] : []),
+  ];
+  if (remedies.length === 0) return undefined;
+  const what = `others on the network can read and change the data in ${engine}`;
+  return `${what}. Either ${remedies.join(" and ")}, or accept the risk with --insecure`;
+}
+
 function isRequired(files: CertificateFiles | undefined): boolean {
   return files !== undefined && !files.isOptional;
 }
 
 /** True if no setting suggests a second machine, as in a trial. */
-function namesOnlyLoopback({ bind, peerBind, cluster, datastore }: Configuration): boolean {
+function namesOnlyLoopback({ bind, peerBind, cluster, service }: Configuration): boolean {
   const peers = [cluster?.advertise, ...(cluster?.join ?? []), ...(cluster?.peers.values() ?? [])];
-  const hosts = [bind, peerBind, ...peers.map((peer) => peer?.host), ...(datastore?.endpoints.map(hostOf) ?? [])];
-  return hosts.every((host) => host === undefined || isLoopback(host));
+  const hosts = [bind, peerBind, ...peers.map((peer) => peer?.host)];
+  return hosts.every((host) => host === undefined || isLoopback(host)) && (service === undefined || isLocal(service));
 }
 
-/** Returns the host of a datastore's server, or undefined if that is the directory of a Unix socket. */
-function hostOf(endpoint: string): string | undefined {
-  const { hostname } = new URL(endpoint.includes("://") ? endpoint : `tcp://${endpoint}`);
-  return /^%2f/i.test(hostname) ? undefined : hostname.replace(/^\[(.*)\]$/, "$1");
+/** True if all servers of the datastore are on this machine. A path is the directory of a Unix socket. */
+function isLocal({ endpoints, servers }: ServiceSettings): boolean {
+  const hosts = servers?.map(({ host }) => host) ?? endpoints.map((each) => each.replace(/^\[|\]?:\d+$/g, ""));
+  return hosts.every((host) => host.startsWith("/") || isLoopback(host));
 }

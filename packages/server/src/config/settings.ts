@@ -141,7 +141,7 @@ class SettingTable {
   readonly "insecure": Setting<boolean> = {
     type: flag,
     default: false,
-    help: "allow connections from other machines without TLS, and a cluster secret stored in the datastore. Anyone on the network can read tokens and data",
+    help: "allow connections from other machines without TLS, a cluster secret stored in the datastore, and etcd or ZooKeeper without TLS. Anyone on the network can read tokens and data",
     details: "See [remote access](../operate/configuration.md#remote-access).",
   };
   readonly "allow-flush": SharedSetting<boolean> = {
@@ -362,14 +362,14 @@ class SettingTable {
     default: 2048,
     argument: "MIB",
     isShared: true,
-    help: "etcd: its --quota-backend-bytes, in MiB; writes stop at 80% of it",
+    help: "etcd: its --quota-backend-bytes, in MiB, unless it reports a smaller one; writes stop at 80% of it",
   };
-  readonly "etcd-history-seconds": SharedSetting<number> = {
+  readonly "etcd-history-seconds": SharedSetting<number | undefined> = {
     type: integer(0, 31_536_000),
-    default: 300,
+    defaultText: "300 while etcd has only Quipu's keys",
     argument: "SECONDS",
     isShared: true,
-    help: "etcd: compact older revisions, for all clients of that etcd; 0 leaves compaction to you",
+    help: "etcd: delete older revisions, also those of its other clients; 0 leaves compaction to you",
   };
 }
 

@@ -26,7 +26,7 @@ import type { Configuration } from "../config/settings.ts";
 export interface RuntimeSettings extends SharedSettingsPort {
   /** True if the cluster has an archive, or if that is still unknown because the node's state is not loaded yet. */
   readonly mayArchive: boolean;
-  readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number };
+  readonly etcd: { readonly quotaBytes: number; readonly compactAfterMs: number | undefined };
 }
 
 export interface RuntimeOptions {

@@ -131,9 +131,10 @@ export class SettingsController implements RuntimeSettings {
   }
 
   get etcd(): RuntimeSettings["etcd"] {
+    const historySeconds = this.get("etcd-history-seconds");
     return {
       quotaBytes: this.get("etcd-quota-mebibytes") * 1024 * 1024,
-      compactAfterMs: this.get("etcd-history-seconds") * 1000,
+      compactAfterMs: historySeconds === undefined ? undefined : historySeconds * 1000,
     };
   }
 
