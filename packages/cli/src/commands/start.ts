@@ -26,6 +26,9 @@ Nodes with the same --datastore form a cluster. To use built-in replication
 instead, set --cluster-secret-file and --join. Either way, the nodes of a new
 cluster wait for quipu cluster init.
 
+A node that other machines can reach needs --tls and, in a cluster,
+--cluster-secret-file. Remote clients also need --admin-secret-file.
+
 SIGTERM or Ctrl-C stops the server without losing changes, and a second signal
 exits immediately. SIGHUP, SIGUSR1 and SIGUSR2 are ignored, but closing the
 server's terminal stops it.
@@ -35,7 +38,7 @@ ${sharedNames.join(", ").replaceAll(/(.{1,78})(?: |$)/g, "  $1\n")}
 Examples:
   quipu start --data ./data
   quipu start --datastore postgres://quipu@localhost/shop --init
-  quipu start --data ./data --cluster-secret-file secret \\
+  quipu start --data ./data --cluster-secret-file secret --tls certificates/n1 \\
     --join 10.0.0.1:7381,10.0.0.2:7381,10.0.0.3:7381`,
     )
     .action(async (_options: unknown, self: Command) => {

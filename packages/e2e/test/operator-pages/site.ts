@@ -155,13 +155,14 @@ export class Site {
 
   #environmentOf(machine: string): Readonly<Record<string, string>> {
     const port = (usual: number): string => String(this.#ports.get(`${machine}:${usual}`));
+    const endpoint = this.#exported["QUIPU_ENDPOINT"] ?? "http://localhost:7380";
     return {
       ...{ QUIPU_RESP_PORT: port(7379), QUIPU_HTTP_PORT: port(7380), QUIPU_CLUSTER_PORT: port(7382) },
-      QUIPU_ENDPOINT: this.#substitute(`http://${machine}:7380`, machine),
       PATH: `${programs}${path.delimiter}${process.env["PATH"]}`,
       PSQLRC: this.#path("psqlrc"),
       TMPDIR: this.#path(machine),
       ...this.#exported,
+      QUIPU_ENDPOINT: this.#substitute(endpoint.replace("localhost", machine), machine),
     };
   }
 

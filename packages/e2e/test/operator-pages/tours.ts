@@ -38,7 +38,7 @@ export function blocksToRun(page: string): readonly Block[] {
   return blocksOf(page).filter(({ text }) => !notRun.some(([name, part]) => name === page && text.includes(part)));
 }
 
-const redis = 'redis-cli -p 7379 ${QUIPU_TOKEN:+-a "$QUIPU_TOKEN"}';
+const redis = 'redis-cli -p 7379 ${QUIPU_TOKEN:+-a "$QUIPU_TOKEN"} ${QUIPU_CA_FILE:+--tls --cacert "$QUIPU_CA_FILE"}';
 const count: Step = (site) => site.run(`${redis} INCR visits`);
 const expectVisits = (visits: number, machine = "10.0.0.1"): Step => {
   return async (site) => expect(await site.run(`# On ${machine}:\n${redis} GET visits`)).toBe(`${visits}\n`);
@@ -108,7 +108,7 @@ export const tours: readonly Tour[] = [
       "quipu restore": (site) => site.stop("SIGTERM"),
     },
     async check(site) {
-      await site.run("export QUIPU_DATASTORE_PASSWORD_FILE=db-password");
+      await site.run("export QUIPU_DATASTORE_PASSWORD_FILE=db-password QUIPU_CA_FILE=");
       for (const place of ["shop?schema=restored", "drill"]) {
         const secrets = "--admin-secret-file admin-secret --cluster-secret-file cluster-secret";
         await site.run(`quipu start --datastore postgres://quipu@localhost/${place} ${secrets}`);
@@ -123,8 +123,8 @@ export const tours: readonly Tour[] = [
     async prepare(site) {
       await borrow(site, "datastore.md", "CREATE ROLE");
       await borrow(site, "cluster.md", "cat > quipu.yaml");
-      await site.run("quipu start --data /var/lib/quipu --admin-secret-file admin-secret");
-      await site.run("export QUIPU_TOKEN=$(cat admin-secret)");
+      await site.run("quipu start --data /var/lib/quipu --admin-secret-file admin-secret --tls certificates/nodes");
+      await site.run("export QUIPU_TOKEN=$(cat admin-secret) QUIPU_CA_FILE=certificates/ca.crt");
       await count(site);
     },
     before: {
@@ -170,9 +170,5 @@ export const tours: readonly Tour[] = [
     title: "a single server with users and TLS",
     pages: ["configuration.md", "dashboard.md", "monitoring.md"],
     prepare: async (site) => site.write("quipu.yaml", blocksOf("configuration.md", "yaml")[0]?.text ?? ""),
-    before: {
-      "user add office": (site) =>
-        site.run('export QUIPU_ENDPOINT=https://10.0.0.1:7380 QUIPU_CA_FILE="$PWD/certificates/ca.crt"'),
-    },
   },
 ];
