@@ -33,13 +33,11 @@ describe("a request", () => {
 
   test("shares its steps among its scripts; a refused one changes nothing", () => {
     const feed = feedOf(10_000);
-    const batch = { type: "session", session: bytesOf("s"), expiresAtMs: 9_999, number: 1, lowestOpen: 1 } as const;
     const operations = [...times(4, counting), { type: "add", ...on("k"), delta: 10 } as const];
-    const [ofMulti, ofBatch] = feed.apply([transaction(operations), { ...batch, operations }], 1);
+    const [ofMulti] = feed.apply([transaction(operations)], 1);
     expect(itemsOf(ofMulti).slice(2)).toEqual([refused, refused, { type: "integer", value: 12 }]);
-    expect(itemsOf(itemsOf(ofBatch)[2]).slice(2)).toEqual([refused, refused, { type: "integer", value: 24 }]);
     expect(feed.apply([transaction(operations, "all")], 2)).toEqual([refused]);
-    expect(feed.machine.read({ type: "get", ...on("k") })).toEqual({ type: "integer", value: 24 });
+    expect(feed.machine.read({ type: "get", ...on("k") })).toEqual({ type: "integer", value: 12 });
   });
 
   test("gains no steps from a command that would copy a key to 2 GiB", () => {

@@ -8,7 +8,7 @@ import { fieldName, firstFieldDatabase } from "@quipu/tables/common/field-name";
 import type { Position } from "@quipu/tables/common/keys";
 import type { RuleProperties } from "@quipu/tables/rules/rule";
 import { isBack, isBeyond, limitOf } from "@quipu/tables/rules/warning-level";
-import { warnedName, type Warning, warningsMax } from "@quipu/tables/warnings/warning-store";
+import { longKeysBytesMax, warnedName, type Warning, warningsMax } from "@quipu/tables/warnings/warning-store";
 import { describe, expect, test } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import type { Operation } from "../src/operations/operations.ts";
@@ -329,4 +329,19 @@ test("exactly the warnings of the model, also after checkpoints and on a second 
     runs(120),
   );
   expect(seen).toBeGreaterThan(isFullEffort() ? 200 : 0);
+});
+
+test.each([
+  [3, Math.floor(longKeysBytesMax / 60_000)],
+  [2, 80],
+])("at feature level %i, %i warnings with long keys stay, and push out no other", (level, count) => {
+  const first = Object.assign(new ShardBench(), { level });
+  first.run(adopt(1, "stock:", { warnBelow: at(10) }));
+  first.run(set("stock:short", "1"));
+  for (let number = 0; number < 80; number++) first.run(set(`stock:${number}`.padEnd(60_000, "x"), "1"));
+  for (const bench of [first.restored(), first]) {
+    bench.tick(1);
+    const kept = bench.machine["state"].warnings.afterRecord(0).map(({ key }) => textOf(key.subarray(0, 8)));
+    expect([kept.length, kept[0], kept.at(-1)]).toEqual([1 + count, "stock:sh", "stock:79"]);
+  }
 });

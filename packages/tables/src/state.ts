@@ -147,7 +147,7 @@ export class State implements EndContext, Meta {
     };
     this.intents = new IntentTable(seed);
     this.pendingReplies = new PendingReplies(seed);
-    this.counters = store(new KeyStore(seed, writer, this.sum));
+    this.counters = store(new KeyStore(seed, writer, this.sum, this));
     this.counters.fields.leftoverCame = () => this.noteOverdue();
     this.counters.grants.onDue = () => this.noteOverdue();
     store(this.counters.removals);

@@ -115,6 +115,8 @@ export function detailText(code: ErrorCode, detail: ErrorDetail, nowMs: number =
       return `the holds in a transaction can have at most ${detail.max} counters outside the slots of their ids; send fewer holds at once`;
     case "timeInDoubt":
       return "the result depends on the time, and the server does not trust its clock yet; nothing was changed. Retry within a minute (quipu status shows the remaining wait)";
+    case "unfinishedBatch":
+      return "only the first operations fit into the steps of one request; resend the batch with the same number to apply the others";
     case "userLimit": {
       if ((detail.resources & shortageBits.disk) !== 0) {
         return "a node's disk or the datastore is nearly full, or memory is exhausted, so new keys, holds and idempotency keys are rejected; nothing was changed. See quipu status";

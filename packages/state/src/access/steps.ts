@@ -1,5 +1,6 @@
 /** One step of INCREX and INCRBYFLOAT: the next value, and the outcome. */
 import { type Int64, int64Parse } from "@quipu/core";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, type Unmet } from "@quipu/tables/common/outcome";
 import type { State } from "@quipu/tables/state";
@@ -65,6 +66,14 @@ export function spendOnDecimals({ budget }: State, ...values: readonly (Int64 | 
     budget.spend(least);
     budget.spend(stepsOfDecimal(value) - least);
   }
+}
+
+/**
+ * Charges for work that grows with what other customers have. It takes at most an eighth of a request's steps, so they
+ * cannot make a command fail, and a request can repeat it only a few times. Throws OutOfSteps.
+ */
+export function spendOnOthers({ budget, featureLevel }: State, steps: number): void {
+  budget.spend(featureLevel < version2Level ? steps : Math.min(steps, budget.stepsMax >> 3));
 }
 
 /** Converts an integer or a string value to a decimal. */

@@ -8,6 +8,7 @@ import { idOfPart, portionsOf } from "@quipu/tables/holds/hold";
 import { keptSinceMs } from "@quipu/tables/rules/kept-since";
 import type { State } from "@quipu/tables/state";
 import { closedWindowsForRead, findForRead } from "./overdue.ts";
+import { spendOnOthers } from "./steps.ts";
 
 /** Selects the windows that end after `afterMs`, and no later than `untilMs`. So ranges that touch share no window. */
 export interface WindowRange {
@@ -92,7 +93,8 @@ const searchedBytesMax = 2 * 1024 * 1024;
  * Finds the holds that keep closed windows from becoming final. Finds none if the shard has too many holds of that age.
  * Throws OutOfSteps.
  */
-export function holdsInClosed({ holds, budget }: State, keys: readonly KeyWindows[]): HoldIds {
+export function holdsInClosed(state: State, keys: readonly KeyWindows[]): HoldIds {
+  const { holds } = state;
   const found = new Map<string, Uint8Array[]>();
   let [untilMs, filters] = [-1, [] as ((id: number) => boolean)[]];
   for (const { key, windows } of keys) {
@@ -106,7 +108,7 @@ export function holdsInClosed({ holds, budget }: State, keys: readonly KeyWindow
   if (found.size === 0) return found;
   // Together, the filters of many keys let nearly every hold pass.
   if (filters.length > 4) filters = [() => true];
-  budget.spend(tableWalkSteps + (holds.size >> 2));
+  spendOnOthers(state, tableWalkSteps + (holds.size >> 2));
   const candidates: number[] = [];
   for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
     if (holds.openedAtMs(id) > untilMs || !holds.isOpen(id) || holds.database(id) !== keys[0]?.database) continue;
@@ -114,7 +116,7 @@ export function holdsInClosed({ holds, budget }: State, keys: readonly KeyWindow
   }
   const size = candidates.reduce((sum, id) => sum + holds.contentBytes(id), 0);
   if (size > searchedBytesMax) return found;
-  budget.spend(size >> 3);
+  spendOnOthers(state, size >> 3);
   for (const id of candidates) {
     for (const amount of holds.content(id).amounts) {
       const marks = portionsOf(amount).flatMap(({ mark, delta }) => (mark === null || delta === 0 ? [] : mark));

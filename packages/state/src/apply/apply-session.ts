@@ -1,11 +1,24 @@
-/** Q.BATCH: one numbered batch of a session, applied at most once (RIFL). */
+/**
+ * Q.BATCH: one numbered batch of a session, applied at most once (RIFL).
+ *
+ * Its operations are unrelated calls, so none may fail because the others have used the steps. The batch then stops before
+ * that operation, and its next repetition goes on there.
+ */
 import { ByteReader, ByteWriter, type ErrorCode } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { viewOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { positionText } from "@quipu/tables/common/keys";
 import { array, bytes, failure, one, type OutcomeValue, textOutcome, zero } from "@quipu/tables/common/outcome";
 import { overUserLimit, ownerBytesOf, ownerOf, resourceBits, type StateResource } from "@quipu/tables/common/owners";
-import { type BatchReply, joinReplies, noSlot, readReply } from "@quipu/tables/sessions/batch-reply";
+import {
+  type BatchReply,
+  isUnfinished,
+  noPosition,
+  noSlot,
+  readReply,
+  writeReply,
+} from "@quipu/tables/sessions/batch-reply";
 import { revoked } from "@quipu/tables/sessions/session-store";
 import type { State } from "@quipu/tables/state";
 import { applyOperation, eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
@@ -35,7 +48,9 @@ function admit(state: State, command: SessionCommand): OutcomeValue {
   const reply = sessions.reply(found, command.number);
   if (reply !== undefined) {
     const { hasImported } = state.merge.progress;
-    return hasImported ? repeatBySlot(state, command, found, reply) : repeatReply(reply, command.operations);
+    return hasImported || isUnfinished(reply)
+      ? repeatBySlot(state, command, found, reply)
+      : repeatReply(reply, command.operations);
   }
   // Acknowledge even if the batch is then refused, because only acknowledging replies makes room.
   sessions.acknowledge(found, command.lowestOpen);
@@ -67,12 +82,29 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
 /** Applies the operations and stores the reply under the batch's number. */
 function execute(state: State, command: SessionCommand, session: number): OutcomeValue {
   const position = textOutcome(positionText(state.lsn, state.index + 1));
-  const outcomes = command.operations.map((operation) => applyOperation(state, inBatch(operation)));
+  const outcomes = applyWhileStepsLast(state, command.operations);
+  const isFinished = outcomes.length === command.operations.length;
   state.sessions.acknowledge(session, command.lowestOpen);
-  const reply = encodeReply(position.value, command.operations, outcomes);
+  const reply = encodeReply(isFinished ? position.value : noPosition, command.operations, outcomes);
   state.sessions.addReply(session, command.number, reply);
   state.budget.worked(stepsToStore(reply.length));
-  return array([position, zero, array(outcomes)]);
+  return isFinished ? array([position, zero, array(outcomes)]) : unfinished;
+}
+
+const unfinished = failure("INDOUBT", { type: "unfinishedBatch" });
+
+/** Returns the outcomes of the operations before the first that might succeed with all steps of a request. */
+function applyWhileStepsLast(state: State, operations: readonly Operation[]): readonly OutcomeValue[] {
+  const { budget } = state;
+  const outcomes: OutcomeValue[] = [];
+  for (const operation of operations) {
+    const hasAllSteps = budget.left === budget.stepsMax;
+    const outcome = applyOperation(state, inBatch(operation));
+    const lacksSteps = outcome.type === "error" && outcome.code === "TOO_MANY_STEPS";
+    if (lacksSteps && !hasAllSteps && state.featureLevel >= version2Level) break;
+    outcomes.push(outcome);
+  }
+  return outcomes;
 }
 
 function inBatch(operation: Operation): Operation {
@@ -132,33 +164,45 @@ function repeatReply(reply: Uint8Array, operations: readonly Operation[]): Outco
 }
 
 /**
- * Like {@link repeatReply}, after a merge. The batch may have had a share for each of the two shards, of which only one was
- * applied, or which come one after the other. So the operations of a slot are applied if it has no outcomes.
+ * Like {@link repeatReply}, but applies the operations that have no outcome yet. Besides an unfinished batch, that happens
+ * after a merge: the batch may have had a share for each of the two shards, of which only one was applied, or which come
+ * one after the other.
  */
 function repeatBySlot(state: State, command: SessionCommand, session: number, reply: Uint8Array): OutcomeValue {
+  const before = readReply(reply);
+  const wasFinished = !isUnfinished(reply);
   const bySlot = new Map<number, BatchReply["outcomes"][number][]>();
-  for (const each of readReply(reply).outcomes.toReversed()) {
+  for (const each of before.outcomes.toReversed()) {
     if (bySlot.get(each.slot)?.push(each) === undefined) bySlot.set(each.slot, [each]);
   }
   const { operations } = command;
   const stored = operations.map((operation) => bySlot.get(slotOf(operation))?.pop());
   const fits = operations.every((operation, at) => {
-    const left = bySlot.get(slotOf(operation));
-    return left === undefined || (left.length === 0 && stored[at]?.opcode === opcodeOf(operation));
+    const [left, own] = [bySlot.get(slotOf(operation)), stored[at]];
+    if (own === undefined) return left === undefined || !wasFinished;
+    return left?.length === 0 && own.opcode === opcodeOf(operation);
   });
   state.budget.worked(stepsToStore(reply.length));
   if (!fits) return failure("IDEMPOTENCY_MISMATCH");
   const missing = operations.filter((_, at) => stored[at] === undefined);
-  // Only a client that uses one number for ever more slots gets this far.
-  if (missing.length > 0 && reply.length > state.limits.sessionReplyBytesMax) return failure("INDOUBT");
+  const { context, limits, merge } = state;
+  // Only a client that uses one number for ever more operations gets this far.
+  const bytesMax = (wasFinished ? 1 : 2) * limits.sessionReplyBytesMax;
+  if (missing.length > 0 && reply.length > bytesMax) return failure("INDOUBT");
+  if (!wasFinished) context.outcomeBytesLeft = Math.max(0, context.outcomeBytesLeft - reply.length);
   // The stored position may be of the other log. This one is later than both.
   const position = textOutcome(positionText(state.lsn, state.index + 1));
-  const outcomes = operations.map((operation, at) => stored[at]?.outcome ?? applyOperation(state, inBatch(operation)));
-  const added = encodeReply(
-    position.value,
-    missing,
-    outcomes.filter((_, at) => stored[at] === undefined),
-  );
-  if (missing.length > 0) state.sessions.addReply(session, command.number, joinReplies(reply, added));
+  const added = applyWhileStepsLast(state, missing).map((outcome, at) => {
+    const operation = missing[at] as Operation;
+    return { slot: slotOf(operation), opcode: opcodeOf(operation), outcome };
+  });
+  const isFinished = added.length === missing.length;
+  // After a merge, the other share may be the unfinished one.
+  const kept = !isFinished ? noPosition : wasFinished || merge.progress.hasImported ? before.position : position.value;
+  const after = { position: kept, outcomes: [...before.outcomes, ...added] };
+  if (added.length > 0 || kept !== before.position) state.sessions.addReply(session, command.number, writeReply(after));
+  if (!isFinished) return unfinished;
+  let next = 0;
+  const outcomes = stored.map((each) => (each ?? added[next++])?.outcome as OutcomeValue);
   return array([position, missing.length < operations.length ? one : zero, array(outcomes)]);
 }

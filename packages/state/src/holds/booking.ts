@@ -130,11 +130,9 @@ function draw(state: State, hold: SettledHold, total: Amount, own: OwnAmount): D
     const { mark, afterGrant } = portion;
     const isGone =
       portion === own.amount ? mark !== null && own.counter < 0 : state.holds.isGone(database, key, portion);
-    const kept =
-      isGone && isOpen && portion.delta !== 0
-        ? state.counters.windows.find({ database, key }, mark as Position)
-        : undefined;
-    const windowEndMs = isGone ? (kept?.endMs ?? endedWindowMs(state, { database, key }, portion, hold.openedAtMs)) : 0;
+    const isBooked = isGone && isOpen && portion.delta !== 0;
+    const keptMs = isBooked ? state.counters.windows.endMsOf({ database, key }, mark as Position) : undefined;
+    const windowEndMs = isGone ? (keptMs ?? endedWindowMs(state, { database, key }, portion, hold.openedAtMs)) : 0;
     if (isGone && windowEndMs === 0)
       return state.featureLevel < version2Level
         ? goneCounter("GONE", hold.name, key)

@@ -4,6 +4,8 @@
  */
 import { resultItems, stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
+import { version2Level } from "@quipu/tables/common/feature-level";
+import type { Position } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -100,7 +102,7 @@ function settle(
   const [{ holds }, { id, state: before, openedAtMs }, held] = [state, hold, content.amounts];
   const found = held.map((amount) => holds.counterOf(database, amount.key, amount));
   if (found.includes(-1)) {
-    spendOnClosedWindows(state, database, held);
+    spendOnClosedWindows(state, database, held, before === holdOpen);
     holds.catchUpWindows(database, held, state);
   }
   if (before === holdOpen) holds.giveBack(id, held, found);
@@ -134,12 +136,16 @@ function settle(
   return outcomeOf(word, shown, indexes);
 }
 
-/** Each portion whose counter is gone may read and write the closed windows of its key. Throws OutOfSteps. */
-function spendOnClosedWindows({ budget, counters, holds }: State, database: number, held: readonly HeldAmount[]): void {
+/** Each portion whose counter is gone may read and write a closed window of its key. Throws OutOfSteps. */
+function spendOnClosedWindows(state: State, database: number, held: readonly HeldAmount[], isOpen: boolean): void {
+  const { budget, counters, holds, logTimeMs } = state;
+  const isVersion1 = state.featureLevel < version2Level;
   for (const amount of held) {
-    const { key } = amount;
-    const { length } = portionsOf(amount).filter((portion) => holds.isGone(database, key, portion));
-    if (length > 0) budget.spend(length * (counters.windows.bytesOf({ database, key }) >> 1));
+    const name = { database, key: amount.key };
+    const gone = portionsOf(amount).filter((portion) => holds.isGone(database, amount.key, portion));
+    if (gone.length > 0 && !isVersion1) budget.spend(counters.windows.dueBytesOf(name, logTimeMs) >> 3);
+    for (const { mark, delta } of gone)
+      if (isVersion1 || (isOpen && delta !== 0)) counters.windows.spendOnBooking(name, mark as Position, budget);
   }
 }
 

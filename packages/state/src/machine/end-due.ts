@@ -1,4 +1,5 @@
 /** Ends the entries that are due, at the start of each record, so that all replicas do it at the same position. */
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { isLeftoverDatabase } from "@quipu/tables/common/field-name";
 import type { State } from "@quipu/tables/state";
 import type { Ending } from "@quipu/tables/storage/state-table";
@@ -22,6 +23,7 @@ const manyHoldsFactor = 4;
  */
 export function endDue(state: State, commandBytes: number): void {
   state.hasMoreToEnd = false;
+  dropLongWarnings(state);
   for (const ending of state.endings) {
     if (ending.expiry.nextMs > state.logTimeMs) continue;
     endSome(state, ending, shareOf(state, ending, commandBytes));
@@ -73,6 +75,11 @@ export function endFreedGrants(state: State): void {
   if (grants.expiry.nextMs > 0) return;
   endSome(state, { expiry: grants.expiry, table: grants }, state.limits.expiriesPerRecordMax, 0);
   state.noteOverdue();
+}
+
+/** Limits the bytes of the warnings at the start of a record, when readers have seen those of the last one. */
+function dropLongWarnings({ featureLevel, warnings }: State): void {
+  if (featureLevel >= version2Level) warnings.dropLong();
 }
 
 /**

@@ -1,17 +1,20 @@
 /**
- * Finds the keys of a customer by walking their common slot (docs/design/books.md#customers). An operation that does so
+ * Finds the keys of a customer in their common slot (docs/design/books.md#customers). An operation that does so
  * has the customer's name as its `key`. It names no other keys, so it cannot be in a transaction over shards.
  */
 import { stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { periodDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { type CustomerProblem, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { isCustomerName, isOfCustomer, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import { type Span, WindowTimes } from "@quipu/tables/rules/window";
 import type { State } from "@quipu/tables/state";
+import { listKeysMax } from "@quipu/tables/storage/slot-lists";
 import { closedWindowsForRead, findForRead } from "../access/overdue.ts";
+import { spendOnOthers } from "../access/steps.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import { oneKey } from "./kind.ts";
 
@@ -48,20 +51,34 @@ export function refusal(
 export const checkSteps = 3;
 export const changeSteps = 20;
 
-let scratch = new Uint8Array(256);
-
 /** Returns the customer's live entries in one database, in an order that differs between replicas. Throws OutOfSteps. */
-export function entriesOf({ counters, budget }: State, name: Uint8Array, database: number): readonly number[] {
+export function entriesOf(state: State, name: Uint8Array, database: number): readonly number[] {
+  const { counters, budget } = state;
+  // With one more entry than it has steps for, the search throws.
+  if (state.featureLevel >= version2Level)
+    return fewEntriesOf(state, name, database, Math.floor(budget.left / checkSteps)) as readonly number[];
   const [lists, slot] = [counters.slotLists(database), keySlot(name)];
   budget.spend(checkSteps * (1 + (lists?.sizeOf(slot) ?? 0)));
-  const ids = lists?.idsOf(slot) ?? [];
-  budget.spend(ids.reduce((sum, id) => sum + (counters.keyLength(id) >> 5), 0));
-  return ids.filter((id) => {
-    const length = counters.keyLength(id);
-    if (length > scratch.length) scratch = new Uint8Array(2 * length);
-    counters.copyKey(id, scratch);
-    return isOfCustomer(name, scratch.subarray(0, length));
-  });
+  budget.spend(stepsOfLengths(state, lists?.idsOf(slot) ?? []));
+  return lists?.ofCustomer(name, Infinity) ?? [];
+}
+
+/** Like {@link entriesOf}, but returns undefined if there are more than `countMax`. */
+export function fewEntriesOf(
+  state: State,
+  name: Uint8Array,
+  database: number,
+  countMax: number,
+): readonly number[] | undefined {
+  const lists = state.counters.slotLists(database);
+  state.budget.spend(checkSteps * (1 + Math.min(lists?.sizeOf(keySlot(name)) ?? 0, listKeysMax)));
+  const ids = lists === undefined ? [] : lists.ofCustomer(name, countMax);
+  state.budget.spend(checkSteps * (ids?.length ?? countMax + 1) + stepsOfLengths(state, ids ?? []));
+  return ids;
+}
+
+function stepsOfLengths({ counters }: State, ids: readonly number[]): number {
+  return ids.reduce((sum, id) => sum + (counters.keyLength(id) >> 5), 0);
 }
 
 /** Returns the sorted names that have a period, among the customer's own and its longer ones. Throws OutOfSteps. */
@@ -70,12 +87,12 @@ export function namesWithPeriod(state: State, { database, key }: KeyName): reado
 }
 
 /** True if a transaction over shards is in the way. The command has waited for those that were there when it came. */
-export function isBusy({ intents, budget }: State, name: KeyName, admitsAdditions: boolean): boolean {
+export function isBusy(state: State, name: KeyName, admitsAdditions: boolean): boolean {
+  const { intents } = state;
   if (intents.size === 0) return false;
-  // The entries that only have a queue differ between replicas, and must not count.
   const owned = [...intents.all()].filter(({ isOwned }) => isOwned);
   if (owned.length === 0) return false;
-  budget.spend(checkSteps * owned.length);
+  spendOnOthers(state, checkSteps * owned.length);
   return owned.some((intent) => ofCustomer.covers(name, intent) && !(admitsAdditions && intent.admits("add")));
 }
 

@@ -2,6 +2,7 @@
 import { codec, resultItems } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { keyFields } from "@quipu/tables/common/codec-fields";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { periodDatabaseOf, ruleDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, failure, integer, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
@@ -11,7 +12,8 @@ import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { findForRead } from "../access/overdue.ts";
 import { entriesFrom } from "../access/slot-entries.ts";
-import { changeSteps, isBusy, isKnown, isValid, keysOf, ofCustomer, refusal } from "./customer-keys.ts";
+import { spendOnOthers } from "../access/steps.ts";
+import { changeSteps, fewEntriesOf, isBusy, isKnown, isValid, keysOf, ofCustomer, refusal } from "./customer-keys.ts";
 import type { WriteKind } from "./kind.ts";
 
 /** Says where erasing goes on. Each command handles one page of the customer's slot. */
@@ -27,7 +29,7 @@ export interface EraseStep {
   readonly count: number;
 }
 
-/** The first page is large, because a customer whose slot fits into it is erased atomically. */
+/** The first page is large, because a customer that fits into it is erased atomically. */
 export const firstEraseStep: EraseStep = { cursor: 0, erased: 0, count: 2_048 };
 /** The size of the keys after which a page ends, whatever its count. */
 const pageBytesMax = 256 * 1024;
@@ -86,6 +88,7 @@ export const erase: WriteKind<Erase> = {
     const known = keys.filter((key) => isKnown(state, { database, key }));
     const erased = Math.min(step.erased + known.length, Number.MAX_SAFE_INTEGER);
     for (const id of [...page.ids, ...periods.ids]) counters.remove(id, state.lsn, state.index, true);
+    for (const key of keys) counters.windows.eraseHeld({ database, key });
     if (!isLast) return goOnAt(positionEnd + page.end, erased);
     return periods.end < positionEnd ? goOnAt(periodsCursor + periods.end, erased) : integer(erased);
   },
@@ -95,7 +98,7 @@ function goOnAt(cursor: number, erased: number): OutcomeValue {
   return array(resultItems("eraseStep", { cursor, erased }).map(integer));
 }
 
-/** Returns the customer's entries in one page of its slot, and the position after that. Throws OutOfSteps. */
+/** Returns the customer's entries in one page of its slot, or all if they are few, and the position after that. Throws OutOfSteps. */
 function pageOf(
   state: State,
   { key: name, step = firstEraseStep }: Erase,
@@ -103,6 +106,14 @@ function pageOf(
   start: number,
 ): { readonly ids: readonly number[]; readonly end: number } {
   const room = { keys: Math.max(1, step.count), bytes: pageBytesMax };
+  if (start === 0 && state.featureLevel >= version2Level) {
+    const own = databases.map((database) => fewEntriesOf(state, name, database, room.keys));
+    if (own.every((ids) => ids !== undefined)) {
+      const ids = own.flat();
+      state.budget.spend(3 * changeSteps * ids.length);
+      return { ids, end: positionEnd };
+    }
+  }
   const { entries, end } = entriesFrom(state, databases, keySlot(name), start, room);
   const ids = entries.filter(({ key }) => isOfCustomer(name, key)).map(({ id }) => id);
   state.budget.spend(2 * changeSteps * ids.length);
@@ -128,10 +139,11 @@ function refusalOfErasing(state: State, operation: Erase, keys: readonly Uint8Ar
 
 /** Names the first key with open holds, among `keys` and those that no page has, because their counters are missing. */
 function refusalOfHolds(
-  { counters, budget }: State,
+  state: State,
   { database, key: name }: KeyName,
   keys: readonly Uint8Array[],
 ): OutcomeValue | undefined {
+  const { counters } = state;
   const holdsOn = (key: Uint8Array): number => {
     const id = counters.lookup(database, key, 0, key.length);
     return id < 0 ? 0 : counters.held.holds(id);
@@ -139,7 +151,10 @@ function refusalOfHolds(
   const outliving = counters.outlivingIn(database, keySlot(name));
   const named = counters.heldNames.idsIn(database, keySlot(name)).map((id) => counters.key(id));
   const missing = [...named, ...outliving.map(({ key }) => key)];
-  budget.spend(missing.reduce((sum, key) => sum + changeSteps + (key.length >> 5), 0));
+  spendOnOthers(
+    state,
+    missing.reduce((sum, key) => sum + changeSteps + (key.length >> 5), 0),
+  );
   const held = [...missing.filter((key) => isOfCustomer(name, key)), ...keys.filter((key) => holdsOn(key) > 0)];
   if (held.length === 0) return undefined;
   const first = held.reduce((least, key) => (compareBytes(key, least) < 0 ? key : least));

@@ -9,6 +9,7 @@ import {
   keyFields,
   listOf,
 } from "@quipu/tables/common/codec-fields";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
@@ -223,9 +224,12 @@ export const release: WriteKind<Release> = {
 function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): number {
   const { holds, counters, budget } = state;
   const database = holds.database(id);
-  // As in a settlement, a list costs steps whether or not it is due.
   for (const amount of amounts) {
-    const size = counters.windows.bytesOf({ database, key: amount.key });
+    const name = { database, key: amount.key };
+    const size =
+      state.featureLevel < version2Level
+        ? counters.windows.bytesOf(name)
+        : counters.windows.dueBytesOf(name, state.logTimeMs);
     if (size > 0 && holds.hasGonePortion(database, amount)) budget.spend(size >> 3);
   }
   holds.catchUpWindows(database, amounts, state);

@@ -10,6 +10,7 @@ import {
   fieldOf,
   isFieldDatabase,
   isLeftoverDatabase,
+  isHeldWindowDatabase,
   isPeriodDatabase,
   isRuleDatabase,
   isWindowDatabase,
@@ -103,7 +104,7 @@ function companionOf(machine: CounterMachine, id: number): Partial<StoredKey> | 
   const database = counters.database(id);
   if (isRuleDatabase(database)) return { companion: "rule" };
   if (isPeriodDatabase(database)) return { companion: "period", value: JSON.stringify(counters.periods.get(id)) };
-  if (!isWindowDatabase(database)) return undefined;
+  if (!isWindowDatabase(database) && !isHeldWindowDatabase(database)) return undefined;
   // A mark is a position in the log of one shard.
   const windows = counters.windows
     .of({ database: clientDatabaseOf(database), key: counters.key(id) })

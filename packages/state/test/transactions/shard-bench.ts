@@ -135,8 +135,8 @@ export class ShardBench extends Bench {
   }
 
   /** Returns a bench with the same state, loaded from a snapshot. */
-  restored(): ShardBench {
-    const copy = new ShardBench({ seed: 5 });
+  restored(options: MachineOptions = {}): ShardBench {
+    const copy = new ShardBench({ ...options, seed: 5 });
     for (const { key, value } of this.machine.snapshot()) copy.machine.loadEntry(key, value);
     copy.machine.finishLoad("snapshot");
     copy.lsn = this.lsn;

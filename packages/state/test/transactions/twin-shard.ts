@@ -8,6 +8,7 @@ import type { Operation } from "../../src/operations/operations.ts";
 import type { Command } from "../../src/record/command.ts";
 import { RecordBuilder } from "../../src/record/record.ts";
 import type { TransactionStep } from "../../src/record/step-commands.ts";
+import { intentLines } from "../../src/testing/intent-table.ts";
 import { bytes, plain } from "../bench.ts";
 import { must } from "./rule.ts";
 import { checkedMachine } from "../support/checked-machine.ts";
@@ -60,6 +61,7 @@ export class TwinShard {
     }
     machine.endRecord();
     must(machine.stateHash() === this.#twin.stateHash(), "a restart has changed the state");
+    must(intentLines(machine).join() === intentLines(this.#twin).join(), "a restart has changed the intents");
     return outcome;
   }
 

@@ -141,6 +141,7 @@ const detailCodec = codec.union<ErrorDetail>("type", {
   overgrown: [20, { id: copied, key: copied }],
   customer: [21, { key: copied, problem: codec.oneOf(customerProblems) }],
   neverKept: [22, { prefix: copied }],
+  unfinishedBatch: [23, {}],
   condition: [30, { key: copied }],
 });
 

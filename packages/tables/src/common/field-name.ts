@@ -21,6 +21,8 @@ const firstLeftoverDatabase = 64;
 const firstRuleDatabase = 80;
 /** Their closed windows are in database 96 + n: see {@link ClosedWindows}. */
 const firstWindowDatabase = 96;
+/** Those of them that holds can still add to are also in database 48 + n. */
+const firstHeldWindowDatabase = 48;
 /** The periods of its customers are in database 112 + n: see {@link Periods}. */
 const firstPeriodDatabase = 112;
 /** Every database number in use is below this one. */
@@ -57,6 +59,14 @@ export function windowDatabaseOf(clientDatabase: number): number {
   return firstWindowDatabase + clientDatabase;
 }
 
+export function isHeldWindowDatabase(database: number): boolean {
+  return database >= firstHeldWindowDatabase && database < firstHeldWindowDatabase + clientDatabases;
+}
+
+export function heldWindowDatabaseOf(clientDatabase: number): number {
+  return firstHeldWindowDatabase + clientDatabase;
+}
+
 export function isPeriodDatabase(database: number): boolean {
   return database >= firstPeriodDatabase && database < databaseEnd;
 }
@@ -67,11 +77,11 @@ export function periodDatabaseOf(clientDatabase: number): number {
 
 /** True for the hidden databases whose entries have the names that clients know: key rules, closed windows and periods. */
 export function isCompanionDatabase(database: number): boolean {
-  return database >= firstRuleDatabase && database < databaseEnd;
+  return (database >= firstRuleDatabase && database < databaseEnd) || isHeldWindowDatabase(database);
 }
 
 export function companionDatabasesOf(clientDatabase: number): readonly number[] {
-  return [ruleDatabaseOf(clientDatabase), windowDatabaseOf(clientDatabase), periodDatabaseOf(clientDatabase)];
+  return [ruleDatabaseOf, windowDatabaseOf, periodDatabaseOf, heldWindowDatabaseOf].map((of) => of(clientDatabase));
 }
 
 /** True if the entries of the database are in the lists of their slots. */

@@ -217,6 +217,11 @@ export function digestOf(bytes: Uint8Array): Digest {
   return digest;
 }
 
+/** True if {@link digestOf} has seen these bytes, so that they never change. */
+export function hasDigest(bytes: Uint8Array): boolean {
+  return digests.has(bytes);
+}
+
 /** A sum of entry hashes. The order does not matter, and hashes can be subtracted. Each lane wraps at 2^32. */
 export class HashSum {
   low = 0;

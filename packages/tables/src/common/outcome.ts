@@ -58,6 +58,8 @@ export type ErrorDetail =
   | { readonly type: "userLimit"; readonly resources: number }
   /** The result depends on whether the clock of a node that has just started is right. */
   | { readonly type: "timeInDoubt" }
+  /** A batch has used its steps, and goes on when it is repeated. */
+  | { readonly type: "unfinishedBatch" }
   | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
   | { readonly type: "hold" | "spreadHold" | "forbiddenHold"; readonly id: Uint8Array }
   | {

@@ -2,13 +2,17 @@
  * The closed windows of counters under KEEP (docs/design/books.md#closed-windows). Those of one key are a packed list in
  * an entry of the counter table, with the same key in a hidden database. The entry's expiry is the next time at which
  * the list has to change.
+ *
+ * The windows that holds can still add to are also in a second, short list, so that a settlement need not touch the
+ * others. Only their use counts there, and it replaces that in the first list.
  */
-import { ByteReader, ByteWriter, type Int64, int64Add } from "@quipu/core";
+import { type Budget, ByteReader, ByteWriter, type Int64, int64Add } from "@quipu/core";
 import type { Collections } from "../collections/collections.ts";
 import { positionCodec } from "../common/codec-fields.ts";
 import { type Collection, collectionValue, companionContent } from "../common/counter-entry.ts";
-import { clientDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/field-name.ts";
-import { type KeyName, type Position, samePosition } from "../common/keys.ts";
+import { version2Level } from "../common/feature-level.ts";
+import { clientDatabaseOf, heldWindowDatabaseOf, isWindowDatabase, windowDatabaseOf } from "../common/field-name.ts";
+import { type KeyName, type Position, positionText, samePosition } from "../common/keys.ts";
 import { type EffectiveRule, keepsWindows } from "../rules/rule-set.ts";
 import { dayMs, lengthMsOf, type WindowTimes } from "../rules/window.ts";
 import { hasEnded, type WindowCounters, windowEndMsOf } from "../rules/window-entry.ts";
@@ -50,11 +54,19 @@ const costBytes = 64;
 
 const isEmpty = ({ used, mark }: ClosedWindow): boolean => used === 0 && mark === null;
 
+const markText = (mark: Position | null): string => (mark === null ? "" : positionText(mark.lsn, mark.index));
+
+function withMark(windows: readonly ClosedWindow[], mark: Position): ClosedWindow | undefined {
+  return windows.find((window) => window.mark !== null && samePosition(window.mark, mark));
+}
+
 export class ClosedWindows {
   readonly #counters: Counters;
+  readonly #shard: { readonly featureLevel: number };
 
-  constructor(counters: Counters) {
+  constructor(counters: Counters, shard: { readonly featureLevel: number }) {
     this.#counters = counters;
+    this.#shard = shard;
   }
 
   /** Returns the size of a key's list. */
@@ -64,8 +76,31 @@ export class ClosedWindows {
   }
 
   /** Returns the windows of a key, the oldest first. Some may be due to be dropped. */
-  of({ database, key }: KeyName): readonly ClosedWindow[] {
-    return this.#listIn(this.#counters.find(windowDatabaseOf(database), key));
+  of(name: KeyName): readonly ClosedWindow[] {
+    const all = this.#listIn(this.#counters.find(windowDatabaseOf(name.database), name.key));
+    const held = this.#listIn(this.#heldEntry(name));
+    if (held.length === 0) return all;
+    const uses = new Map(held.map(({ mark, used }) => [markText(mark), used]));
+    return all.map((each) =>
+      each.mark === null ? each : { ...each, used: uses.get(markText(each.mark)) ?? each.used },
+    );
+  }
+
+  #heldEntry({ database, key }: KeyName): number {
+    return this.#counters.find(heldWindowDatabaseOf(database), key);
+  }
+
+  /** Charges the steps to find the window with this mark, and to add to it. Throws OutOfSteps. */
+  spendOnBooking(name: KeyName, mark: Position, budget: Budget): void {
+    const held = this.#heldEntry(name);
+    if (held >= 0) budget.spend(this.#counters.collections.bytesOf(held) >> 1);
+    if (withMark(this.#listIn(held), mark) === undefined) budget.spend(this.bytesOf(name) >> 1);
+  }
+
+  /** Returns the size of a key's list if {@link ClosedWindows.checkIfDue} would read it, otherwise 0. */
+  dueBytesOf(name: KeyName, logTimeMs: number): number {
+    const id = this.#counters.find(windowDatabaseOf(name.database), name.key);
+    return id >= 0 && this.#counters.expiresAt(id) <= logTimeMs ? this.bytesOf(name) : 0;
   }
 
   #listIn(id: number): readonly ClosedWindow[] {
@@ -99,32 +134,47 @@ export class ClosedWindows {
     const counters = this.#counters;
     const window = this.windowOf(id);
     if (isEmpty(window)) return;
-    const entry = counters.ensure(windowDatabaseOf(counters.database(id)), counters.key(id));
-    const before = counters.collections.get(entry);
-    // The first command after midnight does this, so it does not decode the list.
+    const [database, key] = [counters.database(id), counters.key(id)];
+    const entry = counters.ensure(windowDatabaseOf(database), key);
+    const dueMs = counters.collections.has(entry) ? counters.expiresAt(entry) : Infinity;
+    this.#append(entry, window);
+    counters.setExpiry(entry, Math.min(window.untilMs, dueMs));
+    if (window.mark !== null && this.#shard.featureLevel >= version2Level)
+      this.#append(counters.ensure(heldWindowDatabaseOf(database), key), window);
+  }
+
+  /** The first command after midnight does this, so it does not decode the list. */
+  #append(id: number, window: ClosedWindow): void {
+    const before = this.#counters.collections.get(id);
     writer.reset();
     if (before !== null) writer.raw(before.packed);
     writeWindow(window);
-    this.#store(entry, before === null ? window.untilMs : Math.min(window.untilMs, counters.expiresAt(entry)));
+    this.#store(id);
   }
 
-  /** Returns the window in which the counter with this mark was held, if that is kept and may still change. */
-  find(name: KeyName, mark: Position): ClosedWindow | undefined {
-    return this.of(name).find((window) => window.mark !== null && samePosition(window.mark, mark));
+  /** Returns the end of the window in which the counter with this mark was held, if that is kept and may still change. */
+  endMsOf(name: KeyName, mark: Position): number | undefined {
+    return (withMark(this.#listIn(this.#heldEntry(name)), mark) ?? withMark(this.of(name), mark))?.endMs;
   }
 
   /** Adds an amount that was held to the window with this mark, if it is kept. */
-  book({ database, key }: KeyName, mark: Position, delta: Int64): void {
-    const id = this.#counters.find(windowDatabaseOf(database), key);
-    const windows = this.#listIn(id);
-    const own = windows.find((window) => window.mark !== null && samePosition(window.mark, mark));
+  book(name: KeyName, mark: Position, delta: Int64): void {
+    const [counters, { database, key }] = [this.#counters, name];
+    const held = this.#listIn(this.#heldEntry(name));
+    // A window that has closed at an earlier feature level is only in the first list.
+    const windows = withMark(held, mark) === undefined ? this.of(name) : held;
+    const own = withMark(windows, mark);
     if (own === undefined) return;
     // The counter had room for the amount when its window closed.
     const used = int64Add(own.used, delta) ?? own.used;
-    this.#put(
-      id,
-      windows.map((window) => (window === own ? { ...own, used } : window)),
-    );
+    const after = windows.map((window) => (window === own ? { ...own, used } : window));
+    if (this.#shard.featureLevel < version2Level) this.#put(counters.find(windowDatabaseOf(database), key), after);
+    else this.#putHeld(counters.ensure(heldWindowDatabaseOf(database), key), after);
+  }
+
+  /** Removes the second list of a key whose first one is erased. */
+  eraseHeld(name: KeyName): void {
+    this.#putHeld(this.#heldEntry(name), []);
   }
 
   /**
@@ -133,7 +183,9 @@ export class ClosedWindows {
    */
   end(id: number, { logTimeMs }: EndContext): void {
     const name = { database: clientDatabaseOf(this.#counters.database(id)), key: this.#counters.key(id) };
-    this.#put(id, this.#afterCheck(name, this.#listIn(id), logTimeMs));
+    const windows = this.#afterCheck(name, this.of(name), logTimeMs);
+    this.#put(id, windows);
+    this.#putHeld(this.#heldEntry(name), windows);
   }
 
   /**
@@ -201,18 +253,26 @@ export class ClosedWindows {
     if (windows.length === 0) return this.#counters.drop(id);
     writer.reset();
     windows.forEach(writeWindow);
-    this.#store(
+    this.#store(id);
+    this.#counters.setExpiry(
       id,
       windows.reduce((earliest, { untilMs }) => Math.min(earliest, untilMs), Infinity),
     );
   }
 
+  /** Stores the windows with a mark as the second list, if that exists. */
+  #putHeld(id: number, windows: readonly ClosedWindow[]): void {
+    if (id < 0) return;
+    writer.reset();
+    for (const window of windows) if (window.mark !== null) writeWindow(window);
+    if (writer.length === 0) this.#counters.drop(id);
+    else this.#store(id);
+  }
+
   /** Stores the list that is in the writer. It has no version, because no client can watch it. */
-  #store(id: number, dueMs: number): void {
-    const counters = this.#counters;
-    counters.write(id, collectionValue, 0, 0);
-    counters.setCollection(id, companionContent(writer.copy()));
-    counters.setExpiry(id, dueMs);
+  #store(id: number): void {
+    this.#counters.write(id, collectionValue, 0, 0);
+    this.#counters.setCollection(id, companionContent(writer.copy()));
   }
 
   /** Returns the work of ending a live entry of the counter table, in keys. */

@@ -117,20 +117,31 @@ export class CounterGrants {
     return this.lastClosed(id) > afterGrant;
   }
 
+  /**
+   * Returns the time at which the counter is due, unless that depends on its holds. With it, a rollback brings the list
+   * back without decoding it, which no request has paid for.
+   */
+  knownDueMs(id: number): number | undefined {
+    if (this.bytesOf(id) === 0 || this.lastClosed(id) > 0) return undefined;
+    const dueMs = this.expiry.timeOf(id);
+    return dueMs < 0 ? Infinity : dueMs;
+  }
+
   /** Only for {@link KeyStore.setGrants}, which tracks the change. */
-  set(id: number, stored: StoredGrants | null): void {
+  set(id: number, stored: StoredGrants | null, knownDueMs?: number): void {
     // A rollback usually brings back the very list that is stored.
     if (stored !== null && this.get(id)?.list === stored.list)
       return this.#fields.set(id, stored.spendable, fieldSpendable);
     if (this.bytesOf(id) > 0) this.#lists.delete(id);
     if (stored !== null) this.#lists.set(id, stored.list);
-    const grants = stored === null ? [] : decodeGrants(stored.list);
+    const grants = stored === null || knownDueMs !== undefined ? [] : decodeGrants(stored.list);
     this.wasUsed = true;
     this.#fields.ensure(id);
     this.#fields.set(id, stored?.spendable ?? 0, fieldSpendable);
     this.#fields.set(id, grants.findLast((grant) => isClosed(grant) && grant.left > 0)?.closedAt ?? 0, fieldLastClosed);
     this.#noteSteps(id);
-    this.#schedule(id, grants);
+    if (knownDueMs === undefined) this.#schedule(id, grants);
+    else this.#setDue(id, knownDueMs);
   }
 
   #noteSteps(id: number): void {
@@ -183,7 +194,10 @@ export class CounterGrants {
   #schedule(id: number, grants: readonly Grant[]): void {
     const hasTooMuch = this.lastClosed(id) > 0 && sumLeft(this.#trimmed(id, grants)) < sumLeft(grants);
     const nextMs = (grant: Grant): number => (isClosed(grant) ? Infinity : grant.startsAtMs || grant.expiresAtMs);
-    const dueMs = hasTooMuch || grants.some(isUnfiled) ? 0 : Math.min(...grants.map(nextMs));
+    this.#setDue(id, hasTooMuch || grants.some(isUnfiled) ? 0 : Math.min(...grants.map(nextMs)));
+  }
+
+  #setDue(id: number, dueMs: number): void {
     if (dueMs === Infinity) return this.expiry.remove(id);
     this.expiry.set(id, dueMs);
     this.onDue();

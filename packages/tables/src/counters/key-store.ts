@@ -44,8 +44,6 @@ import { CopiedEntries, endDeparted, type LargeTable } from "../storage/copied-e
 import {
   counterWords,
   fieldFlags,
-  fieldNextOfSlot,
-  fieldPreviousOfSlot,
   fieldValue,
   fieldVersionIndex,
   fieldVersionLsn,
@@ -67,7 +65,6 @@ import {
 } from "../storage/counter-fields.ts";
 import { ExpiryHeap } from "../storage/expiry-heap.ts";
 import { FlushedDatabases } from "../storage/flushed-databases.ts";
-import { SlotLists } from "../storage/slot-lists.ts";
 import type { EndContext, EndingTable } from "../storage/state-table.ts";
 import type { TableMerge } from "../storage/table-merge.ts";
 import type { SplitChild, TableSplit } from "../storage/table-split.ts";
@@ -77,6 +74,7 @@ import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counte
 import { endCounter } from "./end-counter.ts";
 import { CounterGrants } from "./grants.ts";
 import { HeldCounters, type HeldKey, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
+import { KeyLists } from "./key-lists.ts";
 import type { Lookahead } from "./lookahead.ts";
 import { mergeCounters, splitCounters } from "./moved-counters.ts";
 import { Removals } from "./removals.ts";
@@ -95,6 +93,8 @@ export interface CounterImage {
   readonly content: CounterContent;
   /** Null if the entry is a counter or a string. */
   readonly link: HashLink | null;
+  /** See {@link CounterGrants.knownDueMs}. */
+  readonly grantsDueMs?: number | undefined;
 }
 
 export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
@@ -111,7 +111,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly #bigs = new IdMap<bigint>();
   readonly #texts = new IdMap<Uint8Array>();
   /** The slot lists by database. Each is created for its first key, because a process may have hundreds of stores. */
-  readonly #slotLists: (SlotLists | undefined)[] = [];
+  readonly #slotLists: (KeyLists | undefined)[] = [];
   readonly #databaseSizes: number[] = [];
   readonly #databaseBytes = new Float64Array(databaseEnd);
   readonly expiryMeans: ExpiryMeans = new ExpiryMeans();
@@ -125,7 +125,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   readonly fields: HashFields;
   readonly grants: CounterGrants;
   readonly periods: Periods;
-  readonly windows: ClosedWindows = new ClosedWindows(this);
+  readonly windows: ClosedWindows;
   readonly outliving: OutlivingHolds;
   /** Called before a live key gets a new value or version, or is removed alone. */
   onChange: ((id: number) => void) | undefined = undefined;
@@ -139,7 +139,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** The latest loaded keys, which all belong to one slot, and are not in its list or in the sizes yet. */
   readonly #run = { database: 0, slot: -1, from: 0, to: 0, keyBytes: 0 };
 
-  constructor(seed: number, writer: ByteWriter, sum: HashSum) {
+  constructor(seed: number, writer: ByteWriter, sum: HashSum, shard: { readonly featureLevel: number }) {
     this.#table = new ByteTable(seed, counterWords, inlineKeyWords);
     this.keyRules = new KeyRules(this, this.#table);
     this.rules = new RuleTable(sum, this.keyRules);
@@ -153,6 +153,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.fields = new HashFields(this, this.#table);
     this.grants = new CounterGrants(this, this.#table);
     this.periods = new Periods(this, this.#table);
+    this.windows = new ClosedWindows(this, shard);
     this.outliving = new OutlivingHolds(seed);
   }
 
@@ -284,8 +285,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     return found >= 0 && this.isPresent(found) ? found : this.create(database, key, 0, key.length, found);
   }
 
-  #openSlots(database: number): SlotLists {
-    const lists = new SlotLists(this.#table, fieldNextOfSlot, fieldPreviousOfSlot);
+  #openSlots(database: number): KeyLists {
+    const lists = new KeyLists(this.#table);
     while (this.#slotLists.length <= database) this.#slotLists.push(undefined);
     this.#slotLists[database] = lists;
     return lists;
@@ -330,7 +331,8 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
 
   /** Returns the current content of the entry, or null if it is not live. */
   image(id: number): CounterImage | null {
-    return this.isPresent(id) ? { content: this.content(id), link: this.fields.linkOf(id) } : null;
+    if (!this.isPresent(id)) return null;
+    return { content: this.content(id), link: this.fields.linkOf(id), grantsDueMs: this.grants.knownDueMs(id) };
   }
 
   /** Removes the entry if it is live, and nothing with it: no fields of a hash, and no hash of a last field. */
@@ -345,7 +347,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
    * Restores the entry from its image, and changes no other entry. If it is live, it must not have been removed since
    * the image was taken.
    */
-  restore(id: number, { content, link }: CounterImage): void {
+  restore(id: number, { content, link, grantsDueMs }: CounterImage): void {
     if (!this.isPresent(id)) {
       this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
       if (link !== null) this.fields.attach(id, link);
@@ -355,7 +357,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.fields.setOrdinal(id, content.ordinal);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
     this.setWarned(id, content.warned);
-    this.setGrants(id, content.grants);
+    this.setGrants(id, content.grants, grantsDueMs);
     // The mark does not change while holds are open.
     if (this.#held.holds(id) === 0) this.setHeldMark(id, content.heldMark);
   }
@@ -441,7 +443,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /** The keys of a database by slot. Undefined if it never had one. */
-  slotLists(database: number): SlotLists | undefined {
+  slotLists(database: number): KeyLists | undefined {
     return this.#slotLists[database];
   }
 
@@ -500,13 +502,13 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /** Replaces the grants of an integer. Call it after a write of the value, which spends the earlier ones. */
-  setGrants(id: number, grants: StoredGrants | null): void {
+  setGrants(id: number, grants: StoredGrants | null, dueMs?: number): void {
     if (grants === null && !this.#hasGrants(id)) return;
     this.tracker.beforeChange(id);
     this.#addBytes(this.database(id), (grants?.list.length ?? 0) - this.grants.bytesOf(id));
     const flags = this.#words.word(id, fieldFlags);
     this.#words.setWord(id, fieldFlags, grants === null ? flags & ~hasGrants : flags | hasGrants);
-    this.grants.set(id, grants);
+    this.grants.set(id, grants, dueMs);
   }
 
   /** Sets the type and the packed content of an entry whose value is `collectionValue`. */

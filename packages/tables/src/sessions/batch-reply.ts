@@ -1,6 +1,7 @@
 /**
  * The stored reply to a batch of an SDK session: `position with length | varint count | (u16 slot | u8 opcode | outcome)
  * for each operation`. If the shard is split, each half keeps the outcomes of its slots (docs/design/sharding.md#splits).
+ * The position is empty while the batch is unfinished: each slot then has the outcomes of its first operations.
  */
 import { ByteReader, ByteWriter } from "@quipu/core";
 import { viewOutcome, writeOutcome } from "../common/codec-outcome.ts";
@@ -8,6 +9,11 @@ import type { OutcomeValue } from "../common/outcome.ts";
 
 /** Stands for the slot of an operation without keys. */
 export const noSlot = 0xffff;
+
+/** The position of an unfinished batch. */
+export const noPosition: Uint8Array = new Uint8Array(0);
+
+export const isUnfinished = (reply: Uint8Array): boolean => reply[0] === 0;
 
 const writer = new ByteWriter(256);
 const reader = new ByteReader();
@@ -28,12 +34,12 @@ export function joinReplies(reply: Uint8Array, other: Uint8Array): Uint8Array {
   const { position, outcomes } = readReply(reply);
   const slots = new Set(outcomes.map(({ slot }) => slot));
   return writeReply({
-    position,
+    position: isUnfinished(other) ? noPosition : position,
     outcomes: [...outcomes, ...readReply(other).outcomes.filter(({ slot }) => !slots.has(slot))],
   });
 }
 
-function writeReply({ position, outcomes: own }: BatchReply): Uint8Array {
+export function writeReply({ position, outcomes: own }: BatchReply): Uint8Array {
   writer.reset();
   writer.bytesWithLength(position);
   writer.varint(own.length);

@@ -3,7 +3,7 @@
  * and eight bytes; an object for each would cost hundreds.
  */
 import { NumberMap } from "@quipu/core";
-import { type ContentHash, digestedBytesMin, digestOf, shortKeyBytesMax } from "../common/hash.ts";
+import { type ContentHash, digestedBytesMin, digestOf, hasDigest, shortKeyBytesMax } from "../common/hash.ts";
 import { Int32Column } from "./columns.ts";
 import { KeyArena } from "./key-arena.ts";
 
@@ -23,7 +23,8 @@ export class ByteColumn {
     this.#lengths.ensure(id);
     this.#lengths.set(id, length + 1);
     if (length > shortKeyBytesMax) {
-      const copy = bytes.slice();
+      // A rollback brings back bytes that were stored before.
+      const copy = hasDigest(bytes) ? bytes : bytes.slice();
       if (length >= digestedBytesMin) digestOf(copy);
       this.#long.set(id, copy);
       return;

@@ -400,6 +400,11 @@ export class ByteTable implements KeyOrder {
     return key;
   }
 
+  /** Like {@link ByteTable.key}, but does not copy a long key. The caller must not change the result. */
+  viewKey(id: number, allocate?: (length: number) => Uint8Array): Uint8Array {
+    return this.keyLength(id) > shortKeyBytesMax ? (this.#longKeys.get(id) as Uint8Array) : this.key(id, allocate);
+  }
+
   /** Copies the key from byte `from` on into `target` from `at`. */
   copyKey(id: number, target: Uint8Array, at: number, from: number = 0): void {
     const length = this.keyLength(id);

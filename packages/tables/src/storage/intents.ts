@@ -51,6 +51,8 @@ export interface Ticket {
   readonly intent: KeyIntents;
   readonly waiting: Waiting;
   mode: IntentMode;
+  /** True if the command only waits for the key because it needs whole databases. */
+  isIncidental: boolean;
   next: Ticket | undefined;
   previous: Ticket | undefined;
 }
@@ -78,10 +80,10 @@ export class Waiting {
   readonly fields: WaitingFields;
   readonly storeKey: Uint8Array;
   /** The command's tickets in the wait queues of all keys that it needs. */
-  readonly tickets: Ticket[] = [];
+  tickets: Ticket[] = [];
   /** Id among the entries of the table. */
   entry = -1;
-  /** True for a command on whole databases. It has a ticket for each key that had an entry when it was queued or loaded. */
+  /** True for a command on whole databases. It has a ticket for each key with an owner or an earlier waiting command. */
   needsEverything = false;
 
   constructor(fields: WaitingFields, storeKey: Uint8Array) {
@@ -130,10 +132,7 @@ export class KeyIntents {
     return this.#owner !== undefined;
   }
 
-  /**
-   * True if a transaction or a waiting command needs this very key. Only such entries are the same on all replicas: one
-   * that a command on whole databases keeps alive is missing after a restart.
-   */
+  /** True if a transaction or a waiting command needs this very key, and not only a command on whole databases. */
   get isClaimed(): boolean {
     let ticket = this.first;
     while (ticket?.waiting.needsEverything === true) ticket = ticket.next;

@@ -136,7 +136,7 @@ export class WaitQueue implements EndingTable {
     const { everything } = this.#intents;
     const { dueMs, transaction, implied } = waiting.fields;
     waiting.needsEverything = needs.everything;
-    if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write");
+    if (needs.everything) for (const intent of this.#intents.all()) join(waiting, intent, "write", true);
     if (needs.everything) join(waiting, everything, "write");
     else if (everything.first !== undefined) join(waiting, everything, "read");
     for (const { database, key, mode } of needs.keys.filter(mayHaveIntent))
@@ -179,7 +179,26 @@ export class WaitQueue implements EndingTable {
       unlink(ticket);
       tickets.splice(tickets.indexOf(ticket), 1);
       this.#candidates.add(ticket.waiting);
+      this.changed(everything);
     }
+  }
+
+  /**
+   * Removes commands on whole databases from the queues of those keys of `waiting` for which they need not wait any more.
+   * A replica that loads the queue has no such tickets either. It cannot happen when a key is released, because an
+   * amendment takes the key again.
+   */
+  #passFreeKeys(waiting: Waiting): void {
+    const passed = new Set<Ticket>();
+    for (const { intent } of waiting.tickets) {
+      for (let ticket = intent.first; ticket?.isIncidental === true && !intent.isOwned; ticket = intent.first) {
+        unlink(ticket);
+        passed.add(ticket);
+      }
+      this.#intents.dropIfIdle(intent);
+    }
+    for (const each of new Set([...passed].map((ticket) => ticket.waiting)))
+      each.tickets = each.tickets.filter((ticket) => !passed.has(ticket));
   }
 
   /** Call this when a transaction has released a key, or a command has left its queue. */
@@ -197,7 +216,9 @@ export class WaitQueue implements EndingTable {
       this.#wave = [...this.#candidates].sort((left, right) => right.compare(left));
       this.#candidates.clear();
     }
-    return this.#wave.pop();
+    const next = this.#wave.pop();
+    if (next?.needsEverything === true && this.entries.item(next.entry) === next) this.#passFreeKeys(next);
+    return next;
   }
 
   /** True if the command is first in all its queues and the intents allow it. */
@@ -260,13 +281,14 @@ function byteLengthOf({ bytes, implied }: WaitingFields): number {
   return implied.reduce((sum, { key }) => sum + key.length, bytes.length);
 }
 
-function join(waiting: Waiting, intent: KeyIntents, mode: IntentMode): void {
+function join(waiting: Waiting, intent: KeyIntents, mode: IntentMode, isIncidental = false): void {
   const { last } = intent;
   if (last?.waiting === waiting) {
     if (last.mode !== mode) last.mode = "write";
+    last.isIncidental = false;
     return;
   }
-  const ticket: Ticket = { intent, waiting, mode, next: undefined, previous: last };
+  const ticket: Ticket = { intent, waiting, mode, isIncidental, next: undefined, previous: last };
   if (last === undefined) intent.first = ticket;
   else last.next = ticket;
   intent.last = ticket;

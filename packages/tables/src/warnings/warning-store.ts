@@ -73,10 +73,16 @@ const beforeRecords: Position = { lsn: 0 as Lsn, index: 2 ** 31 };
 const prefix = 0x61; // a
 
 /**
- * The most warnings that a shard keeps: a megabyte or two. If more are raised at once, a user has to read the counters
+ * The most warnings that a shard keeps: a few megabytes. If more are raised at once, a user has to read the counters
  * instead.
  */
 export const warningsMax = 10_000;
+
+/** Warnings with longer keys share {@link longKeysBytesMax}, so that they push out no others. */
+const usualKeyBytesMax = 512;
+export const longKeysBytesMax: number = 4 * 1024 * 1024;
+
+const longBytesOf = ({ key }: Warning): number => (key.length > usualKeyBytesMax ? key.length : 0);
 
 /** LSN and index. */
 const positionBytes = 12;
@@ -111,6 +117,8 @@ export class WarningStore implements StateTable {
   /** Ids of the warnings, the oldest first. */
   #ids: number[] = [];
   #deliveredId = -1;
+  /** The size of the long keys of all warnings. */
+  #longBytes = 0;
 
   constructor(writer: ByteWriter, sum: HashSum) {
     this.entries = new KeptEntries(kind, writer, sum);
@@ -122,8 +130,28 @@ export class WarningStore implements StateTable {
 
   /** Adds a warning, and drops the oldest if there are too many. */
   add(warning: Warning): void {
-    if (this.#ids.length === warningsMax) this.entries.remove(this.#ids.shift() as number);
-    this.#ids.push(this.entries.add(warning));
+    if (this.#ids.length === warningsMax) this.#remove(this.#ids.shift() as number);
+    this.#ids.push(this.#store(warning));
+  }
+
+  /** Drops the oldest warnings with long keys, until the others fit into their bytes. */
+  dropLong(): void {
+    if (this.#longBytes <= longKeysBytesMax) return;
+    this.#ids = this.#ids.filter((id) => {
+      const stays = this.#longBytes <= longKeysBytesMax || longBytesOf(this.entries.item(id) as Warning) === 0;
+      if (!stays) this.#remove(id);
+      return stays;
+    });
+  }
+
+  #store(warning: Warning): number {
+    this.#longBytes += longBytesOf(warning);
+    return this.entries.add(warning);
+  }
+
+  #remove(id: number): void {
+    this.#longBytes -= longBytesOf(this.entries.item(id) as Warning);
+    this.entries.remove(id);
   }
 
   get deliveredUpTo(): Position {
@@ -178,7 +206,7 @@ export class WarningStore implements StateTable {
 
   /** Removes a warning that has moved to another shard. */
   #drop(id: number): void {
-    this.entries.remove(id);
+    this.#remove(id);
     this.#ids.splice(this.#ids.indexOf(id), 1);
   }
 
@@ -230,8 +258,8 @@ export class WarningStore implements StateTable {
     const at = this.#countUpTo({ lsn, index: Infinity });
     const before = at > 0 ? this.#at(at - 1).position : noPosition;
     const position = { lsn, index: before.lsn === lsn ? before.index + 1 : 0 };
-    this.#ids.splice(at, 0, this.entries.add({ raisedAt: warning.position, ...warning, position }));
-    if (this.#ids.length > warningsMax) this.entries.remove(this.#ids.shift() as number);
+    this.#ids.splice(at, 0, this.#store({ raisedAt: warning.position, ...warning, position }));
+    if (this.#ids.length > warningsMax) this.#remove(this.#ids.shift() as number);
   }
 
   load(slot: number, storeKey: Uint8Array, reader: ByteReader): void {
@@ -242,7 +270,7 @@ export class WarningStore implements StateTable {
     }
     const warning = readWarning(slot, storeKey, reader);
     if (this.#ids.length === warningsMax) throw new DecodeError("more warnings than the limit");
-    this.#ids.push(this.entries.add(warning));
+    this.#ids.push(this.#store(warning));
   }
 
   finishLoad(): void {

@@ -1,0 +1,113 @@
+/** A command costs what it works on: not the history of its key, nor what other customers have. */
+import { keySlot } from "@quipu/routing";
+import { ByteReader } from "@quipu/core";
+import { expect, test, vi } from "vitest";
+import { allWindows } from "../src/access/window-history.ts";
+import type { Operation } from "../src/operations/operations.ts";
+import { scriptOf } from "../src/testing/scripts.ts";
+import { type Bench, bytes } from "./bench.ts";
+import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
+import { periodOf } from "./support/book-operations.ts";
+import { grant, hold, partOf, release, settle, windowRule } from "./support/hold-commands.ts";
+import { add, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
+
+/** Returns the steps of a command, and the number of integers that were decoded for it. */
+function costOf(bench: Bench, operation: Operation): { steps: number; decoded: number } {
+  const { budget } = bench.machine["state"];
+  using decode = vi.spyOn(ByteReader.prototype, "varint");
+  expect(String(bench.run(operation))).not.toMatch(/^[A-Z_]+$/);
+  return { steps: budget.stepsMax - budget.left, decoded: decode.mock.calls.length };
+}
+
+/** Returns a bench on which `u` has closed `count` windows, and then one with two holds. */
+function withHistory(count: number, level?: number): ShardBench {
+  const bench = new ShardBench();
+  bench.level = level ?? bench.level;
+  bench.run(windowRule("u", 1_000, { keep: 400 }));
+  bench.timeMs += 1_000 * (300 - count);
+  for (let window = 0; window < count; window++) {
+    bench.run(add("u", 5));
+    bench.timeMs += 1_000;
+  }
+  for (const id of ["a", "b"]) bench.run(hold(id, 9_000, { u: 10 }));
+  bench.tick(1_000);
+  return bench;
+}
+
+test("ending a hold in a closed window costs the same with any number of kept windows", () => {
+  const [short, long] = [withHistory(1), withHistory(300)];
+  for (const operation of [partOf("a", { u: 3 }), settle("a"), release("b")]) {
+    const [expected, actual] = [costOf(short, operation), costOf(long, operation)];
+    expect(actual.decoded).toBe(expected.decoded);
+    expect(actual.steps).toBeLessThanOrEqual(expected.steps + 1);
+  }
+  for (const bench of [long.restored(), long]) {
+    expect(windowsOf(bench, "u").at(-1)).toBe("301000-302000 10 final");
+    bench.tick(1_000);
+    expect(windowsOf(bench, "u").at(-1)).toBe("301000-302000 10 final");
+    expect(bench.machine["state"].counters.size).toBe(1);
+  }
+});
+
+test("a window that has closed at feature level 2 gets the settlements of both levels", () => {
+  const bench = withHistory(300, 2);
+  expect(costOf(bench, partOf("a", { u: 3 })).steps).toBeGreaterThan(1_000);
+  expect(bench.machine["state"].counters.size).toBe(1);
+  bench.level = 3;
+  bench.run(settle("a"));
+  expect(costOf(bench, settle("b")).steps).toBeLessThan(20);
+  expect(windowsOf(bench, "u").at(-1)).toBe("301000-302000 20 final");
+});
+
+test("a hold that a transaction settles across the end of a period has ended in the later one", () => {
+  const [direct, prepared] = [withUsage(), withUsage()];
+  for (const bench of [direct, prepared]) {
+    bench.run(hold("job", 9_000, { u: 10 }));
+    bench.tick(1_999);
+  }
+  prepared.step(prepare(1, [settle("job", ["u"])]));
+  for (const bench of [direct, prepared]) bench.tick(2);
+  prepared.step(finish(1, true));
+  direct.run(settle("job"));
+  for (let period = 0; period < 4; period++) {
+    expect(windowsOf(prepared, "u")).toEqual(windowsOf(direct, "u"));
+    for (const bench of [direct, prepared]) bench.tick(1_000);
+  }
+});
+
+let number = 0;
+while (keySlot(bytes(`{${number}}`)) !== keySlot(bytes("{a}"))) number++;
+
+test.each([
+  ["another customer in its slot", (at: number) => `u{${number}}:${at}`],
+  ["its hash tag under another prefix", (at: number) => `seen:${at}:{a}`],
+])("the commands on a customer do not depend on the keys of %s", (_, keyOf) => {
+  const costs = [600, 9_000].map((count) => {
+    const bench = withUsage({}, { requestStepsMax: 20_000 });
+    for (let at = 0; at < count; at++) bench.builder.command(add(keyOf(at), 1));
+    bench.run(add("u{a}", 1));
+    const read = { type: "customer", database: 0, key: bytes("u{a}"), range: allWindows } as const;
+    const steps = [read, setPeriod("u{a}", periodOf(1_000, 300)), newPeriod("u{a}", "paid"), erase("u{a}")].map(
+      (operation) => costOf(bench, operation).steps,
+    );
+    expect([windowsOf(bench, "u{a}"), bench.machine.statistics.keys]).toEqual([[], count]);
+    return steps;
+  });
+  expect(costs[1]).toEqual(costs[0]);
+});
+
+test("a customer is erased however much another one in its slot holds", () => {
+  const bench = withUsage({}, { requestStepsMax: 10_000 });
+  for (let at = 0; at < 600; at++) bench.builder.command(hold(`job${at}`, 9_000, { [`x{${number}}:${at}`]: 1 }));
+  bench.run(add("u{a}", 1));
+  expect(bench.run(erase("u{a}"))).toBe("1");
+});
+
+test("a rollback brings back grants without decoding them", () => {
+  const bench = new ShardBench();
+  for (let at = 0; at < 100; at++) bench.run(grant("c", `g${at}`, 1, 2_000 + at));
+  const failing = scriptOf("redis.call('DEL', KEYS[1]) error()", ["c"]);
+  expect(costOf(bench, { type: "runScript", ...failing }).decoded).toBeLessThan(100);
+  bench.tick(1_049);
+  expect(bench.get("c")).toBe("50");
+});
