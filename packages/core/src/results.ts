@@ -47,7 +47,7 @@ export const resultFields = {
    * One key of a scan for balances. `left` is nil without bounds, `limit` is the maximum of a quota, and `isFull` is 1
    * for a stock at its maximum, and `isQuota` for a counter that counts up. A key that is not an integer has only the first item.
    */
-  listedBalance: ["key", "value", "left", "held", "limit", "isFull", "isQuota"],
+  listedBalance: ["key", "value", "left", "held", "limit", "isFull", "isQuota", "windowEndMs"],
   /** Q.SETTLE. `state` is SETTLED, LATE, or OPEN after a part. The new values follow, and then each `pastBooking`. */
   settle: ["state"],
   /** An amount that counts for the window that admitted it, and not for the current one. If `windowEndMs` is nil, it is the excess of a part, and was not booked. */

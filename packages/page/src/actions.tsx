@@ -1,20 +1,13 @@
 /** The changes that this page can make, each shown with its equivalent command line. */
-import type { JSX } from "preact";
-import { useState } from "preact/hooks";
+import { type Context, createContext, type JSX } from "preact";
+import { useContext, useState } from "preact/hooks";
 import { Action } from "./action.tsx";
 import { DialogButton } from "./dialogs.tsx";
 import { clusterEngines } from "./engines.ts";
 import { quipuCommand, reachable, redisCommand } from "./format.ts";
-import type { OpenHold, Overview, UserSection } from "./overview.ts";
-import { ask, hasToken } from "./server.ts";
-
-export function maySetRule({ isAdmin, rules }: UserSection, key: string): boolean {
-  return isAdmin || rules.some((prefix) => key.startsWith(prefix));
-}
-
-export function mayChange({ isAdmin, write }: UserSection, key: string): boolean {
-  return isAdmin || write.some((prefix) => key.startsWith(prefix));
-}
+import type { NodeRow, OpenHold, Overview } from "./overview.ts";
+import { Name } from "./parts.tsx";
+import { ask, hasToken, RequestFailed } from "./server.ts";
 
 /** Returns a function that formats a `redis-cli` command line for the node that serves this page. */
 export function commandOf(
@@ -52,17 +45,24 @@ function ReleaseDialog({
   const release = async (): Promise<string> => {
     const path = `/v1/holds/${encodeURIComponent(id)}:release?database=${database}`;
     const { counters } = await ask<{ readonly counters: number }>("POST", path);
-    onDone?.();
+    if (counters === 0) return "The hold had already ended, so this request released nothing.";
     return counters === 1
       ? "Released the amount held on one counter."
       : `Released the amounts held on ${counters} counters.`;
   };
   const shown = amounts.map(({ key, delta }) => `${delta.replace(/^-/, "")} of ${key}`);
   return (
-    <Action name="Release" title={`Release ${id}`} command={line(["Q.RELEASE", id])} run={release}>
+    <Action
+      name="Release"
+      title={`Release ${id}`}
+      id={`release ${database} ${id}`}
+      command={line(["Q.RELEASE", id])}
+      run={release}
+      onEnd={onDone}
+    >
       <p>
-        {[...shown, ...(omitted === undefined ? [] : ["other amounts not shown"])].join(", ")} will become available
-        again. The owner can no longer settle this hold.
+        <Name text={[...shown, ...(omitted === undefined ? [] : ["other amounts not shown"])].join(", ")} /> will become
+        available again, as will all else that the hold has reserved. The owner can no longer settle this hold.
       </p>
     </Action>
   );
@@ -76,32 +76,57 @@ interface Answer {
 const operate = async (request: object): Promise<string> =>
   (await ask<Answer>("POST", "/v1/cluster/requests", request)).text;
 
-export interface DrainNodeProps {
-  readonly name: string;
-  readonly isDrained: boolean;
+/** The nodes as they are now. A dialog's properties are those of the moment at which it was opened. */
+export const PresentNodes: Context<readonly NodeRow[]> = createContext<readonly NodeRow[]>([]);
+
+/** Resolves when the node is drained. One request waits only for some seconds, while the drain goes on. */
+async function drain(name: string): Promise<string> {
+  for (;;) {
+    try {
+      return await operate({ type: "drain", name, isCancelled: false });
+    } catch (error) {
+      if (!(error instanceof RequestFailed && error.message.startsWith(`${name} is being drained`))) throw error;
+    }
+  }
 }
 
-export function DrainNode({ name, isDrained }: DrainNodeProps): JSX.Element {
-  const what = isDrained ? "Cancel drain" : "Drain";
-  const title = isDrained ? `Cancel drain of ${name}` : `Drain ${name}`;
+export function DrainNode({ node: { name, isDrained, drainWaitsFor } }: { readonly node: NodeRow }): JSX.Element {
+  if (!isDrained && drainWaitsFor === undefined)
+    return <DialogButton name="Drain" title={`Drain ${name}`} dialog={<DrainDialog name={name} />} />;
+  const title = `Cancel drain of ${name}`;
   const dialog = (
     <Action
-      name={isDrained ? "Resume node" : "Drain"}
+      name="Resume node"
       title={title}
-      command={quipuCommand(["cluster", "drain", name, ...(isDrained ? ["--cancel"] : [])])}
-      run={() => operate({ type: "drain", name, isCancelled: isDrained })}
+      command={quipuCommand(["cluster", "drain", name, "--cancel"])}
+      run={() => operate({ type: "drain", name, isCancelled: true })}
     >
-      {isDrained ? (
-        <p>{name} can lead shards and store replicas again.</p>
-      ) : (
+      <p>{name} can lead shards and store replicas again.</p>
+    </Action>
+  );
+  return <DialogButton name="Cancel drain" title={title} dialog={dialog} />;
+}
+
+function DrainDialog({ name }: { readonly name: string }): JSX.Element {
+  const { drainWaitsFor } = useContext(PresentNodes).find((node) => node.name === name) ?? {};
+  return (
+    <Action
+      name="Drain"
+      title={`Drain ${name}`}
+      command={quipuCommand(["cluster", "drain", name])}
+      run={() => drain(name)}
+    >
+      <p>
+        {name} hands its leadership, shards and vote to other nodes without affecting clients. You can then shut it
+        down, unless the result says that no other node can take over its vote.
+      </p>
+      {drainWaitsFor !== undefined && (
         <p>
-          {name} hands its leadership, shards and vote to other nodes without affecting clients. You can then shut it
-          down, unless the result says that no other node can take over its vote.
+          {name} is draining: {drainWaitsFor}.
         </p>
       )}
     </Action>
   );
-  return <DialogButton name={what} title={title} dialog={dialog} />;
 }
 
 const switchTitle = "Switch log engine";

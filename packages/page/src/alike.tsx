@@ -4,6 +4,7 @@ import { integer } from "./format.ts";
 import { useListing } from "./listing.tsx";
 import type { UserSection } from "./overview.ts";
 import { CounterHeading, Section, Table } from "./parts.tsx";
+import { noneText, seesAll } from "./rights.tsx";
 
 export interface AlikeProps {
   readonly database: number;
@@ -31,7 +32,9 @@ export function Alike({ database, text, user }: AlikeProps): JSX.Element {
         </Table>
       )}
       {counters.length === 0 && (
-        <p class="note">{isWhole ? "No counter name contains this text." : "None found yet."}</p>
+        <p class="note">
+          {!isWhole ? "None found yet." : seesAll(user) ? "No counter name contains this text." : noneText(user)}
+        </p>
       )}
       {footer}
     </Section>

@@ -1,6 +1,7 @@
 /** The frame of the page: the signed-in user, the search field, and the view that the URL selects. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { PresentNodes } from "./actions.tsx";
 import { CounterView } from "./counter-view.tsx";
 import { CustomerView } from "./customer-view.tsx";
 import { Dialogs } from "./dialogs.tsx";
@@ -13,8 +14,11 @@ import { NodesView } from "./nodes-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { OverviewView } from "./overview-view.tsx";
 import { Breadcrumbs } from "./parts.tsx";
+import { OwnPart } from "./rights.tsx";
 import { RulesView } from "./rules-view.tsx";
+import { forgetChanges } from "./sent-changes.ts";
 import { hasToken, rememberToken, RequestFailed } from "./server.ts";
+import { trimmed } from "./visible-text.ts";
 
 interface Connection {
   /** Sections arrive one by one. */
@@ -42,92 +46,118 @@ function useHash(): string {
   return hash;
 }
 
-/**
- * Subscribes to everything that the page shows, over one connection, because a browser allows only six to one server.
- * Changing `attempt` reconnects.
- */
-function useOverview(shown: ReturnType<typeof linkedCounter>, attempt: number): Connection {
+/** Subscribes to everything that the page shows, over one connection, because a browser allows only six to one server. */
+function useOverview(shown: ReturnType<typeof linkedCounter>): Connection {
   const query = shown && `?database=${shown.database}&counter=${encodeURIComponent(shown.name)}`;
   const [connection, setConnection] = useState(nothing);
-  useEffect(
-    () =>
-      watch(`/v1/overview${query ?? ""}`, {
-        onEvent: (name, data) =>
-          setConnection((now) =>
-            name === "counter"
-              ? { ...now, counterNews: data }
-              : { ...now, overview: { ...now.overview, [name]: data } },
-          ),
-        onProblem: (problem) =>
-          setConnection((now) => {
-            if (now.problem === problem) return now;
-            return { ...now, problem, lostAtMs: problem === undefined ? undefined : (now.lostAtMs ?? Date.now()) };
-          }),
-      }),
-    [query, attempt],
-  );
+  useEffect(() => {
+    let heardAtMs = Date.now();
+    return watch(`/v1/overview${query ?? ""}`, {
+      onEvent: (name, data) =>
+        setConnection((now) =>
+          name === "counter" ? { ...now, counterNews: data } : { ...now, overview: { ...now.overview, [name]: data } },
+        ),
+      onProblem(problem) {
+        if (problem === undefined) heardAtMs = Date.now();
+        setConnection((now) => {
+          if (now.problem === problem) return now;
+          return { ...now, problem, lostAtMs: problem === undefined ? undefined : (now.lostAtMs ?? heardAtMs) };
+        });
+      },
+    });
+  }, [query]);
   return connection;
 }
 
 export function App(): JSX.Element {
-  const [attempt, setAttempt] = useState(0);
-  const hash = useHash();
-  const [counter, customer] = [linkedCounter(hash), linkedCounter(hash, "customer")];
-  const [route, view] = [linkedPrefix(hash), viewOf(hash)];
-  const { overview, counterNews, problem, lostAtMs } = useOverview(counter, attempt);
-  const { user, health, cluster } = overview;
+  const [tokens, setTokens] = useState(0);
   const signIn = (token: string | undefined): void => {
+    forgetChanges();
     rememberToken(token);
-    setAttempt((count) => count + 1);
+    setTokens((count) => count + 1);
   };
+  // With the key, nothing that one token has shown is left for the next.
+  return <Session key={tokens} needsToken={tokens > 0} onToken={signIn} />;
+}
+
+interface SessionProps {
+  /** True if it is known that the node asks for a token. */
+  readonly needsToken: boolean;
+  readonly onToken: (token: string | undefined) => void;
+}
+
+function Session({ needsToken, onToken }: SessionProps): JSX.Element {
+  const hash = useHash();
+  const [counter, route] = [linkedCounter(hash), linkedPrefix(hash)];
+  const { overview, counterNews, problem, lostAtMs } = useOverview(counter);
+  const { user, health, cluster } = overview;
   const isRefused = problem instanceof RequestFailed && problem.code === "UNAUTHENTICATED";
+  const isSignedOut = isRefused || (needsToken && user === undefined);
   useEffect(() => {
     const mark = problem !== undefined ? "? " : health === undefined || health.level === "good" ? "" : "! ";
-    document.title = `${mark}${cluster === undefined ? "Quipu" : `${cluster.name} – Quipu`}`;
-  }, [problem, health?.level, cluster?.name]);
+    document.title = isSignedOut ? "Quipu" : `${mark}${cluster === undefined ? "Quipu" : `${cluster.name} – Quipu`}`;
+  }, [problem, health?.level, cluster?.name, isSignedOut]);
+  const { database = 0 } = counter ?? route ?? linkedCounter(hash, "customer") ?? {};
   return (
     <>
       <header class="top">
         <a href="#/" class="brand">
           Quipu
         </a>
-        {user !== undefined && !isRefused && <Tabs route={route} shown={view} />}
-        {user !== undefined && !isRefused && <Search />}
-        {hasToken() && !isRefused && (
-          <button type="button" class="quiet" onClick={() => signIn(undefined)}>
+        {user !== undefined && !isSignedOut && <Tabs route={route} shown={viewOf(hash)} />}
+        {user !== undefined && !isSignedOut && <Search database={database} />}
+        {hasToken() && !isSignedOut && (
+          <button type="button" class="quiet" onClick={() => onToken(undefined)}>
             Sign out{user === undefined ? "" : ` ${user.name}`}
           </button>
         )}
       </header>
       <main tabIndex={-1}>
-        {isRefused ? (
-          <SignIn problem={hasToken() ? problem.message : undefined} onToken={signIn} />
+        {isSignedOut ? (
+          <SignIn problem={hasToken() ? problem : undefined} onToken={onToken} />
         ) : (
-          <>
+          <PresentNodes.Provider value={cluster?.nodes ?? []}>
             {problem !== undefined && <Lost problem={problem} sinceMs={lostAtMs} overview={overview} />}
-            <div class={problem === undefined ? "view" : "view stale"}>
-              <Dialogs>
-                {view === "overview" ? (
-                  <OverviewView overview={overview} />
+            <Dialogs>
+              <div class={problem === undefined ? "view" : "view stale"}>
+                {user === undefined ? (
+                  <p class="note">Connecting …</p>
                 ) : (
-                  <>
-                    {health !== undefined && health.level !== "good" && <Health health={health} isBeside />}
-                    {counter && <CounterView key={hash} {...counter} overview={overview} news={counterNews} />}
-                    {customer && user && (
-                      <CustomerView key={`${user.name} ${hash}`} {...customer} {...{ overview, user }} />
-                    )}
-                    {route && user && (
-                      <PrefixView key={`${user.name} ${route.database} ${route.prefix}`} {...{ route, user }} />
-                    )}
-                    {view === "holds" && <HoldsView overview={overview} />}
-                    {view === "nodes" && <NodesView overview={overview} />}
-                  </>
+                  // Other rights show other things.
+                  <ShownView
+                    key={JSON.stringify(user)}
+                    {...{ hash, overview, user, counterNews }}
+                    isLost={problem !== undefined}
+                  />
                 )}
-              </Dialogs>
-            </div>
-          </>
+              </div>
+            </Dialogs>
+          </PresentNodes.Provider>
         )}
       </main>
+    </>
+  );
+}
+
+interface ViewProps extends Pick<Connection, "overview" | "counterNews"> {
+  readonly hash: string;
+  readonly user: UserSection;
+  readonly isLost: boolean;
+}
+
+function ShownView({ hash, overview, user, counterNews, isLost }: ViewProps): JSX.Element {
+  const [counter, customer] = [linkedCounter(hash), linkedCounter(hash, "customer")];
+  const [route, view] = [linkedPrefix(hash), viewOf(hash)];
+  const { health } = overview;
+  if (view === "overview") return <OverviewView {...{ overview, user, isLost }} />;
+  return (
+    <>
+      {health !== undefined && health.level !== "good" && !isLost && <Health health={health} isBeside />}
+      {counter && <CounterView key={hash} {...counter} {...{ overview, user }} news={counterNews} />}
+      {customer && <CustomerView key={hash} {...customer} {...{ overview, user }} />}
+      {route && <PrefixView key={`${route.database} ${route.prefix}`} {...{ route, user }} />}
+      {view === "holds" && <HoldsView {...{ overview, user }} />}
+      {view === "nodes" && <NodesView overview={overview} />}
     </>
   );
 }
@@ -193,16 +223,17 @@ function PrefixView({ route, user }: { readonly route: PrefixRoute; readonly use
         </label>
         <button type="submit">Show</button>
       </form>
-      {route.view === "rules" ? <RulesView route={route} user={user} /> : <KeysView route={route} />}
+      <OwnPart user={user} prefix={route.prefix} />
+      {route.view === "rules" ? <RulesView route={route} user={user} /> : <KeysView route={route} user={user} />}
     </>
   );
 }
 
-function Search(): JSX.Element {
+function Search({ database }: { readonly database: number }): JSX.Element {
   const open = (event: SubmitEvent): void => {
     event.preventDefault();
     const key = new FormData(event.currentTarget as HTMLFormElement).get("key");
-    if (typeof key === "string" && key !== "") location.hash = counterLink(0, key);
+    if (typeof key === "string" && trimmed(key) !== "") location.hash = counterLink(database, trimmed(key));
   };
   return (
     <form role="search" onSubmit={open}>
@@ -221,20 +252,21 @@ function SignIn({
   problem,
   onToken,
 }: {
-  readonly problem: string | undefined;
+  readonly problem: Error | undefined;
   readonly onToken: (token: string) => void;
 }): JSX.Element {
   const send = (event: SubmitEvent): void => {
     event.preventDefault();
     const token = new FormData(event.currentTarget as HTMLFormElement).get("token");
-    if (typeof token === "string" && token !== "") onToken(token.trim());
+    if (typeof token === "string" && token !== "") onToken(trimmed(token));
   };
   return (
     <form class="sign-in" onSubmit={send}>
       <h1>Sign in</h1>
       <label for="token">Token</label>
       <input id="token" name="token" type="password" autocomplete="current-password" required autofocus />
-      {problem !== undefined && <p role="alert">This token was rejected: {problem}.</p>}
+      {problem === undefined && hasToken() && <p class="note">Checking the token …</p>}
+      {problem !== undefined && <p role="alert">{signInProblem(problem)}</p>}
       <button type="submit">Sign in</button>
       <p class="note">
         The admin token is in the file set by <code>--admin-secret-file</code> on the server. For other users,{" "}
@@ -242,6 +274,11 @@ function SignIn({
       </p>
     </form>
   );
+}
+
+function signInProblem(problem: Error): string {
+  if (!(problem instanceof RequestFailed)) return "The node is not responding, so the token could not be checked.";
+  return `This token ${problem.code === "UNAUTHENTICATED" ? "was rejected" : "could not be checked"}: ${problem.message}.`;
 }
 
 function Lost({
@@ -259,7 +296,8 @@ function Lost({
   return (
     <div class="lost" role="alert">
       <p>
-        This node is not responding{sinceMs === undefined ? "" : ` (since ${clock(sinceMs)})`}. Retrying every second.
+        This node is not responding{sinceMs === undefined ? "" : ` (since ${clock(sinceMs)})`}. Retrying.
+        {cluster !== undefined && " The figures below are from before then."}
         {problem instanceof RequestFailed ? ` Last error: ${problem.message}.` : ""}
       </p>
       {others.length > 0 && (

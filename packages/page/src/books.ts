@@ -1,4 +1,5 @@
 /** The documents in which the HTTP interface describes counters, grants and customers. Integers are decimal strings. */
+import type { KeyBalance } from "./summary.ts";
 
 export interface Grant extends Readonly<Record<"id" | "amount" | "left" | "held" | "spent", string>> {
   readonly state: "pending" | "active" | "expired" | "revoked";
@@ -25,6 +26,14 @@ export function isQuota({ available, min, max }: CounterAmounts, hasWindows: boo
   return available === null || (max !== null && (min === null || hasWindows));
 }
 
+/** Returns the figures of a counter as a summary has them. */
+export function balanceOf(key: string, counter: CounterAmounts, hasWindows: boolean): KeyBalance {
+  const { value, min, max, available, held, adding, expiresAtMs } = counter;
+  const common = { key, value, isFull: false, windowEndMs: hasWindows ? expiresAtMs : null };
+  if (isQuota(counter, hasWindows)) return { ...common, left: available, held: adding, limit: max, isQuota: true };
+  return { ...common, left: (min ?? max) === null ? null : available, held, limit: null, isQuota: false };
+}
+
 export interface KeptWindow extends Readonly<Record<"startMs" | "endMs" | "used", string>> {
   readonly limit: string | null;
   readonly state: "open" | "closed" | "final";
@@ -39,6 +48,8 @@ export interface CustomerKey {
   readonly sinceMs: string | null;
   readonly windows: readonly KeptWindow[];
   readonly counter: CounterAmounts | null;
+  /** Its windows, and the customer whose period sets them. Null if it has none. */
+  readonly resets: { readonly every: string; readonly zone: string; readonly periodOf: string | null } | null;
 }
 
 export interface Customer {

@@ -27,7 +27,6 @@ function BoundsDialog({ database, name, bounds: before, commandOf, onDone }: Cha
   const run = async (): Promise<string> => {
     if (change === undefined || change instanceof Error) return "Nothing changed.";
     await ask("PATCH", `/v1/key-rules/${encodeURIComponent(name)}?database=${database}`, change.body);
-    onDone();
     return "Bounds updated.";
   };
   return (
@@ -37,7 +36,10 @@ function BoundsDialog({ database, name, bounds: before, commandOf, onDone }: Cha
       command={
         change === undefined || change instanceof Error ? undefined : commandOf(["Q.BOUND", name, ...change.words])
       }
+      id={`bounds ${database} ${name}`}
+      missing={change === undefined ? "Change a bound to continue." : undefined}
       run={run}
+      onEnd={onDone}
     >
       <div class="fields">
         <Bound name="Minimum" choice={choice.min} onChange={(min) => setChoice({ ...choice, min })} />

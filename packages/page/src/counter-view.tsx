@@ -1,23 +1,24 @@
 /** The view of one counter: its value, limit, grants, holds, rules and history. */
 import type { JSX } from "preact";
-import { useEffect, useRef, useState } from "preact/hooks";
-import { commandOf, maySetRule } from "./actions.tsx";
+import { useEffect, useState } from "preact/hooks";
+import { commandOf } from "./actions.tsx";
 import { Alike } from "./alike.tsx";
-import { type CounterAmounts, isQuota as countsUp } from "./books.ts";
+import { balanceOf, type CounterAmounts, isQuota as countsUp } from "./books.ts";
 import type { BoundChoice } from "./bound-change.ts";
 import { ChangeBounds } from "./bounds-dialog.tsx";
 import { Chart } from "./chart.tsx";
 import { readCustomer } from "./customer-view.tsx";
 import { useCurve } from "./day-view.tsx";
 import { clock, counterLink, integer, moment, ruleName, ruleValue } from "./format.ts";
-import { gather } from "./gather.ts";
 import { Grants } from "./grants.tsx";
 import { History } from "./history.tsx";
 import { CounterHolds } from "./holds.tsx";
 import { TaggedKeys } from "./keys-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { Breadcrumbs, type CounterProps, Figure, Meter, Name, Section, Table } from "./parts.tsx";
-import { ask, RequestFailed } from "./server.ts";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { maySetRule } from "./rights.tsx";
+import { ask, isPassing, RequestFailed } from "./server.ts";
 import { hashTagOf, usedShare } from "./summary.ts";
 
 type OfCounter = "value" | "min" | "max" | "expiresAtMs";
@@ -28,32 +29,25 @@ interface Amounts extends Omit<CounterAmounts, OfCounter> {
   readonly rules: readonly { readonly property: string; readonly value: string; readonly prefix: string | null }[];
 }
 
-/** Changes that come within this time are shown together. */
-const gatherMs = 200;
+function readAmounts({ database, name }: CounterProps): Promise<Amounts> {
+  if (name !== "." && name !== "..")
+    return ask("GET", `/v1/counters/${encodeURIComponent(name)}/available?database=${database}`);
+  // Browsers treat these names as directories in a URL.
+  const line = `redis-cli${database === 0 ? "" : ` -n ${database}`} Q.INFO ${name}`;
+  const detail = `browsers cannot request a key named "${name}". In a terminal, run: ${line}`;
+  return Promise.reject(new RequestFailed({ code: "INVALID_ARGUMENT", detail }));
+}
 
-/** Reads the counter, and again whenever `news` changes. Also returns a function that triggers a reload. */
-function useCounter(database: number, name: string, news: unknown): readonly [Amounts | Error | undefined, () => void] {
-  const [amounts, setAmounts] = useState<Amounts | Error>();
-  const changed = useRef<() => void>(() => undefined);
-  useEffect(() => {
-    const key = encodeURIComponent(name);
-    if (name === "." || name === "..") {
-      // Browsers treat these names as directories in a URL.
-      const line = `redis-cli${database === 0 ? "" : ` -n ${database}`} Q.INFO ${name}`;
-      setAmounts(new Error(`browsers cannot request a key named "${name}". In a terminal, run: ${line}`));
-      return undefined;
-    }
-    const load = (): Promise<void> =>
-      ask<Amounts>("GET", `/v1/counters/${key}/available?database=${database}`).then(setAmounts, (error: unknown) => {
-        // Keep showing the last state while the node does not answer.
-        if (error instanceof RequestFailed) setAmounts(error);
-      });
-    const loads = gather(gatherMs, load);
-    changed.current = loads.changed;
-    return loads.end;
-  }, [database, name]);
-  useEffect(() => changed.current(), [database, name, news]);
-  return [amounts, () => changed.current()];
+/** Resolves to the customer that a searched name may mean, if it has keys that the user may read. */
+async function findCustomer({ database, name }: CounterProps): Promise<string | null> {
+  if (!/^(?:\{[^{}]+\}|[^{}]+)$/.test(name)) return null;
+  const customer = name.startsWith("{") ? name : `{${name}}`;
+  try {
+    return (await readCustomer({ database, name: customer })).keys.length > 0 ? customer : null;
+  } catch (error) {
+    if (isPassing(error)) throw error;
+    return null;
+  }
 }
 
 interface CounterInOverview extends CounterProps {
@@ -61,13 +55,19 @@ interface CounterInOverview extends CounterProps {
 }
 
 interface CounterViewProps extends CounterInOverview {
+  readonly user: UserSection;
   /** Changes whenever the counter changes. */
   readonly news: unknown;
 }
 
-export function CounterView({ database, name, overview, news }: CounterViewProps): JSX.Element {
-  const [amounts, changed] = useCounter(database, name, news);
-  const { user, cluster } = overview;
+export function CounterView(props: CounterViewProps): JSX.Element {
+  const { database, name, user, news } = props;
+  const { found: amounts, problem, again } = useRead(name, () => readAmounts(props), news);
+  const { found: namesake } = useRead(name, () => findCustomer(props));
+  const isAbsent = problem !== undefined && !isPassing(problem);
+  useEffect(() => {
+    if (isAbsent && namesake) location.replace(counterLink(database, namesake, "customer"));
+  }, [isAbsent, namesake]);
   const tag = hashTagOf(name);
   const title = (
     <>
@@ -85,28 +85,43 @@ export function CounterView({ database, name, overview, news }: CounterViewProps
       </header>
     </>
   );
-  if (amounts === undefined) return title;
-  if (amounts instanceof Error) {
-    return (
-      <>
-        {title}
-        {user !== undefined && amounts instanceof RequestFailed && amounts.code !== "NOT_AN_INTEGER" ? (
-          <NoCounter {...{ database, name, user }} problem={amounts} />
-        ) : (
-          <p role="alert">{amounts.message}</p>
-        )}
-      </>
-    );
-  }
   return (
     <>
       {title}
+      {tag === undefined && namesake && (
+        <p>
+          There is also a customer with this name:{" "}
+          <a href={counterLink(database, namesake, "customer")}>
+            Customer <Name text={name} />
+          </a>
+        </p>
+      )}
+      {isAbsent && namesake !== null ? <p class="note">Searching …</p> : <ReadProblem problem={problem} />}
+      {namesake === null && problem instanceof RequestFailed && problem.code === "NOT_FOUND" && (
+        <Alike database={database} text={name} user={user} />
+      )}
+      {amounts !== undefined && <Counter {...props} amounts={amounts} onChanged={again} />}
+    </>
+  );
+}
+
+function Counter(props: CounterViewProps & { readonly amounts: Amounts; readonly onChanged: () => void }): JSX.Element {
+  const { database, name, overview, user, amounts, onChanged } = props;
+  const [changes, setChanges] = useState(0);
+  const changed = (): void => {
+    onChanged();
+    setChanges((count) => count + 1);
+  };
+  const tag = hashTagOf(name);
+  const own = balanceOf(name, { ...amounts, ...amounts.counter }, hasWindows(amounts));
+  return (
+    <>
       <Figures amounts={amounts} />
       <div class="grid">
         <CounterCurve database={database} name={name} overview={overview} />
         <Section title="Bounds and rules">
           <Rules amounts={amounts} />
-          {user !== undefined && cluster !== undefined && maySetRule(user, name) && (
+          {maySetRule(user, name) && (
             <ChangeBounds
               {...{ database, name }}
               bounds={{ min: presentBound(amounts, "min"), max: presentBound(amounts, "max") }}
@@ -116,40 +131,18 @@ export function CounterView({ database, name, overview, news }: CounterViewProps
           )}
         </Section>
         {amounts.grants.length > 0 && (
-          <Grants {...{ database, overview }} counters={[{ key: name, grants: amounts.grants }]} onDone={changed} />
+          <Grants {...{ database, overview, user }} counters={[{ ...own, grants: amounts.grants }]} onDone={changed} />
         )}
-        {amounts.holds > 0 && <CounterHolds {...{ database, overview }} names={[name]} onReleased={changed} />}
-        {tag !== undefined && <TaggedKeys database={database} tag={tag} />}
+        {amounts.holds > 0 && <CounterHolds {...{ database, name, overview }} news={amounts} onReleased={changed} />}
+        {tag !== undefined && <TaggedKeys {...{ database, tag, own }} news={changes} />}
         <History database={database} name={name} />
       </div>
     </>
   );
 }
 
-/** Opens the customer with this name if it has keys. Otherwise it shows the problem, and counters with similar names. */
-function NoCounter(props: CounterProps & { readonly user: UserSection; readonly problem: RequestFailed }): JSX.Element {
-  const { database, name, user, problem } = props;
-  const [isNoCustomer, setNoCustomer] = useState(false);
-  useEffect(() => {
-    let isShown = true;
-    const customer = /^\{[^}]+\}$/.test(name) ? name : `{${name}}`;
-    readCustomer({ database, name: customer }, user).then(
-      ({ keys }) =>
-        isShown && keys.length > 0
-          ? location.replace(counterLink(database, customer, "customer"))
-          : setNoCustomer(true),
-      () => setNoCustomer(true),
-    );
-    return () => void (isShown = false);
-  }, []);
-  if (!isNoCustomer) return <p class="note">Searching …</p>;
-  return (
-    <>
-      <p role="alert">{problem.message}</p>
-      {problem.code === "NOT_FOUND" && <Alike database={database} text={name} user={user} />}
-    </>
-  );
-}
+const hasWindows = ({ rules }: Amounts): boolean =>
+  rules.some(({ property, value }) => property === "EVERY" && value !== "NONE");
 
 function presentBound({ counter, rules }: Amounts, end: "min" | "max"): BoundChoice {
   const own = rules.find(({ property, prefix }) => property === end.toUpperCase() && prefix === null);
@@ -181,16 +174,15 @@ function CounterCurve({ database, name, overview: { day } }: CounterInOverview):
 }
 
 function Figures({ amounts }: { readonly amounts: Amounts }): JSX.Element {
-  const { counter, rules, available, held, adding, room } = amounts;
+  const { counter, available, held, adding, room } = amounts;
   const { value, min, max, expiresAtMs } = counter;
-  const hasWindows = rules.some((rule) => rule.property === "EVERY" && rule.value !== "NONE");
-  const isQuota = countsUp({ ...amounts, ...counter }, hasWindows);
+  const isQuota = countsUp({ ...amounts, ...counter }, hasWindows(amounts));
   const [reserved, returning] = isQuota ? [adding, held] : [held, adding];
   return (
     <>
       {expiresAtMs !== null && (
         <p class="note">
-          {hasWindows ? "Window ends" : "Expires"} {moment(Number(expiresAtMs))}
+          {hasWindows(amounts) ? "Window ends" : "Expires"} {moment(Number(expiresAtMs))}
         </p>
       )}
       <dl class="figures">
@@ -229,7 +221,9 @@ function Rules({ amounts: { rules } }: { readonly amounts: Amounts }): JSX.Eleme
           <tr key={property}>
             <th scope="row">{ruleName(property)}</th>
             <td>{ruleValue(value)}</td>
-            <td class="note key">{sourceOf(property, prefix)}</td>
+            <td class="note">
+              <Name text={sourceOf(property, prefix)} />
+            </td>
           </tr>
         ))}
     </Table>

@@ -1,31 +1,36 @@
-/** The view of a customer: its period, limits, credit, past windows, grants and holds. */
+/** The view of a customer: its periods, limits, credit, past windows, grants and holds. */
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { type Customer, type CustomerKey, isQuota } from "./books.ts";
-import { clock, duration, moment } from "./format.ts";
+import { useState } from "preact/hooks";
+import { balanceOf, type Customer, type CustomerKey } from "./books.ts";
+import { clock, duration, knownZone, moment } from "./format.ts";
 import { Grants } from "./grants.tsx";
-import { CounterHolds } from "./holds.tsx";
-import { Balances } from "./keys-view.tsx";
-import { readablePrefixes } from "./listing.tsx";
+import { ListedHolds } from "./holds.tsx";
+import { type BalanceRow, Balances } from "./keys-view.tsx";
 import type { Overview, UserSection } from "./overview.ts";
 import { type CounterProps, Name, Refresh, Section } from "./parts.tsx";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { OwnPart, readablePrefixes, seesAll } from "./rights.tsx";
 import { ask } from "./server.ts";
-import { hashTagOf, type KeyBalance } from "./summary.ts";
+import { hashTagOf } from "./summary.ts";
 import { Windows } from "./windows.tsx";
 
-/** Reads the part of a customer that the user may read. A right to a prefix with a hash tag is not enough for that. */
-export async function readCustomer({ database, name }: CounterProps, user: UserSection): Promise<Customer> {
-  const at = Math.max(0, name.indexOf("{"));
-  const prefixes = readablePrefixes(user, name.slice(0, at)).filter((prefix) => !prefix.includes("{"));
-  // Without any, the server says which right is missing.
-  const names = prefixes.length === 0 ? [name] : prefixes.map((prefix) => prefix + name.slice(at));
-  const parts = await Promise.all(
-    names.map((each) => ask<Customer>("GET", `/v1/customers/${encodeURIComponent(each)}?database=${database}`)),
-  );
-  return {
-    period: parts.find(({ period }) => period !== null)?.period ?? null,
-    keys: parts.flatMap(({ keys }) => keys),
-  };
+/** Reads the keys of a customer that the user may read. */
+export function readCustomer({ database, name }: CounterProps): Promise<Customer> {
+  return ask<Customer>("GET", `/v1/customers/${encodeURIComponent(name)}?database=${database}&onlyReadable=true`);
+}
+
+const prefixOf = (customer: string): string => customer.slice(0, Math.max(0, customer.indexOf("{")));
+
+/** Returns the prefixes whose rules make credit: a counter that must be filled before anything can be spent. */
+async function readCreditPrefixes({ database, name }: CounterProps, user: UserSection): Promise<readonly string[]> {
+  type Rules = { readonly rules: readonly Readonly<{ prefix: string; min?: string; max?: string; every?: string }>[] };
+  const read = (prefix: string): Promise<Rules> =>
+    ask("GET", `/v1/rules?database=${database}&prefix=${encodeURIComponent(prefix)}`);
+  const lists = await Promise.all(readablePrefixes(user, prefixOf(name)).map(read));
+  return lists
+    .flatMap(({ rules }) => rules)
+    .filter(({ prefix, min, max, every }) => min === "0" && !max && !every && /^[^{]+$/.test(prefix))
+    .map(({ prefix }) => prefix);
 }
 
 interface CustomerViewProps extends CounterProps {
@@ -33,17 +38,10 @@ interface CustomerViewProps extends CounterProps {
   readonly user: UserSection;
 }
 
-export function CustomerView({ database, name, overview, user }: CustomerViewProps): JSX.Element {
-  const [read, setRead] = useState<{ readonly found: Customer | Error; readonly atMs: number }>();
-  const [attempt, setAttempt] = useState(0);
-  const refresh = (): void => setAttempt((count) => count + 1);
-  useEffect(() => {
-    let isLatest = true;
-    const show = (found: Customer | Error): void => void (isLatest && setRead({ found, atMs: Date.now() }));
-    readCustomer({ database, name }, user).then(show, show);
-    return () => void (isLatest = false);
-  }, [attempt]);
-  const { found, atMs = 0 } = read ?? {};
+export function CustomerView(props: CustomerViewProps): JSX.Element {
+  const { database, name, user } = props;
+  const load = () => Promise.all([readCustomer(props), readCreditPrefixes(props, user)]);
+  const { found, atMs, problem, isReading, again } = useRead(name, load);
   return (
     <>
       <header class="title">
@@ -53,73 +51,104 @@ export function CustomerView({ database, name, overview, user }: CustomerViewPro
         </h1>
         <p class="note">
           {found !== undefined && `as of ${clock(atMs)} `}
-          <Refresh what="the customer" isReading={found === undefined} onClick={refresh} />
+          <Refresh what="the customer" isReading={isReading} onClick={again} />
         </p>
       </header>
-      {found instanceof Error && <p role="alert">{found.message}</p>}
-      {found !== undefined && !(found instanceof Error) && (
+      <ReadProblem problem={problem} />
+      {found !== undefined && (
         <>
-          <Period period={found.period} />
-          <CustomerKeys {...{ database, name, overview, refresh }} customer={found} />
+          <Periods customer={found[0]} isWhole={seesAll(user, prefixOf(name))} />
+          <CustomerKeys {...props} customer={found[0]} creditPrefixes={found[1]} atMs={atMs} refresh={again} />
         </>
       )}
     </>
   );
 }
 
-function Period({ period }: Pick<Customer, "period">): JSX.Element {
-  if (period === null)
-    return <p class="period note">No custom billing period. Limits reset according to their rules.</p>;
-  const { of, every, zone, startMs, endMs } = period;
+/** The reply describes one period in full. Other prefixes of the customer may have their own. */
+function Periods({
+  customer: { period, keys },
+  isWhole,
+}: {
+  readonly customer: Customer;
+  readonly isWhole: boolean;
+}): JSX.Element {
+  const others = new Map(keys.flatMap(({ resets }) => (resets?.periodOf ? [[resets.periodOf, resets] as const] : [])));
+  if (period !== null) others.delete(period.of);
+  const at = (ms: string): string => moment(Number(ms), knownZone(period?.zone ?? "UTC"));
+  const none = isWhole
+    ? "No custom billing period. Limits reset according to their rules."
+    : "The keys below reset according to their rules. Billing periods of other keys are not visible to you.";
   return (
-    <p class="period">
-      Billing period: {moment(Number(startMs), zone)} to {moment(Number(endMs), zone)}{" "}
-      <span class="note">
-        ends in {duration(Number(endMs) - Date.now())}; every {every} ({zone}) for <Name text={of} />
-      </span>
-    </p>
+    <div class="period">
+      {period === null && others.size === 0 && <p class="note">{none}</p>}
+      {period !== null && (
+        <p>
+          Billing period: {at(period.startMs)} to {at(period.endMs)}{" "}
+          <span class="note">
+            ends in {duration(Number(period.endMs) - Date.now())}; every {period.every} ({period.zone}) for{" "}
+            <Name text={period.of} />
+          </span>
+        </p>
+      )}
+      {[...others].map(([of, { every, zone }]) => (
+        <p key={of}>
+          Billing period of <Name text={of} />: every {every} ({zone})
+        </p>
+      ))}
+    </div>
   );
 }
 
-function balanceOf({ key, sinceMs, counter }: CustomerKey): KeyBalance {
-  const none = { key, value: null, left: null, held: "0", limit: null, isFull: false, isQuota: false };
-  if (counter === null) return none;
-  const { value, min, max, available, held, adding, expiresAtMs } = counter;
-  if (isQuota(counter, (sinceMs ?? expiresAtMs) !== null))
-    return { ...none, value, left: available, held: adding, limit: max, isQuota: true };
-  return { ...none, value, left: (min ?? max) === null ? null : available, held };
+const noFigures = { value: null, left: null, held: "0", limit: null, isFull: false, isQuota: false, windowEndMs: null };
+
+function rowOf({ key, counter, resets }: CustomerKey): BalanceRow {
+  if (counter === null) return { key, ...noFigures };
+  return { ...balanceOf(key, counter, resets !== null), zone: resets === null ? undefined : knownZone(resets.zone) };
 }
 
 const chartsAtFirst = 4;
 
-interface CustomerKeysProps extends Omit<CustomerViewProps, "user"> {
+interface CustomerKeysProps extends CustomerViewProps {
   readonly customer: Customer;
+  readonly creditPrefixes: readonly string[];
+  /** The time at which the customer was read. */
+  readonly atMs: number;
   readonly refresh: () => void;
 }
 
-function CustomerKeys({ database, name, overview, customer, refresh }: CustomerKeysProps): JSX.Element {
+function CustomerKeys(props: CustomerKeysProps): JSX.Element {
+  const { database, name, overview, user, customer, creditPrefixes, atMs, refresh } = props;
   const [charts, setCharts] = useState(chartsAtFirst);
-  const [{ period, keys }, tag] = [customer, `{${hashTagOf(name)}}`];
-  const rows = keys.map((each) => ({ ...balanceOf(each), grants: each.counter?.grants ?? [], type: each.type }));
+  const [{ keys }, tag] = [customer, `{${hashTagOf(name)}}`];
+  const rows = keys.map((each) => ({ ...rowOf(each), grants: each.counter?.grants ?? [], type: each.type }));
   const quotas = rows.filter((row) => row.isQuota);
   const others = rows.filter((row) => !row.isQuota && (row.value !== null || row.type !== "none"));
-  // The dialog proposes the first. Credit that is used up may have neither grants nor a minimum.
-  const rank = ({ grants, left }: (typeof rows)[number]): number => 2 * grants.length + Number(left !== null);
-  const credit = others.filter(({ value }) => value !== null).toSorted((one, other) => rank(other) - rank(one));
+  const missing = creditPrefixes
+    .filter((prefix) => ![...quotas, ...others].some(({ key }) => key.startsWith(prefix)))
+    .map((prefix) => ({ key: prefix + tag, ...noFigures, left: "0", isMissing: true, grants: [] }));
+  // Beside credit that was granted, the other rules are for other things, such as stock.
+  const balances = [...others, ...(others.some(({ grants }) => grants.length > 0) ? [] : missing)];
+  const counters = [...others.filter(({ value }) => value !== null), ...missing];
   const kept = keys.filter(({ windows }) => windows.length > 0);
   const held = keys.filter(
     ({ counter, windows }) => (counter?.holds ?? 0) > 0 || windows.some(({ holds }) => holds > 0),
   );
   return (
     <div class="grid">
-      {keys.length === 0 && <p class="note">There are no keys with the hash tag {tag}.</p>}
+      <OwnPart user={user} prefix={prefixOf(name)} />
+      {keys.length === 0 && seesAll(user, prefixOf(name)) && (
+        <p class="note">
+          There are no keys of <Name text={name} />.
+        </p>
+      )}
       {quotas.length > 0 && (
         <Section title="Limits" isWide note="in the current window">
           <Balances database={database} rows={quotas} />
         </Section>
       )}
       {kept.slice(0, charts).map((each) => (
-        <Windows key={each.key} of={{ ...each, zone: period?.zone }} />
+        <Windows key={each.key} of={each} />
       ))}
       {kept.length > charts && (
         <p class="wide">
@@ -128,14 +157,27 @@ function CustomerKeys({ database, name, overview, customer, refresh }: CustomerK
           </button>
         </p>
       )}
-      {others.length > 0 && (
-        <Section title={others.every((row) => rank(row) > 0) ? "Credit" : "Credit and other keys"} isWide>
-          <Balances database={database} rows={others} />
+      {balances.length > 0 && (
+        <Section
+          title={
+            balances.every(({ left, grants }) => left !== null || grants.length > 0)
+              ? "Credit"
+              : "Credit and other keys"
+          }
+          isWide
+        >
+          <Balances database={database} rows={balances} />
         </Section>
       )}
-      <Grants {...{ database, overview, tag }} counters={credit} onDone={refresh} />
+      <Grants {...{ database, overview, user, tag, counters }} onDone={refresh} />
       {held.length > 0 && (
-        <CounterHolds {...{ database, overview }} names={held.map(({ key }) => key)} onReleased={refresh} />
+        // With the key, the holds of an earlier reading are never beside the figures of this one.
+        <ListedHolds
+          key={atMs}
+          overview={overview}
+          lists={held.map(({ key }) => ({ database, key }))}
+          onReleased={refresh}
+        />
       )}
     </div>
   );

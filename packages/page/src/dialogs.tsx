@@ -4,6 +4,8 @@
  */
 import { type ComponentChildren, createContext, type JSX } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
+import { noteChange, sentChanges, useSentChanges } from "./sent-changes.ts";
+import { visibleText } from "./visible-text.ts";
 
 interface Shown {
   readonly content: JSX.Element;
@@ -35,6 +37,7 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
   };
   return (
     <Show.Provider value={setShown}>
+      {shown === undefined && <Notices />}
       {children}
       {shown !== undefined && (
         <dialog ref={dialog} aria-labelledby={titleId} onClose={closed}>
@@ -42,6 +45,29 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
         </dialog>
       )}
     </Show.Provider>
+  );
+}
+
+/** The changes whose dialog was closed before their outcome was known. */
+function Notices(): JSX.Element {
+  useSentChanges();
+  return (
+    <div class="notices" aria-live="polite">
+      {[...sentChanges].map(([id, { title, command, state, text }]) => (
+        <div key={id} class={`notice ${state}`} role="group" aria-label={`Outcome of ${title}`}>
+          <p>
+            <b>{visibleText(title)}:</b> {state === "running" ? "The outcome is still open." : visibleText(text)}
+            {state === "unknown" && " Open its dialog again to repeat it safely."}
+          </p>
+          <code>{command}</code>{" "}
+          {state !== "running" && (
+            <button type="button" class="action" onClick={() => noteChange(id, undefined)}>
+              Dismiss
+            </button>
+          )}
+        </div>
+      ))}
+    </div>
   );
 }
 

@@ -7,15 +7,14 @@ import { type Problem, request, RequestFailed } from "./server.ts";
 
 export interface StreamListener {
   readonly onEvent: (name: string, data: unknown) => void;
-  /** Called with an error when the stream fails, and with undefined when data arrives. */
+  /** Called with an error when the stream fails or is silent, and with undefined when data arrives. */
   readonly onProblem: (problem: Error | undefined) => void;
 }
 
 const retryMs = 1_000;
-/**
- * The timeout of the stream. The server sends something every five seconds, and a dead machine does not close its
- * connections.
- */
+/** The node sends something every second. After this silence, the page must not claim to know its state. */
+const staleMs = 3_000;
+/** The timeout of the stream, because a dead machine does not close its connections. */
 const silenceMsMax = 12_000;
 
 /** Reads the events of `path`, and reconnects after failures. Returns a function that stops it. */
@@ -48,9 +47,12 @@ export function watch(path: string, listener: StreamListener): () => void {
 }
 
 async function read(path: string, { onEvent, onProblem }: StreamListener, controller: AbortController): Promise<never> {
+  let stale: number | undefined;
   let silence: number | undefined;
   const heard = (): void => {
+    window.clearTimeout(stale);
     window.clearTimeout(silence);
+    stale = window.setTimeout(() => onProblem(new Error("no data from the node")), staleMs);
     silence = window.setTimeout(() => controller.abort(new Error("no data from the node")), silenceMsMax);
   };
   try {
@@ -69,6 +71,7 @@ async function read(path: string, { onEvent, onProblem }: StreamListener, contro
       for (const part of parts) deliver(part, onEvent);
     }
   } finally {
+    window.clearTimeout(stale);
     window.clearTimeout(silence);
   }
 }

@@ -1,4 +1,5 @@
 /** Formats numbers, times, command lines and links for the user. */
+import { visibleText } from "./visible-text.ts";
 
 /** Groups the digits of an integer in threes. It takes text, so the integer may have any size. */
 export function integer(text: string): string {
@@ -27,6 +28,16 @@ export function clock(atMs: number): string {
 /** Formats a date and a time, such as `17 Jan 2027, 00:00:00 CET`. The default zone is that of the browser. */
 export function moment(atMs: number, timeZone?: string): string {
   return new Date(atMs).toLocaleString("en-GB", { dateStyle: "medium", timeStyle: "long", timeZone });
+}
+
+/** Returns the zone, or UTC if the browser is too old to know it. */
+export function knownZone(timeZone: string): string {
+  try {
+    day(0, timeZone);
+    return timeZone;
+  } catch {
+    return "UTC";
+  }
 }
 
 /** Formats a date, such as `17 Jan 2027`. */
@@ -72,8 +83,8 @@ export function ruleValue(value: string): string {
   return value.replace(/ZONE (\S+)/, "($1)").replace(/\b(?:FROM|NONE|YES)\b/, (word) => word.toLowerCase());
 }
 
-/** Matches control characters, which terminals interpret, and invisible characters. */
-const unseen = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/u;
+/** True if the text has control characters, which terminals interpret, or invisible ones. */
+const hasUnseen = (text: string): boolean => visibleText(text) !== text;
 
 /**
  * Quotes words for a shell, so that the pasted line runs nothing else, even if an attacker has chosen the names in it.
@@ -84,11 +95,11 @@ export function commandLine(words: readonly string[]): string {
 
 function shellWord(word: string): string {
   if (/^[\w@%+=:,./-]+$/.test(word)) return word;
-  if (!unseen.test(word)) return `'${word.replaceAll("'", `'\\''`)}'`;
+  if (!hasUnseen(word)) return `'${word.replaceAll("'", `'\\''`)}'`;
   // Three octal digits for each byte mean the same in all shells that support $'', whatever follows, and in all
   // locales.
   const escaped = Array.from(word, (character) => {
-    if (!unseen.test(character) && !/['\\!]/.test(character)) return character;
+    if (!hasUnseen(character) && !/['\\!]/.test(character)) return character;
     return Array.from(new TextEncoder().encode(character), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
   });
   return `$'${escaped.join("")}'`;

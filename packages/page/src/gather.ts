@@ -1,6 +1,8 @@
 /** Coalesces changes: runs the work soon after the first change, however many follow, and never twice at once. */
 export interface Gathering {
   readonly changed: () => void;
+  /** Runs the work at once. Call it only before the first change. */
+  readonly start: () => void;
   readonly end: () => void;
 }
 
@@ -14,6 +16,7 @@ export function gather(waitMs: number, work: () => Promise<void>): Gathering {
     timer = setTimeout(run, waitMs);
   };
   const run = (): void => {
+    isInProgress = true;
     hasChanged = false;
     void work().then(() => {
       isInProgress = false;
@@ -25,6 +28,7 @@ export function gather(waitMs: number, work: () => Promise<void>): Gathering {
       hasChanged = true;
       if (!isInProgress) begin();
     },
+    start: run,
     end: () => {
       clearTimeout(timer);
       isInProgress = true;

@@ -2,14 +2,17 @@
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { Action } from "./action.tsx";
-import { commandOf, mayChange } from "./actions.tsx";
+import { commandOf } from "./actions.tsx";
 import type { Grant } from "./books.ts";
 import { DialogButton } from "./dialogs.tsx";
 import { day, integer, moment } from "./format.ts";
-import type { Overview } from "./overview.ts";
+import type { Overview, UserSection } from "./overview.ts";
 import { Name, Section, Table } from "./parts.tsx";
+import { mayChange, noneText } from "./rights.tsx";
+import { isOpen, sentChanges, useSentChanges } from "./sent-changes.ts";
 import { ask } from "./server.ts";
 import { hashTagOf } from "./summary.ts";
+import { trimmed } from "./visible-text.ts";
 
 interface Context {
   readonly database: number;
@@ -19,24 +22,46 @@ interface Context {
 }
 
 interface GrantsProps extends Context {
-  /** The counters that can take credit, the most likely first. */
-  readonly counters: readonly { readonly key: string; readonly grants: readonly Grant[] }[];
+  readonly user: UserSection;
+  /** The counters that can take credit. `left` is null for one without bounds. */
+  readonly counters: readonly {
+    readonly key: string;
+    readonly left: string | null;
+    readonly grants: readonly Grant[];
+  }[];
   /** In the view of a customer, its hash tag with the braces. The user may then name a counter that does not exist yet. */
   readonly tag?: string;
 }
 
-export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element {
-  const { user } = context.overview;
+/**
+ * Proposes a counter only if no other can be meant. A minimum does not make a counter credit: it may count seats or
+ * agents. Grants do, and so does being the only thing that the user may change.
+ */
+function choiceOf({ counters, tag, user }: Pick<GrantsProps, "counters" | "tag" | "user">): Choice {
+  const own = counters.filter(({ key }) => mayChange(user, key));
+  if (tag === undefined) return { keys: own.map(({ key }) => key), proposed: own[0]?.key };
+  const likely = own.filter(({ left, grants }) => left !== null || grants.length > 0);
+  const prefixes = user.isAdmin ? [""] : user.write;
+  const unused = prefixes
+    .filter((prefix) => prefix !== "" && !own.some(({ key }) => key.startsWith(prefix)))
+    .map((prefix) => (prefix.includes("{") ? prefix : prefix + tag))
+    .filter((key) => `{${hashTagOf(key)}}` === tag);
+  const keys = [...new Set([...likely, ...own].map(({ key }) => key)), ...unused];
+  const [only] = likely.length === 1 && likely[0]?.grants.length !== 0 ? likely : [];
+  return { keys, tag, proposed: only?.key ?? (keys.length === 1 && !prefixes.includes("") ? keys[0] : undefined) };
+}
+
+export function Grants({ counters, tag, user, ...context }: GrantsProps): JSX.Element {
   const keys = counters.map(({ key }) => key);
-  const own = keys.filter((key) => user !== undefined && mayChange(user, key));
-  const mayName = tag !== undefined && user !== undefined && (user.isAdmin || user.write.length > 0);
-  const choice = { keys: own, tag };
+  const choice = choiceOf({ counters, user, ...(tag && { tag }) });
+  const own = choice.keys;
+  const mayName = tag !== undefined && mayChange(user, "");
   const rows = counters.flatMap(({ key, grants }) => grants.map((grant) => ({ key, grant })));
   const numbers = ["Granted", "Spent", "Held", "Remaining"].map((number) => ({ number }));
   const showsKeys = new Set(rows.map(({ key }) => key)).size > 1;
   return (
     <Section title="Grants" isWide note="in spending order; used-up grants are hidden">
-      {rows.length === 0 && <p class="note">None.</p>}
+      {rows.length === 0 && <p class="note">{noneText(user)}</p>}
       {rows.length > 0 && (
         <Table class="stacked" columns={["Grant", "State", ...numbers, { number: "Expires" }, null]}>
           {rows.map(({ key, grant }) => (
@@ -55,7 +80,7 @@ export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element 
                   <DialogButton
                     name="Revoke"
                     title={`Revoke ${grant.id}`}
-                    dialog={<RevokeDialog {...context} keys={[key]} grant={grant} />}
+                    dialog={<RevokeDialog {...context} keys={[key]} proposed={key} grant={grant} />}
                   />
                 )}
               </td>
@@ -69,7 +94,7 @@ export function Grants({ counters, tag, ...context }: GrantsProps): JSX.Element 
           <DialogButton name="Revoke by ID" title="Revoke by ID" dialog={<RevokeDialog {...context} {...choice} />} />
         </p>
       )}
-      {own.length === 0 && !mayName && keys.length > 0 && user !== undefined && (
+      {own.length === 0 && !mayName && keys.length > 0 && (
         <p class="note">
           To grant or revoke credit, user {user.name} needs write access to <Name text={keys[0] ?? ""} />.
         </p>
@@ -111,6 +136,7 @@ function newGrantId(): string {
 interface Choice {
   readonly keys: readonly string[];
   readonly tag?: string | undefined;
+  readonly proposed: string | undefined;
 }
 
 interface Bound {
@@ -130,60 +156,93 @@ function useForm<Name extends string>(
   return [form, bind];
 }
 
-const isChoice = ({ keys, tag }: Choice, key: string): boolean => keys.includes(key) || `{${hashTagOf(key)}}` === tag;
+const isChoice = ({ keys, tag }: Omit<Choice, "proposed">, key: string): boolean =>
+  keys.includes(key) || `{${hashTagOf(key)}}` === tag;
 
-function CounterField({ keys, tag, bound }: Choice & { readonly bound: Bound }): JSX.Element {
+function CounterField({ tag, bound }: Choice & { readonly bound: Bound }): JSX.Element {
   return (
     <label>
-      Counter{" "}
-      <input
-        list="credit-keys"
-        autocomplete="off"
-        placeholder={`credit:${tag ?? ""}`}
-        readOnly={tag === undefined}
-        {...bound}
-      />
-      <datalist id="credit-keys">
-        {keys.map((each) => (
-          <option key={each} value={each} />
-        ))}
-      </datalist>
+      Counter <input autocomplete="off" readOnly={tag === undefined} {...bound} />
     </label>
   );
 }
 
-/** Says if a key that was typed may be a mistake. */
-function CounterNote({ name, ...choice }: Choice & { readonly name: string }): JSX.Element | null {
-  if (name === "" || choice.keys.includes(name)) return null;
+const choicesMax = 12;
+
+/** Offers the counters, and says if a key that was typed may be a mistake. */
+function CounterChoices({ bound, ...choice }: Choice & { readonly bound: Bound }): JSX.Element {
+  const name = trimmed(bound.value);
+  const { keys, tag, proposed } = choice;
   return (
-    <p class="note">
-      {isChoice(choice, name)
-        ? "The customer has no credit under this key yet. Check the spelling."
-        : `This customer's keys must contain ${choice.tag}.`}
-    </p>
+    <>
+      {(keys.length > 1 || proposed === undefined) && (
+        <div class="choices">
+          {keys.slice(0, choicesMax).map((value) => (
+            <button
+              key={value}
+              type="button"
+              aria-pressed={value === name}
+              onClick={() => bound.onInput({ currentTarget: { value } })}
+            >
+              <Name text={value} />
+            </button>
+          ))}
+        </div>
+      )}
+      {name !== "" && !keys.includes(name) && (
+        <p class="note">
+          {isChoice(choice, name)
+            ? "The customer has no credit under this key yet. Check the spelling."
+            : `This customer's keys must contain ${tag}.`}
+        </p>
+      )}
+    </>
   );
 }
 
+/** Returns the key in a field. A key that was offered stays as it is, even if it ends in a space. */
+const keyIn = ({ keys }: Choice, text: string): string => (keys.includes(text) ? text : trimmed(text));
+
+/** Names the first field that keeps a form from being sent. */
+function missingOf(choice: Choice, key: string, id: string): string | undefined {
+  if (!isChoice(choice, key)) return "To continue, choose or enter the counter.";
+  return id === "" ? "To continue, enter the ID." : undefined;
+}
+
 function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice): JSX.Element {
-  // The id stays while the dialog is open, so another attempt after a lost reply cannot grant twice.
-  const [form, bind] = useForm(() => ({ key: choice.keys[0] ?? "", amount: "", id: newGrantId(), expires: "" }));
-  const [{ id, expires }, key, amount] = [form, form.key.trim(), form.amount.replace(/\s/g, "")];
+  const [first = ""] = choice.keys;
+  const actionId = `grant ${database} ${hashTagOf(choice.tag ?? first) ?? first}`;
+  useSentChanges();
+  const sent = sentChanges.get(actionId);
+  // While the outcome of a grant is open, the form keeps its id, so another attempt cannot grant twice.
+  const [form, bind] = useForm(() => ({
+    key: choice.proposed ?? "",
+    amount: "",
+    id: newGrantId(),
+    expires: "",
+    ...sent?.form,
+  }));
+  const { expires } = form;
+  const [id, key, amount] = [trimmed(form.id), keyIn(choice, form.key), form.amount.replace(/\s/g, "")];
   const expiresAtMs = expires === "" ? undefined : String(new Date(`${expires}T00:00`).getTime());
   const isAmount = /^[1-9]\d*$/.test(amount);
   const words = ["Q.GRANT", key, id, amount, ...(expiresAtMs === undefined ? [] : ["EXPIRES", expiresAtMs])];
   const run = async (): Promise<string> => {
     type Granted = { readonly isNew: boolean; readonly value: string };
     const { isNew, value } = await ask<Granted>("POST", pathOf(database, key, "grant"), { id, amount, expiresAtMs });
-    onDone();
-    const what = isNew ? `Granted ${integer(amount)}.` : `The ID ${id} was already used, so nothing was added.`;
+    const by = isOpen(sent) ? ", probably by the earlier attempt" : "";
+    const what = isNew ? `Granted ${integer(amount)}.` : `The ID ${id} was already used${by}, so nothing was added.`;
     return `${what} The balance is ${integer(value)}.`;
   };
+  const missing = isAmount ? missingOf(choice, key, id) : "To continue, enter the amount.";
   return (
     <Action
       name={isAmount ? `Grant ${integer(amount)}` : "Grant"}
       title="Grant credit"
-      command={isAmount && id !== "" && isChoice(choice, key) ? commandOf(overview, database)(words) : undefined}
-      run={run}
+      command={missing === undefined ? commandOf(overview, database)(words) : undefined}
+      id={actionId}
+      {...{ form, missing, run }}
+      onEnd={onDone}
     >
       <div class="fields">
         <label>
@@ -197,7 +256,7 @@ function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice
           Expires (optional) <input type="date" {...bind("expires")} />
         </label>
       </div>
-      <CounterNote {...choice} name={key} />
+      <CounterChoices {...choice} bound={bind("key")} />
       <p class="note">
         Each ID grants credit once, so a ticket number works well. The credit{" "}
         {expiresAtMs === undefined ? "never expires" : `expires on ${moment(Number(expiresAtMs))}`}.
@@ -225,21 +284,23 @@ function revokedText(id: string, done: Revoked): string {
 /** Without `grant`, it asks for the id, because a grant that is used up is in no list. */
 function RevokeDialog(props: Context & Choice & { readonly grant?: Grant }): JSX.Element {
   const { database, overview, onDone, grant, ...choice } = props;
-  const [form, bind] = useForm(() => ({ key: choice.keys[0] ?? "", id: "" }));
-  const [key, id] = grant === undefined ? [form.key.trim(), form.id.trim()] : [form.key, grant.id];
+  const [form, bind] = useForm(() => ({ key: choice.proposed ?? "", id: "" }));
+  const [key, id] = grant === undefined ? [keyIn(choice, form.key), trimmed(form.id)] : [form.key, grant.id];
   const [chargeback, setChargeback] = useState(false);
   const run = async (): Promise<string> => {
     const done = await ask<Revoked>("POST", pathOf(database, key, "revoke"), { id, chargeback });
-    onDone();
     return revokedText(id, done);
   };
+  const missing = missingOf(choice, key, id);
   const words = ["Q.REVOKE", key, id, ...(chargeback ? ["CHARGEBACK"] : [])];
   return (
     <Action
       name={chargeback ? "Charge back" : "Revoke"}
       title={`Revoke ${grant?.id ?? "a grant"}`}
-      command={id !== "" && isChoice(choice, key) ? commandOf(overview, database)(words) : undefined}
-      run={run}
+      id={JSON.stringify(["revoke", database, choice.tag ?? choice.keys, grant?.id])}
+      command={missing === undefined ? commandOf(overview, database)(words) : undefined}
+      {...{ missing, run }}
+      onEnd={onDone}
     >
       {grant === undefined && (
         <div class="fields">
@@ -249,7 +310,7 @@ function RevokeDialog(props: Context & Choice & { readonly grant?: Grant }): JSX
           <CounterField {...choice} bound={bind("key")} />
         </div>
       )}
-      <CounterNote {...choice} name={key} />
+      {grant === undefined && <CounterChoices {...choice} bound={bind("key")} />}
       <p>
         {grant === undefined ? "The counter" : <Name text={key} />} loses this grant's remaining credit
         {grant && ` (${integer(grant.left)})`}. This cannot be undone, and the ID cannot be reused.

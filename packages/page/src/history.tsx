@@ -1,9 +1,10 @@
 /** The latest changes of a counter, from the archive. */
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
-import { integer, moment } from "./format.ts";
-import { type CounterProps, Name, Refresh, Section, Table } from "./parts.tsx";
-import { ask } from "./server.ts";
+import { useState } from "preact/hooks";
+import { clock, integer, moment } from "./format.ts";
+import { type CounterProps, Name, Refresh, Section, ShowMore, Table } from "./parts.tsx";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { ask, isPassing } from "./server.ts";
 
 interface Change {
   readonly at: string;
@@ -17,44 +18,39 @@ interface Change {
   readonly position: string;
 }
 
-const changesShown = 20;
+const changesAtFirst = 20;
+const changesMax = 500;
 
 /**
  * Shows a counter's history. The node starts a separate process to read the archive, so the history is read once, and
  * again only on request.
  */
 export function History({ database, name }: CounterProps): JSX.Element {
-  const [found, setFound] = useState<readonly Change[] | Error>();
-  const [attempt, setAttempt] = useState(0);
-  useEffect(() => {
-    const path = `/v1/counters/${encodeURIComponent(name)}/history?database=${database}&limit=${changesShown}`;
-    ask<{ readonly changes: readonly Change[] }>("GET", path).then(
-      ({ changes }) => setFound(changes.toReversed()),
-      (error: unknown) => setFound(error as Error),
-    );
-  }, [database, name, attempt]);
-  const again = (): void => {
-    setFound(undefined);
-    setAttempt((count) => count + 1);
-  };
+  const [limit, setLimit] = useState(changesAtFirst);
+  const path = `/v1/counters/${encodeURIComponent(name)}/history?database=${database}&limit=${limit}`;
+  const { found, atMs, problem, isReading, again } = useRead(path, () =>
+    ask<{ readonly changes: readonly Change[] }>("GET", path),
+  );
+  const changes = found?.changes.toReversed();
+  const note = (
+    <>
+      {changes?.length === limit ? `the latest ${limit}` : "newest first"}
+      {changes !== undefined && `, as of ${clock(atMs)}`}{" "}
+      <Refresh what="the history" isReading={isReading} onClick={again} />
+    </>
+  );
   return (
-    <Section
-      title="History"
-      isWide
-      note={
-        <>
-          newest first <Refresh what="the history" isReading={found === undefined} onClick={again} />
-        </>
-      }
-    >
-      {found === undefined && <p class="note">Reading the archive …</p>}
-      {found instanceof Error && <p class="note">{found.message}</p>}
-      {Array.isArray(found) && found.length === 0 && <p class="note">No changes in the last week.</p>}
-      {Array.isArray(found) && found.length > 0 && (
+    <Section title="History" isWide note={note}>
+      {isReading && <p class="note">Reading the archive …</p>}
+      {problem !== undefined &&
+        (isPassing(problem) ? <ReadProblem problem={problem} /> : <p class="note">{problem.message}</p>)}
+      {changes?.length === 0 && <p class="note">No changes in the last week.</p>}
+      {changes !== undefined && changes.length > 0 && (
         <Table class="stacked" columns={["Time", { number: "Change" }, { number: "Value" }, "Request"]}>
-          {(found as readonly Change[]).map(changeRow)}
+          {changes.map(changeRow)}
         </Table>
       )}
+      {changes?.length === limit && limit < changesMax && <ShowMore onClick={() => setLimit(changesMax)} />}
     </Section>
   );
 }

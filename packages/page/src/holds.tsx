@@ -1,55 +1,78 @@
 /** The open holds of the node and of some counters, with a button to release each one that the user may release. */
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { commandOf, mayChange, ReleaseHold } from "./actions.tsx";
-import { duration, integer } from "./format.ts";
-import type { HoldsSection, OpenHold, Overview, UserSection } from "./overview.ts";
+import { commandOf, ReleaseHold } from "./actions.tsx";
+import { clock, duration, integer } from "./format.ts";
+import type { ClusterSection, HoldsSection, OpenHold, Overview, UserSection } from "./overview.ts";
 import { type ChosenOwner, ownerChoices } from "./owners.ts";
-import { CounterName, MissingShards, Name, ownShards, Refresh, Section, Table } from "./parts.tsx";
+import { CounterName, hasAllShards, MissingShards, Name, Refresh, Section, ShowMore, Table } from "./parts.tsx";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { mayChange, OwnPart, seesAll } from "./rights.tsx";
 import { ask } from "./server.ts";
 
-export function HoldsView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
+interface HoldsViewProps {
+  readonly overview: Partial<Overview>;
+  readonly user: UserSection;
+}
+
+export function HoldsView({ overview, user }: HoldsViewProps): JSX.Element {
   const { cluster, holds } = overview;
+  const [isListed, setListed] = useState(false);
+  const databases = new Set([
+    0,
+    ...(cluster?.databases ?? []),
+    ...(holds?.oldest ?? []).map(({ database }) => database),
+  ]);
+  const isCut = holds !== undefined && !holds.isWhole && !isScanning(holds, cluster);
   return (
     <>
       <header class="title">
         <h1>Holds</h1>
       </header>
       <div class="grid">
-        {cluster !== undefined && <MissingShards cluster={cluster} />}
-        {holds !== undefined && <OpenHolds overview={overview} holds={holds} />}
+        {cluster !== undefined && !isListed && <MissingShards cluster={cluster} />}
+        <OwnPart user={user} />
+        {holds !== undefined && !isListed && <OpenHolds overview={overview} holds={holds} />}
+        {isListed && (
+          <ListedHolds overview={overview} lists={[...databases].map((database) => ({ database }))} limit={1_000} />
+        )}
+        {isCut && !isListed && seesAll(user) && (
+          <p class="wide">
+            <button type="button" class="action" onClick={() => setListed(true)}>
+              List more holds, from all shards
+            </button>
+          </p>
+        )}
+        {isCut && !seesAll(user) && <p class="note wide">To see all holds of a counter, open the counter.</p>}
       </div>
     </>
   );
 }
 
-const holdsShown = 50;
+/** True until the node has counted its holds. */
+export function isScanning({ open, isWhole }: HoldsSection, cluster: ClusterSection | undefined): boolean {
+  return open === 0 && !isWhole && hasAllShards(cluster);
+}
+
+const holdsAtFirst = 50;
 
 function OpenHolds({
   overview,
-  holds: { open, oldest, isWhole },
+  holds,
 }: {
   readonly overview: Partial<Overview>;
   readonly holds: HoldsSection;
 }): JSX.Element {
+  const { open, oldest } = holds;
   const [owner, setOwner] = useState<ChosenOwner>();
+  const [shown, setShown] = useState(holdsAtFirst);
   const choices = ownerChoices(oldest, owner);
   const chosen = choices.find((choice) => choice.owner === owner)?.holds ?? oldest;
+  const isCut = oldest.length < open;
+  const note = `${integer(String(open))} open, ${isCut ? `listing the oldest ${oldest.length}` : "oldest first"}`;
   return (
-    <Section
-      title="Open holds"
-      isWide
-      note={
-        open === 0
-          ? undefined
-          : `${integer(String(open))} open${chosen.length > holdsShown ? `, showing the oldest ${holdsShown}` : ", oldest first"}`
-      }
-    >
-      {oldest.length === 0 && (
-        <p class="note">
-          {open === 0 ? "No open holds." : isWhole ? "None that you have permission to see." : "Scanning holds …"}
-        </p>
-      )}
+    <Section title="Open holds" isWide note={open === 0 ? undefined : note}>
+      {open === 0 && <p class="note">{isScanning(holds, overview.cluster) ? "Scanning holds …" : "No open holds."}</p>}
       {choices.length > 2 && (
         <div class="choices" role="group" aria-label="Owner">
           {choices.map((choice) => (
@@ -65,59 +88,81 @@ function OpenHolds({
           ))}
         </div>
       )}
-      {oldest.length > 0 && chosen.length === 0 && (
-        <p class="note">{owner === null ? "All holds have an owner." : `${owner} has no open holds.`}</p>
-      )}
-      {chosen.length > 0 && <HoldTable holds={chosen.slice(0, holdsShown)} overview={overview} />}
+      {oldest.length > 0 && chosen.length === 0 && <p class="note">None of the listed holds has this owner.</p>}
+      {chosen.length > 0 && <HoldTable holds={chosen.slice(0, shown)} overview={overview} />}
+      {chosen.length > shown && <ShowMore count={chosen.length - shown} onClick={() => setShown(Infinity)} />}
     </Section>
   );
 }
 
-interface CounterHoldsProps {
-  readonly database: number;
-  /** Counters that have open holds. */
-  readonly names: readonly string[];
+interface ListedHoldsProps {
   readonly overview: Partial<Overview>;
-  readonly onReleased: () => void;
+  /** The databases or counters whose holds are listed. */
+  readonly lists: readonly { readonly database: number; readonly key?: string }[];
+  /** The number of holds at first. */
+  readonly limit?: number;
+  /** Changes whenever the holds may have changed. */
+  readonly news?: unknown;
+  readonly onReleased?: () => void;
 }
 
-/** The node looks at every hold for each counter. */
-const countersMax = 10;
+/** The open holds of one counter, whose changes are `news`. They come from the overview if that has all holds. */
+export function CounterHolds(
+  props: Omit<ListedHoldsProps, "lists"> & { readonly database: number; readonly name: string },
+): JSX.Element {
+  const { database, name, overview, onReleased } = props;
+  const { oldest = [], isWhole = false } = overview.holds ?? {};
+  if (!isWhole || oldest.some(({ omitted }) => omitted !== undefined))
+    return <ListedHolds {...props} lists={[{ database, key: name }]} />;
+  const its = oldest.filter((hold) => hold.database === database && hold.amounts.some(({ key }) => key === name));
+  return (
+    <Section title="Holds" isWide note="oldest first">
+      <HoldTable holds={its} overview={overview} onReleased={onReleased} />
+    </Section>
+  );
+}
 
-/**
- * The open holds of some counters. They update live if the overview has all holds. Otherwise the node has to scan every
- * hold, so they are reloaded only on request.
- */
-export function CounterHolds({ database, names, overview, onReleased }: CounterHoldsProps): JSX.Element {
-  const { oldest = [] } = overview.holds ?? {};
-  const isWhole =
-    overview.holds?.isWhole === true &&
-    oldest.every(({ omitted }) => omitted === undefined) &&
-    overview.cluster !== undefined &&
-    ownShards(overview.cluster) === overview.cluster.shards.length;
-  const [found, setFound] = useState<readonly OpenHold[]>();
-  const [attempt, setAttempt] = useState(0);
-  const again = (): void => setAttempt((times) => times + 1);
-  useEffect(() => {
-    if (!isWhole) void listHolds(database, names.slice(0, countersMax)).then(setFound);
-  }, [database, names.join(), isWhole, attempt]);
-  const its = isWhole
-    ? oldest.filter((hold) => hold.database === database && hold.amounts.some(({ key }) => names.includes(key)))
-    : found;
+/** The node looks at every hold for each list, so it is asked rarely, and at first for only a few lists. */
+const listWaitMs = 2_000;
+const listsAtFirst = 10;
+/** The longest list that the node sends. */
+const listedMax = 10_000;
+
+export function ListedHolds({
+  overview,
+  lists,
+  limit: atFirst = 100,
+  news,
+  onReleased,
+}: ListedHoldsProps): JSX.Element {
+  const [factor, setFactor] = useState(1);
+  const [asked, limit] = [lists.slice(0, listsAtFirst * factor), Math.min(atFirst * factor, listedMax - 1)];
+  // One hold more than is shown tells whether there are more.
+  const load = async () => ({ limit, all: await listHolds(asked, limit + 1) });
+  const { found, atMs, problem, isReading, again } = useRead(JSON.stringify([asked, limit]), load, news, listWaitMs);
+  const isCut = found !== undefined && found.all.length > found.limit;
   const note = (
     <>
-      oldest first{!isWhole && names.length > countersMax && `, for the first ${countersMax} counters`}{" "}
-      {!isWhole && <Refresh what="the holds" isReading={found === undefined} onClick={again} />}
+      {isCut ? `the oldest ${integer(String(found.limit))}` : "oldest first"}
+      {asked.length < lists.length && `, of the first ${asked.length} counters`}
+      {found !== undefined && `, as of ${clock(atMs)}`}{" "}
+      <Refresh what="the holds" isReading={isReading} onClick={again} />
     </>
   );
   const released = (): void => {
     again();
-    onReleased();
+    onReleased?.();
   };
   return (
     <Section title="Holds" isWide note={note}>
-      {its !== undefined && its.length === 0 && <p class="note">None that you have permission to see.</p>}
-      {its !== undefined && its.length > 0 && <HoldTable holds={its} overview={overview} onReleased={released} />}
+      <ReadProblem problem={problem} />
+      {found?.all.length === 0 && <p class="note">None.</p>}
+      {found !== undefined && found.all.length > 0 && (
+        <HoldTable holds={found.all.slice(0, found.limit)} overview={overview} onReleased={released} />
+      )}
+      {((isCut && limit < listedMax - 1) || asked.length < lists.length) && (
+        <ShowMore isReading={isReading} onClick={() => setFactor(10 * factor)} />
+      )}
     </Section>
   );
 }
@@ -127,17 +172,17 @@ interface ListedHold extends Omit<OpenHold, "database" | "openedAtMs" | "expires
   readonly expiresAtMs: string;
 }
 
-async function listHolds(database: number, names: readonly string[]): Promise<readonly OpenHold[]> {
+async function listHolds(lists: ListedHoldsProps["lists"], limit: number): Promise<readonly OpenHold[]> {
   const found = new Map<string, OpenHold>();
-  for (const name of names) {
-    const path = `/v1/holds?database=${database}&key=${encodeURIComponent(name)}`;
-    // If the list fails, the view still shows the amounts.
-    const { holds } = await ask<{ readonly holds: readonly ListedHold[] }>("GET", path).catch(() => ({ holds: [] }));
+  for (const { database, key } of lists) {
+    const path = `/v1/holds?database=${database}&limit=${limit}${key === undefined ? "" : `&key=${encodeURIComponent(key)}`}`;
+    const { holds } = await ask<{ readonly holds: readonly ListedHold[] }>("GET", path);
     for (const hold of holds) {
-      // Each list has only the amounts of its counter.
-      const amounts = [...(found.get(hold.id)?.amounts ?? []), ...hold.amounts];
+      const name = `${database}:${hold.id}`;
+      // The list of a counter has only its own amounts.
+      const amounts = [...(found.get(name)?.amounts ?? []), ...hold.amounts];
       const times = { openedAtMs: Number(hold.openedAtMs), expiresAtMs: Number(hold.expiresAtMs) };
-      found.set(hold.id, { ...hold, ...times, database, amounts });
+      found.set(name, { ...hold, ...times, database, amounts });
     }
   }
   return [...found.values()].sort((one, other) => one.openedAtMs - other.openedAtMs);
@@ -164,7 +209,7 @@ function HoldTable({
   readonly holds: readonly OpenHold[];
   readonly overview: Partial<Overview>;
   /** Called after a release, so that a list that does not update live can reload. */
-  readonly onReleased?: () => void;
+  readonly onReleased?: (() => void) | undefined;
 }): JSX.Element {
   const { user, cluster } = overview;
   const nowMs = useNow(1_000);

@@ -1,26 +1,23 @@
 /** Reads a list of the HTTP interface page by page, within the prefixes that the user may read. */
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import type { UserSection } from "./overview.ts";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { readablePrefixes } from "./rights.tsx";
 import { ask } from "./server.ts";
-
-/** More rows than this are of no use to a reader. */
-const rowsMax = 500;
-
-/** Returns prefixes that do not overlap, and cover the keys with `prefix` that the user may read. */
-export function readablePrefixes({ isAdmin, read, write, rules }: UserSection, prefix: string): readonly string[] {
-  const own = [...new Set([...read, ...write, ...rules])];
-  if (isAdmin || own.some((each) => prefix.startsWith(each))) return [prefix];
-  return own.filter(
-    (each) => each.startsWith(prefix) && !own.some((other) => other !== each && each.startsWith(other)),
-  );
-}
 
 export interface Listing<Row> {
   readonly rows: readonly Row[];
   readonly isWhole: boolean;
   /** The error of the last request, and a button that continues. */
   readonly footer: JSX.Element;
+}
+
+interface Pages<Row> {
+  readonly count: number;
+  readonly rows: readonly Row[];
+  /** The queries for the next page of each prefix that has one. */
+  readonly next: readonly Readonly<Record<string, string>>[];
 }
 
 /** Reads the first page of each prefix. `path` has a query, and the rows are in the member `name` of its reply. */
@@ -31,39 +28,28 @@ export function useListing<Row>(
   prefix: string,
 ): Listing<Row> {
   type Page = Record<typeof name, readonly Row[]> & { readonly cursor?: string | null };
-  const [rows, setRows] = useState<readonly Row[]>([]);
-  const [next, setNext] = useState(readablePrefixes(user, prefix).map((each) => ({ prefix: each })));
-  const [state, setState] = useState<"reading" | "read" | Error>("reading");
-  const read = (): void => {
-    setState("reading");
-    Promise.all(
-      next.map(async (from) => ({
-        cursor: from,
-        page: await ask<Page>("GET", `${path}&${new URLSearchParams(from)}`),
-      })),
-    ).then(
-      (found) => {
-        setRows([...rows, ...found.flatMap(({ page }) => page[name])]);
-        setNext(found.flatMap(({ cursor: from, page: { cursor } }) => (cursor ? [{ ...from, cursor }] : [])));
-        setState("read");
-      },
-      (error: unknown) => setState(error as Error),
+  const start = { count: 0, rows: [], next: readablePrefixes(user, prefix).map((each) => ({ prefix: each })) };
+  const [before, setBefore] = useState<Pages<Row>>(start);
+  const { found, problem, isReading } = useRead(String(before.count), async (): Promise<Pages<Row>> => {
+    const pages = await Promise.all(
+      before.next.map((from) => ask<Page>("GET", `${path}&${new URLSearchParams(from)}`)),
     );
-  };
-  useEffect(read, []);
-  const [isWhole, isReading] = [next.length === 0, state === "reading"];
+    return {
+      count: before.count + 1,
+      rows: [...before.rows, ...pages.flatMap((page) => page[name])],
+      next: pages.flatMap(({ cursor }, at) => (cursor ? [{ ...before.next[at], cursor }] : [])),
+    };
+  });
+  const isWhole = found?.next.length === 0;
   const footer = (
     <>
-      {state instanceof Error && <p role="alert">{state.message}</p>}
-      {!isWhole && rows.length >= rowsMax && (
-        <p class="note">More results exist. Type more of the name to narrow them down.</p>
-      )}
-      {!isWhole && rows.length < rowsMax && (
-        <button type="button" class="action" aria-disabled={isReading} onClick={() => !isReading && read()}>
+      <ReadProblem problem={problem} />
+      {!isWhole && problem === undefined && (
+        <button type="button" class="action" aria-disabled={isReading} onClick={() => found && setBefore(found)}>
           {isReading ? "Searching …" : "Keep searching"}
         </button>
       )}
     </>
   );
-  return { rows, isWhole, footer };
+  return { rows: (found ?? before).rows, isWhole, footer };
 }

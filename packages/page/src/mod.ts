@@ -17,5 +17,6 @@ export type {
   ScarceCounter,
   StuckTransaction,
 } from "./overview.ts";
+export { ownShards } from "./overview.ts";
 export { counterKinds, hashTagOf, type KeyBalance, type Summary, SummaryBuilder } from "./summary.ts";
 export { visibleText } from "./visible-text.ts";

@@ -1,10 +1,11 @@
 /** The view for operators: nodes, memory and disk, backups, the charts of the last day, and shards. */
 import type { JSX } from "preact";
+import { useState } from "preact/hooks";
 import { DrainNode, SwitchEngine } from "./actions.tsx";
 import { Day } from "./day-view.tsx";
 import { duration, integer, moment, size } from "./format.ts";
 import type { BackupSection, ClusterSection, NodeRow, Overview } from "./overview.ts";
-import { Meter, Section, Table } from "./parts.tsx";
+import { Meter, Section, ShowMore, Table } from "./parts.tsx";
 
 export function NodesView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
   const { cluster, backup, day, user } = overview;
@@ -32,7 +33,7 @@ function Nodes({ cluster, isAdmin }: { readonly cluster: ClusterSection; readonl
   const mayDrain = mayOperate && nodes.length > 1;
   const where = datastore === undefined ? `engine ${engine}` : `in ${datastore}`;
   return (
-    <Section title="Nodes" isWide note={`${integer(String(keys))} keys, ${where}, version ${version}`}>
+    <Section title="Nodes" isWide note={`${integer(String(keys))} keys in all, ${where}, version ${version}`}>
       <Table
         class="stacked"
         columns={[
@@ -64,6 +65,7 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
       <td class={isReachable && isReady ? undefined : "empty"} title={problem ?? undefined}>
         {!isReachable ? "not reachable" : isReady ? role : "not ready"}
         {isDrained && ", drained"}
+        {node.drainWaitsFor !== undefined && `, draining: ${node.drainWaitsFor}`}
         {node.isSuspected === true && ", suspected"}
       </td>
       <td class="number" data-name="commands/s">
@@ -80,7 +82,7 @@ function nodeRow(node: NodeRow, isOwn: boolean, mayDrain: boolean): JSX.Element 
       </td>
       {mayDrain && (
         <td class="number">
-          <DrainNode name={name} isDrained={isDrained} />
+          <DrainNode node={node} />
         </td>
       )}
     </tr>
@@ -135,10 +137,11 @@ function Backup({ backup }: { readonly backup: BackupSection }): JSX.Element {
   );
 }
 
-const shardsShown = 12;
+const shardsAtFirst = 12;
 
 function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterSection }): JSX.Element {
   const busiestFirst = shards.toSorted((left, right) => right.commandsPerSecond - left.commandsPerSecond);
+  const [shardsShown, setShown] = useState(shardsAtFirst);
   const more = shards.length - shardsShown;
   const leaderless = datastore === undefined ? "election" : "no node";
   return (
@@ -151,7 +154,7 @@ function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterS
               <th scope="row">{shard}</th>
               <td class={leader === null ? "empty" : undefined}>{leader ?? leaderless}</td>
               <td>
-                {move !== null && `moving to ${move.to.join(", ")} (${move.phase})`}
+                {move !== null && `moving to ${move.to.join(", ")}: ${move.state}`}
                 {split !== null && ` splitting (${split.phase})`}
                 {merge !== null && ` merging into shard ${merge.into} (${merge.phase})`}
                 {disputed && <span class="empty"> replicas differ</span>}
@@ -160,6 +163,7 @@ function Shards({ cluster: { shards, datastore } }: { readonly cluster: ClusterS
             </tr>
           ))}
       </Table>
+      {more > 0 && <ShowMore count={more} onClick={() => setShown(Infinity)} />}
     </Section>
   );
 }

@@ -1,24 +1,43 @@
 /** The first view, which fits on one screen: health, the main figures, busy and scarce counters, load and latency. */
 import type { JSX } from "preact";
 import { Day } from "./day-view.tsx";
-import { duration, integer, quipuCommand } from "./format.ts";
+import { duration, integer, prefixLink, quipuCommand } from "./format.ts";
 import { Health } from "./health.tsx";
-import type { BackupSection, CountersSection, Overview, ScarceCounter, StuckTransaction } from "./overview.ts";
-import { Command, CounterHeading, MissingShards, Section, Table } from "./parts.tsx";
+import { isScanning } from "./holds.tsx";
+import type {
+  BackupSection,
+  CountersSection,
+  Overview,
+  ScarceCounter,
+  StuckTransaction,
+  UserSection,
+} from "./overview.ts";
+import { Command, CounterHeading, hasAllShards, MissingShards, Section, Table } from "./parts.tsx";
+import { OwnPart, seesAll } from "./rights.tsx";
 
 const rowsShown = 6;
 
-export function OverviewView({ overview }: { readonly overview: Partial<Overview> }): JSX.Element {
+interface OverviewProps {
+  readonly overview: Partial<Overview>;
+  readonly user: UserSection;
+  /** True if the node has stopped sending. */
+  readonly isLost: boolean;
+}
+
+const unknownHealth = { level: "warning", sentence: "The cluster's health is unknown.", remedies: [] } as const;
+
+export function OverviewView({ overview, user, isLost }: OverviewProps): JSX.Element {
   const { health, counters, transactions, cluster, day } = overview;
   if (health === undefined) return <p class="note">Connecting …</p>;
   return (
     <>
-      <Health health={health} />
-      <Tiles overview={overview} />
+      <Health health={isLost ? unknownHealth : health} />
+      <Tiles {...{ overview, user, isLost }} />
       <div class="grid overview">
         {transactions !== undefined && transactions.length > 0 && <Stuck transactions={transactions} />}
         {cluster !== undefined && <MissingShards cluster={cluster} />}
-        {counters !== undefined && <Scarce counters={counters} />}
+        <OwnPart user={user} />
+        {counters !== undefined && <Scarce counters={counters} hasAllShards={hasAllShards(cluster)} />}
         {counters !== undefined && <Busiest counters={counters} />}
         {day !== undefined && <Day day={day} isBrief />}
       </div>
@@ -27,9 +46,11 @@ export function OverviewView({ overview }: { readonly overview: Partial<Overview
 }
 
 /** The main figure of each other view, as a link to it. */
-function Tiles({ overview: { cluster, holds, backup } }: { readonly overview: Partial<Overview> }): JSX.Element {
-  const { nodes = [], capacity = [], keys = 0 } = cluster ?? {};
+function Tiles({ overview: { cluster, holds, backup }, user, isLost }: OverviewProps): JSX.Element {
+  const { nodes = [], capacity = [], keys = 0, databases = [] } = cluster ?? {};
   const ready = nodes.filter(({ isReachable, isReady }) => isReachable && isReady).length;
+  const keysLink = prefixLink({ view: "keys", database: databases[0] ?? 0, prefix: "" });
+  const keysName = databases.length > 1 ? `Stored keys, in ${databases.length} databases` : "Stored keys";
   const [fullest] = capacity
     .map(({ resource, usedBytes, limitBytes }) => ({ resource, share: usedBytes / limitBytes }))
     .sort((one, other) => other.share - one.share);
@@ -40,9 +61,15 @@ function Tiles({ overview: { cluster, holds, backup } }: { readonly overview: Pa
   );
   return (
     <nav class="tiles" aria-label="Key figures">
-      {nodes.length > 0 && tile("#/nodes", "Nodes ready", `${ready} of ${nodes.length}`, ready < nodes.length)}
-      {cluster && tile("#/keys/", "Stored keys", integer(String(keys)))}
-      {holds && tile("#/holds", "Open holds", integer(String(holds.open)))}
+      {nodes.length > 0 &&
+        tile("#/nodes", "Nodes ready", `${isLost ? "?" : ready} of ${nodes.length}`, ready < nodes.length)}
+      {cluster && seesAll(user) && tile(keysLink, keysName, integer(String(keys)))}
+      {holds &&
+        tile(
+          "#/holds",
+          hasAllShards(cluster) ? "Open holds" : "Open holds on this node",
+          isScanning(holds, cluster) ? "…" : integer(String(holds.open)),
+        )}
       {fullest &&
         tile(
           "#/nodes",
@@ -85,16 +112,25 @@ function Stuck({ transactions }: { readonly transactions: readonly StuckTransact
   );
 }
 
-function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters: CountersSection }): JSX.Element {
-  const rows = [...empty.slice(0, Math.max(2, rowsShown - (scarce?.length ?? 0))), ...(scarce ?? [])].slice(
-    0,
-    rowsShown,
-  );
-  const note = <a href="#/limits/">{emptyCount === 0 ? "All limits" : `${integer(String(emptyCount))} exhausted`}</a>;
+interface ScarceProps {
+  readonly counters: CountersSection;
+  readonly hasAllShards: boolean;
+}
+
+function Scarce({ counters: { scarce, empty, emptyByDatabase }, hasAllShards: isWhole }: ScarceProps): JSX.Element {
+  const low = (scarce ?? []).filter(({ leftShare = 0 }) => leftShare <= 0.5);
+  const rows = [...empty.slice(0, Math.max(2, rowsShown - low.length)), ...low].slice(0, rowsShown);
+  // Each link leads to a list of one database on all shards, so its number must be that of the list.
+  const links = emptyByDatabase.map(([database, count]) => (
+    <a key={database} href={prefixLink({ view: "limits", database, prefix: "" })}>
+      {isWhole ? `${integer(String(count))} exhausted` : "All exhausted"}
+      {database !== 0 && ` in database ${database}`}
+    </a>
+  ));
   return (
-    <Section title="Running low" note={note}>
+    <Section title="Running low" note={links.length > 0 ? links : <a href="#/limits/">All limits</a>}>
       {rows.length === 0 ? (
-        <p class="note">{scarce === null ? "Scanning counters …" : "No counter has a minimum or maximum."}</p>
+        <p class="note">{scarce === null ? "Scanning counters …" : "No counter with a limit has used half of it."}</p>
       ) : (
         <Table columns={["Counter", { number: "Value" }, { number: "Available" }]}>{rows.map(scarceRow)}</Table>
       )}
@@ -102,13 +138,18 @@ function Scarce({ counters: { scarce, empty, emptyCount } }: { readonly counters
   );
 }
 
-function scarceRow({ database, key, value, left }: ScarceCounter): JSX.Element {
+function scarceRow({ database, key, value, left, leftShare }: ScarceCounter): JSX.Element {
   const isEmpty = left === "0" || left.startsWith("-");
   return (
     <tr key={`${database}:${key}`}>
       <CounterHeading database={database} name={key} />
       <td class="number">{integer(value)}</td>
-      <td class={isEmpty ? "number empty" : "number"}>{isEmpty ? "none" : integer(left)}</td>
+      <td class={isEmpty ? "number empty" : "number"}>
+        {isEmpty ? "none" : integer(left)}
+        {!isEmpty && leftShare !== undefined && (
+          <span class="note"> {leftShare < 0.01 ? "<1" : Math.round(leftShare * 100)}%</span>
+        )}
+      </td>
     </tr>
   );
 }
@@ -116,9 +157,9 @@ function scarceRow({ database, key, value, left }: ScarceCounter): JSX.Element {
 function Busiest({ counters: { busiest } }: { readonly counters: CountersSection }): JSX.Element {
   const [most] = busiest;
   return (
-    <Section title="Busiest" note="share of all changes">
+    <Section title="Busiest" note="share of changes in the last minute">
       {most === undefined ? (
-        <p class="note">No counters have changed recently.</p>
+        <p class="note">No counters have changed in the last minute.</p>
       ) : (
         <Table columns={["Counter", { number: "Value" }, { number: "Changes" }]}>
           {busiest.slice(0, rowsShown).map(({ database, key, value, share }) => (

@@ -25,7 +25,10 @@ export interface ClusterSection {
   readonly engine: string;
   /** The URL of the cluster's datastore, if it has one. */
   readonly datastore?: string | undefined;
+  /** The keys of all shards, of all users. */
   readonly keys: number;
+  /** The databases that have keys. */
+  readonly databases: readonly number[];
   /** Port for Redis clients, for command lines. */
   readonly respPort: number;
   /** The address on which the node listens for Redis clients; 0.0.0.0 or :: for all addresses. */
@@ -73,8 +76,10 @@ export interface NodeRow {
   readonly membership: "voter" | "learner" | "member" | "none";
   /** In a datastore: true if the node is about to be evicted. */
   readonly isSuspected?: boolean | undefined;
-  /** True if the node gets no more leaders and replicas, because an operator wants to switch it off. */
+  /** True if an operator wants to switch the node off, and it has given up its leaders and replicas. */
   readonly isDrained: boolean;
+  /** While the node is draining or being removed: why it cannot be switched off yet. */
+  readonly drainWaitsFor?: string | undefined;
   /** The load of the shards that the node leads. */
   readonly commandsPerSecond: number;
   /** The number of log positions by which the node is behind the newest commit. */
@@ -105,7 +110,7 @@ export interface BusyCounter {
   readonly key: string;
   /** The value in decimal. Null if it is not an integer. */
   readonly value: string | null;
-  /** The counter's share of the changes that this node sees, from 0 to 1. */
+  /** The counter's share of the changes that this node has seen in the last minute, from 0 to 1. */
   readonly share: number;
 }
 
@@ -115,16 +120,20 @@ export interface ScarceCounter {
   readonly value: string;
   /** As in Q.AVAILABLE. */
   readonly left: string;
+  /** The share of a quota's limit that is left, or of a stock with two bounds, from 0 to 1. */
+  readonly leftShare?: number | undefined;
 }
 
 export interface CountersSection {
   readonly busiest: readonly BusyCounter[];
-  /** The counters with the least left, in ascending order. Null while the node is still scanning its counters. */
+  /** The counters with something left, the scarcest first. Null while the node is still scanning its counters. */
   readonly scarce: readonly ScarceCounter[] | null;
   /** The counters with nothing left, the most recently changed first. */
   readonly empty: readonly ScarceCounter[];
   /** The number of all counters with nothing left that the user may see. */
   readonly emptyCount: number;
+  /** The same for each database that has some. */
+  readonly emptyByDatabase: readonly (readonly [database: number, count: number])[];
 }
 
 export interface OpenHold {
@@ -134,14 +143,14 @@ export interface OpenHold {
   readonly openedAtMs: number;
   readonly expiresAtMs: number;
   readonly amounts: readonly { readonly key: string; readonly delta: string }[];
-  /** The number of further amounts, which are left out because they are many or have long keys. */
+  /** The number of further amounts, which are left out because they are many, have long keys, or may not be read. */
   readonly omitted?: number;
 }
 
 export interface HoldsSection {
-  /** The number of open holds of all users. */
+  /** The number of open holds that the user may see, on this node's shards. 0 until the node has counted them. */
   readonly open: number;
-  /** The holds whose id and counters the user may read, oldest first. */
+  /** The holds on counters that the user may read, oldest first. */
   readonly oldest: readonly OpenHold[];
   /** True if `oldest` has all holds that the user may see. */
   readonly isWhole: boolean;
@@ -189,4 +198,9 @@ export interface Overview {
   /** The stuck transactions, oldest first. Only admins see them. */
   readonly transactions: readonly StuckTransaction[];
   readonly day: DaySection;
+}
+
+/** Returns the number of shards of which the node has a replica. The counters and holds of its overview are theirs. */
+export function ownShards({ name, shards }: ClusterSection): number {
+  return shards.filter(({ replicas }) => replicas.length === 0 || replicas.includes(name)).length;
 }

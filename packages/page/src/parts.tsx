@@ -2,7 +2,7 @@
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { counterLink, type PrefixRoute, prefixLink } from "./format.ts";
-import type { ClusterSection } from "./overview.ts";
+import { type ClusterSection, ownShards } from "./overview.ts";
 import { visibleText } from "./visible-text.ts";
 
 export function Section({
@@ -19,7 +19,7 @@ export function Section({
   return (
     <section class={isWide ? "wide" : undefined} aria-label={title} tabIndex={-1}>
       <header>
-        <h2>{title}</h2>
+        <h2>{visibleText(title)}</h2>
         {note !== undefined && <p class="note">{note}</p>}
       </header>
       {children}
@@ -120,6 +120,20 @@ export function Refresh(props: {
   );
 }
 
+/** A button that continues a list. `count` is the number of further rows, if it is known. */
+export function ShowMore(props: {
+  readonly count?: number;
+  readonly isReading?: boolean;
+  readonly onClick: () => void;
+}): JSX.Element {
+  const { count, isReading = false, onClick } = props;
+  return (
+    <button type="button" class="action" aria-disabled={isReading} onClick={() => !isReading && onClick()}>
+      {isReading ? "Reading …" : count === undefined ? "Show more" : `Show ${count} more`}
+    </button>
+  );
+}
+
 export function Figure({
   name,
   children,
@@ -162,9 +176,8 @@ export function Breadcrumbs({ route }: { readonly route: PrefixRoute }): JSX.Ele
   );
 }
 
-/** Returns the number of shards of which the node has a replica. */
-export function ownShards({ name, shards }: ClusterSection): number {
-  return shards.filter(({ replicas }) => replicas.length === 0 || replicas.includes(name)).length;
+export function hasAllShards(cluster: ClusterSection | undefined): boolean {
+  return cluster === undefined || ownShards(cluster) === cluster.shards.length;
 }
 
 export function MissingShards({ cluster }: { readonly cluster: ClusterSection }): JSX.Element | null {

@@ -1,11 +1,13 @@
 /** The view of the rules for prefixes and for single keys, and for admins the rights of the users. */
 import type { JSX } from "preact";
-import { useEffect, useState } from "preact/hooks";
 import { type PrefixRoute, prefixLink, ruleName, ruleValue } from "./format.ts";
 import { useListing } from "./listing.tsx";
 import type { UserSection } from "./overview.ts";
 import { CounterHeading, Name, Section, Table } from "./parts.tsx";
+import { ReadProblem, useRead } from "./reading.tsx";
+import { noneText } from "./rights.tsx";
 import { ask, hasToken } from "./server.ts";
+import { byText } from "./summary.ts";
 
 type Properties = Readonly<Record<string, string | boolean | null>>;
 type Rule<Member extends string> = Properties & Readonly<Record<Member, string>>;
@@ -15,11 +17,14 @@ export function RulesView({ route, user }: { readonly route: PrefixRoute; readon
   const ofPrefixes = useListing<Rule<"prefix">>(`/v1/rules?database=${database}`, "rules", user, "");
   const ofKeys = useListing<Rule<"key">>(`/v1/key-rules?database=${database}&limit=15`, "rules", user, wanted);
   // The rules of shorter prefixes apply to these keys too.
-  const applying = ofPrefixes.rows.filter(({ prefix }) => prefix.startsWith(wanted) || wanted.startsWith(prefix));
+  const applying = ofPrefixes.rows
+    .filter(({ prefix }) => prefix.startsWith(wanted) || wanted.startsWith(prefix))
+    .sort((one, other) => byText(one.prefix, other.prefix));
+  const keyRules = ofKeys.rows.toSorted((one, other) => byText(one.key, other.key));
   return (
     <div class="grid">
       <Section title="Prefix rules" isWide note="the longest prefix wins">
-        {ofPrefixes.isWhole && applying.length === 0 && <p class="note">None.</p>}
+        {ofPrefixes.isWhole && applying.length === 0 && <p class="note">{noneText(user)}</p>}
         <Table class="stacked rules">
           {applying.map(({ prefix, ...properties }) => (
             <tr key={prefix}>
@@ -34,10 +39,14 @@ export function RulesView({ route, user }: { readonly route: PrefixRoute; readon
         </Table>
         {ofPrefixes.footer}
       </Section>
-      <Section title="Key rules" isWide note="unordered; these override prefix rules">
-        {ofKeys.isWhole && ofKeys.rows.length === 0 && <p class="note">None.</p>}
+      <Section
+        title="Key rules"
+        isWide
+        note={`${ofKeys.isWhole ? "" : "those found so far; "}these override prefix rules`}
+      >
+        {ofKeys.isWhole && ofKeys.rows.length === 0 && <p class="note">{noneText(user, wanted)}</p>}
         <Table class="stacked rules">
-          {ofKeys.rows.map(({ key, ...properties }) => (
+          {keyRules.map(({ key, ...properties }) => (
             <tr key={key}>
               <CounterHeading database={database} name={key} />
               {propertyCell(properties)}
@@ -64,9 +73,10 @@ function propertyCell(properties: Properties): JSX.Element {
 }
 
 function Users(): JSX.Element | null {
-  const [found, setFound] = useState<{ readonly users: readonly UserSection[] } | Error>({ users: [] });
-  useEffect(() => void ask<typeof found>("GET", "/v1/users").then(setFound, setFound), []);
-  if (found instanceof Error) return <p role="alert">{found.message}</p>;
+  const { found, problem } = useRead("users", () =>
+    ask<{ readonly users: readonly UserSection[] }>("GET", "/v1/users"),
+  );
+  if (found === undefined) return <ReadProblem problem={problem} />;
   if (found.users.length === 0) return null;
   return (
     <Section title="Users" isWide note="and their prefixes">

@@ -5,7 +5,12 @@
 
 const tokenName = "quipu-token";
 
+/** Ends the requests of a user who has signed out. */
+let session = new AbortController();
+
 export function rememberToken(token: string | undefined): void {
+  session.abort();
+  session = new AbortController();
   if (token === undefined) sessionStorage.removeItem(tokenName);
   else sessionStorage.setItem(tokenName, token);
 }
@@ -16,16 +21,27 @@ export const hasToken = (): boolean => sessionStorage.getItem(tokenName) !== nul
 export interface Problem {
   readonly code: string;
   readonly detail: string;
+  readonly status?: number;
+  readonly outcome?: "definite" | "unknown";
 }
 
 /** A request that the server has refused. */
 export class RequestFailed extends Error {
   readonly code: string;
+  readonly status: number;
+  readonly outcome: "definite" | "unknown";
 
-  constructor({ code, detail }: Problem) {
+  constructor({ code, detail, status = 400, outcome = "definite" }: Problem) {
     super(detail);
     this.code = code;
+    this.status = status;
+    this.outcome = outcome;
   }
+}
+
+/** True if the same request may work in a moment: the network, a proxy or the node has failed. */
+export function isPassing(error: unknown): boolean {
+  return !(error instanceof RequestFailed) || error.status > 501;
 }
 
 /** Sends a request. Rejects with RequestFailed, or a TypeError if the node cannot be reached. */
@@ -48,13 +64,24 @@ export async function request(method: string, path: string, body?: unknown, sign
   });
   if (response.ok) return response;
   const problem = (await response.json().catch(() => ({}))) as Partial<Problem>;
-  const { code = "INTERNAL", detail = `the server returned ${response.status}` } = problem;
-  throw new RequestFailed({ code, detail });
+  const { status } = response;
+  // A proxy's error says nothing about what the node has done.
+  const { code = "INTERNAL", detail = `the server returned ${status}`, outcome = "unknown" } = problem;
+  throw new RequestFailed({ code, detail, status, outcome });
 }
 
 /** The timeout of a request. It is longer than the slowest one, which reads a history for up to a minute. */
 const answerMsMax = 90_000;
 
 export async function ask<Reply>(method: string, path: string, body?: unknown): Promise<Reply> {
-  return (await (await request(method, path, body, AbortSignal.timeout(answerMsMax))).json()) as Reply;
+  const signal = eitherOf(session.signal, AbortSignal.timeout(answerMsMax));
+  return (await (await request(method, path, body, signal)).json()) as Reply;
+}
+
+/** Firefox has `AbortSignal.any` only from version 124. */
+function eitherOf(...signals: readonly AbortSignal[]): AbortSignal {
+  const either = new AbortController();
+  for (const each of signals)
+    each.addEventListener("abort", () => either.abort(each.reason), { signal: either.signal });
+  return either.signal;
 }

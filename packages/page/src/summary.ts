@@ -17,7 +17,12 @@ export interface KeyBalance {
   readonly isFull: boolean;
   /** True if it counts up, with a limit or without. */
   readonly isQuota: boolean;
+  /** The time at which its window ends, in Unix milliseconds. Null without windows. */
+  readonly windowEndMs: string | null;
 }
+
+/** A place in the lists of a summary: what their orders compare. For a prefix, `key` is its name. */
+export type ListPlace = Pick<KeyBalance, "key" | "left" | "limit" | "isFull">;
 
 /** What the counters of a prefix are: quotas, stock or credit, counters without bounds, or several of these. */
 export const counterKinds = ["none", "quota", "stock", "plain", "mixed"] as const;
@@ -50,8 +55,8 @@ export interface Summary {
   readonly usedUp: readonly KeyBalance[];
 }
 
-/** The length of each list. For more, the user enters a longer prefix. */
-const rowsMax = 50;
+/** The length of each list. Another summary continues it after its last row. */
+export const rowsMax = 50;
 
 /** Returns the share of a quota that is used or held: 1 at its limit, and more beyond it. */
 export function usedShare({ left, limit }: Pick<KeyBalance, "left" | "limit">): number {
@@ -67,12 +72,12 @@ export function hashTagOf(text: string): string | undefined {
 type Order<Row> = (one: Row, other: Row) => number;
 type Tally = { -readonly [Name in keyof PrefixTotals]: PrefixTotals<bigint>[Name] };
 
-const byText: Order<string> = (one, other) => (one < other ? -1 : one > other ? 1 : 0);
+export const byText: Order<string> = (one, other) => (one < other ? -1 : one > other ? 1 : 0);
 const byPrefix: Order<Tally> = (one, other) => byText(one.prefix, other.prefix);
-const byKey: Order<KeyBalance> = (one, other) => byText(one.key, other.key);
-const byShare: Order<KeyBalance> = (one, other) => usedShare(other) - usedShare(one) || byKey(one, other);
-const byDebt: Order<KeyBalance> = (one, other) => Number(one.left) - Number(other.left) || byKey(one, other);
-const byLeft: Order<KeyBalance> = (one, other) => Number(one.isFull) - Number(other.isFull) || byDebt(one, other);
+const byKey: Order<ListPlace> = (one, other) => byText(one.key, other.key);
+const byShare: Order<ListPlace> = (one, other) => usedShare(other) - usedShare(one) || byKey(one, other);
+const byDebt: Order<ListPlace> = (one, other) => Number(one.left) - Number(other.left) || byKey(one, other);
+const byLeft: Order<ListPlace> = (one, other) => Number(one.isFull) - Number(other.isFull) || byDebt(one, other);
 
 /** Inserts a row into a sorted list of at most `rowsMax`. If the list has an equal row, returns that instead. */
 function insert<Row>(rows: Row[], row: Row, order: Order<Row>): Row | undefined {
@@ -109,6 +114,7 @@ function kindOf({ value, left, isQuota }: KeyBalance): Tally["kind"] {
 
 export class SummaryBuilder {
   readonly #separator: string;
+  readonly #after: ListPlace | undefined;
   readonly #total: Tally;
   /** A prefix that was pushed out never returns, since earlier names fill the list. So the listed totals are exact. */
   readonly #prefixes: Tally[] = [];
@@ -117,8 +123,9 @@ export class SummaryBuilder {
   readonly #usedUp: KeyBalance[] = [];
   readonly #leastLeft: KeyBalance[] = [];
 
-  /** With an empty `separator`, keys are not grouped. */
-  constructor(prefix: string, separator: string = ":") {
+  /** With an empty `separator`, keys are not grouped. With `after`, each list begins after that place. */
+  constructor(prefix: string, separator: string = ":", after?: ListPlace) {
+    this.#after = after;
     this.#separator = separator;
     this.#total = { prefix, count: 0, bounded: 0, empty: 0, kind: "none", sum: 0n, held: 0n, left: 0n };
   }
@@ -140,11 +147,11 @@ export class SummaryBuilder {
       left: left > 0n ? left : 0n,
     };
     addTo(this.#total, tally);
-    if (at < 0) insert(this.#keys, balance, byKey);
-    else this.#addPrefix(tally);
-    if (tally.empty > 0) insert(this.#usedUp, balance, byDebt);
-    else if (limit !== null) insert(this.#nearLimit, balance, byShare);
-    else if (left > 0n) insert(this.#leastLeft, balance, byLeft);
+    if (at < 0) this.#list(this.#keys, balance, byKey);
+    else if (this.#after === undefined || tally.prefix > this.#after.key) this.#addPrefix(tally);
+    if (tally.empty > 0) this.#list(this.#usedUp, balance, byDebt);
+    else if (limit !== null) this.#list(this.#nearLimit, balance, byShare);
+    else if (left > 0n) this.#list(this.#leastLeft, balance, byLeft);
   }
 
   /** Adds the summary of other keys with the same prefix. */
@@ -166,6 +173,10 @@ export class SummaryBuilder {
       leastLeft: [...this.#leastLeft],
       usedUp: [...this.#usedUp],
     };
+  }
+
+  #list(rows: KeyBalance[], row: KeyBalance, order: Order<ListPlace>): void {
+    if (this.#after === undefined || order(row, this.#after) > 0) insert(rows, row, order);
   }
 
   #addPrefix(tally: Tally): void {

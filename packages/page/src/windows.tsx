@@ -1,23 +1,22 @@
 /** The windows of one key: a bar for each, and the same as a table. */
 import type { JSX } from "preact";
 import type { CustomerKey, KeptWindow } from "./books.ts";
-import { compact, day, integer, moment } from "./format.ts";
+import { compact, day, integer, knownZone, moment } from "./format.ts";
 import { Name, Section, Table } from "./parts.tsx";
 
 /** A year of months and the current one. The table has all. */
 const barsMax = 13;
-/** Windows that are shorter than this are labelled with the time of day. */
-const shortMs = 20 * 3_600_000;
 
 interface WindowsProps extends CustomerKey {
-  /** The zone in which times are shown. Undefined for that of the browser. */
-  readonly zone: string | undefined;
+  /** The zone in which times are shown. */
+  readonly zone: string;
 }
 
-export function Windows({ of: { key, sinceMs, windows, zone } }: { readonly of: WindowsProps }): JSX.Element {
-  const note = sinceMs === null ? "no longer kept" : `complete since ${day(Number(sinceMs), zone)}`;
+export function Windows({ of: { key, sinceMs, windows, resets } }: { readonly of: CustomerKey }): JSX.Element {
+  const zone = knownZone(resets?.zone ?? "UTC");
+  const kept = sinceMs === null ? "no longer kept" : `complete since ${day(Number(sinceMs), zone)}`;
   return (
-    <Section title={`Usage of ${key}`} note={note}>
+    <Section title={`Usage of ${key}`} note={`${kept}; times in ${zone}`}>
       <Bars windows={windows.slice(-barsMax)} zone={zone} />
       <ul class="legend windows" aria-hidden>
         {Object.entries({ final: "final", closed: "not final: still held", open: "current", limit: "limit" }).map(
@@ -30,12 +29,13 @@ export function Windows({ of: { key, sinceMs, windows, zone } }: { readonly of: 
       </ul>
       <details>
         <summary>Table</summary>
-        <Table class="stacked" columns={["Window", { number: "Used" }, { number: "Limit" }, "State"]}>
+        <Table class="stacked" columns={["From", "To", { number: "Used" }, { number: "Limit" }, "State"]}>
           {windows.toReversed().map((window, index) => (
             <tr key={index}>
               <th scope="row" title={spanText(window, zone)}>
-                {startText(window, zone)} {day(Number(window.startMs), zone).slice(-4)}
+                {boundaryText(window.startMs, zone, "numeric")}
               </th>
+              <td data-name="to">{boundaryText(window.endMs, zone, "numeric")}</td>
               <td class="number" data-name="used">
                 {integer(window.used)}
               </td>
@@ -59,13 +59,16 @@ function stateText({ state, holds, holdIds }: KeptWindow): string {
   return `not final: held by ${holdIds.length === holds ? holdIds.join(", ") : `${holds} holds`}`;
 }
 
-function spanText({ startMs, endMs }: KeptWindow, zone: string | undefined): string {
+function spanText({ startMs, endMs }: KeptWindow, zone: string): string {
   return `${moment(Number(startMs), zone)} to ${moment(Number(endMs), zone)}`;
 }
 
-function startText({ startMs, endMs }: KeptWindow, timeZone: string | undefined): string {
-  const time = Number(endMs) - Number(startMs) < shortMs ? ({ hour: "2-digit", minute: "2-digit" } as const) : {};
-  return new Date(Number(startMs)).toLocaleString("en-GB", { day: "numeric", month: "short", timeZone, ...time });
+/** Formats the start or end of a window: its day, and its time unless that is midnight. */
+function boundaryText(atMs: string, timeZone: string, year?: "numeric"): string {
+  const date = new Date(Number(atMs));
+  const time = date.toLocaleTimeString("en-GB", { timeZone }).replace(/:00$/, "");
+  const text = date.toLocaleDateString("en-GB", { day: "numeric", month: "short", year, timeZone });
+  return time === "00:00" ? text : `${text}, ${time}`;
 }
 
 function Bars({ windows, zone }: Pick<WindowsProps, "windows" | "zone">): JSX.Element {
@@ -88,7 +91,7 @@ function Bars({ windows, zone }: Pick<WindowsProps, "windows" | "zone">): JSX.El
                 <b>{compact(Number(used))}</b>
               </span>
             </span>
-            <time>{startText(window, zone)}</time>
+            <time>{boundaryText(startMs, zone)}</time>
           </li>
         );
       })}

@@ -1,5 +1,6 @@
 /** The key sampler finds the busiest counters from samples of records. */
-import { RecordBuilder } from "@quipu/state";
+import { lsn } from "@quipu/core";
+import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { KeySampler } from "../src/replica/samplers.ts";
 
@@ -50,4 +51,56 @@ test("names of holds and locks are no counters, and take nothing from their shar
   builder.command({ type: "hold", ...at, ...terms, lifetimeMs: 1_000, amounts });
   sampler.applied(builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
   expect(sampler.busiest(9)).toEqual([{ database: 0, key: bytes("mug"), share: 1 }]);
+});
+
+test.each([1, 100])("the first change after a pause counts no more than the others, in bursts of %i × 4", (times) => {
+  let nowMs = 0;
+  const sampler = new KeySampler({ monotonicMs: () => nowMs });
+  const [quiet, busy] = [recordOf(0, ["quiet"]), recordOf(0, ["busy"])];
+  for (let round = 0; round < 100; round++, nowMs += 200) {
+    for (let at = 0; at < 4 * times; at++, nowMs += 0.1) sampler.applied(at < times ? quiet : busy);
+  }
+  expect(sampler.busiest(2)).toMatchObject([
+    { key: bytes("busy"), share: expect.closeTo(0.75, 1) },
+    { key: bytes("quiet"), share: expect.closeTo(0.25, 1) },
+  ]);
+});
+
+test("a minute after its last change, a counter is not busy", () => {
+  let nowMs = 0;
+  const sampler = new KeySampler({ monotonicMs: () => nowMs });
+  sampler.applied(recordOf(0, ["a"]));
+  nowMs += 30_000;
+  expect(sampler.busiest(1)).toHaveLength(1);
+  nowMs += 30_000;
+  expect(sampler.busiest(1)).toEqual([]);
+});
+
+test("refusals and reads are no changes, but a hold is", () => {
+  const sampler = new KeySampler({ monotonicMs: () => 0 });
+  const machine = new CounterMachine();
+  const on = (key: string) => ({ database: 0, key: bytes(key) });
+  const hold = (id: string, key: string): Command => {
+    const terms = { owner: null, upTo: false, spread: null, lifetimeMs: 1_000 };
+    return { type: "hold", ...on(id), ...terms, amounts: [{ key: bytes(key), delta: 1 }] };
+  };
+  const operations = [{ type: "add", ...on("a"), delta: 1 } as const, { type: "describe", ...on("a") } as const];
+  const commands: Command[] = [
+    { type: "setKeyRule", ...on("full"), change: { maximum: 0 } },
+    { type: "add", ...on("full"), delta: 1 },
+    hold("refused", "full"),
+    { type: "transaction", conditions: [], watches: [], atomicity: "all", operations },
+    hold("taken", "b"),
+  ];
+  for (const [index, command] of commands.entries()) {
+    const builder = new RecordBuilder();
+    builder.command(command);
+    const record = builder.finish({ node: 1, incarnation: 1, number: index + 1 }, 1_000);
+    machine.apply(lsn(index + 1), record);
+    if (index > 0) sampler.applied(record, machine);
+  }
+  expect(sampler.busiest(9)).toEqual([
+    { ...on("a"), share: 0.5 },
+    { ...on("b"), share: 0.5 },
+  ]);
 });

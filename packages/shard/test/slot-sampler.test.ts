@@ -66,3 +66,12 @@ test("what is no record is passed over", () => {
   sampler.applied(0, bytes("no record at all, and long enough to be taken for one"));
   expect(sampler.busiest).toEqual([]);
 });
+
+test("the first record after a pause counts no more than the others", () => {
+  let nowMs = 0;
+  const sampler = new SlotSampler({ monotonicMs: () => nowMs });
+  for (let round = 0; round < 100; round++, nowMs += 200) {
+    for (const record of [recordOf(["quiet"], 0), recordOf([], 7)]) sampler.applied(0, record);
+  }
+  expect(sampler.busiest).toMatchObject([{ slot: keySlot(bytes("hot")), share: expect.closeTo(0.7, 1) }]);
+});

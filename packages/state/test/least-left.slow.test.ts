@@ -72,6 +72,23 @@ test("free seats do not hide a stock that runs out", () => {
   expect(shown(search.scarce)).toEqual(["mug 3 minimum", "seat 1 minimum"]);
 });
 
+test.each([
+  ["quota", null],
+  ["stock", 0],
+])("a large %s that is nearly used up comes before small ones that are not", (_what, minimum) => {
+  const bench = new Bench();
+  for (let index = 0; index < 9; index++) {
+    for (const operation of [set(`seats:${index}`, minimum === null ? 1 : 9), bound(`seats:${index}`, minimum, 10)])
+      bench.run(operation);
+    for (const operation of [set(`mugs:${index}`, 1 + index), bound(`mugs:${index}`, 0, null)]) bench.run(operation);
+  }
+  bench.run(set("large", minimum === null ? 999_000 : 1_000));
+  bench.run(bound("large", minimum, 1_000_000));
+  const search = new LeastLeftSearch(3);
+  bench.machine.search(search);
+  expect(search.scarce.map(({ key }) => shownKey(key))).toEqual(["large", "mugs:0", "mugs:1"]);
+});
+
 test("counters that the reader may not see take no place from others", () => {
   const bench = new Bench();
   for (const [index, key] of ["secret:1", "secret:2", "own"].entries()) {

@@ -8,6 +8,7 @@ import {
   type CountersSection,
   type OpenHold,
   type Overview,
+  ownShards,
   readEvent,
   withEndpoint,
 } from "@quipu/page";
@@ -15,7 +16,7 @@ import { type Block, fitBlocks, Screen, wrapLine } from "@quipu/platform/termina
 import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { type ClientEnvironment, openStream, requestDocument } from "quipudb/admin/endpoint";
 
-/** The timeout of the stream. The server sends something every five seconds. */
+/** The timeout of the stream. The server sends something every second. */
 const silenceMsMax = 15_000;
 const readEveryMs = 1_000;
 
@@ -219,7 +220,7 @@ export function topText(overview: Overview, view: TopView, screen: TopScreen): s
   const { counters, holds, cluster } = overview;
   const blocks =
     view.opened === undefined
-      ? [counterBlock(counters, view), holdBlock(holds.oldest, holds.open, screen.nowMs), nodeBlock(cluster)]
+      ? [counterBlock(counters, view), openHoldsBlock(holds, screen.nowMs), nodeBlock(cluster)]
       : openedBlocks(overview, view.opened, screen);
   return [head, ...fitBlocks(blocks, left), ...bar].join("\n\n");
 }
@@ -228,13 +229,17 @@ export function topText(overview: Overview, view: TopView, screen: TopScreen): s
  * Describes the health and the commands that repair any problem. The commands take at most half of the screen, to leave
  * room for the rest.
  */
-function headText({ health, transactions }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
+function headText({ health, transactions, cluster }: Overview, { columns, linesMax, endpoint }: TopScreen): string {
   const sentence = wrapLine(health.sentence, columns);
+  const own = ownShards(cluster);
   const advice = [
     ...health.remedies.map(({ when, command, asksNode }) => {
       return `  ${when}: ${asksNode ? withEndpoint(command, endpoint) : command}`;
     }),
     ...transactions.map(({ id }) => `Transaction ${id} is stuck: ${withEndpoint("quipu transactions", endpoint)}`),
+    ...(own === cluster.shards.length
+      ? []
+      : [`Counters and holds are those of ${own} of ${cluster.shards.length} shards.`]),
   ].flatMap((line) => wrapLine(line, columns).split("\n"));
   return [sentence, ...advice.slice(0, Math.ceil(linesMax / 2))].join("\n");
 }
@@ -281,6 +286,10 @@ function openedBlocks(overview: Overview, opened: NonNullable<TopView["opened"]>
   });
   const block = { rows: 1, otherLines: figures.length, text: () => formatPairs(figures) };
   return [block, holdBlock(its, holds, nowMs)];
+}
+
+function openHoldsBlock({ oldest, open, isWhole }: Overview["holds"], nowMs: number): Block {
+  return open === 0 && !isWhole ? textBlock("no open holds found so far") : holdBlock(oldest, open, nowMs);
 }
 
 /**
@@ -333,7 +342,8 @@ function nodeBlock({ nodes }: ClusterSection): Block {
       const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag } = node;
       const state = isReachable ? (isReady ? (isLeader ? "leader" : membership) : "not ready") : "not reachable";
       const load = formatCount(Math.round(commandsPerSecond));
-      const remark = isDrained ? ", drained" : node.isSuspected === true ? ", suspected" : "";
+      const drain = node.drainWaitsFor === undefined ? (isDrained ? ", drained" : "") : ", draining";
+      const remark = node.isSuspected === true ? ", suspected" : drain;
       return [name, `${state}${remark}`, load, lag === null ? "-" : formatCount(lag)];
     });
     return formatTable(columns, rows);

@@ -218,7 +218,7 @@ function describeSlots(slots: readonly SlotRange[]): string {
   return slots.map(({ first, last }) => (first === last ? `${first}` : `${first}-${last}`)).join(", ");
 }
 
-/** Describes a move, for example "moves from n1 to n4: the data is copied … (n1 is drained)". */
+/** Describes a move, for example "moves from n1 to n4: the data is copied … (n1 is draining)". */
 function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
   const origin = from.length === 0 ? "" : ` from ${from.join(", ")}`;
   return `is moving${origin} to ${to.join(", ")}: ${state} (${reason})`;

@@ -43,7 +43,7 @@ function leaveDraining(draft: Draft, shard: DraftShard): void {
     (node.leaderLoad + leaderWork(shard)) / node.size,
   ]);
   if (target === undefined) return;
-  handOver(draft, shard, target, `${draft.nameOf(shard.leader)} is drained`);
+  handOver(draft, shard, target, `${draft.nameOf(shard.leader)} is draining`);
 }
 
 function evenOut(draft: Draft): boolean {

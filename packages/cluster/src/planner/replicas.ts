@@ -190,7 +190,7 @@ function repair(draft: Draft, shard: DraftShard): void {
   const why =
     leaving === undefined
       ? `it has ${nodes.length === 1 ? "1 replica" : `${nodes.length} replicas`} and should have ${draft.replicas}`
-      : `${draft.nameOf(leaving)} is ${isFull(leaving) ? "full" : lost === undefined ? "drained" : "lost"}`;
+      : `${draft.nameOf(leaving)} is ${isFull(leaving) ? "full" : lost === undefined ? "draining" : "lost"}`;
   if (staying.length < draft.replicas) addReplica(draft, shard, staying, why);
   else if (nodes.length > draft.replicas) place(draft, shard, onlyNeeded(draft, staying), why);
 }

@@ -580,7 +580,7 @@ export class NodeShards implements ShardSet {
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
         this.#options.onRecord?.();
-        this.#keySampler.applied(record);
+        this.#keySampler.applied(record, created.machine);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
         if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);
       },

@@ -10,10 +10,12 @@ import { moveText } from "../admin/move-shard.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
 import type { NodeReport } from "../peers/node-report.ts";
+import { needsNode } from "../topology/node-life.ts";
 import type { NodeState, RegisteredNode } from "../topology/node-registry.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
 import { noPlanning } from "../topology/planning.ts";
 import { needsRepair, publishedOf } from "../topology/publishing.ts";
+import { liveShards, type TopologyState } from "../topology/state.ts";
 import type {
   ClusterPeerStatus,
   ClusterShardStatus,
@@ -78,8 +80,29 @@ function nodesOf(parts: ClusterStatusParts): readonly ClusterPeerStatus[] {
   const known =
     nodeRegistry?.nodes ?? [...listed].map(([name, address]) => ({ name, address, node: links.get(name)?.node ?? 0 }));
   const nodes = known.map((each) => nodeStatus(parts, each, links.get(each.name)));
-  if (nodeRegistry !== undefined) return nodes;
+  if (node?.topology !== undefined && nodeRegistry !== undefined) {
+    const { state } = node.topology;
+    return nodeRegistry.nodes.map((registered, at) => {
+      const peer = nodes[at] as ClusterPeerStatus;
+      const drainWaitsFor = peer.state === "draining" ? whyNotDrained(state, registered, peer, nodes) : undefined;
+      return drainWaitsFor === undefined ? peer : { ...peer, drainWaitsFor };
+    });
+  }
   return nodes.toSorted((left, right) => (left.node ?? 0) - (right.node ?? 0) || left.name.localeCompare(right.name));
+}
+
+/** Describes what `quipu cluster drain` still waits for, as far as any node can tell. Undefined if the node is drained. */
+function whyNotDrained(
+  state: TopologyState,
+  registered: RegisteredNode,
+  { isLeader, membership }: ClusterPeerStatus,
+  nodes: readonly ClusterPeerStatus[],
+): string | undefined {
+  const { length } = liveShards(state).filter((shard) => needsNode(state.placementOf(shard), registered));
+  if (length > 0) return length === 1 ? "1 shard still needs it" : `${length} shards still need it`;
+  if (isLeader) return "it still leads the cluster";
+  const hasSuccessor = nodes.some((each) => each.membership === "learner" && each.isReady && each.state === undefined);
+  return membership === "voter" && hasSuccessor ? "it still votes" : undefined;
 }
 
 interface KnownNode extends Pick<RegisteredNode, "name" | "node" | "labels" | "process"> {

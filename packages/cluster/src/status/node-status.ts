@@ -76,7 +76,7 @@ const planningSchema = z.object({
   isPaused: z.boolean().describe("An operator has paused the planner, so it does not move, split or merge shards"),
   replicas: count.exactOptional().describe("The number of replicas that each shard should have"),
   remarks: z.array(z.string()).describe("What the planner currently cannot do, or can do only in part, and why"),
-  draining: z.array(z.string()).describe("Nodes that are drained so that they can be shut down"),
+  draining: z.array(z.string()).describe("Nodes that are draining or drained, so that they can be shut down"),
   machines: z
     .array(z.object({ name: z.string(), node: z.number() }))
     .describe("Machines whose nodes have left the cluster and that the provider has yet to release"),
@@ -127,6 +127,10 @@ const clusterSchema = z
           .enum(["joining", "draining", "decommissioning", "leaving", "stopping"])
           .exactOptional()
           .describe("Absent if the node is active"),
+        drainWaitsFor: z
+          .string()
+          .exactOptional()
+          .describe("Why a draining node cannot be shut down yet; absent once it is drained"),
         isSuspected: z
           .literal(true)
           .exactOptional()

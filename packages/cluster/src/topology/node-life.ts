@@ -168,11 +168,12 @@ export function nextNodeStep(state: TopologyState, members: readonly number[]): 
 }
 
 /** Returns a shard that has not given up the node yet. One with listed nodes keeps a node that is being replaced. */
-export function shardThatNeeds(state: TopologyState, { node, replacedAt }: RegisteredNode): number | undefined {
-  return liveShards(state).find((shard) => {
-    const placement = state.placementOf(shard);
-    return replicaNodes(placement).includes(node) && (placement.phase === "everywhere" || replacedAt === undefined);
-  });
+export function shardThatNeeds(state: TopologyState, node: RegisteredNode): number | undefined {
+  return liveShards(state).find((shard) => needsNode(state.placementOf(shard), node));
+}
+
+export function needsNode(placement: Placement, { node, replacedAt }: RegisteredNode): boolean {
+  return replicaNodes(placement).includes(node) && (placement.phase === "everywhere" || replacedAt === undefined);
 }
 
 /** Returns "removed" or "replaced", for messages. */

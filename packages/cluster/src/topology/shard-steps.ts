@@ -97,7 +97,7 @@ export function drainMoves(state: TopologyState, request: DrainRequest): readonl
   return placements.flatMap(([shard, { nodes }]) => {
     if (!nodes.includes(node)) return [];
     const staying = nodes.filter((each) => each !== node);
-    const move = { type: "moveShard", shard, expected: nodes, reason: `${name} is drained`, nowMs } as const;
+    const move = { type: "moveShard", shard, expected: nodes, reason: `${name} is draining`, nowMs } as const;
     if (staying.length >= request.replicas) return { ...move, nodes: staying };
     const [target] = targets
       .filter((each) => !staying.includes(each))

@@ -287,7 +287,7 @@ describe("a node that is drained", () => {
     cluster.node(1).isDraining = true;
     for (const shard of cluster.shards) shard.leader = 1;
     const { steps } = planCluster(cluster.picture);
-    expect(steps[0]).toMatchObject({ type: "place", nodes: [2, 3, 4], reason: "n1 is drained; n4 gets a replica" });
+    expect(steps[0]).toMatchObject({ type: "place", nodes: [2, 3, 4], reason: "n1 is draining; n4 gets a replica" });
     cluster.settle(20);
     for (const { replicas } of cluster.shards.slice(1)) expect([...replicas.keys()].join()).toBe("2,3,4");
     expect(cluster.shards.slice(1).filter(({ leader }) => leader === 1)).toEqual([]);
@@ -300,7 +300,7 @@ describe("a node that is drained", () => {
     const { steps, remarks } = planCluster(cluster.picture);
     expect(steps.filter(({ type }) => type === "place")).toEqual([]);
     expect(remarks).toEqual([
-      "shard 1: n2 is drained, but no node can take another replica: all running nodes already have one; add a node",
+      "shard 1: n2 is draining, but no node can take another replica: all running nodes already have one; add a node",
     ]);
     cluster.join();
     cluster.settle(10);

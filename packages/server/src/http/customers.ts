@@ -1,12 +1,16 @@
 /** /v1/customers: reads and erases all keys of a customer, and sets their period. Each request maps to one Redis command. */
-import type { Answer } from "@quipu/shard";
+import { QuipuError } from "@quipu/core";
+import { type Answer, readNow, type RequestHandler } from "@quipu/shard";
 import type { OutcomeValue } from "@quipu/state";
 import { z } from "zod";
 import { fieldsOf, integerText, itemsOf, numberOf, textOf } from "../common/outcome-values.ts";
 import { periodText } from "../resp/commands/customers.ts";
-import { commandRoute, optionWords } from "./counter-commands.ts";
+import { ruleLines } from "../resp/commands/rules.ts";
+import type { User } from "../users/rights.ts";
+import { commandRoute, encodeText, optionWords } from "./counter-commands.ts";
 import { amountFields, amountsOf, limitFields, limitsOf } from "./counters.ts";
-import { int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
+import { userOf } from "./request-user.ts";
+import { type Call, int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
 import { keyWindowsOf, keyWindowsSchema, rangeQuery, readInRange } from "./windows.ts";
 
 const customerParameters = z.object({
@@ -43,6 +47,20 @@ const keySchema = keyWindowsSchema.extend({
     .object({ value: int64Text, ...limitFields, ...amountFields })
     .nullable()
     .describe("null if the key is not a counter"),
+  resets: z
+    .object({
+      ...periodBody.shape,
+      periodOf: z.string().nullable().describe("The customer whose period applies; null if the key follows its rule"),
+    })
+    .nullable()
+    .describe("The windows that apply to the key; null if it has none"),
+});
+
+const customerQuery = rangeQuery.extend({
+  onlyReadable: z
+    .stringbool()
+    .default(false)
+    .describe("Omit the keys that the user may not read. Otherwise the user needs the right to all of them"),
 });
 
 const customerReply = z
@@ -74,14 +92,9 @@ export const customerRoutes: readonly Route[] = [
     operationId: "getCustomer",
     summary: "Read a customer's period, keys, limits, grants and windows",
     params: customerParameters,
-    querystring: rangeQuery,
+    querystring: customerQuery,
     reply: customerReply,
-    async handle({ params: { customer }, query, handler, nextTurn }) {
-      const outcome = await readInRange(handler, "Q.CUSTOMER", customer, query);
-      const { keys } = fieldsOf("customer", outcome);
-      await nextTurn();
-      return { customer, period: periodOf(outcome), keys: keys === undefined ? [] : itemsOf(keys).map(keyOf) };
-    },
+    handle: readCustomer,
   }),
   commandRoute({
     ...onCustomer,
@@ -125,19 +138,76 @@ function currentPeriod(customer: string, { outcome }: Answer): z.infer<typeof pe
   return { customer, isNew: integerText(isNew) === "1", ...window };
 }
 
-function periodOf(outcome: OutcomeValue): z.infer<typeof customerReply>["period"] {
-  const { periodOf: name, period, startMs, endMs } = fieldsOf("customer", outcome);
-  const [, every, zone = "UTC", from] = /^(\S+)(?: ZONE (\S+))?(?: FROM (\S+))?$/.exec(periodText(period) ?? "") ?? [];
-  if (every === undefined) return null;
-  const window = { startMs: integerText(startMs) ?? "0", endMs: integerText(endMs) ?? "0" };
-  return { of: textOf(name) ?? "", every, zone, from, ...window };
+/** The number of keys whose rules are read in one turn. */
+const keysPerTurn = 200;
+
+async function readCustomer(
+  call: Call<z.infer<typeof customerParameters>, z.infer<typeof customerQuery>>,
+): Promise<z.infer<typeof customerReply>> {
+  const { params, query, handler, node, request, nextTurn } = call;
+  const { customer } = params;
+  const user = userOf(request);
+  if (query.onlyReadable && !mayReadSome(user, customer))
+    throw new QuipuError("NOT_PERMITTED", `user ${user.name} may not read any key of the customer ${customer}`);
+  const outcome = await readInRange(query.onlyReadable ? node.replica : handler, "Q.CUSTOMER", customer, query);
+  const items = itemsOf(fieldsOf("customer", outcome).keys ?? { type: "array", items: [] }).flatMap((item) => {
+    const { key } = fieldsOf("customerKey", item);
+    return key?.type === "bytes" && user.mayRead(key.value) ? [{ item, key: key.value }] : [];
+  });
+  const keys: z.infer<typeof keySchema>[] = [];
+  for (let at = 0; at < items.length; at += keysPerTurn) {
+    await nextTurn();
+    const some = items.slice(at, at + keysPerTurn);
+    keys.push(...(await Promise.all(some.map(({ item, key }) => keyOf(item, handler, query.database, key)))));
+  }
+  const period = periodOf(outcome);
+  const isVisible =
+    period !== null &&
+    (!query.onlyReadable ||
+      user.mayRead(encodeText(period.of)) ||
+      keys.some(({ resets }) => resets?.periodOf === period.of));
+  return { customer, period: isVisible ? period : null, keys };
 }
 
-function keyOf(item: OutcomeValue): z.infer<typeof keySchema> {
+/** True if one of the user's prefixes can begin a key of the customer. */
+function mayReadSome({ isAdmin, readable }: User, customer: string): boolean {
+  const split = (name: string): readonly [start: string, tag: string] => {
+    const at = name.includes("{") ? name.indexOf("{") : name.length;
+    return [name.slice(0, at), name.slice(at)];
+  };
+  const overlap = (one: string, other: string): boolean => one.startsWith(other) || other.startsWith(one);
+  const [start, tag] = split(customer);
+  return isAdmin || readable.map(split).some((own) => overlap(own[0], start) && overlap(own[1], tag));
+}
+
+/** Splits the text of a window, such as `month ZONE Europe/Berlin`. Returns undefined for none. */
+function windowWords(text: string | null | undefined): z.infer<typeof periodBody> | undefined {
+  const [, every, zone = "UTC", from] = /^(\S+)(?: ZONE (\S+))?(?: FROM (\S+))?$/.exec(text ?? "") ?? [];
+  return every === undefined || every === "NONE" ? undefined : { every, zone, from };
+}
+
+function periodOf(outcome: OutcomeValue): z.infer<typeof customerReply>["period"] {
+  const { periodOf: name, period, startMs, endMs } = fieldsOf("customer", outcome);
+  const words = windowWords(periodText(period));
+  if (words === undefined) return null;
+  return { of: textOf(name) ?? "", ...words, startMs: integerText(startMs) ?? "0", endMs: integerText(endMs) ?? "0" };
+}
+
+async function keyOf(
+  item: OutcomeValue,
+  handler: RequestHandler,
+  database: number,
+  key: Uint8Array,
+): Promise<z.infer<typeof keySchema>> {
   const { type, info } = fieldsOf("customerKey", item);
   const counter =
     info?.type === "array"
       ? { value: integerText(fieldsOf("info", info).value) ?? "0", ...limitsOf(info), ...amountsOf(info) }
       : null;
-  return { ...keyWindowsOf(item), type: textOf(type) ?? "none", counter };
+  const known = { ...keyWindowsOf(item), type: textOf(type) ?? "none", counter };
+  if ((known.sinceMs ?? counter?.expiresAtMs ?? null) === null) return { ...known, resets: null };
+  const lines = ruleLines((await readNow(handler, { type: "ruleOf", database, key })).outcome);
+  const period = lines.find(({ property }) => property === "PERIOD");
+  const words = windowWords((period ?? lines.find(({ property }) => property === "EVERY"))?.value);
+  return { ...known, resets: words === undefined ? null : { ...words, periodOf: textOf(period?.prefix) } };
 }

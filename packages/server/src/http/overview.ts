@@ -14,7 +14,9 @@ import { sendEvents, streamSchema, type StreamServices } from "./event-stream.ts
 import { presentUser, userOf } from "./request-user.ts";
 import { database, keyParameters, type Route, route } from "./route.ts";
 
-/** The interval of heartbeats on an idle stream, so that the page notices when the node is gone. */
+/** A stream gets something at each tick of the overviews, so that the page soon notices a node that hangs. */
+const heartbeat = ":\n\n";
+/** Only a tick that is very late leaves a pause of this length. */
 const heartbeatMs = 5_000;
 
 /** The steps for finding the sections of one page that have changed. */
@@ -68,21 +70,26 @@ export function registerOverview(
         userOf(request),
         counter === undefined ? undefined : counterName(request.query.database, counter),
       );
-      reader.onNews = sendEvents(reply, services, {
+      let hasTicked = false;
+      const wake = sendEvents(reply, services, {
         owner: userOf(request).owner,
         takeSteps,
         take() {
           if (reader.endedBecause !== undefined) throw reader.endedBecause;
           // Look up the user each time, because rights can change while the page is open.
           const news = reader.take(presentUser(request, users)).filter(([name]) => only === undefined || name === only);
-          return news.length === 0
-            ? undefined
-            : news.map(([name, text]) => `event: ${name}\ndata: ${text}\n\n`).join("");
+          const sign = hasTicked ? heartbeat : undefined;
+          hasTicked = false;
+          return news.length === 0 ? sign : news.map(([name, text]) => `event: ${name}\ndata: ${text}\n\n`).join("");
         },
-        heartbeat: () => ":\n\n",
+        heartbeat: () => heartbeat,
         heartbeatMs,
         close: () => reader.close(),
       });
+      reader.onNews = () => {
+        hasTicked = true;
+        wake();
+      };
     },
   });
   application.addHook("preClose", (done) => {

@@ -11,7 +11,7 @@ import type { User } from "../users/rights.ts";
 import { holdForRequest } from "./client-connections.ts";
 import { encodeText } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { type Call, database, int64Text, type Route, route } from "./route.ts";
+import { type Call, database, int64Text, type Route, route, timeText } from "./route.ts";
 
 /** The keys of one scan: a few milliseconds, for which other clients may have to wait. */
 const scanKeys = 500;
@@ -40,6 +40,10 @@ const summaryQuery = z.strictObject({
     .optional()
     .describe("The cursor from the previous response"),
   count: z.coerce.number().int().min(1).max(100_000).default(50_000).describe("Approximate number of keys to scan"),
+  after: z.string().optional().describe("Continue the lists after this prefix or key, the last row of one of them"),
+  afterLeft: int64Text.optional().describe("The member left of that row"),
+  afterLimit: int64Text.optional().describe("The member limit of that row"),
+  afterIsFull: z.stringbool().default(false).describe("The member isFull of that row"),
 });
 
 const totals = z
@@ -64,6 +68,7 @@ const balance = z
     limit: int64Text.nullable().describe("The maximum of a quota"),
     isFull: z.boolean().describe("True for a stock at its maximum"),
     isQuota: z.boolean().describe("True if it counts up, with or without a limit"),
+    windowEndMs: timeText.nullable().describe("When its window ends, in Unix milliseconds; null without windows"),
   })
   .meta({ id: "KeyBalance" });
 
@@ -116,7 +121,8 @@ async function summarize(
   const pattern = encodeText(prefixPattern(prefix) + (tag === undefined ? "" : prefixPattern(`{${tag}}`)));
   const commonTag = hashTagOf(prefix) ?? tag;
   const slot = commonTag === undefined ? undefined : keySlot(encodeText(`{${commonTag}}`));
-  const builder = new SummaryBuilder(prefix, separator);
+  const { after: key, afterLeft: left = null, afterLimit: limit = null, afterIsFull: isFull } = query;
+  const builder = new SummaryBuilder(prefix, separator, key === undefined ? undefined : { key, left, limit, isFull });
   const scan = { type: "scan", of: "balance", database, pattern, count: Math.min(scanKeys, query.count) } as const;
   let next = Number(query.cursor ?? 0) || (slot ?? 0);
   let [keysLength, longestLength] = [0, 0];
@@ -146,7 +152,7 @@ async function summarize(
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 function readableBalance(item: OutcomeValue, user: User): KeyBalance | undefined {
-  const { key, value, left, held, limit, isFull, isQuota } = fieldsOf("listedBalance", item);
+  const { key, value, left, held, limit, isFull, isQuota, windowEndMs } = fieldsOf("listedBalance", item);
   if (key?.type !== "bytes" || !user.mayRead(key.value)) return undefined;
   return {
     key: decoder.decode(key.value),
@@ -156,5 +162,6 @@ function readableBalance(item: OutcomeValue, user: User): KeyBalance | undefined
     limit: integerText(limit),
     isFull: integerText(isFull) === "1",
     isQuota: integerText(isQuota) === "1",
+    windowEndMs: integerText(windowEndMs),
   };
 }

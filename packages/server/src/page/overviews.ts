@@ -24,6 +24,7 @@ import {
   type BusyKey,
   machinesOf,
   type RequestHandler,
+  type ShardSummary,
   summariesOf,
   type WatchedShards,
 } from "@quipu/shard";
@@ -194,7 +195,7 @@ export class Overviews {
         rules: user.rights.rules ?? [],
       },
       health: healthSection(status),
-      cluster: clusterSection(status),
+      cluster: clusterSection(status, summariesOf(this.#options.handler)),
       backup: backupSection(status),
       counters: this.#survey.counters(user),
       holds: this.#survey.holds(user),
@@ -273,28 +274,24 @@ function backupSection(status: NodeStatus): BackupSection {
   return { state: "read", restorableUntilMs, lastBackupMs, problem, isBehind: isArchiveBehind(status) };
 }
 
-function clusterSection({
-  version,
-  engine,
-  cluster,
-  node,
-  shards,
-  endpoints,
-  capacity = [],
-}: NodeStatus): ClusterSection {
+function clusterSection(status: NodeStatus, summaries: readonly ShardSummary[]): ClusterSection {
+  const { version, engine, cluster, node, endpoints, capacity = [] } = status;
   const draining = new Set(cluster?.planning.draining);
+  const databases = summaries.flatMap((summary) => summary.databases);
   return {
     name: cluster?.name ?? `node ${node}`,
     version,
     engine,
     datastore: cluster?.datastore,
-    keys: shards.reduce((sum, { keys }) => sum + keys, 0),
+    keys: databases.reduce((sum, { keys }) => sum + keys, 0),
+    databases: [...new Set(databases.map(({ database }) => database))].sort((one, other) => one - other),
     capacity,
     respPort: endpoints.resp.port,
     respHost: endpoints.resp.host,
     nodes: (cluster?.nodes ?? []).map((peer) => {
       const { name, isLeader, isReachable, isReady, membership, lag, problem, http, usage } = peer;
-      const isDrained = draining.has(name);
+      const isLeaving = draining.has(name) && peer.state !== "draining";
+      const drainWaitsFor = isLeaving ? "it is being removed" : peer.drainWaitsFor;
       const led = (cluster?.shards ?? []).filter(({ leader }) => leader === name);
       const commandsPerSecond = led.reduce((sum, shard) => sum + shard.commandsPerSecond, 0);
       return {
@@ -303,7 +300,8 @@ function clusterSection({
         isReachable,
         isReady,
         membership,
-        isDrained,
+        isDrained: draining.has(name) && drainWaitsFor === undefined,
+        drainWaitsFor,
         isSuspected: peer.isSuspected,
         commandsPerSecond,
         lag,
@@ -455,25 +453,25 @@ class Survey {
       scarce: found === undefined ? null : rows(found.scarce),
       empty: rows(found?.empty ?? []),
       emptyCount: found?.emptyCount ?? 0,
+      emptyByDatabase: [...(found?.emptyCounts ?? [])].sort(([one], [other]) => one - other),
     };
   }
 
   holds(user: User): HoldsSection {
     const { handler } = this.#options;
-    const summaries = summariesOf(handler);
-    const open = summaries.reduce((sum, { statistics }) => sum + statistics.openHolds, 0);
     const isWanted = (key: Uint8Array): boolean => user.mayRead(key);
     const search = mayReadAll(user)
       ? this.#find(this.#holds, "", () => new OldestHoldsSearch(holdsMax))
       : this.#find(this.#holds, JSON.stringify(user.readable), () => new OldestHoldsSearch(holdsMax, isWanted));
-    if (search === undefined) return { open, oldest: [], isWhole: false };
+    if (search === undefined) return { open: 0, oldest: [], isWhole: false };
     // Some shards may have no replica on this node.
-    const hasAllShards = machinesOf(handler).length === summaries.length;
+    const hasAllShards = machinesOf(handler).length === summariesOf(handler).length;
     const all = wholeHolds(search.found);
     let length = 0;
     const oldest = all.filter(
       (hold) => length <= holdsLengthMax && (length += JSON.stringify(hold).length) <= holdsLengthMax,
     );
+    const open = Math.max(search.count, all.length);
     return { open, oldest, isWhole: hasAllShards && search.found.length < holdsMax && oldest.length === all.length };
   }
 }
@@ -504,9 +502,11 @@ function openHold(database: number, item: OldHold["description"]): OpenHold {
   return { database, id, owner, openedAtMs: Number(openedAtMs), expiresAtMs: Number(expiresAtMs), amounts };
 }
 
-function scarceCounter({ database, key, value, left }: LeftOfCounter): readonly ScarceCounter[] {
+function scarceCounter({ database, key, value, left, capacity }: LeftOfCounter): readonly ScarceCounter[] {
   const text = exactText(key);
-  return text === undefined ? [] : [{ database, key: text, value: int64Format(value), left: int64Format(left) }];
+  if (text === undefined) return [];
+  const leftShare = capacity === null ? undefined : Number(left) / capacity;
+  return [{ database, key: text, value: int64Format(value), left: int64Format(left), leftShare }];
 }
 
 /**

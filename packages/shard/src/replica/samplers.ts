@@ -1,62 +1,96 @@
 /** Samples the changes of a node's shards, to find the busiest counters and slots. */
-import { type Clock, stringOfBytes } from "@quipu/core";
+import { type Clock, SeededRandom, stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { eachKeyIn, type KeyName, readRecordId } from "@quipu/state";
+import { type CounterMachine, eachKeyIn, isRead, type KeyName, type Operation, readRecordId } from "@quipu/state";
 
-const keyIntervalMs = 50;
 /** The maximum number of tracked keys. Beyond it, the less busy half is forgotten. */
 const keysMax = 1_024;
+/** Shares cover the present period and the one before it, so at most a minute. */
+const periodMs = 30_000;
 
 export interface BusyKey extends KeyName {
-  /** The key's share of all counter changes that this node sees, 0 to 1. */
+  /** The key's share of the counter changes that this node has seen in the last minute, 0 to 1. */
   readonly share: number;
 }
 
-/**
- * Estimates which counters of a node's shards change most often, for operators. Like {@link SlotSampler}, it samples
- * the keys of one record per interval.
- */
+interface Period {
+  /** The estimated changes, by a character for the database and one for each byte of the key. */
+  readonly keys: Map<string, number>;
+  total: number;
+}
+
+const newPeriod = (): Period => ({ keys: new Map(), total: 0 });
+
+type AppliedState = Pick<CounterMachine, "appliedLsn" | "lastChangeOf" | "read">;
+
+/** Estimates which counters of a node's shards change most often, for operators. */
 export class KeySampler {
-  readonly #weights: SampleWeights;
-  /** The weights, by a character for the database and one for each byte of the key. */
-  readonly #keys = new Map<string, number>();
-  #total = 0;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #sampling = new RecordSampling();
+  #present = newPeriod();
+  #previous = newPeriod();
+  #periodNumber = 0;
   /** The keys in their order, until the next sample. An idle node is asked for them again and again. */
   #sorted: readonly (readonly [string, number])[] | undefined;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
-    this.#weights = new SampleWeights(clock, keyIntervalMs, () => {
-      this.#keys.clear();
-      this.#total = 0;
-    });
+    this.#clock = clock;
   }
 
-  /** Called with each record that a replica of this node has applied. */
-  applied(record: Uint8Array): void {
-    const weight = this.#weights.next();
+  /** Called with each record that a replica of this node has applied. Its `state` tells which commands were refused. */
+  applied(record: Uint8Array, state?: AppliedState): void {
+    const weight = this.#sampling.weightOf(record, this.#clock.monotonicMs());
     if (weight === 0) return;
+    const period = this.#advance();
     this.#sorted = undefined;
-    eachKeyIn(record, operationsMax, (key, times, database, isCounter) => {
-      this.#weights.countKey();
-      if (!isCounter) return;
-      this.#total += weight * times;
+    eachKeyIn(record, operationsMax, (key, times, database, isCounter, operation) => {
+      if (!isCounter || (operation !== undefined && isRead(operation))) return;
+      if (state !== undefined && !hasChanged(state, { database, key }, operation)) return;
+      period.total += weight * times;
       const name = String.fromCharCode(database) + stringOfBytes(key);
-      this.#keys.set(name, (this.#keys.get(name) ?? 0) + weight * times);
+      period.keys.set(name, (period.keys.get(name) ?? 0) + weight * times);
     });
-    if (this.#keys.size > keysMax) forgetQuiet(this.#keys, keysMax / 2);
+    if (period.keys.size > keysMax) forgetQuiet(period.keys, keysMax / 2);
   }
 
   /** Returns up to `countMax` keys, the busiest first. */
   busiest(countMax: number): readonly BusyKey[] {
-    return (this.#sorted ??= busiestFirst(this.#keys)).slice(0, countMax).map(([name, weight]) => ({
+    const present = this.#advance();
+    if (this.#sorted === undefined) {
+      const both = new Map(this.#previous.keys);
+      for (const [name, changes] of present.keys) both.set(name, (both.get(name) ?? 0) + changes);
+      this.#sorted = busiestFirst(both);
+    }
+    return this.#sorted.slice(0, countMax).map(([name, changes]) => ({
       database: name.charCodeAt(0),
       key: Uint8Array.from(name.slice(1), (character) => character.charCodeAt(0)),
-      share: weight / this.#total,
+      share: changes / (present.total + this.#previous.total),
     }));
+  }
+
+  /** Forgets the periods that are over, and returns the present one. */
+  #advance(): Period {
+    const number = Math.floor(this.#clock.monotonicMs() / periodMs);
+    if (number === this.#periodNumber) return this.#present;
+    this.#previous = number === this.#periodNumber + 1 ? this.#present : newPeriod();
+    this.#present = newPeriod();
+    this.#periodNumber = number;
+    this.#sorted = undefined;
+    return this.#present;
   }
 }
 
-const slotIntervalMs = 20;
+/** True if the last record has changed the counter, or reserved some of it, which leaves its version as it is. */
+function hasChanged(state: AppliedState, name: KeyName, operation: Operation | undefined): boolean {
+  if (state.lastChangeOf(name).position.lsn === state.appliedLsn) return true;
+  if (operation?.type !== "hold") return false;
+  return state.read({ type: "holdInfo", database: operation.database, key: operation.key }).type === "array";
+}
+
+/** The weight of a sample halves in this time. */
+const halfLifeMs = 30_000;
+/** Above this weight, sampling starts over. */
+const weightMax = 2 ** 40;
 /** The maximum number of tracked slots per shard. Beyond it, the less busy half is forgotten. */
 const slotsMax = 256;
 /** A slot with a smaller share of its shard's changes is not reported. */
@@ -78,28 +112,34 @@ export interface BusySlot {
   readonly share: number;
 }
 
-/**
- * Estimates which slots of a node's shards change most often. It samples the keys of one record per interval, so it
- * costs nothing per command, and one read of the clock per record.
- */
+/** Estimates which slots of a node's shards get the most commands. A refused command is work too, so it counts. */
 export class SlotSampler {
-  readonly #weights: SampleWeights;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #sampling = new RecordSampling();
   readonly #shards: Map<number, SampledShard> = new Map();
+  /** The time at which a sample has weight 1. Later ones weigh more, so that old ones need not be decayed. */
+  #originMs: number;
 
   constructor(clock: Pick<Clock, "monotonicMs">) {
-    this.#weights = new SampleWeights(clock, slotIntervalMs, () => this.#shards.clear());
+    this.#clock = clock;
+    this.#originMs = clock.monotonicMs();
   }
 
   /** Called with each record that a replica of this node has applied. */
   applied(shard: number, record: Uint8Array): void {
-    const weight = this.#weights.next();
-    if (weight === 0) return;
+    const nowMs = this.#clock.monotonicMs();
+    const records = this.#sampling.weightOf(record, nowMs);
+    if (records === 0) return;
+    if (2 ** ((nowMs - this.#originMs) / halfLifeMs) > weightMax) {
+      this.#shards.clear();
+      this.#originMs = nowMs;
+    }
+    const weight = records * 2 ** ((nowMs - this.#originMs) / halfLifeMs);
     // The busiest slot may have left the shard in a split.
     const epoch = readRecordId(record)?.epoch ?? 0;
     if (epoch > (this.#shards.get(shard)?.epoch ?? 0)) this.#shards.delete(shard);
     const sampled = this.#shards.get(shard) ?? { epoch, slots: new Map<number, number>(), total: 0, samples: 0 };
     eachKeyIn(record, operationsMax, (key, times) => {
-      this.#weights.countKey();
       const slot = keySlot(key);
       sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + weight * times);
       sampled.total += weight * times;
@@ -129,47 +169,30 @@ function forgetQuiet<Name>(weights: Map<Name, number>, kept: number): void {
   for (const [name] of busiestFirst(weights).slice(kept)) weights.delete(name);
 }
 
-/** The maximum number of operations sampled from one record. The first ones are as representative as the rest. */
-const operationsMax = 64;
-/** A sample with more keys uses up several intervals, so that large records do not make sampling dearer. */
-const keysPerInterval = 8;
-/** The weight of a sample halves in this time. */
-const halfLifeMs = 30_000;
-/** Above this weight, sampling starts over. */
-const weightMax = 2 ** 40;
+/** The maximum number of operations sampled from one record: about a millisecond, for which clients wait. */
+const operationsMax = 1_024;
+/** The small records that are sampled in a second. At a lower rate, all are. */
+const samplesPerSecond = 50;
+/** A record of this size, about 16 keys, costs as much as one more sample. */
+const bytesPerSample = 512;
+/** Sampling ends after `operationsMax`, so no record costs more than this many samples. */
+const costMax = 64;
 
-/** Decides when to take a sample. New samples get growing weights, so that old ones need not be decayed. */
-class SampleWeights {
-  readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #intervalMs: number;
-  readonly #forgetAll: () => void;
-  #sampledMs = Number.NEGATIVE_INFINITY;
-  /** The number of keys in the last sample. */
-  #keys = 0;
-  /** The time at which a sample has weight 1. */
-  #originMs: number;
+/**
+ * Chooses records by chance, and weighs each by the inverse of its probability (Horvitz and Thompson, 1952). A choice by
+ * time would prefer the first record after each pause. It costs nothing per command.
+ */
+class RecordSampling {
+  readonly #random = new SeededRandom(0);
+  /** The cost of sampling all records of about the last second. */
+  #load = 0;
+  #atMs = Number.NEGATIVE_INFINITY;
 
-  constructor(clock: Pick<Clock, "monotonicMs">, intervalMs: number, forgetAll: () => void) {
-    this.#clock = clock;
-    this.#intervalMs = intervalMs;
-    this.#forgetAll = forgetAll;
-    this.#originMs = clock.monotonicMs();
-  }
-
-  countKey(): void {
-    this.#keys = Math.min(this.#keys + 1, operationsMax);
-  }
-
-  /** Returns the weight of a sample that is taken now, or 0 if none is due. */
-  next(): number {
-    const nowMs = this.#clock.monotonicMs();
-    if (nowMs - this.#sampledMs < this.#intervalMs * Math.max(1, this.#keys / keysPerInterval)) return 0;
-    this.#keys = 0;
-    this.#sampledMs = nowMs;
-    const weight = 2 ** ((nowMs - this.#originMs) / halfLifeMs);
-    if (weight <= weightMax) return weight;
-    this.#forgetAll();
-    this.#originMs = nowMs;
-    return 1;
+  /** Returns the number of records for which this one stands, or 0 if it is skipped. */
+  weightOf({ length }: Uint8Array, nowMs: number): number {
+    this.#load = this.#load * Math.exp((this.#atMs - nowMs) / 1_000) + Math.min(1 + length / bytesPerSample, costMax);
+    this.#atMs = nowMs;
+    const weight = Math.max(1, this.#load / samplesPerSecond);
+    return this.#random.uint32() * weight < 2 ** 32 ? weight : 0;
   }
 }

@@ -19,7 +19,7 @@ export interface TrackedPlacement {
 
 const cancelledMove = "an operator canceled its move";
 /** Matches the reasons of the placements that the planner has not chosen. */
-const otherReasons = /^an operator|^it was split|is drained$/;
+const otherReasons = /^an operator|^it was split|is draining$/;
 
 export class PlacementChecker {
   readonly #effects: Effects;

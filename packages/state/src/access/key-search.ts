@@ -99,6 +99,7 @@ export class Search {
           limit: maximum !== null && end === maximumEnd ? integer(maximum) : nil,
           isFull: isFull(balance) ? one : zero,
           isQuota: end === maximumEnd ? one : zero,
+          windowEndMs: balance.windowEndMs > 0 ? integer(balance.windowEndMs) : nil,
         }),
       );
     });

@@ -241,13 +241,13 @@ const keysMax = 256;
  * Lists the keys that the commands of a record name, for sampling busy keys.
  *
  * Calls `take` with each key in the first `operationsMax` operations of a record, and the number of equal additions to
- * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks. Stops at the first
- * command that cannot be read.
+ * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks; a run has no `operation`.
+ * Stops at the first command that cannot be read.
  */
 export function eachKeyIn(
   record: Uint8Array,
   operationsMax: number,
-  take: (key: Uint8Array, times: number, database: Database, isCounter: boolean) => void,
+  take: (key: Uint8Array, times: number, database: Database, isCounter: boolean, operation?: Operation) => void,
 ): void {
   const reader = new ByteReader();
   reader.reset(record);
@@ -269,13 +269,15 @@ export function eachKeyIn(
       const operations = operationsOf(readCommand(reader)).slice(0, left);
       left -= Math.max(1, operations.length);
       for (const operation of operations) {
+        // Otherwise the operations of a large batch would count for less than runs.
+        keysLeft = Math.max(keysLeft, 1);
         const otherName = otherNames.has(operation.type) && "key" in operation ? operation.key : undefined;
         eachKey(operation, (database, key) => {
           // Skip fields: their hash has been reported just before.
           if (database >= systemDatabase || keysLeft <= 0) return;
           // A long key takes as much time as many short ones.
           keysLeft -= 1 + (key.length >> 6);
-          take(key, 1, database, key !== otherName);
+          take(key, 1, database, key !== otherName, operation);
         });
       }
     }

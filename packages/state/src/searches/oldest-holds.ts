@@ -4,6 +4,7 @@
  */
 import type { Database } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
+import { idOfPart } from "@quipu/tables/holds/hold";
 import type { State } from "@quipu/tables/state";
 import { describeHold } from "../operations/holds.ts";
 
@@ -12,7 +13,7 @@ export interface OldHold {
   readonly openedAtMs: number;
   /** The hold as in the reply of Q.HOLDS. A hold with counters on several shards comes in parts with the same id. */
   readonly description: OutcomeValue;
-  /** The number of amounts that the description leaves out, because they are many or have long keys. */
+  /** The number of amounts that the description leaves out, because they are many, unwanted or have long keys. */
   readonly omitted: number;
 }
 
@@ -27,11 +28,13 @@ const amountBytes = 32;
 export class OldestHoldsSearch {
   /** The holds found, the oldest first. */
   readonly found: OldHold[] = [];
+  /** The number of all open holds. A hold over shards counts on its primary shard. */
+  count: number = 0;
   readonly #countMax: number;
   readonly #isWanted: ((key: Uint8Array) => boolean) | undefined;
   #id = 0;
 
-  /** If `isWanted` is given, a hold counts only if it accepts the id and all counters. */
+  /** If `isWanted` is given, a hold shows only the counters that it accepts, and needs one, as in Q.HOLDS with a key. */
   constructor(countMax: number, isWanted?: (key: Uint8Array) => boolean) {
     this.#countMax = countMax;
     this.#isWanted = isWanted;
@@ -41,9 +44,14 @@ export class OldestHoldsSearch {
   scan(state: State): boolean {
     const { holds } = state;
     for (let left = sliceEntries; left > 0 && this.#id < holds.idLimit; this.#id++, left--) {
-      if (!this.#isCandidate(state, this.#id)) continue;
-      left -= Math.floor(holds.contentBytes(this.#id) / bytesPerEntry);
-      this.#take(state, this.#id);
+      const id = this.#id;
+      if (!holds.isOpen(id) || holds.expiresAtMs(id) <= state.logTimeMs || holds.isImported(id)) continue;
+      const isOld = holds.openedAtMs(id) < (this.found[this.#countMax - 1]?.openedAtMs ?? Infinity);
+      const isWanted = this.#isWanted;
+      if (isOld || isWanted !== undefined) left -= Math.floor(holds.contentBytes(id) / bytesPerEntry);
+      if (isWanted !== undefined && !holds.content(id).amounts.some(({ key }) => isWanted(key))) continue;
+      if (idOfPart(holds.name(id)) === undefined) this.count++;
+      if (isOld) this.#take(state, id);
     }
     return this.#id < holds.idLimit;
   }
@@ -53,19 +61,14 @@ export class OldestHoldsSearch {
     this.#id = 0;
   }
 
-  #isCandidate({ holds, logTimeMs }: State, id: number): boolean {
-    if (!holds.isOpen(id) || holds.expiresAtMs(id) <= logTimeMs || holds.isImported(id)) return false;
-    return holds.openedAtMs(id) < (this.found[this.#countMax - 1]?.openedAtMs ?? Infinity);
-  }
-
   #take(state: State, id: number): void {
     const openedAtMs = state.holds.openedAtMs(id);
-    if (this.#isWanted !== undefined && !keysOf(state, id).every(this.#isWanted)) return;
     // Holds are often in the order of their age.
     const at = this.found.findLastIndex((each) => each.openedAtMs <= openedAtMs) + 1;
     let [bytesLeft, omitted] = [describedBytesMax, 0];
-    const description = describeHold(state, id, ({ length }) => {
-      const fits = amountBytes + length <= bytesLeft;
+    const description = describeHold(state, id, (key) => {
+      const { length } = key;
+      const fits = amountBytes + length <= bytesLeft && this.#isWanted?.(key) !== false;
       if (fits) bytesLeft -= amountBytes + length;
       else omitted++;
       return fits;
@@ -73,9 +76,4 @@ export class OldestHoldsSearch {
     this.found.splice(at, 0, { database: state.holds.database(id), openedAtMs, description, omitted });
     if (this.found.length > this.#countMax) this.found.pop();
   }
-}
-
-function keysOf({ holds }: State, id: number): readonly Uint8Array[] {
-  const { spread, amounts } = holds.content(id);
-  return [spread?.type === "part" ? spread.primary : holds.name(id), ...amounts.map(({ key }) => key)];
 }
