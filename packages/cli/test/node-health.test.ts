@@ -543,7 +543,11 @@ test("/metrics shows leaders, unreachable nodes, lag and differing states, and d
 });
 
 test("quipu status and quipu shards name drained nodes, with a command that works as it is printed", async () => {
-  const cluster = clusterOf([node("n1"), node("n2", { state: "draining" }), node("n3")]);
+  const cluster = clusterOf([
+    node("n1"),
+    node("n2", { state: "draining" }),
+    node("n3", { state: "draining", drainWaitsFor: "3 shards still need it" }),
+  ]);
   status = statusOf({ cluster });
   const { port } = http.application.server.address() as { readonly port: number };
   const endpoint = `http://127.0.0.1:${port}`;
@@ -555,6 +559,7 @@ test("quipu status and quipu shards name drained nodes, with a command that work
       expect(await runCommandLine([command, "--endpoint", endpoint], terminal)).toBe(0);
       const line = `n2 is drained; to undo: quipu cluster drain n2 --cancel --endpoint ${endpoint}`;
       expect(written.mock.calls.join("").split("\n")).toContain(line);
+      expect(written.mock.calls.join("")).toContain("n3 is draining: 3 shards still need it, so do not stop it yet");
     }
   } finally {
     written.mockRestore();

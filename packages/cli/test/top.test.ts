@@ -16,6 +16,7 @@ const overview: Overview = {
   cluster: {
     ...{ name: "n1", version: "1.0.0", engine: "raft", keys: 3, respPort: 7379, respHost: "::", shards: [] },
     capacity: [],
+    databases: [0],
     nodes: [
       {
         ...{ name: "n1", isLeader: true, isReachable: true, isReady: true },
@@ -31,6 +32,7 @@ const overview: Overview = {
     scarce: [{ ...counter("mug", "9"), left: "4" }],
     empty: [{ ...counter("shirt\u001b[31m", "2"), left: "0" }],
     emptyCount: 1,
+    emptyByDatabase: [[0, 1]],
   },
   transactions: [],
   holds: {

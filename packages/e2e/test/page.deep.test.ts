@@ -40,9 +40,9 @@ function ask(...words: readonly string[]): Promise<unknown> {
   return RawConnection.askOnce(nodeAt(0).server.respPort, ...words);
 }
 
-/** A new visitor. The test fails if the page has an error, or asks for anything from elsewhere. */
+/** A new visitor, west of UTC, where a UTC month begins on the day before. The test fails if the page has an error, or asks for anything from elsewhere. */
 async function visit(url: string): Promise<Page> {
-  const context = await browser.newContext();
+  const context = await browser.newContext({ timezoneId: "America/New_York" });
   context.setDefaultTimeout(timeoutMs);
   const page = await context.newPage();
   const errors: string[] = [];
@@ -423,6 +423,237 @@ test("a node that lacks shards counts the seats of the whole cluster, in several
     /Keys\s+120\s000\s[^]*Available\s+119\s100\s+Exhausted\s+900/,
   );
   expect(await row(page, "Prefixes", "seat:{0}:").innerText()).toMatch(/400\s+397\s+397/);
+  await page.goto(`${httpUrl}/#/nodes`);
+  await page.getByText(/^120\s000 keys in all/).waitFor();
+});
+
+/** A server with these commands, and a visitor who has signed in with these rights, by default as the admin. */
+async function signedIn(commands: readonly string[], view: string, rights?: object) {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  for (const command of commands) expect(String(await admin(...command.split(" ")))).not.toMatch(/^-\D/);
+  const page = await visit(`http://127.0.0.1:${server.httpPort}/#/${view}`);
+  await page.getByLabel("Token").fill(rights === undefined ? adminSecret : await server.add("support", rights));
+  await page.keyboard.press("Enter");
+  const dialog = page.getByRole("dialog");
+  const button = (name: string) => dialog.getByRole("button", { name, exact: true });
+  const open = (link: string) => page.evaluate(`location.hash = ${JSON.stringify(`#/${link}`)}`);
+  return { admin, page, dialog, button, open };
+}
+
+const textOf = async (page: Page, name: string) =>
+  (await page.getByRole("region", { name, exact: true }).textContent()) ?? "";
+
+test("each key's windows are in its own zone, with their end", async () => {
+  const { page, open } = await signedIn(
+    [
+      "Q.RULE SET use: MAX 1000000 EVERY year KEEP 13",
+      "Q.RULE SET calls: MAX 10 EVERY year KEEP 13",
+      "Q.RULE SET mails: MAX 10 EVERY year KEEP 13",
+      "Q.PERIOD calls:{a} EVERY year ZONE America/Los_Angeles FROM 2026-03-01",
+      "Q.PERIOD mails:{a} EVERY year ZONE Asia/Tokyo FROM 2026-05-01",
+      ...["INCRBY use:{a} 999000", "INCR calls:{a}", "INCR mails:{a}"],
+    ],
+    "customer/{a}",
+  );
+  expect(await textOf(page, "Usage of use:{a}")).toMatch(/times in UTC.*1 Jan \d{4}1 Jan \d{4}/);
+  expect(await textOf(page, "Usage of mails:{a}")).toMatch(/times in Asia\/Tokyo.*1 May \d{4}/);
+  await page.getByText("Billing period of mails:{a}: every year (Asia/Tokyo)").waitFor();
+  expect(await row(page, "Limits", "use:{a}").innerText()).toMatch(/1 Jan \d{4}, 00:00:00 UTC/);
+  await open("limits/");
+  expect(await row(page, "Near the limit", "use:{a}").innerText()).toMatch(/31 Dec \d{4}, 19:00:00 GMT-5/);
+  await open("");
+  await row(page, "Running low", "use:{a}").waitFor();
+  expect(await textOf(page, "Running low")).not.toContain("calls");
+});
+
+test("credit goes to the counter that was chosen, once, whatever happens to the reply or the dialog", async () => {
+  const rules = ["Q.RULE SET agents: MIN 0", "Q.RULE SET credit: MIN 0", "SET agents:{a} 3"];
+  const { admin, page, dialog, button } = await signedIn(rules, "customer/{a}");
+  await row(page, "Credit", "credit:{a} does not exist").locator(".empty").waitFor();
+  await page.getByRole("button", { name: "Revoke by ID" }).click();
+  expect(await dialog.getByLabel("Counter").inputValue()).toBe("");
+  await button("Cancel").click();
+  const fill = async (id?: string) => {
+    await page.getByRole("button", { name: "Grant credit" }).click();
+    await dialog.getByLabel("Amount").fill("500");
+    await dialog.getByText("To continue, choose or enter the counter.").waitFor();
+    await button("credit:{a}").click();
+    if (id !== undefined) await dialog.getByLabel("ID").fill(id);
+    await button("Grant 500").click();
+  };
+  for (const [id, result] of [
+    ["T-1", "Granted 500"],
+    ["T-1 ", "already used"],
+  ] as const) {
+    await fill(id);
+    await dialog.getByRole("status").getByText(result).waitFor();
+    await closeDialog(page);
+  }
+
+  // The reply is slow, and then lost.
+  const replies: ((isLost: boolean) => void)[] = [];
+  await page.route(/:grant/, async (route) => {
+    const response = await route.fetch();
+    const isLost = await new Promise((resolve) => replies.push(resolve));
+    await (isLost ? route.abort() : route.fulfill({ response }));
+  });
+  await fill();
+  const id = await dialog.getByLabel("ID").inputValue();
+  await dialog.getByText("its outcome is still open").waitFor();
+  await closeDialog(page);
+  const notice = page.getByRole("group", { name: "Outcome of Grant credit" });
+  await notice.getByText("The outcome is still open.").waitFor();
+  await until(() => replies.length === 1, timeoutMs);
+  replies[0]?.(true);
+  await notice.getByText("may or may not have been applied").waitFor();
+  await page.reload();
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  expect(await dialog.getByLabel("ID").inputValue()).toBe(id);
+  await button("Grant 500").click();
+  await closeDialog(page);
+  await until(() => replies.length === 2, timeoutMs);
+  replies[1]?.(false);
+  await notice.getByText("already used, probably by the earlier attempt").waitFor();
+  await notice.getByRole("button", { name: "Dismiss" }).click();
+  await notice.waitFor({ state: "detached" });
+  expect(await admin("MGET", "agents:{a}", "credit:{a}")).toEqual(["3", "1000"]);
+});
+
+test("a user with the keys of one customer sees it, its holds, and that there may be more", async () => {
+  const { page, open } = await signedIn(
+    [
+      "Q.GRANT credit:{a} secret 5",
+      "Q.HOLD job:1 600000 ADD use:{a} 1",
+      "Q.HOLD secret 600000 ADD use:{b} 1",
+      "INCR use:{a}",
+    ],
+    "",
+    { read: ["use:{a}"] },
+  );
+  await page.getByRole("link", { name: "Open holds 1" }).waitFor();
+  await page.getByRole("searchbox").fill(" a ");
+  await page.keyboard.press("Enter");
+  await row(page, "Holds", "job:1").waitFor();
+  expect(await textOf(page, "Grants")).toContain("not visible to you");
+  expect(await page.locator("main").innerText()).not.toMatch(/secret|No custom billing period/);
+  await open("rules/");
+  await page.getByRole("region", { name: "Prefix rules" }).getByText("not visible to you").waitFor();
+});
+
+test("a view shows one state, and its lists go on", async () => {
+  const numbers = Array.from({ length: 210 }, (_, at) => 100 + at);
+  const { admin, page, dialog, button, open } = await signedIn(
+    [
+      ...["z:", "use:", "b:"].map((prefix) => `Q.RULE SET ${prefix} MAX 1000`),
+      `MSET use:{42} 1 calls:{42} 1 42 1 ${numbers.map((at) => `b:${at} 1000`).join(" ")}`,
+      ...numbers.map((at) => `Q.HOLD job:${at} 600000 ADD use:{42} 1`),
+    ],
+    "counter/42",
+  );
+  await page.getByRole("link", { name: "Customer 42" }).click();
+  const holds = page.getByRole("region", { name: "Holds" });
+  await holds.getByText("the oldest 100").waitFor();
+  await admin("Q.SETTLE", "job:100");
+  await admin("Q.HOLD", "job:new", "600000", "ADD", "use:{42}", "1");
+  await page.getByRole("button", { name: "Refresh the customer" }).click();
+  await row(page, "Holds", "job:200").waitFor();
+  await holds.getByRole("button", { name: "Show more" }).click();
+  await row(page, "Holds", "job:new").waitFor();
+  expect(await row(page, "Holds", "job:100").count()).toBe(0);
+
+  await open("counter/use:{42}");
+  await page.getByRole("button", { name: /^Change bounds/ }).click();
+  await dialog.getByRole("textbox", { name: "Maximum" }).fill("777");
+  await button("Change bounds").click();
+  await row(page, "Keys of customer 42", "use:{42}").getByText("777").waitFor();
+
+  await open("limits/");
+  await page.getByRole("button", { name: "Show 40 more" }).click();
+  for (const key of ["b:199", "b:249"]) {
+    await page.getByRole("button", { name: "Show more" }).click();
+    await row(page, "Exhausted", key).waitFor();
+  }
+  await open("rules/");
+  await row(page, "Prefix rules", "z:").waitFor();
+  expect(await page.getByRole("region", { name: "Prefix rules" }).getByRole("link").allInnerTexts()).toEqual([
+    "b:",
+    "use:",
+    "z:",
+  ]);
+});
+
+test("views recover from an outage, and nothing of one user is left for the next", async () => {
+  const { page, open } = await signedIn(
+    ["Q.RULE SET use: MAX 9", "Q.HOLD job:1 600000 ADD use:a 1", "INCR use:a"],
+    "holds",
+  );
+  await row(page, "Open holds", "job:1").waitFor();
+  for (const [view, section] of [
+    ["keys/", "Prefixes"],
+    ["rules/", "Prefix rules"],
+  ] as const) {
+    await page.route(/\/v1\//, (route) => route.abort());
+    await open(view);
+    await page.getByText("Trying again").first().waitFor();
+    await page.unrouteAll();
+    await row(page, section, "use:").waitFor();
+  }
+  await open("holds");
+  await page.getByRole("button", { name: "Sign out" }).click();
+  await page.route(/\/v1\//, (route) => route.abort());
+  await page.getByLabel("Token").fill("anything");
+  await page.keyboard.press("Enter");
+  await page.getByRole("alert").getByText("the token could not be checked").waitFor();
+  expect(await page.locator("body").innerText()).not.toContain("job:1");
+});
+
+test("long names and large values fit at 700 px", async () => {
+  const [long, large] = ["n".repeat(200), "9223372036854775807"];
+  const { page, dialog, button, open } = await signedIn(
+    [
+      `Q.RULE SET use: MAX ${large} EVERY month KEEP 2`,
+      `INCRBY use:{a}${long} 4223372036854775807`,
+      `Q.GRANT credit:{a}${long} ${long.slice(100)} 9007199254740991`,
+      `Q.HOLD ${long} 600000 ADD use:{a}${long} 1000000000000000000 ADD credit:{a}${long} -1000000000000000`,
+    ],
+    "",
+  );
+  await page.setViewportSize({ width: 700, height: 800 });
+  for (const [view, section] of [
+    ["", "Running low"],
+    ["keys/", "Prefixes"],
+    ["limits/", "Near the limit"],
+    ["nodes", "Capacity"],
+    ["customer/{a}", "Holds"],
+    [`counter/credit:{a}${long}`, "Keys of customer a"],
+  ] as const) {
+    await open(view);
+    await row(page, section, "").last().waitFor();
+    expect(await page.evaluate(tooWide), view).toEqual([]);
+    if (view === "nodes")
+      expect((await page.getByRole("heading", { name: "Capacity" }).boundingBox())?.height).toBeLessThan(30);
+  }
+  for (const name of [/^Change bounds/, /^Revoke n/, /^Release/]) {
+    await page.getByRole("button", { name }).click();
+    expect(await dialog.evaluate((element) => element.scrollWidth - element.clientWidth)).toBe(0);
+    await button("Cancel").click();
+    await page.locator("dialog").waitFor({ state: "detached" });
+  }
+});
+
+test("the page of a node that hangs stops calling the cluster healthy within seconds", async () => {
+  const page = await visit(nodeAt(2).server.httpUrl);
+  await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
+  const { pid } = nodeAt(2).server;
+  process.kill(pid, "SIGSTOP");
+  try {
+    await page.getByRole("heading", { name: "health is unknown" }).waitFor({ timeout: 8_000 });
+    expect(await page.locator("main").innerText()).not.toContain("healthy");
+  } finally {
+    process.kill(pid, "SIGCONT");
+  }
+  await page.getByRole("heading", { name: "all 3 nodes are ready" }).waitFor();
 });
 
 test("a dead node: the others say which command repairs it, and its own page leads to them", async () => {
@@ -454,6 +685,13 @@ test("an admin switches the engine and drains a node; the events are listed, and
   await page.getByRole("img", { name: /Chart; last: commands \d/ }).waitFor();
   await page.getByRole("img", { name: /Chart; last: p50 .*, p99 / }).waitFor();
 
+  // The drain outlasts one request.
+  const problem = {
+    code: "INDOUBT",
+    outcome: "unknown",
+    detail: "n3 is being drained: shard 0. Run the command again",
+  };
+  await page.route(/cluster\/requests/, (route) => route.fulfill({ status: 503, json: problem }), { times: 1 });
   await page.getByRole("button", { name: "Drain n3" }).click();
   expect(await dialog.locator("code").innerText()).toBe(`quipu cluster drain n3 --endpoint ${endpoint}`);
   await dialog.getByRole("button", { name: "Drain", exact: true }).click();

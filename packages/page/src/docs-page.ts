@@ -1,4 +1,5 @@
 /** `/docs`: shows the OpenAPI document as a web page. It loads no other files, so it works without internet access. */
+import { type ExampleOptions, exampleOf, withoutExample } from "./docs-examples.ts";
 
 /** The parts of JSON schema that the routes use. */
 interface Schema {
@@ -8,8 +9,6 @@ interface Schema {
   readonly enum?: readonly unknown[];
   readonly const?: unknown;
   readonly default?: unknown;
-  readonly examples?: readonly unknown[];
-  readonly pattern?: string;
   readonly properties?: Readonly<Record<string, Schema>>;
   readonly required?: readonly string[];
   readonly items?: Schema;
@@ -54,11 +53,21 @@ nav, section { margin-top: 1rem; padding: 0 1rem; border: 1px solid #8883; borde
 ul { padding-left: 1.5rem }
 `;
 
-/** Renders the page. `origin` is the server's address, for the examples. */
-export function docsPage({ info, paths, components }: OpenApiDocument, origin: string): string {
+export function docsPage({ info, paths, components }: OpenApiDocument, options: ExampleOptions): string {
   const operations = Object.entries(paths).flatMap(([path, methods]) =>
     Object.entries(methods).map(([method, operation]) => ({ path, method: method.toUpperCase(), operation })),
   );
+  const routesById = new Map(
+    operations.map(({ path, method, operation: { operationId = "", parameters = [] } }) => {
+      const takesIdempotencyKey = parameters.some(({ name }) => name === "idempotency-key");
+      return [operationId, { path, method, takesIdempotencyKey }];
+    }),
+  );
+  const example = ({ operationId = "" }: Operation): string => {
+    const lines = exampleOf(operationId, routesById, options);
+    if (lines !== undefined) return `<pre>${escaped(lines)}</pre>`;
+    return `<p>No example. ${escaped(withoutExample[operationId] ?? "It needs a server with users.")}</p>`;
+  };
   const tags = new Set(operations.map(({ operation }) => tagOf(operation)));
   const groups = [...tags].map((tag) => ({
     heading: `<h2>${escaped(tag)}</h2>`,
@@ -73,7 +82,7 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
   });
   const sections = groups.flatMap(({ heading, routes }) => [
     heading,
-    ...routes.map(({ path, method, operation }) => operationSection(method, path, operation, origin)),
+    ...routes.map(({ path, method, operation }) => operationSection(method, path, operation, example(operation))),
   ]);
   // If a request and a reply share a schema, the document contains it twice. Show it once.
   const schemas = Object.entries(components.schemas).filter(
@@ -84,7 +93,9 @@ export function docsPage({ info, paths, components }: OpenApiDocument, origin: s
 <title>${escaped(info.title)} ${escaped(info.version)}: HTTP</title><style>${style}</style></head><body>
 <h1>${escaped(info.title)} ${escaped(info.version)}</h1>
 <p>${escaped(info.description ?? "")} Integers are decimal strings. The OpenAPI document is at <a href="/openapi.json">/openapi.json</a>.
-This node also serves <a href="/">the dashboard</a>, and Prometheus metrics at <code>/metrics</code>. To try a route, paste its <code>curl</code> line into a shell.</p>
+This node also serves <a href="/">the dashboard</a>, and Prometheus metrics at <code>/metrics</code>.</p>
+<p>To try a route, paste its example into a shell.${options.needsToken ? " Set <code>QUIPU_TOKEN</code> to an admin's token first." : ""}
+The examples touch only names that begin with <code>docs-example</code>. If you paste one twice, its idempotency keys make that a retry. Reload this page for new ones.</p>
 <nav>${contents.join("\n")}</nav>
 ${sections.join("\n")}
 <h2>Schemas</h2>
@@ -106,7 +117,7 @@ function schemaOf({ content = {} }: Content = {}): Schema | undefined {
   return Object.values(content)[0]?.schema;
 }
 
-function operationSection(method: string, path: string, operation: Operation, origin: string): string {
+function operationSection(method: string, path: string, operation: Operation, example: string): string {
   const parameters = (operation.parameters ?? []).map(
     (parameter) =>
       `<li><code>${escaped(parameter.name)}</code> (${parameter.in}${parameter.required === true ? ", required" : ""}): ` +
@@ -122,39 +133,7 @@ function operationSection(method: string, path: string, operation: Operation, or
 ${parameters.length === 0 ? "" : `<ul>${parameters.join("\n")}</ul>`}
 ${body === undefined ? "" : `<p>Body: ${shown(body)}</p>`}
 <p>Responses:</p><ul>${replies.join("\n")}</ul>
-${exampleOf(method, path, operation, body, origin)}</section>`;
-}
-
-/** Example values for the path parameters that are not keys. */
-const samplesOfPaths: Readonly<Record<string, string>> = { id: "basket-17", name: "shop", customer: "use:%7Bacme%7D" };
-
-/** Returns an example for `curl`. Requests that would change the cluster get none, so that nobody tries them out. */
-function exampleOf(
-  method: string,
-  path: string,
-  { tags }: Operation,
-  body: Schema | undefined,
-  origin: string,
-): string {
-  if (method !== "GET" && tags?.includes("node") === true) return "";
-  const url = `'${origin}${path.replace(/\{(\w+)\}/, (_, name: string) => samplesOfPaths[name] ?? "visits")}'`;
-  const words = ["curl", ...(method === "GET" ? [] : ["-X", method]), url];
-  if (body !== undefined) words.push("-H 'Content-Type: application/json'", `-d '${JSON.stringify(sampleOf(body))}'`);
-  return `<pre>${escaped(words.join(" "))}</pre>`;
-}
-
-/** A short example value for a schema. */
-function sampleOf(schema: Schema): unknown {
-  if (schema.examples !== undefined) return schema.examples[0];
-  const [first] = schema.enum ?? schema.oneOf ?? schema.anyOf ?? [];
-  if (schema.enum !== undefined) return first;
-  if (first !== undefined) return sampleOf(first as Schema);
-  if (schema.items !== undefined) return [sampleOf(schema.items)];
-  if (schema.properties !== undefined) {
-    const { properties, required = [] } = schema;
-    return Object.fromEntries(required.map((name) => [name, sampleOf(properties[name] ?? {})]));
-  }
-  return schema.pattern === undefined ? "visits" : "5";
+${example}</section>`;
 }
 
 /** Describes a schema in a sentence, followed by a list of its fields. */

@@ -10,7 +10,7 @@ import {
   redisCommand,
   withEndpoint,
 } from "../src/format.ts";
-import { visibleText } from "../src/visible-text.ts";
+import { trimmed, visibleText } from "../src/visible-text.ts";
 
 test("integers of any size are grouped", () => {
   expect(["0", "999", "-1000", "9223372036854775807"].map((text) => integer(text).replaceAll("\u202f", " "))).toEqual([
@@ -80,6 +80,20 @@ test("commands name the server and the user, but never the token", () => {
 test("characters that nobody sees are shown", () => {
   expect(visibleText("stock:\u202etrihs\n\u00ad\u200b")).toBe("stock:<U+202E>trihs<U+000A><U+00AD><U+200B>");
   expect(visibleText("stock:käse אבג 123 茶")).toBe("stock:käse אבג 123 茶");
+});
+
+test("joiners and selectors stay where they shape an emoji or a word, and only there", () => {
+  const flag = "🏴\u{e0067}\u{e0062}\u{e0073}\u{e0063}\u{e0074}\u{e007f}";
+  for (const name of ["👩🏽\u200d💻", "❤\ufe0f", "1\ufe0f\u20e3", flag, "می\u200cخواهم", "क्\u200dष", "葛\u{e0100}"]) {
+    expect(visibleText(`a:${name}\u202e`)).toBe(`a:${name}<U+202E>`);
+    expect(commandLine([name])).toBe(`'${name}'`);
+  }
+  expect(visibleText("a\u200db\ufe0fc\u200c\u{e0067}")).toBe("a<U+200D>b<U+FE0F>c<U+200C><U+E0067>");
+  expect(visibleText("ی\u200c\u200c")).toBe("ی\u200c<U+200C>");
+});
+
+test("a pasted name loses the spaces and marks around it", () => {
+  expect(trimmed("\u200e T 1\u00a0\u200b\n")).toBe("T 1");
 });
 
 test("an address names a counter, also if it was written by hand", () => {

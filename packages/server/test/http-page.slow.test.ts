@@ -68,10 +68,9 @@ test("a page sees what its user may see, and only what has changed", async () =>
     { database: 0, key: "stock:2", value: "5", left: "5" },
   ]);
   const isBusy = (key: string): boolean => counters(all)?.busiest.some((each) => each.key === key) === true;
-  // Only samples are taken, so one change is often not seen.
   for (const key of ["other", "stock:2"]) {
     await until(async () => {
-      await admin("INCRBY", key, "0");
+      await admin("SET", key, "5");
       return isBusy(key);
     });
   }
@@ -89,9 +88,9 @@ test("a page sees what its user may see, and only what has changed", async () =>
     busiest: [{ key: "stock:2" }],
     emptyCount: 0,
   });
-  expect(last(some, "holds")).toEqual({ open: 1, oldest: [], isWhole: true });
-  // Who may change a counter and the id sees the hold, and can release it.
-  const shop = await watch(await server.add("shop", { read: [], write: ["stock:1", "cart"] }));
+  expect(last(some, "holds")).toEqual({ open: 0, oldest: [], isWhole: true });
+  // Who may read a counter sees its holds, as in Q.HOLDS.
+  const shop = await watch(await server.add("shop", { read: ["stock:1"] }));
   await until(() => last(shop, "holds")?.oldest.length === 1);
   shop.close();
 
@@ -166,4 +165,27 @@ test("the amounts of a counter are those of Q.INFO, with the rules that say so",
       ],
     },
   ]);
+});
+
+test("a customer has the windows of each key, and on request only what the user may read", async () => {
+  const admin = await server.client(adminSecret);
+  for (const command of [
+    "Q.RULE SET use: MAX 9 EVERY month ZONE Asia/Tokyo KEEP 2",
+    "Q.RULE SET calls: MAX 9 EVERY month",
+    "Q.PERIOD calls:{a} EVERY year ZONE Europe/Berlin",
+    ...["use:{a}", "calls:{a}", "credit:{a}", "use:{b}"].map((key) => `INCR ${key}`),
+  ]) {
+    await admin(...command.split(" "));
+  }
+  const read = async (token: string, path: string) => (await server.ask(token, "GET", `/v1/customers/${path}`))[1];
+  const use = { key: "use:{a}", resets: { every: "month", zone: "Asia/Tokyo", periodOf: null } };
+  const credit = { key: "credit:{a}", resets: null };
+  expect(await read(adminSecret, "{a}")).toMatchObject({
+    period: { of: "calls:{a}" },
+    keys: [{ resets: { every: "year", zone: "Europe/Berlin", periodOf: "calls:{a}" } }, credit, use],
+  });
+  const token = await server.add("customer-a", { read: ["use:{a}", "credit:{a}"] });
+  expect(await read(token, "{a}?onlyReadable=true")).toMatchObject({ period: null, keys: [credit, use] });
+  for (const path of ["{a}", "{b}?onlyReadable=true", "calls:{a}?onlyReadable=true"])
+    expect(await read(token, path)).toMatchObject({ code: "NOT_PERMITTED" });
 });

@@ -95,3 +95,21 @@ test("seats, quotas by their own limit, other types, and a user who sees only it
   expect(keysOf([...own.nearLimit, ...own.leastLeft])).toEqual(["quota:small", "stock:mug"]);
   expect(await read(token, "seat:")).toMatchObject({ code: "NOT_PERMITTED" });
 });
+
+test("each list continues after its last row, and a quota has the end of its window", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  await admin("Q.RULE", "SET", "q", "MAX", "100", "EVERY", "year");
+  await admin(
+    "MSET",
+    ...Array.from({ length: 60 }, (_, at) => [`q${10 + at}`, `${1 + (at >> 2)}`, `p${10 + at}:`, "1"]).flat(),
+  );
+  const read = async (query: string) => (await server.ask(adminSecret, "GET", `/v1/summary?${query}`))[1] as Summary;
+  const { nearLimit } = await read("");
+  const last = nearLimit.at(-1);
+  expect(Number(last?.windowEndMs)).toBe(Date.UTC(new Date().getUTCFullYear() + 1, 0));
+  const next = await read(`after=${last?.key}&afterLeft=${last?.left}&afterLimit=${last?.limit}`);
+  expect([next.nearLimit.length, new Set(keysOf([...nearLimit, ...next.nearLimit])).size]).toEqual([10, 60]);
+  expect(keysOf((await read("after=q67")).keys)).toEqual(["q68", "q69"]);
+  expect((await read("after=p68:")).prefixes).toMatchObject([{ prefix: "p69:" }]);
+});

@@ -214,3 +214,38 @@ test.each<[Partial<NodeStatus>, Overview["backup"]]>([
   world.status = { ...status, ...change };
   expect(sections(world.overviews.open(everyone)).backup).toEqual(backup);
 });
+
+test("exhausted counters are counted by database, and a user counts only the holds on its counters", async () => {
+  const world = await World.open();
+  for (const operation of [add("a", 0), atLeast("a", 0)])
+    await world.run(operation, { ...operation, database: 2 } as Operation);
+  const hold = (id: string, ...names: readonly string[]): Operation => {
+    const amounts = names.map((name) => ({ key: key(name), delta: 1 }));
+    return {
+      type: "hold",
+      database,
+      key: key(id),
+      amounts,
+      lifetimeMs: 600_000,
+      owner: null,
+      upTo: false,
+      spread: null,
+    };
+  };
+  await world.run(hold("job:1", "other"), hold("job:2", "mine", "other"));
+  expect(sections(world.overviews.open(everyone))).toMatchObject({
+    cluster: { databases: [0, 2] },
+    counters: {
+      emptyByDatabase: [
+        [0, 1],
+        [2, 1],
+      ],
+    },
+    holds: { open: 2 },
+  });
+  const user = new User("anna", { isAdmin: false, read: ["mine"], write: [] }, "hash");
+  expect(sections(world.overviews.open(user), user).holds).toMatchObject({
+    open: 1,
+    oldest: [{ id: "job:2", amounts: [{ key: "mine" }], omitted: 1 }],
+  });
+});

@@ -34,10 +34,12 @@ export function commandFor(endpoint: string, command: string): string {
   return isDefault ? command : `${command} --endpoint ${endpoint}`;
 }
 
-/** Returns a line for each drained node. Such a node looks healthy, but the cluster gives it no work. */
+/** Returns a line for each draining or drained node. Such a node looks healthy, but the cluster gives it no work. */
 export function drainedLines(endpoint: string, nodes: readonly ClusterPeerStatus[]): readonly string[] {
-  return nodes.flatMap(({ name, state }) => {
+  return nodes.flatMap(({ name, state, drainWaitsFor }) => {
     const cancel = commandFor(endpoint, `quipu cluster drain ${name} --cancel`);
+    if (drainWaitsFor !== undefined)
+      return `${name} is draining: ${drainWaitsFor}, so do not stop it yet; to cancel: ${cancel}`;
     if (state === "draining") return `${name} is drained; to undo: ${cancel}`;
     if (state === "decommissioning")
       return `${name} is decommissioning and leaves once no shard needs it; to cancel: ${cancel}`;

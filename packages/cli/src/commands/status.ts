@@ -55,7 +55,9 @@ function describe(status: NodeStatus, endpoint: string): string {
   const { waitingFor = null } = status;
   if (waitingFor !== null) pairs.push(["waiting for", waitingFor]);
   if (shard !== undefined) {
-    const where = shards.length === 1 ? "" : `, in ${shards.length} shards`;
+    const all = status.cluster?.shards.length ?? 0;
+    const own = shards.length < all ? `this node's ${shards.length} of ${all}` : String(shards.length);
+    const where = Math.max(shards.length, all) === 1 ? "" : `, in ${own} shards`;
     pairs.push(
       ["applied", `${shard.appliedPosition} (tail ${shard.tailPosition}, checkpoint ${shard.checkpointedPosition})`],
       ["log time", new Date(Number(shard.logTimeMs)).toISOString()],

@@ -1,4 +1,5 @@
 /** Sets up Fastify: types and OpenAPI from zod, problem documents for all errors, and limits. */
+import { randomUUID } from "node:crypto";
 import type { IncomingMessage, Server, ServerResponse } from "node:http";
 import swaggerPlugin from "@fastify/swagger";
 import { clusterHeader, ClusterPin, type Lineage, QuipuError, version } from "@quipu/core";
@@ -271,7 +272,12 @@ async function registerOpenApi(application: HttpApplication, users: Users): Prom
     void reply.header("Content-Security-Policy", "default-src 'none'; style-src 'unsafe-inline'");
     // The page repeats the address in every example.
     const shown = /^[\w.:[\]-]{1,260}$/.test(host) ? host : "localhost";
-    return reply.type("text/html; charset=utf-8").send(docsPage(document, `${protocol}://${shown}`));
+    const examples = {
+      origin: `${protocol}://${shown}`,
+      needsToken: users.areRequired,
+      nonce: randomUUID().slice(0, 8),
+    };
+    return reply.type("text/html; charset=utf-8").send(docsPage(document, examples));
   });
 }
 
