@@ -92,7 +92,7 @@ export const errorNumbers: Readonly<Record<ErrorCode, number>> = {
   WRONG_TYPE: 49,
   BACKUP_LOCATION_UNUSABLE: 50,
   TOO_MANY_STEPS: 55,
-  CANCELED: 56,
+  CANCELED: 58,
 };
 
 /** The error code of each number; undefined if there is none. */
