@@ -1,4 +1,5 @@
 /** The tables of `quipu outbox` and `quipu changes` in a database with its own settings, triggers and privileges. */
+import { execFileSync } from "node:child_process";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
@@ -80,6 +81,15 @@ describe.skipIf(postgresMissing() !== undefined)("the tables of the connectors",
     await expect(sql(`SET ROLE anon; ${insert}`)).rejects.toThrow("permission denied");
     await sql(`SET ROLE shop; ${insert}`);
     expect(await open("runner").makePrivate()).toEqual([]);
+  });
+
+  test("a table that a dump has brought into a database with default privileges is closed again", async () => {
+    const [original, copy] = [await database(schema), await database(defaults("anon"))];
+    execFileSync("psql", ["-v", "ON_ERROR_STOP=1", copy.address], {
+      input: execFileSync("pg_dump", [original.address]),
+    });
+    expect(await copy.open().makePrivate()).toEqual(["anon"]);
+    expect(await copy.grantees()).toEqual([]);
   });
 
   test.each(["shop", "PUBLIC"])("if %s may be the application, the owner decides", async (role) => {

@@ -546,7 +546,7 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     const waitsFor = (text: RegExp): Promise<void> => until(() => text.test(waiting.stderr), takeOverMsMax);
     await waitsFor(/waiting for Quipu .*no server is listening|no server is listening.*waiting for Quipu/);
     await late.restart();
-    expect((await hopeless.exited).code).not.toBe(0);
+    expect((await hopeless.exited).code).toBe(2);
     await waitsFor(/not currently accepting connections/);
     await pool.query("ALTER DATABASE late ALLOW_CONNECTIONS true");
     await waiting.untilReady(() => waiting.stdout.includes("is ready"), takeOverMsMax);

@@ -49,6 +49,7 @@ export async function whenReachable<Result>(log: Log, work: () => Promise<Result
       return await work();
     } catch (error) {
       if (!(error instanceof QuipuError) || !canEnd(error)) throw error;
+      if (error.cause instanceof QuipuError && error.cause.code === "INVALID_CONFIGURATION") throw error.cause;
       onTrouble(error.message);
       await pause(candidacyPauseMs);
     }
@@ -62,7 +63,7 @@ export async function whenReachable<Result>(log: Log, work: () => Promise<Result
 function canEnd({ code, cause }: QuipuError): boolean {
   const { code: state } = (cause ?? {}) as { readonly code?: unknown };
   // 42P07: another process has just created the table.
-  const isRefused = typeof state === "string" && /^(?:INVALID_CONFIGURATION|28|3D|42(?!P07))/.test(state);
+  const isRefused = typeof state === "string" && /^(?:28|3D|42(?!P07))/.test(state);
   return temporary.has(code) && !isRefused;
 }
 

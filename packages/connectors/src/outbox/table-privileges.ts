@@ -18,11 +18,13 @@ interface Grantee {
   readonly isRevocable: boolean;
 }
 
-const mark = "Privileges are granted explicitly";
+/** The table's oid follows, because a table that is loaded from a dump gets the default privileges again. */
+const mark = "Privileges are granted explicitly on ";
 
 /** Returns the statement that says that the tables' privileges are meant. */
 export function markSql({ tables: [first], column }: PrivateTables): string {
-  return `COMMENT ON COLUMN ${first}.${column} IS '${mark}'`;
+  const comment = `'COMMENT ON COLUMN ${first}.${column} IS ' || quote_literal('${mark}' || '${first}'::regclass::oid)`;
+  return `DO $$ BEGIN EXECUTE ${comment}; END $$`;
 }
 
 /**
@@ -32,10 +34,10 @@ export function markSql({ tables: [first], column }: PrivateTables): string {
  */
 export async function makePrivate(link: Pick<PostgresLink, "query">, of: PrivateTables): Promise<readonly string[]> {
   const { tables, column } = of;
-  const [unmarked] = await link.query<{ readonly isOwner: boolean }>(`
-SELECT pg_has_role(relowner, 'USAGE') AND NOT pg_is_in_recovery() AS "isOwner"
+  const [unmarked] = await link.query<{ readonly isOwner: boolean; readonly oid: number }>(`
+SELECT pg_has_role(relowner, 'USAGE') AND NOT pg_is_in_recovery() AS "isOwner", attrelid AS oid
 FROM pg_class JOIN pg_attribute ON attrelid = pg_class.oid AND attname = '${column}'
-WHERE pg_class.oid = '${tables[0]}'::regclass AND col_description(attrelid, attnum) IS DISTINCT FROM '${mark}'`);
+WHERE pg_class.oid = '${tables[0]}'::regclass AND col_description(attrelid, attnum) IS DISTINCT FROM '${mark}' || attrelid`);
   if (unmarked === undefined) return [];
   const grantees = await link.query<Grantee>(granteesSql(tables));
   const revoked = grantees.filter(({ isRevocable }) => isRevocable);
@@ -45,7 +47,8 @@ WHERE pg_class.oid = '${tables[0]}'::regclass AND col_description(attrelid, attn
   if (doubtful.length === 0) return rolesOf(revoked);
   const what = `the database's default privileges have opened ${tables.join(" and ")} to ${rolesOf(doubtful).join(", ")}`;
   const revoke = `As the owner, revoke what is not needed (${doubtful.map(revokeSql).join("; ")})`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. ${revoke}, and confirm the rest with: ${markSql(of)}`);
+  const confirm = `COMMENT ON COLUMN ${tables[0]}.${column} IS '${mark}${unmarked.oid}'`;
+  throw new QuipuError("INVALID_CONFIGURATION", `${what}. ${revoke}, and confirm the rest with: ${confirm}`);
 }
 
 function revokeSql({ table, role }: Grantee): string {
