@@ -103,7 +103,11 @@ async function leadWork({ client, name, work, log, onTrouble, signal }: LeadWork
     log.info({ token: String(leadership.token) }, "this process is active");
     // oxlint-disable-next-line no-restricted-properties -- None is a timeout, and their controllers live as long.
     const ends = AbortSignal.any([signal, leadership.signal, shared.signal]);
-    await work(leadership, ends).finally(() => shared[Symbol.asyncDispose]());
+    try {
+      await work(leadership, ends);
+    } finally {
+      await shared[Symbol.asyncDispose]();
+    }
     if (leadership.signal.aborted) log.warn({}, "this process lost its lock and is waiting to reacquire it");
   };
   while (!signal.aborted) {
