@@ -450,3 +450,14 @@ describe("the only relay of a node that the metadata group can do without", () =
     expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT.*can't reach each other/);
   });
 });
+
+test("a removed node stays out, even if its name and address are added again", async () => {
+  const cluster = await started({ nodes: 3, joined: 1 });
+  const { address } = cluster.host(1).up.topology?.registry?.nodes[3] ?? expect.fail();
+  expect(await cluster.operate(1, { type: "remove", name: "n4" })).toContain("was removed");
+  expect(await cluster.operate(1, { type: "add", name: "n4", address })).toContain("can join as node 5");
+  await cluster.run(5_000);
+  restart(cluster, 4);
+  await cluster.run(10_000);
+  expect(cluster.members("metadata").all).toEqual([1, 2, 3]);
+});

@@ -143,11 +143,11 @@ describe.skipIf(etcdMissing() !== undefined)(
   "a restore that does not fit into etcd",
   { timeout: 5 * timeoutMs },
   () => {
-    /** Starts an etcd whose own quota is high enough, and makes a backup of 4 MiB. */
-    async function prepared() {
+    /** Starts an etcd whose own quota is high enough, and makes a backup. */
+    async function prepared(backupMebibytes = 4) {
       const [{ ports }, own] = await Promise.all([untilTestEnds(startEtcd()), startServer()]);
       const [url, backup] = [`etcd://127.0.0.1:${ports[0]}/shop`, path.join(root, `backup-${starts}`)];
-      const [keys] = await fill(await connectionTo(own), 4);
+      const [keys] = await fill(await connectionTo(own), backupMebibytes);
       await runCli(["backup", "create", "--endpoint", own.httpUrl, "--to", backup]);
       return {
         post: (target: string, body: object) =>
@@ -164,9 +164,9 @@ describe.skipIf(etcdMissing() !== undefined)(
     }
 
     test("succeeds with a higher quota", async () => {
-      const { restore, expectRestored } = await prepared();
-      expect((await restore(4)).stderr).toContain("raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES");
-      expect(await restore(32)).toMatchObject({ code: 0 });
+      const { restore, expectRestored } = await prepared(10);
+      expect((await restore(16)).stderr).toContain("raise its quota and set QUIPU_ETCD_QUOTA_MEBIBYTES");
+      expect(await restore(64)).toMatchObject({ code: 0 });
       await expectRestored();
     });
 
