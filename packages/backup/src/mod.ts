@@ -11,7 +11,7 @@ export {
 } from "./archive/archiver.ts";
 export { type BackupKey, type BackupLocation, errorText, type OnRead, parseTime } from "./common/context.ts";
 export { adoptCluster } from "./datastore/adoption.ts";
-export { archivedShards, ArchiveFiles, plainFileNotes } from "./files/archive-files.ts";
+export { archivedShards, ArchiveFiles, plainPiecesText } from "./files/archive-files.ts";
 export { BackupFiles, BackupWriter, type ListedBackup, timeOf } from "./files/backup-files.ts";
 export { backupsOfCluster, type ClusterSelector } from "./files/cluster-choice.ts";
 export {

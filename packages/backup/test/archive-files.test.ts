@@ -209,8 +209,8 @@ test("pieces without encryption are read also if the backups have a key", async 
   const key = Buffer.from("a key of more than thirty-two characters");
   const files = new ArchiveFiles({ ...locationOf(path.join(root, "plain"), key), cluster: "7" });
   expect(await logOf((await files.since(backupOf(8), Infinity)).later)).toBe("8-40");
-  // A restore warns of them.
-  expect(files.plainCount).toBe(2);
+  // A restore asks before it trusts them.
+  expect(files.plainCount).toBe(1);
 });
 
 test("the archive ends before a split whose new shard has nothing there yet", async () => {

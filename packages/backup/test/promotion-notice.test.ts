@@ -57,9 +57,18 @@ test("a damaged mark of an interrupted promotion never keeps numbers from jumpin
   const restore = vi.fn<StandbyDirectory["restore"]>().mockRejectedValue(new Error("interrupted"));
   const files = new StandbyFiles({ location, restore } as unknown as StandbyDirectory);
   vi.spyOn(files, "stored").mockResolvedValue({} as StoredBackup);
-  await files.markPromotion(false);
+  const resumeWith = async (mark: Uint8Array): Promise<unknown> => {
+    await location.blobs.put("taking-over", mark);
+    await expect(files.becomePrimary()).rejects.toThrow("interrupted");
+    return restore.mock.lastCall?.slice(1);
+  };
+  const skip = { "invoice:": 50_000, "usage:": 0 };
+  await files.markPromotion(skip);
   const mark = Buffer.from((await location.blobs.get("taking-over")) ?? []);
-  await location.blobs.put("taking-over", mark.fill(mark.readUInt8(0) ^ 1, 0, 1));
-  await expect(files.becomePrimary(1_000)).rejects.toThrow("interrupted");
-  expect(restore).toHaveBeenCalledWith(expect.anything(), 1_000, false);
+  for (const at of mark.keys())
+    expect(await resumeWith(mark.map((byte, index) => (index === at ? byte ^ 1 : byte)))).toEqual([skip, false]);
+  // The mark of version 1.0, and a damaged one of a switchover.
+  for (const text of ["forced", "completd"]) expect(await resumeWith(Buffer.from(text))).toEqual([1_000, false]);
+  await location.blobs.put("taking-over", mark.fill(0));
+  await expect(files.becomePrimary()).rejects.toMatchObject({ code: "BACKUP_CORRUPT" });
 });

@@ -1,13 +1,19 @@
 /** `quipu restore` to an earlier moment: the handling of later changes, and the messages for the operator. */
 import path from "node:path";
-import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
+import { PassThrough } from "node:stream";
 import { BackupFiles, RestoreChoice } from "@quipu/backup";
-import { type Command, type CounterMachine, fieldName, systemDatabase } from "@quipu/state";
+import { type Command, CounterMachine, fieldName, recoveryWriter, systemDatabase } from "@quipu/state";
+import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
+import { loadMachine } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixtures/written-cluster";
 import { locationOf } from "quipudb/backup/location";
 import { restoreInto } from "quipudb/backup/restore-into";
+import { usersIn } from "quipudb/users/users";
 import { expect, test } from "vitest";
+import { skipOption } from "../src/commands/restore.ts";
+import { RestoreChoices } from "../src/commands/restore-choices.ts";
 import { runRemove, runVerify } from "../src/commands/run-backup.ts";
 import { runRestore } from "../src/commands/run-restore.ts";
 
@@ -18,7 +24,7 @@ type Options = Partial<Parameters<typeof runRestore>[0]>;
 
 function restoreText(from: string, options: Options): Promise<string> {
   const data = path.join(root, `restored ${++restores}`);
-  return printedBy(() => runRestore({ from, data, skip: 100, output: "table", ...options }));
+  return printedBy(() => runRestore({ from, data, skip: 100, users: "keep", output: "table", ...options }));
 }
 
 async function restore(from: string, options: Options): Promise<unknown> {
@@ -69,7 +75,7 @@ test("the report names a field of a hash, and a counter that its maximum has sto
     skipped: [{ database: 0, key: "seats", field: "hall", from: "7", to: "50", target: "107" }],
     notes: expect.arrayContaining([expect.stringContaining("seats hall at 50 instead of 107")]) as unknown,
   });
-  expect(await restoreText(from, {})).toContain("An ONLYUP counter that isn't listed starts at 0");
+  expect(await restoreText(from, {})).toContain("An ONLYUP counter that doesn't exist yet starts above");
 });
 
 test("a counter jumps ahead if its rule ONLYUP is only in a later backup", async () => {
@@ -244,10 +250,10 @@ test("fencing tokens go on above those of a cluster that was restored from the s
   first.machine.forgetLocks(2 ** 45);
   for (const cluster of [own, first]) await cluster.backUp();
   let token = 0;
-  const onSystemState = (machine: CounterMachine): void => void (token = machine.highestToken);
+  const prepareSystem = async (machine: CounterMachine) => ((token = machine.highestToken), []);
   const choice = new RestoreChoice(locationOf(from), { from, cluster: "7" });
   await choice.use(({ backup, later }) =>
-    restoreInto({ data: `${from} again`, skip: 0, onSystemState }, backup, later),
+    restoreInto({ data: `${from} again`, skip: 0, prepareSystem }, backup, later),
   );
   expect(token).toBeGreaterThan(first.machine.highestToken);
 });
@@ -291,7 +297,7 @@ test("the moment of a backup can be restored, also if nothing is archived after 
   expect(await restore(from, { at: secondMs(7) })).toMatchObject({ keys: 1 });
 });
 
-test("verify warns like restore of an archive that anybody may have written", async () => {
+test("verify and restore refuse an archive that anybody may have written", async () => {
   const from = path.join(root, "forged");
   const keyFile = path.join(root, "forged-key");
   const cluster = new WrittenCluster(from);
@@ -300,8 +306,76 @@ test("verify warns like restore of an archive that anybody may have written", as
   cluster.apply(0, add("a", 1));
   await cluster.backUp();
   cluster.key = undefined;
-  await cluster.archive(10, add("a", 1_000));
-  const warning = "2 of the archive's files are not encrypted";
-  expect(await restoreText(from, { keyFile })).toContain(warning);
-  expect(await printedBy(() => runVerify(undefined, { from, keyFile, output: "table" }))).toContain(warning);
+  // No server writes this while it sees the encrypted backup.
+  renameSync(path.join(from, "backups"), path.join(from, "hidden"));
+  await cluster.archive(10, add("b", 1_000));
+  renameSync(path.join(from, "hidden"), path.join(from, "backups"));
+  const problem = "1 of the archive's files are not encrypted";
+  await expect(restore(from, { keyFile })).rejects.toThrow(problem);
+  await expect(runVerify(undefined, { from, keyFile, output: "table" })).rejects.toThrow(problem);
+  expect(await restore(from, { keyFile, acceptUnencrypted: true })).toMatchObject({ keys: 2 });
+});
+
+test("an archive that was turned on after the last backup is not called corrupt", async () => {
+  const from = path.join(root, "late archive");
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("a", 1));
+  await cluster.backUp();
+  cluster.apply(5, add("a", 1));
+  await cluster.archive(10, add("a", 1));
+  const gap = { code: "NOT_FOUND", message: expect.stringContaining("is intact, but the archive after it has a gap") };
+  await expect(runVerify(undefined, { from, output: "table" })).rejects.toMatchObject(gap);
+  await expect(restore(from, {})).rejects.toMatchObject({ code: "NOT_FOUND" });
+});
+
+/** Restores, and loads the state of the new cluster. */
+async function restoredMachine(from: string, options: Options): Promise<CounterMachine> {
+  const { data } = (await restore(from, options)) as { data: string };
+  const [store, machine] = [new ThreadedStore(data), new CounterMachine()];
+  await loadMachine(store, 0, machine).finally(() => store.close());
+  return machine;
+}
+
+const parsedSkip = (...values: string[]) =>
+  values.reduce((earlier, value) => skipOption().parseArg?.(value, earlier), undefined);
+
+test("with ONLYUP rules, the operator states each jump, and counters that the backup lacks start above it", async () => {
+  const from = path.join(root, "stated skip");
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, add("visits", 1));
+  const backup = await cluster.backUp();
+  expect(await restore(from, { skip: undefined })).toMatchObject({ keys: 1 });
+  await cluster.archive(10, ...onlyUp("invoice:", "usage:"), add("invoice:1", 7), add("usage:1", 7));
+  for (const moment of [{}, { backup }, { at: secondMs(5) }])
+    await expect(restore(from, { ...moment, skip: undefined })).rejects.toThrow('under "invoice:", "usage:" may have');
+  await expect(restore(from, { skip: parsedSkip("5", "usgae:=0") })).rejects.toThrow(
+    'no ONLYUP rule applies to "usgae:"',
+  );
+  expect(() => parsedSkip("5", "6")).toThrow("already have an amount");
+  const machine = await restoredMachine(from, { skip: parsedSkip("invoice:=500", "usage:=0") });
+  const keys = ["invoice:1", "invoice:2", "usage:1", "usage:2"];
+  recoveryWriter(machine).write(keys.map((key) => add(key, 1)));
+  const values = keys.map((key) => machine.read({ type: "get", database: 0, key: Buffer.from(key) }));
+  expect(values).toMatchObject([508, 501, 8, 1].map((value) => ({ value })));
+});
+
+test("users can log in after a restore only if the operator says so", async () => {
+  const from = path.join(root, "choice of users");
+  const cluster = new WrittenCluster(from);
+  const user = { name: "shop", read: [""], write: [], isAdmin: false, tokenHashes: ["ab"], limits: { keys: 5 } };
+  const value = Buffer.from(JSON.stringify([{ ...user, exhausted: [], disconnects: 0, sessionsEndedAtMs: 0 }]));
+  const set = { type: "set", condition: "always", returnPrevious: false, expiry: { type: "clear" } } as const;
+  cluster.apply(0, { ...set, database: systemDatabase, key: Buffer.from("users"), value });
+  await cluster.backUp();
+  const ask = (typed: string, isTTY: boolean) => {
+    const [input, output] = [new PassThrough().end(typed), new PassThrough()].map((each) =>
+      Object.assign(each, { isTTY }),
+    );
+    return new RestoreChoices({}, { input, output }).options.prepareSystem(cluster.machine, []);
+  };
+  await expect(ask("keep\n", false)).rejects.toThrow("Add --users keep or --users disable");
+  await expect(ask("yes\n", true)).rejects.toThrow("Add --users keep or --users disable");
+  expect([await ask("\nKeep\n", true), await ask("disable\n", true)]).toMatchObject([[], [{ type: "set" }]]);
+  expect(usersIn(await restoredMachine(from, { users: "keep" }))).toMatchObject([user]);
+  expect(usersIn(await restoredMachine(from, { users: "disable" }))).toMatchObject([{ ...user, tokenHashes: [] }]);
 });

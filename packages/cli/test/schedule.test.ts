@@ -181,3 +181,12 @@ test("a cluster that was rolled back to an older copy keeps its fresh backups, a
   world.nowMs -= 1_000;
   expect(await world.schedule.step()).toBe(1_000);
 });
+
+test("a schedule that starts with a wrong setting ends, and one that has run keeps trying", async () => {
+  const world = new World();
+  world.refused.list = new QuipuError("CONNECTION_LOST", "the store is away");
+  expect(await world.schedule.step(true)).toBe(60_000);
+  world.refused.list = new QuipuError("BACKUP_LOCATION_UNUSABLE", "the bucket does not exist");
+  await expect(world.schedule.step(true)).rejects.toThrow("the bucket does not exist");
+  expect(await world.schedule.step()).toBe(60_000);
+});

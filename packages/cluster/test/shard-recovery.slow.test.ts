@@ -175,6 +175,7 @@ test("tokens, ONLYUP counters and versions jump, and sessions and locks end", as
   };
   const list = { version: 1, rules: [{ database: 0, prefix: bytesOf("invoice"), onlyUp: true }] };
   await ask({ type: "adoptRules", database: null, list });
+  await write(cluster, 1, 0, { type: "adoptRules", database: null, list });
   for (const name of [invoice, reserved, plain]) await ask({ type: "add", ...name, delta: 7 });
   const lock = { type: "lock", ...plain, leaseMs: 600_000, waitMs: 0, permits: 1, delayMs: 0, owner: null } as const;
   const tokenOf = async (through: number): Promise<number> => Number(/\d+/.exec(await ask(lock, through))?.[0]);
@@ -205,7 +206,9 @@ test("tokens, ONLYUP counters and versions jump, and sessions and locks end", as
   held.drop();
   await cluster.run(5_000);
   expect(await askToRecover(cluster, 1, false)).toContain("The copy has 1 open");
-  await recover(cluster);
+  const request = { type: "recoverShard", shard: 1, acceptDataLoss: true } as const;
+  expect(await cluster.operate(2, request)).toContain('ONLYUP counters under "invoice" may have');
+  expect(await cluster.operate(2, { ...request, skip: { invoice: 1_000 } })).toContain("was recovered");
 
   const { value, position } = cluster.host(3).up.openShards?.of(1).machine.lastChangeOf(plain) ?? {};
   expect(value).toBe(8);

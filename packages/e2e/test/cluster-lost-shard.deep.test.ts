@@ -49,7 +49,9 @@ test("a shard without a majority waits while the others serve, and is recovered"
   expect(await run(`quipu backup create --to ${path.join(root, "backups")}`)).toMatch(/^[1-9]\d*: .*shard 1/s);
   // If no copy were left, only the backup would help.
   const dataDirectory = path.join(root, "restored");
-  expect(await runCli(["restore", "--from", path.join(root, "earlier"), "--data", dataDirectory])).toMatchObject({
+  expect(
+    await runCli(["restore", "--from", path.join(root, "earlier"), "--data", dataDirectory, "--skip", "0"]),
+  ).toMatchObject({
     code: 0,
   });
   const restored = await ChildServer.start({ dataDirectory, startTimeoutMs });
@@ -60,7 +62,9 @@ test("a shard without a majority waits while the others serve, and is recovered"
   await expect
     .poll(() => run(advice), patiently)
     .toMatch(/^[1-9]\d*: .*on n3.*Partly applied.*run this command again with --accept-data-loss/s);
-  expect(await run(`${advice} --accept-data-loss`)).toMatch(/^0: shard 1 was recovered.*quipu shards move 1 --to n3,/);
+  expect(await run(`${advice} --accept-data-loss --skip 1000`)).toMatch(
+    /^0: shard 1 was recovered.*quipu shards move 1 --to n3,/,
+  );
 
   // The session has ended on this shard, and the SDK takes a new one.
   expect(await client.counter(stock).add(1n)).toBe(6n);

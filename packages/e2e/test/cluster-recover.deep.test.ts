@@ -160,10 +160,12 @@ test.each([
   const old = `${n3.dataDirectory}.old`;
   renameSync(n3.dataDirectory, old);
   const more = damaged < 3 ? [] : [...cluster.nodes.slice(0, 2).map((node) => node.dataDirectory), "--accept-log-loss"];
-  const command = ["cluster", "recover", "--from", old, ...more, "--skip", "50"];
-  expect((await runCli(command)).stdout).toContain("and ONLYUP counters jump by 50");
-  expect((await runCli([...command, "--data", n3.dataDirectory])).code).toBe(0);
+  const command = ["cluster", "recover", "--from", old, ...more];
+  expect((await runCli(command)).stdout).toContain('ONLYUP counters under "invoice" may have');
+  expect((await runCli([...command, "--data", n3.dataDirectory])).stderr).toContain("--skip PREFIX=N");
+  expect((await runCli([...command, "--data", n3.dataDirectory, "--skip", "50"])).code).toBe(0);
   await n3.server.restart();
   await answers(n3, "INCR orders", ":21\r\n");
   await answers(n3, "INCR invoice", ":52\r\n");
+  await answers(n3, "INCR invoice:new", ":51\r\n");
 });

@@ -117,13 +117,13 @@ testInEach("a copy that was taken under load is adopted, and a backup is restore
   const drill = copy.urlOf("shop");
   if (copy.hasSameFingerprint !== true) expect(await refusalOf("--datastore", drill)).toContain("datastore adopt");
   const [refused, adopted] = await Promise.all(
-    [url, drill].map((each) => runCli(["datastore", "adopt", "--datastore", each])),
+    [url, drill].map((each) => runCli(["datastore", "adopt", "--datastore", each, "--skip", "1000"])),
   );
   expect(refused?.stderr).toContain("stop these nodes");
   expect(adopted?.stdout, adopted?.stderr).toContain("as the new cluster");
   await check(drill);
 
-  const restore = ["restore", "--from", backups, "--datastore"];
+  const restore = ["restore", "--from", backups, "--skip", "1000", "--datastore"];
   expect((await runCli([...restore, url])).stderr).toContain("Choose an empty");
   await succeed(...restore, service.urlOf("restored"));
   await check(service.urlOf("restored"));
@@ -143,7 +143,8 @@ testInEach("a node ends if the server goes back in time, and none starts until i
   await expect.poll(() => witness.isRunning && witness.log, { timeout }).toBe(false);
   expect(await witness.exited).toMatchObject({ code: 1, stderr: expect.stringContaining("went back in time") });
   expect(await refusalOf(...flags)).toMatch(/went back in time.*run quipu datastore adopt/);
-  await succeed("datastore", "adopt", ...flags);
+  expect((await runCli(["datastore", "adopt", ...flags])).stderr).toContain("--skip PREFIX=N");
+  await succeed("datastore", "adopt", ...flags, "--skip", "1000");
   expect(await RawConnection.askOnce((await start(...flags)).respPort, "INCR", "invoice")).toBe(1_008);
 });
 

@@ -113,7 +113,9 @@ describe.each(storedReleases())("the data of version %s", { timeout: 120_000 }, 
   test("an encrypted archive", async () => {
     expect(await hashesOfRestore(unpacked, "backups")).toEqual(hashes.archive);
     const from = ["--from", at(parts.backups), "--key-file", at(parts.key)];
-    expect(await runCli(["restore", ...from, "--data", at("restored"), "--skip", "0"])).toMatchObject({ code: 0 });
+    expect(
+      await runCli(["restore", ...from, "--data", at("restored"), "--skip", "0", "--users", "keep"]),
+    ).toMatchObject({ code: 0 });
     await expectReplies(await started(at("restored")), tokens.directory);
   });
 

@@ -83,6 +83,10 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   const { clusters } = await new BackupFiles(locationOf(path.join(dataDirectory, "standby"))).catalog();
   expect([...clusters.values()].flat()[0]?.description.shards.flatMap(({ retained }) => retained)).toHaveLength(1);
   expect(await client.counter("stock").add(-3n, order)).toBe(-3n);
+  await client.setRule("invoice:", { onlyUp: true });
+  await client.setRule("usage:", { onlyUp: true });
+  for (const key of ["invoice:1", "usage:1"]) await client.counter(key).add(7n);
+  expect(await again.counter("usage:1").get()).toBe(7n);
   expect(await again.counter("stock").get()).toBe(-7n);
   const promote = ["cluster", "promote-standby", "--endpoint", replica.httpUrl];
   expect((await runCli(promote)).stderr).toContain("is still serving");
@@ -95,13 +99,17 @@ test("a server follows a cluster and takes over from it", { timeout: 300_000 }, 
   expect(await client.counter("stock").add(0n)).toBe(-7n);
   cluster.killNow();
 
-  const promoted = await runCli(promote);
+  // Neither flag stands for the other, and a switchover never turns into a failover.
+  expect((await runCli([...promote, "--force"])).stderr).toMatch(/--primary-is-stopped.*under "invoice:", "usage:"/s);
+  const promoted = await runCli([...promote, "--primary-is-stopped", "--skip", "50000", "--skip", "usage:=0"]);
   expect(promoted.code, promoted.stderr).toBe(0);
   await until(async () => (await status()).includes("is accepting reads and writes"));
   // With the client that was connected before. A repeated request counts once.
   expect(await again.counter("stock").add(-3n, order)).toBe(-3n);
   expect(await again.counter("stock").add(-1n)).toBe(-8n);
   for (let key = 1; key < 20; key++) expect(await again.counter(`key:${key}`).get()).toBe(BigInt(key));
+  const next = ["invoice:1", "invoice:2", "usage:1", "usage:2"].map((key) => again.counter(key).add(1n));
+  expect(await Promise.all(next)).toEqual([50_008n, 50_001n, 8n, 1n]);
 
   // The nodes of the first cluster come back, and learn that they were replaced.
   await cluster.startNodes();

@@ -220,7 +220,7 @@ test("a replica that is stopped while it takes over goes on with that, and never
   await (await standbyOf(first, data)).close();
   await first.close();
   await expect(openNodeIn(data)).rejects.toThrow("start the server with --standby-of as before");
-  await new StandbyFiles(standbyDirectoryAt(data)).markPromotion(false);
+  await new StandbyFiles(standbyDirectoryAt(data)).markPromotion(0);
   const directory = await takeDataDirectory(data);
   restoreBegun(directory);
   await directory.release();

@@ -29,7 +29,7 @@ export {
 } from "./record/command.ts";
 export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
 export type { Moment } from "@quipu/tables/state";
-export { featureLevelMax, featureLevelMin, firstFeatureLevel } from "@quipu/tables/common/feature-level";
+export { featureLevelMax, featureLevelMin, firstFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
 export { globMatches, literalStart } from "./common/glob.ts";
 export {
   clientDatabaseOf,

@@ -103,7 +103,7 @@ export class ArchiveFiles {
   }
 
   /**
-   * The number of files read so far that are not encrypted although a key is set. Anyone with write access to the store
+   * The number of pieces read so far that are not encrypted although a key is set. Anyone with write access to the store
    * may have created them.
    */
   get plainCount(): number {
@@ -156,7 +156,7 @@ export class ArchiveFiles {
       if (bytes === undefined) throw new QuipuError("BACKUP_CORRUPT", `${name} is missing`);
       const { key, onRead } = this.#options;
       // Servers may have been started without the key of the backups.
-      if (key !== undefined && !isEncrypted(bytes)) this.#plain.add(name);
+      if (key !== undefined && !isEncrypted(bytes) && piecePattern.test(name)) this.#plain.add(name);
       yield* chunksOfPart(name, bytes, isEncrypted(bytes) ? key : undefined, { onRead });
     } catch (error) {
       if (!(error instanceof QuipuError)) throw error;
@@ -403,12 +403,12 @@ function lastChangesMissing(shard: number): string {
   return `the last changes of shard ${shard} before its merge are missing`;
 }
 
-/** Returns a warning if files read from these archives were not encrypted although a key is set. */
-export function plainFileNotes(archives: readonly ArchiveFiles[]): readonly string[] {
+/** Describes the pieces read from these archives that are not encrypted although a key is set, if there are any. */
+export function plainPiecesText(archives: readonly ArchiveFiles[]): string | undefined {
   const plain = archives.reduce((sum, { plainCount }) => sum + plainCount, 0);
-  if (plain === 0) return [];
+  if (plain === 0) return undefined;
   const why = "A server had no --archive-key-file, or someone without the key wrote them";
-  return [`Warning: ${plain} of the archive's files are not encrypted. ${why}.`];
+  return `${plain} of the archive's files are not encrypted. ${why}`;
 }
 
 /**

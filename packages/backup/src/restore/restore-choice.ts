@@ -4,7 +4,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { type BackupLocation, timeText } from "../common/context.ts";
-import { ArchiveFiles, plainFileNotes } from "../files/archive-files.ts";
+import { ArchiveFiles, plainPiecesText } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
 import { backupsOfCluster, type ClusterSelector } from "../files/cluster-choice.ts";
 import type { LaterBackup, StoredBackup } from "../format/backup.ts";
@@ -72,9 +72,9 @@ export class RestoreChoice {
     }
   }
 
-  /** Notes for the operator about the files that have been read so far. */
-  get readNotes(): readonly string[] {
-    return plainFileNotes([...this.#archives.values()]);
+  /** Describes the files read so far that anyone with write access may have forged, if there are any. */
+  get plainPieces(): string | undefined {
+    return plainPiecesText([...this.#archives.values()]);
   }
 
   /** Returns the backups from which the restore may start, oldest first. */
@@ -213,9 +213,11 @@ export class RestoreChoice {
       throw new QuipuError("NOT_FOUND", what + alternative + why);
     }
     const how = latestMs === undefined ? `--backup ${id}` : `--at ${latest}`;
+    const beginsLater = latestMs === undefined && mayBeLater.length === 0 && this.#damageCount === 0;
+    const cause = beginsLater ? "the archive doesn't continue from the backup" : "files are missing or damaged";
     throw new QuipuError(
-      "BACKUP_CORRUPT",
-      `${from} has later changes that cannot be restored because files are missing or damaged:${why}\n` +
+      beginsLater ? "NOT_FOUND" : "BACKUP_CORRUPT",
+      `${from} has later changes that cannot be restored because ${cause}:${why}\n` +
         `Nothing was restored. The latest restore point is ${latest}: to go back to it, add ${how}`,
     );
   }

@@ -20,18 +20,15 @@ import {
 export interface RestoreBackupOptions
   extends
     NewClusterPorts,
+    Pick<RestoredMachinesOptions, "skip" | "mayRaiseLevel" | "prepareSystem">,
     Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "onReplayed" | "acceptsDivergence" | "warn"> {
   readonly backup: StoredBackup;
   readonly clock: Clock;
-  /** The amount by which counters with an ONLYUP rule jump ahead. */
-  readonly skip: number;
   /**
    * The last known states of this cluster and of others. The numbers and fencing tokens that they have issued are not
    * issued again.
    */
   readonly later?: readonly LaterBackup[];
-  /** Receives the restored state of the first shard, which has the system database. */
-  readonly onSystemState?: ((machine: CounterMachine) => void) | undefined;
   /** The number of shards of the new cluster. The old cluster's number is both the default and the minimum. */
   readonly shardCount?: number;
 }
@@ -42,8 +39,8 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
-  /** True if the restored cluster has an ONLYUP rule. */
-  readonly hasOnlyUp: boolean;
+  /** True if ONLYUP counters that the restored cluster lacks start above 0. */
+  readonly hasFloors: boolean;
   /** For each shard that has one, the first restored change that its writer's clock dates after the cut. */
   readonly lateByClock: readonly LateByClock[];
 }
@@ -102,7 +99,6 @@ async function restoreIn(
     await workspace.saveAs(machine, shard, created?.logStartAbove(shard, machine));
     const { epoch, featureLevel } = machine;
     states.set(shard, { epoch, featureLevel, memoryBytes: Math.ceil(machine.memoryBytes + machine.filterBytes) });
-    if (shard === 0) options.onSystemState?.(machine);
     const keys = machine.databases.reduce((sum, each) => sum + each.keys, 0);
     keysByShard.set(shard, keys);
   };
@@ -122,8 +118,8 @@ async function restoreIn(
   const skipped = restored.flatMap((each) => (map.shards.includes(each.shard) ? each.skipped : []));
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
   const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
-  const hasOnlyUp = restored.some((each) => each.hasOnlyUp);
-  const report = { cutMs, shards: map.shards.length, keys, skipped, hasOnlyUp, lateByClock };
+  const hasFloors = restored.some((each) => each.hasFloors);
+  const report = { cutMs, shards: map.shards.length, keys, skipped, hasFloors, lateByClock };
   return { store, map, states, featureLevel, report };
 }
 

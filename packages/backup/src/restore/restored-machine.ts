@@ -12,13 +12,17 @@ import {
   type FinishCommand,
   type GivenNumbers,
   type KeyName,
+  type LaterRules,
+  noLaterRules,
   type OnlyUpCounter,
   onlyUpCounters,
   readBehindCut,
   restoredAttempt,
   RestoreWriter,
+  type Skip,
   skipAhead,
   type Skipped,
+  withRulesOf,
 } from "@quipu/state";
 import { filesFrom, loadIntoMemory, type StateFile } from "@quipu/store";
 import {
@@ -38,6 +42,8 @@ export interface GivenOut {
   readonly numbers: GivenNumbers;
   /** The ONLYUP counters of clusters that may belong to another application. */
   readonly unrelatedNumbers: GivenNumbers;
+  /** The ONLYUP rules of related clusters. */
+  readonly rules: LaterRules;
   /** The highest fencing token. */
   readonly token: number;
   /** The highest log position of a related cluster. */
@@ -50,8 +56,17 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly initialMember: number;
   /** The time that has passed since the cut. */
   readonly ageMs: number;
-  /** The amount by which counters with an ONLYUP rule jump ahead, unless the backup is complete. */
-  readonly skip: number;
+  /** How far counters with an ONLYUP rule jump ahead, unless the backup is complete. */
+  readonly skip: Skip;
+  /** True if the new cluster may get a higher feature level, so that ONLYUP counters that it lacks jump too. */
+  readonly mayRaiseLevel?: boolean | undefined;
+  /**
+   * Gets the first shard, which has the system database, and the prefixes that have had an ONLYUP rule since the cut. It
+   * resolves to changes for that shard, or rejects to end the restore.
+   */
+  readonly prepareSystem?:
+    | ((machine: CounterMachine, onlyUp: LaterRules["prefixes"]) => Promise<readonly Command[]>)
+    | undefined;
   /** True in a planned switchover: the backup has every change that its cluster will ever acknowledge. */
   readonly isComplete?: boolean | undefined;
   /** The numbers and tokens issued by the same cluster after this backup, or by other clusters. */
@@ -79,8 +94,8 @@ export interface RestoredMachine {
   /** Writes further changes to `machine`. */
   readonly writer: RestoreWriter;
   readonly skipped: readonly Skipped[];
-  /** True if an ONLYUP rule applies, so that counters of which nothing is known may have issued numbers. */
-  readonly hasOnlyUp: boolean;
+  /** True if ONLYUP counters of which nothing is known start above 0. */
+  readonly hasFloors: boolean;
   readonly claim: SlotClaim;
   /** The first restored change that its writer's clock dates after the cut, if any. */
   readonly lateByClock: LateByClock | undefined;
@@ -92,12 +107,12 @@ export interface RestoredMachine {
  * belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, initialMember, ageMs, nowMs = 0 } = options;
+  const { backup, initialMember, ageMs, mayRaiseLevel, nowMs = 0 } = options;
   const skip = options.isComplete === true ? 0 : options.skip;
   const { cutMs, shards } = backup.description;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
   let withOwnLog =
-    skip > 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
+    skip !== 0 && shards.some(({ hasOnlyUp }) => hasOnlyUp === true) ? await numbersGiven(options) : undefined;
   const unchecked: LastChange[] = [];
   const reached = Math.max(options.later?.position ?? 0, ...shards.map(({ position }) => position));
   const keepMs = backup.isChecked === true ? Infinity : cutMs - keptBeforeCutMs;
@@ -121,14 +136,16 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     if (options.keepsLocks !== true && options.isComplete !== true) machine.forgetLocks(options.later?.token, nowMs);
     if (shard === 0) writer.write([addAncestor(machine, backup.description.cluster, options.isComplete === true)]);
     if (machine.logTimeMs > cutMs) throw damaged(`shard ${shard} is at ${machine.logTimeMs}, after the cut`);
-    if (skip > 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
-    const given = new Map(withOwnLog ?? options.later?.numbers);
+    if (skip !== 0 && mayHaveLateNumbers) withOwnLog ??= await numbersGiven(options);
+    const { numbers, rules: laterRules = noLaterRules } = withOwnLog ?? options.later ?? {};
+    if (shard === 0)
+      writer.write((await options.prepareSystem?.(machine, withRulesOf(machine, laterRules).prefixes)) ?? []);
+    const given = new Map(numbers);
     for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
       if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
     }
-    const skipped = skip > 0 ? skipAhead(machine, writer, skip, { given, slots: claim.slots, nowMs }) : [];
-    const hasOnlyUp = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
-    yield { shard, machine, writer, skipped, hasOnlyUp, claim, lateByClock };
+    const skipped = skipAhead(machine, writer, skip, { given, laterRules, mayRaiseLevel, slots: claim.slots, nowMs });
+    yield { shard, machine, writer, skipped, hasFloors: machine.rules.floors.length > 0, claim, lateByClock };
   }
   await checkBeyondCut(unchecked, options);
 }
@@ -181,30 +198,37 @@ export function mapOfReplayed({ description }: StoredBackup, claims: readonly Sl
  * Returns the numbers of `options.later` together with those at the ends of all logs, since a later merge may have taken
  * a counter to any shard. Replays the shards a second time.
  */
-async function numbersGiven(options: RestoredMachinesOptions): Promise<GivenNumbers> {
-  const numbers = new Map(options.later?.numbers);
+async function numbersGiven(options: RestoredMachinesOptions): Promise<Noted> {
+  const noted = { numbers: new Map(options.later?.numbers), rules: options.later?.rules ?? noLaterRules };
   // A difference after the cut must not keep an operator from going back to before it.
   const advice = "If ONLYUP counters issued more numbers after that, restore again with a higher --skip.";
-  await noteGivenOut(numbers, {
+  await noteGivenOut(noted, {
     ...options,
     acceptsDivergence: true,
     warn: (text) => options.warn?.(`${text} ${advice}`),
   });
-  return numbers;
+  return noted;
+}
+
+/** The ONLYUP counters and rules that have been found so far. */
+interface Noted {
+  readonly numbers: Map<string, OnlyUpCounter>;
+  rules: LaterRules;
 }
 
 /**
- * Replays a backup to the ends of its logs and adds its ONLYUP counters to `numbers`. Resolves to the highest fencing
+ * Replays a backup to the ends of its logs and adds its ONLYUP counters and rules to `noted`. Resolves to the highest fencing
  * token and position.
  */
 async function noteGivenOut(
-  numbers: Map<string, OnlyUpCounter>,
+  noted: Noted,
   options: Parameters<typeof replayed>[0] & Pick<RestoredMachinesOptions, "nowMs">,
 ): Promise<Pick<GivenOut, "token" | "position">> {
   let [token, position] = [0, 0];
   for await (const { replay } of replayed(options, Infinity)) {
     const { machine } = replay;
-    for (const counter of onlyUpCounters(machine, options.nowMs ?? 0)) noteNumber(numbers, counter);
+    for (const counter of onlyUpCounters(machine, options.nowMs ?? 0)) noteNumber(noted.numbers, counter);
+    noted.rules = withRulesOf(machine, noted.rules);
     token = Math.max(token, machine.highestToken);
     position = Math.max(position, machine.appliedLsn);
     await options.workspace?.drop(machine);
@@ -228,10 +252,11 @@ export async function givenOutBy(
   backups: readonly LaterBackup[],
   options: ReplayOptions & Pick<RestoredMachinesOptions, "nowMs">,
 ): Promise<GivenOut> {
-  const [numbers, unrelatedNumbers] = [new Map<string, OnlyUpCounter>(), new Map<string, OnlyUpCounter>()];
+  const related: Noted = { numbers: new Map(), rules: noLaterRules };
+  const unrelated: Noted = { numbers: new Map(), rules: noLaterRules };
   let [token, position] = [0, 0];
   for (const backup of backups) {
-    const noted = backup.isUnrelated === true ? unrelatedNumbers : numbers;
+    const noted = backup.isUnrelated === true ? unrelated : related;
     try {
       const highest = await noteGivenOut(noted, { ...options, backup });
       token = Math.max(token, highest.token);
@@ -241,7 +266,7 @@ export async function givenOutBy(
       throw error;
     }
   }
-  return { numbers, unrelatedNumbers, token, position };
+  return { ...related, unrelatedNumbers: unrelated.numbers, token, position };
 }
 
 /**

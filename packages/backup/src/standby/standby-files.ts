@@ -10,8 +10,10 @@
  *     took-over                                     the promotion is complete, and this is an independent cluster
  */
 import { clusterMetadataDirectory } from "@quipu/cluster";
+import { crc32 } from "node:zlib";
 import { QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
+import type { Skip } from "@quipu/state";
 import { filesOf, type StateStore } from "@quipu/store";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupLocation, randomBytes } from "../common/context.ts";
@@ -33,8 +35,13 @@ import { createBackup } from "../source/create.ts";
 export const standbyDirectory = "standby";
 const idFile = "id";
 const markFile = "taking-over";
-/** The content of that file if no change was lost. A damaged file has another one, so that numbers jump ahead. */
+/**
+ * The content of that file if no change was lost. Otherwise it has the operator's skip as JSON and its checksum, in two
+ * equal lines, of which one may be damaged.
+ */
 const completeMark = "complete";
+/** The jump of a failover that version 1.0 has begun. A damaged {@link completeMark} looks the same. */
+const unstatedSkip = 1_000;
 const promotionFile = "took-over";
 
 /** The data directory of a standby, which this process has locked. */
@@ -51,9 +58,9 @@ export interface StandbyDirectory {
   exists(name: string): boolean;
   /**
    * Removes everything beside {@link standbyDirectory}, such as the remains of an interrupted restore, and restores the
-   * backup there, or into its datastore. `skip` is the amount by which ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
+   * backup there, or into its datastore. `skip` is how far ONLYUP counters jump ahead. `isComplete` is true in a planned switchover.
    */
-  restore(backup: StoredBackup, skip: number, isComplete: boolean): Promise<RestoreReport>;
+  restore(backup: StoredBackup, skip: Skip, isComplete: boolean): Promise<RestoreReport>;
   /** Rejects if {@link restore} could not store a cluster of this size now. Absent if that goes into the data directory. */
   checkTarget?(bytes: number): Promise<void>;
   /** Removes {@link standbyDirectory}, if it exists. A crash may undo that. */
@@ -190,20 +197,22 @@ export class StandbyFiles {
     return this.#directory.exists(`${standbyDirectory}/${markFile}`);
   }
 
-  /** `isComplete` is true if the primary cluster has stopped, and the copy has all its changes. */
-  async markPromotion(isComplete: boolean): Promise<void> {
-    await this.#location.blobs.put(markFile, Buffer.from(isComplete ? completeMark : "forced"));
+  /** `skip` is "complete" if the primary cluster has stopped, and the copy has all its changes. */
+  async markPromotion(skip: Skip | "complete"): Promise<void> {
+    const json = JSON.stringify(skip);
+    const mark = skip === "complete" ? completeMark : `${json} ${crc32(json)}\n\n`.repeat(2);
+    await this.#location.blobs.put(markFile, Buffer.from(mark));
   }
 
   /**
    * Completes the promotion: restores the copy, marks the data directory as that of an independent cluster, and removes
-   * the copy. `skip` is the amount by which ONLYUP counters jump ahead. After a crash it begins again, up to the mark.
+   * the copy. After a crash it begins again, up to the mark.
    */
-  async becomePrimary(skip: number): Promise<RestoreReport> {
+  async becomePrimary(): Promise<RestoreReport> {
     const backup = await this.stored();
     if (backup === undefined) throw new QuipuError("DATA_DIRECTORY_UNUSABLE", `${this.#directory.path} has no state`);
-    const isComplete = Buffer.from((await this.#location.blobs.get(markFile)) ?? []).toString() === completeMark;
-    const report = await this.#directory.restore({ ...backup, isChecked: true }, skip, isComplete);
+    const mark = Buffer.from((await this.#location.blobs.get(markFile)) ?? []).toString();
+    const report = await this.#directory.restore({ ...backup, isChecked: true }, skipIn(mark), mark === completeMark);
     await this.#writePromotion({ untold: backup.description.cluster, id: await this.id() });
     await this.#directory.removeCopy();
     return report;
@@ -223,4 +232,12 @@ export class StandbyFiles {
   async #writePromotion(promotion: PromotionRecord): Promise<void> {
     await this.#directory.blobs.put(promotionFile, Buffer.from(JSON.stringify(promotion)));
   }
+}
+
+/** Returns the skip in the mark of a promotion. Throws BACKUP_CORRUPT if it is lost. */
+function skipIn(mark: string): Skip {
+  if (mark.length <= completeMark.length) return unstatedSkip;
+  for (const [, json = "", checksum] of mark.matchAll(/^(.+) (\d+)$/gm))
+    if (String(crc32(json)) === checksum) return JSON.parse(json) as Skip;
+  throw new QuipuError("BACKUP_CORRUPT", `${standbyDirectory}/${markFile} is damaged`);
 }

@@ -2,10 +2,10 @@
  * A standby, which follows a primary cluster until it is promoted (docs/design/backup.md#standby). On promotion it
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
-import { CallTimes } from "@quipu/cluster";
+import { CallTimes, type ClusterRequest } from "@quipu/cluster";
 import { type ErrorCode, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
-import { ApplyFailure, clientKeyOf } from "@quipu/state";
+import { ApplyFailure, clientKeyOf, onlyUpPrefixes, problemOfSkip, type Skip } from "@quipu/state";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupLog, timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -19,11 +19,6 @@ const retryMs = 1_000;
 /** The state is copied again when the log since the last copy is larger than both the state and this limit. */
 const logBytesMin = 64 * 1024 * 1024;
 const checkIntervalMs = 10_000;
-/**
- * The amount by which ONLYUP counters jump ahead on promotion, since the last numbers that the primary cluster issued
- * may be missing here.
- */
-const skip = 1_000;
 
 /** The pause between two notices to the former primary cluster. It is shorter than a node needs to start. */
 const noticePauseMs = 500;
@@ -44,6 +39,8 @@ const temporaryCodes: ReadonlySet<ErrorCode> = new Set([
   "NOT_PERMITTED",
   "UNAUTHENTICATED",
 ]);
+
+type PromotionRequest = Omit<Extract<ClusterRequest, { readonly type: "promoteStandby" }>, "type">;
 
 export interface NoticeOptions {
   readonly directory: StandbyDirectory;
@@ -304,9 +301,9 @@ export class Standby {
   /**
    * Promotes the standby. Resolves to a text for the operator once the promotion is certain; the node opens in the
    * background. With `force`, a primary cluster that still serves is told to refuse changes. Rejects with ABORTED if
-   * the promotion would lose changes that can be had, and with BACKUP_CORRUPT if a stored file is damaged.
+   * the promotion would lose changes that can be had, or lacks a word from the operator, and with BACKUP_CORRUPT if a stored file is damaged.
    */
-  async promote(force: boolean): Promise<string> {
+  async promote(request: PromotionRequest): Promise<string> {
     const follower = this.#follower;
     if (this.#isPromoting || this.#isBecomingPrimary) {
       throw new QuipuError("ABORTED", "this cluster is already taking over: quipu status shows when it accepts writes");
@@ -314,26 +311,42 @@ export class Standby {
     if (follower === undefined) throw this.#options.notReady();
     this.#isPromoting = true;
     try {
-      return await this.#promote(follower, force);
+      return await this.#promote(follower, request);
     } finally {
       this.#isPromoting = false;
     }
   }
 
-  async #promote(follower: StandbyFollower, force: boolean): Promise<string> {
+  async #promote(follower: StandbyFollower, request: PromotionRequest): Promise<string> {
     const upToDateMs = this.#options.directory.location.clock.wallMs() - follower.lagMs;
     const bytes = await this.#verifyFiles();
     await this.#options.directory.checkTarget?.(bytes);
     const isAnswering = await this.#primary.serves(follower);
     await this.#requireFollowing(follower);
-    if (isAnswering) await this.#moveHere(follower, force);
-    await this.#stopFollowing(follower, isAnswering);
+    if (isAnswering) await this.#moveHere(follower, request.force);
+    else this.#requireConsent(follower, request);
+    await this.#stopFollowing(follower, isAnswering ? "complete" : (request.skip ?? 0));
     this.#becomePrimary().catch((error: unknown) => this.#fail(error));
     const untilMs = follower.hasOnlyComplete ? upToDateMs : follower.completeMs;
     const what = isAnswering
       ? "every write up to now"
       : `every write up to ${timeText(untilMs)}; later ones may be missing`;
     return `This cluster is taking over. It has ${what}. quipu status shows when it accepts writes.`;
+  }
+
+  /** Refuses a failover unless the operator has said what the standby cannot find out. */
+  #requireConsent(follower: StandbyFollower, { isPrimaryStopped, skip = {} }: PromotionRequest): void {
+    const risk = `${this.#primary.name} is not responding, but it may still accept writes, and two clusters can't be merged`;
+    const problems = [
+      isPrimaryStopped === true
+        ? undefined
+        : `${risk}. Stop its nodes or cut them off from all clients, and confirm that with --primary-is-stopped`,
+      problemOfSkip(
+        skip,
+        follower.shards.flatMap(({ machine }) => onlyUpPrefixes(machine)),
+      ),
+    ].filter((each) => each !== undefined);
+    if (problems.length > 0) throw new QuipuError("ABORTED", `${problems.join(".\n")}.\nNothing was changed`);
   }
 
   /**
@@ -380,7 +393,7 @@ export class Standby {
    * Commits to the promotion, which from then on continues even after a crash. If this rejects, the server follows the
    * primary cluster again, or stops.
    */
-  async #stopFollowing(follower: StandbyFollower, isComplete: boolean): Promise<void> {
+  async #stopFollowing(follower: StandbyFollower, skip: Skip | "complete"): Promise<void> {
     this.#isBecomingPrimary = true;
     try {
       await this.#copyingAgain;
@@ -394,7 +407,7 @@ export class Standby {
         const text = `${has}: a file is damaged. The server will fetch the missing data if the other cluster responds. Run the command again`;
         throw new QuipuError("DATA_DIRECTORY_UNUSABLE", text);
       }
-      await this.#files.markPromotion(isComplete);
+      await this.#files.markPromotion(skip);
     } catch (error) {
       this.#isBecomingPrimary = false;
       await this.#follow().catch((failure: unknown) => this.#fail(failure));
@@ -406,7 +419,7 @@ export class Standby {
     const { log, openNode, serve } = this.#options;
     log.warn({}, "this cluster is taking over from the one it followed");
     // The follower keeps answering reads until the new state serves.
-    const { keys, skipped } = await this.#files.becomePrimary(skip);
+    const { keys, skipped } = await this.#files.becomePrimary();
     if (this.#isClosed) return;
     serve(await openNode());
     await this.#follower?.close(stopping());

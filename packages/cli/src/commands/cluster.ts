@@ -1,5 +1,6 @@
 /** `quipu cluster …`: changes the members and the leader of a cluster. Any node accepts the request. */
 import { type PeerAddress, QuipuError } from "@quipu/core";
+import type { Skip } from "@quipu/state";
 import { Command } from "commander";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
 import {
@@ -126,11 +127,21 @@ function upgradeCommand(): Command {
 }
 
 function promoteStandbyCommand(): Command {
-  return withRequest<[], { force?: true }>(
+  return withRequest<[], { force?: true; primaryIsStopped?: true; skip?: Skip }>(
     new Command("promote-standby")
       .description("promote a standby cluster so that it accepts writes")
-      .option("--force", "promote even if the primary still responds; the primary then stops accepting writes"),
-    (_, { force = false }) => ({ type: "promoteStandby", force }),
+      .option("--force", "switch over without loss while the primary responds; the primary then stops accepting writes")
+      .option(
+        "--primary-is-stopped",
+        "fail over, confirming that no client can write to the primary; its last changes are lost",
+      )
+      .addOption(skipOption()),
+    (_, { force = false, primaryIsStopped, skip }) => ({
+      type: "promoteStandby",
+      force,
+      isPrimaryStopped: primaryIsStopped,
+      skip,
+    }),
     "HTTP address of the standby",
   );
 }

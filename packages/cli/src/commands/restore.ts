@@ -1,17 +1,30 @@
 /** `quipu restore`: flags and help. */
+import type { Skip } from "@quipu/state";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { clusterOption, locationOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
 import { outputOption } from "./output.ts";
 
-/**
- * The default of `--skip`. It is more numbers than most clusters issue in a busy hour between two backups; an operator
- * can set another value.
- */
-const skipDefault = 1_000;
-
 export function skipOption(): Option {
-  return new Option("--skip <N>", "how far ONLYUP counters jump ahead").argParser(parseCount).default(skipDefault);
+  const help =
+    "how far ONLYUP counters jump ahead: N for all, or PREFIX=N, repeatable; 0 for usage. Required if there are ONLYUP rules";
+  return new Option("--skip <[PREFIX=]N>", help).argParser(parseSkip);
+}
+
+/** Adds one `--skip` to the earlier ones. A prefix may contain `=`. */
+function parseSkip(text: string, earlier: Skip | undefined): Skip {
+  const at = text.lastIndexOf("=");
+  const amount = parseCount(text.slice(at + 1));
+  if (at < 0 && earlier === undefined) return amount;
+  const prefix = text.slice(0, Math.max(0, at));
+  const stated = typeof earlier === "number" ? { "": earlier } : (earlier ?? {});
+  if (Object.hasOwn(stated, prefix)) throw new InvalidArgumentError("these counters already have an amount");
+  return { ...stated, [prefix]: amount };
+}
+
+export function usersOption(): Option {
+  const help = "keep the users' tokens, even those revoked later, or revoke them all. Without it, a terminal is asked";
+  return new Option("--users <CHOICE>", help).choices(["keep", "disable"]);
 }
 
 export function divergenceOption(): Option {
@@ -42,7 +55,9 @@ export function restoreCommand(): Command {
     .option("--backup <ID>", "restore this backup without the archive; with --at, start from it")
     .option("--shards <N>", "number of shards (default and minimum: the old cluster's)", parseCount)
     .addOption(skipOption())
+    .addOption(usersOption())
     .option("--ignore-cluster <ID...>", "unrelated clusters in the same location")
+    .option("--accept-unencrypted", "with --key-file, use archived changes that anyone may have written")
     .addOption(divergenceOption())
     .addOption(outputOption())
     .addHelpText(
@@ -53,12 +68,14 @@ state in the newest backup and the archive. If files are missing or damaged, it
 restores nothing until you pass --at or --backup. --datastore needs space for
 the data in TMPDIR.
 
-ONLYUP counters, such as invoice numbers, jump ahead by --skip. If more numbers
-than that may have been issued since the restored time, restore again with a
-higher value. Users and tokens return as they were, even if revoked later.
+ONLYUP counters, such as invoice numbers, jump ahead by --skip, and those that
+the backup lacks start above it. Choose more than the count of numbers that one
+counter can have issued since the last backup or archived change.
 
 Examples:
   quipu restore --from /backups/shop --data ./restored --at '2026-12-24 18:00'
+  quipu restore --from /backups/shop --data ./restored --users keep \\
+    --skip invoice:=5000 --skip usage:=0
   quipu start --data ./restored --cluster-secret-file cluster-secret`,
     )
     .action(async (options) => {

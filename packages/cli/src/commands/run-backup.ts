@@ -1,5 +1,6 @@
 /** Implements `quipu backup create`, `list`, `verify` and `remove`. */
 import { setTimeout as pause } from "node:timers/promises";
+import path from "node:path";
 import {
   archivedShards,
   ArchiveFiles,
@@ -12,14 +13,15 @@ import {
   type ClusterSelector,
   createBackup,
   type ListedBackup,
-  plainFileNotes,
+  plainPiecesText,
   type StoredBackup,
   timeOf,
   verifyBackup,
 } from "@quipu/backup";
 import { QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { compressInline, openLocation } from "quipudb/backup/location";
+import { compressInline, isAddress, openLocation } from "quipudb/backup/location";
+import { fetchStatus } from "quipudb/admin/endpoint";
 import { RemoteSource } from "quipudb/backup/remote-source";
 import { CreateProgress, ReadProgress } from "./backup-progress.ts";
 import { undoneIfInterrupted, withTemporaryWorkspace } from "./interrupt.ts";
@@ -45,11 +47,25 @@ const attemptsMax = 3;
 const splitMsMax = 120_000;
 const splitCheckMs = 200;
 
+/** Refuses the first encrypted backup in a location to which the cluster archives without a key. It would stop that archive. */
+async function requireNoPlainArchive(to: string, endpoint: string): Promise<void> {
+  const archive = (await fetchStatus(endpoint, process.env)).settings?.values["archive"];
+  const nameOf = (location: string): string =>
+    isAddress(location) ? location.replace(/\/$/, "") : path.resolve(location);
+  if (archive === undefined || nameOf(archive) !== nameOf(to)) return;
+  const { unreadable } = await new BackupFiles(await openLocation(to)).catalog();
+  if ([...unreadable.values()].some(({ code }) => code === "INVALID_CONFIGURATION")) return;
+  const next =
+    "First restart the nodes with --archive, --archive-key-file and --change-settings archive, or choose another location";
+  throw new QuipuError("INVALID_CONFIGURATION", `the cluster archives to ${to} without encryption. ${next}`);
+}
+
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
   lowerPriority();
   const progress = new CreateProgress();
   const files = new BackupFiles({ ...(await openLocation(to, keyFile)), compress: compressInline });
   await files.requireKeyIfUsed();
+  if (keyFile !== undefined) await requireNoPlainArchive(to, endpoint);
   const source = progress.counting(new RemoteSource([endpoint], process.env));
   const startMs = performance.now();
   const { id, createdAt, byteLength: bytes, shards } = await create(files, source);
@@ -202,7 +218,7 @@ export async function runVerify(given: string | undefined, options: LocationOpti
       : await verified(files, id, await files.open(id), check);
   progress.finish();
   const { keys, shards, moment } = result;
-  const notes = [...(result.notes ?? []), ...warnings];
+  const notes = [...warnings];
   const what = moment === undefined ? "is intact" : `and the archive after it, up to ${moment}, are intact`;
   const text = `Backup ${id} ${what}: ${formatCount(keys)} keys in ${countOf(shards, "shard")}.`;
   printResult(output, { id, ...result, notes }, () => [text, ...notes].join("\n"));
@@ -213,12 +229,11 @@ interface Verified {
   readonly keys: number;
   /** The latest moment that the archive can restore. */
   readonly moment?: string;
-  readonly notes?: readonly string[];
 }
 
 /**
- * Reads everything that a restore to the latest moment would read. Rejects with BACKUP_CORRUPT if the archive is
- * incomplete.
+ * Reads everything that a restore to the latest moment would read. Rejects with BACKUP_CORRUPT if a file is damaged or
+ * may be forged, and with NOT_FOUND if the archive has a gap.
  */
 async function verifiedWithArchive(
   files: BackupFiles,
@@ -232,18 +247,20 @@ async function verifiedWithArchive(
     const { damageCount } = archive;
     const { later, problems } = await archive.since(backup, Infinity);
     const moment = later && new Date(later.description.cutMs).toISOString();
-    try {
-      const found = await verified(files, id, later ?? backup, check);
-      const notes = plainFileNotes([archive]);
-      if (problems.length === 0) return { ...found, notes, ...(moment === undefined ? {} : { moment }) };
-    } catch (error) {
-      // Try again without the damaged file, to find any other damage.
-      if (archive.damageCount > damageCount) continue;
-      throw error;
-    }
+    const found = await verified(files, id, later ?? backup, check).catch((error: unknown): undefined => {
+      if (archive.damageCount === damageCount) throw error;
+    });
+    // Try again without the damaged file, to find any other damage.
+    if (found === undefined) continue;
+    const next = "Create a new backup now: quipu backup create";
+    const plain = plainPiecesText([archive]);
+    if (plain !== undefined) throw new QuipuError("BACKUP_CORRUPT", `backup ${id} is intact, but ${plain}.\n${next}`);
+    if (problems.length === 0) return { ...found, ...(moment === undefined ? {} : { moment }) };
     const end = moment === undefined ? "none of it is usable" : `only changes up to ${moment} are usable`;
-    const text = `backup ${id} is intact, but the archive after it is not: ${end}\n  ${problems.join("\n  ")}`;
-    throw new QuipuError("BACKUP_CORRUPT", `${text}\nCreate a new backup now: quipu backup create`);
+    const isGap = archive.damageCount === 0;
+    const what = isGap ? "has a gap, because archiving was off or interrupted, or files were deleted" : "is not";
+    const text = `backup ${id} is intact, but the archive after it ${what}: ${end}\n  ${problems.join("\n  ")}`;
+    throw new QuipuError(isGap ? "NOT_FOUND" : "BACKUP_CORRUPT", `${text}\n${next}`);
   }
 }
 

@@ -6,6 +6,7 @@ import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { lockDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
+import { onlyUpPrefixes, problemOfSkip, type Skip } from "@quipu/state";
 import { fillDirectory } from "quipudb/backup/restore-into";
 import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import path from "node:path";
@@ -13,7 +14,7 @@ import path from "node:path";
 export interface RecoverOptions {
   readonly from: readonly string[];
   readonly data?: string;
-  readonly skip: number;
+  readonly skip?: Skip;
   readonly acceptDivergence?: boolean;
   readonly acceptLogLoss?: boolean;
 }
@@ -47,15 +48,15 @@ export interface RecoveryAnswer {
   readonly lacking: readonly LackingAnswer[];
   /** The names of the other nodes in the node registry. They have to rejoin with empty data directories. */
   readonly others: readonly string[];
-  /** The amount by which ONLYUP counters jump ahead. Null if no change can be missing, so that nothing jumps. */
-  readonly skip: number | null;
+  /** How far ONLYUP counters jump ahead. Null if no change can be missing, so that nothing jumps. */
+  readonly skip: Skip | null;
   readonly warnings: readonly string[];
   readonly text: string;
 }
 
 /** Recovers the directories in `from` into `data`. Without `data`, it only reports what would happen. */
 export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswer> {
-  const { from, data, skip, acceptDivergence: acceptsDivergence = false, acceptLogLoss: acceptsLogLoss } = options;
+  const { from, data, skip = 0, acceptDivergence: acceptsDivergence = false, acceptLogLoss: acceptsLogLoss } = options;
   const sources = [...new Map(from.map((each) => [realPathOf(path.resolve(each)), path.resolve(each)])).values()];
   const target = data === undefined ? undefined : path.resolve(data);
   for (const source of sources) requireSource(source, target);
@@ -68,7 +69,11 @@ export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswe
     const plan = await planRecovery(disks, { acceptsDivergence, acceptsLogLoss, warn: (text) => warnings.push(text) });
     held.push(plan);
     if (plan.isMajority && !acceptsDivergence) warnings.push(startInstead);
-    if (target === undefined) return answerOf(plan, skip, warnings, undefined);
+    const onlyUp = plan.shards.flatMap(({ machine }) => onlyUpPrefixes(machine));
+    const problem = plan.isComplete ? undefined : problemOfSkip(options.skip ?? {}, onlyUp);
+    if (target === undefined)
+      return answerOf(plan, skip, problem === undefined ? warnings : [...warnings, `${problem}.`], undefined);
+    if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
     const jumps = { skip, nowMs: Date.now() };
     const cluster = await emptiedOnFailure(target, () =>
       fillDirectory(target, (ports) => recoverInto(plan, ports, jumps)),
@@ -103,7 +108,7 @@ function requireSource(source: string, target: string | undefined): void {
 
 function answerOf(
   { first, inherited, shards, elsewhere, isComplete }: RecoveryPlan,
-  skip: number,
+  skip: Skip,
   warnings: readonly string[],
   written: { readonly cluster: number; readonly directory: string } | undefined,
 ): RecoveryAnswer {
@@ -156,7 +161,7 @@ function contents({ shards, lacking, skip }: Facts): readonly string[] {
     ...shards.flatMap(missingFrom),
     skip === null
       ? "These nodes have every replica and its log, so sessions and locks are kept, and nothing jumps ahead."
-      : `Sessions and locks are dropped. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip),`,
+      : "Sessions and locks are dropped. Versions and fencing tokens jump ahead, and ONLYUP counters jump by --skip,",
     ...(skip === null
       ? []
       : [

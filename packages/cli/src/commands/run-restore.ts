@@ -18,6 +18,7 @@ import { type UserAccess, usersIn } from "quipudb/users/users";
 import { ReadProgress } from "./backup-progress.ts";
 import { withTemporaryWorkspace } from "./interrupt.ts";
 import { printResult } from "./output.ts";
+import { type ChoiceFlags, RestoreChoices } from "./restore-choices.ts";
 import {
   type DatastoreFlags,
   datastoreOf,
@@ -28,13 +29,13 @@ import {
 } from "./restore-target.ts";
 import type { LocationOptions } from "./run-backup.ts";
 
-interface RestoreOptions extends LocationOptions, RestoreSelector, DatastoreFlags {
+interface RestoreOptions extends LocationOptions, RestoreSelector, DatastoreFlags, ChoiceFlags {
   readonly data?: string;
-  readonly skip: number;
   readonly shards?: number;
   /** True if `at` is log time, even where log time was behind the wall clocks. */
   readonly logTime?: boolean;
   readonly acceptDivergence?: boolean;
+  readonly acceptUnencrypted?: boolean;
 }
 
 /**
@@ -49,8 +50,14 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
   const progress = new ReadProgress();
   const location = { ...(await openLocation(from, keyFile)), onRead: progress.onRead };
   const choice = new RestoreChoice(location, options);
+  const choices = new RestoreChoices(options);
   const { report, id, cluster, moment, notes } = await choice.use(async (chosen) => {
-    const restored = await target.fill((restore) => restoreChosen(options, chosen, progress, restore));
+    const restored = await target.fill(async (restore) => {
+      const filled = await restoreChosen(options, choices, chosen, progress, restore);
+      if (choice.plainPieces === undefined || options.acceptUnencrypted === true) return filled;
+      const next = `To trust them, add --accept-unencrypted. To do without the archive, add --backup ${chosen.id}`;
+      throw new QuipuError("BACKUP_CORRUPT", `${choice.plainPieces}. Nothing was restored.\n${next}`);
+    });
     return { ...restored, id: chosen.id, cluster: chosen.backup.description.cluster, moment: chosen.moment };
   });
   progress.finish();
@@ -63,33 +70,29 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     keys: report.keys,
     shards: report.shards,
     skipped,
-    notes: [...notes, ...choice.readNotes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
+    notes: [...notes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
-  printResult(output, result, () => textOf(result, unknownCounterLines(report, options.skip), options));
+  printResult(output, result, () => textOf(result, floorLines(report), options));
 }
 
 async function restoreChosen(
   options: RestoreOptions,
+  choices: RestoreChoices,
   { backup, later, successors, notes }: Chosen,
   progress: ReadProgress,
   restoreInto: Restore,
 ): Promise<{ readonly report: Omit<RestoreReport, "cluster">; readonly notes: readonly string[] }> {
   // Backups of other clusters are read even with `--skip 0`, for their fencing tokens.
   const read = later.filter(
-    ({ description }) => options.skip > 0 || description.cluster !== backup.description.cluster,
+    ({ description }) => options.skip !== 0 || description.cluster !== backup.description.cluster,
   );
   progress.begin([backup, ...read]);
-  let users: readonly UserAccess[] = [];
   const warnings = new Set<string>();
   const replay = { acceptsDivergence: options.acceptDivergence, warn: (text: string) => warnings.add(text) };
-  const report = await restoreInto(
-    { ...options, ...replay, onSystemState: (state) => (users = usersIn(state)) },
-    backup,
-    read,
-  );
+  const report = await restoreInto({ ...options, ...replay, ...choices.options }, backup, read);
   if (options.at !== undefined && options.logTime !== true) requireNothingLater(report, options.at);
   const laterUsers: (readonly UserAccess[])[] = [];
-  for (const state of users.length > 0 ? successors : []) {
+  for (const state of choices.users.length > 0 && choices.usersChoice === "keep" ? successors : []) {
     laterUsers.push(usersIn(await withTemporaryWorkspace((replay) => lastSystemState(state, replay))));
   }
   const unrelated = read
@@ -97,7 +100,7 @@ async function restoreChosen(
     .map(({ description: { cluster } }) => {
       return `ONLYUP counters also continue above those of cluster ${cluster}. If that cluster belongs to another application, restore again with --ignore-cluster ${cluster}.`;
     });
-  return { report, notes: [...notes, ...warnings, ...unrelated, ...userNotes(users, laterUsers)] };
+  return { report, notes: [...notes, ...warnings, ...unrelated, ...userNotes(choices, laterUsers)] };
 }
 
 /**
@@ -159,7 +162,7 @@ function cappedNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   return [
     `${countOf(capped.length, "ONLYUP counter")} stopped at the maximum and will reject additions, such as ${nameOf(first)} ` +
       `at ${first.to} instead of ${first.target}. If you raise the maximum or release a hold, make sure that the numbers ` +
-      "in between aren't issued again. If these counters measure usage, restore with --skip 0 instead.",
+      "in between aren't issued again. If these counters measure usage, restore with --skip PREFIX=0 instead.",
   ];
 }
 
@@ -176,23 +179,22 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function unknownCounterLines({ hasOnlyUp }: Pick<RestoreReport, "hasOnlyUp">, skip: number): readonly string[] {
-  if (!hasOnlyUp || skip === 0) return [];
+function floorLines({ hasFloors }: Pick<RestoreReport, "hasFloors">): readonly string[] {
+  if (!hasFloors) return [];
   return [
     "",
-    "An ONLYUP counter that isn't listed starts at 0. If one issued its first number, or its first since a reset, after " +
-      "the last backup or archived change, advance it with INCRBY before clients connect.",
+    "An ONLYUP counter that doesn't exist yet starts above the skipped numbers too, until its window ends or its rule is deleted.",
   ];
 }
 
-function textOf(result: Result, caveats: readonly string[], flags: DatastoreFlags): string {
+function textOf(result: Result, floors: readonly string[], flags: DatastoreFlags): string {
   const { cluster, backup, moment, keys, shards, skipped, notes } = result;
   const place = "data" in result ? result.data : result.datastore;
   return [
     `Restored ${countOf(keys, "key")} in ${countOf(shards, "shard")} to ${place}, as of ${moment} (backup ${backup}, cluster ${cluster}).`,
     ...notes,
     ...skippedLines(skipped),
-    ...caveats,
+    ...floors,
     "",
     `Next: make sure that the old cluster is stopped, then run: ${startCommandOf(result, flags)}`,
   ].join("\n");
@@ -219,11 +221,11 @@ function skippedLines(skipped: readonly SkippedTexts[]): readonly string[] {
 }
 
 export async function runAdopt(
-  options: DatastoreFlags & Pick<RestoreOptions, "skip" | "acceptDivergence" | "output">,
+  options: DatastoreFlags & ChoiceFlags & Pick<RestoreOptions, "acceptDivergence" | "output">,
 ): Promise<void> {
   const access = datastoreOf(options);
   if (access === undefined) throw new QuipuError("INVALID_CONFIGURATION", "--datastore is required");
-  let users: readonly UserAccess[] = [];
+  const choices = new RestoreChoices(options);
   const warnings = new Set<string>();
   const replay = { acceptsDivergence: options.acceptDivergence, warn: (text: string) => warnings.add(text) };
   const report = await withTemporaryWorkspace(({ store }) =>
@@ -232,8 +234,7 @@ export async function runAdopt(
         ...connection,
         ...replay,
         store,
-        skip: options.skip,
-        onSystemState: (state) => (users = usersIn(state)),
+        ...choices.options,
       }),
     ),
   );
@@ -241,12 +242,12 @@ export async function runAdopt(
   const [cluster, adopted] = [report.cluster, report.adopted].map(clusterText);
   const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
   const skipped = report.skipped.map(textsOf);
-  const notes = [...warnings, ...userNotes(users, []), ...cappedNotes(skipped)];
+  const notes = [...warnings, ...userNotes(choices, []), ...cappedNotes(skipped)];
   const lines = [
     `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
-    ...unknownCounterLines(report, options.skip),
+    ...floorLines(report),
     "",
     `Next: start the nodes without their old data directories: ${startCommandOf({ datastore }, options)}`,
   ];
@@ -254,7 +255,7 @@ export async function runAdopt(
   printResult(options.output, result, () => lines.join("\n"));
 }
 
-// Tells the operator which users a restore brings back. Their tokens work again, even those revoked after the restored
+// Tells the operator which users a restore brings back. If they are kept, their tokens work again, even those revoked after the restored
 // moment.
 
 /** The maximum number of names listed. More would bury the rest of the output, and `quipu user list` shows them all. */
@@ -264,8 +265,18 @@ const namesShownMax = 20;
  * Returns the notes about restored users. `later` has the final users of the original cluster, and of each cluster
  * restored from it.
  */
-function userNotes(restored: readonly UserAccess[], later: readonly (readonly UserAccess[])[]): readonly string[] {
+function userNotes(
+  { users: restored, usersChoice }: RestoreChoices,
+  later: readonly (readonly UserAccess[])[],
+): readonly string[] {
   if (restored.length === 0) return [];
+  const shown = restored.slice(0, namesShownMax).map(({ name }) => name);
+  const names =
+    shown.join(", ") + (restored.length > shown.length ? ` and ${restored.length - shown.length} more` : "");
+  if (usersChoice === "disable")
+    return [
+      `These users are disabled: ${names}. To enable one, check its permissions and run: quipu user rotate NAME.`,
+    ];
   const since = (holds: (user: UserAccess, last: UserAccess | undefined) => boolean): readonly UserAccess[] =>
     restored.filter((user) =>
       later.some((users) =>
@@ -307,10 +318,8 @@ function userNotes(restored: readonly UserAccess[], later: readonly (readonly Us
     });
   const safely =
     "To do that safely, first start the server with --bind 127.0.0.1 so that no other machine can reach it.";
-  const shown = restored.slice(0, namesShownMax).map(({ name }) => name);
-  const more = restored.length > shown.length ? ` and ${restored.length - shown.length} more` : "";
   return [
-    `These users can log in with the tokens and permissions they had at that time: ${shown.join(", ")}${more}. Review them with quipu user list.`,
+    `These users can log in with the tokens and permissions they had at that time: ${names}. Review them with quipu user list.`,
     ...warnings,
     ...(warnings.length === 0 ? [] : [safely]),
   ];

@@ -11,7 +11,7 @@ import {
   removeOldest,
   type Retention,
 } from "@quipu/backup";
-import { ClusterPin, QuipuError } from "@quipu/core";
+import { ClusterPin, type ErrorCode, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { describeError } from "@quipu/platform/process/exit";
 import { createLog } from "@quipu/platform/process/log";
@@ -38,6 +38,13 @@ const retryMs = 60_000;
 /** The longest pause between two checks. If the cluster was restored meanwhile, it needs a backup at once. */
 const checkIntervalMs = 5 * 60_000;
 
+const settingCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
+  "INVALID_CONFIGURATION",
+  "UNAUTHENTICATED",
+  "NOT_PERMITTED",
+  "BACKUP_LOCATION_UNUSABLE",
+]);
+
 export async function runSchedule({ to, keyFile, endpoint, every, keep }: ScheduleFlags): Promise<void> {
   const source = new RemoteSource([endpoint], process.env);
   // A restored cluster needs backups most of all, and making them loses nothing.
@@ -56,7 +63,7 @@ export async function runSchedule({ to, keyFile, endpoint, every, keep }: Schedu
   });
   watchSecrets([TrustedAuthorities.ofProcess()], { clock: new NodeClock(), log: createLog("warn") });
   process.stdout.write(`Backing up to ${to} whenever the newest backup is ${formatDuration(every)} old.\n`);
-  for (;;) await pause(await schedule.step());
+  for (let isFirst = true; ; isFirst = false) await pause(await schedule.step(isFirst));
 }
 
 export interface ScheduleOptions {
@@ -82,10 +89,11 @@ export class Schedule {
   }
 
   /**
-   * Makes a backup if one is due, and resolves to the milliseconds until the next call. Never rejects: even a store
-   * that refuses the credentials may accept them a minute later.
+   * Makes a backup if one is due, and resolves to the milliseconds until the next call. Only the first call
+   * rejects, if a setting is wrong: a schedule that has never worked must not look as if it did. Later, even a store that
+   * refuses the credentials may accept them again.
    */
-  async step(): Promise<number> {
+  async step(isFirst: boolean = false): Promise<number> {
     const { retention, nowMs, warn } = this.#options;
     try {
       const cluster = await this.#options.cluster();
@@ -98,6 +106,7 @@ export class Schedule {
       // Always pause between two backups, even if their dates are wrong.
       return Math.min(retryMs, retention.everyMs / 2);
     } catch (error) {
+      if (isFirst && error instanceof QuipuError && settingCodes.has(error.code)) throw error;
       warn(`${describeError(error)}; retrying in a minute`);
       return retryMs;
     }

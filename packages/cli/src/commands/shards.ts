@@ -6,6 +6,7 @@
 import type { ClusterShardStatus, NodeStatus, ShardMoveStatus } from "@quipu/cluster";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { keySlot, shardNumberMax, slotCount } from "@quipu/routing";
+import type { Skip } from "@quipu/state";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { parseNodeName } from "quipudb/config/cluster-settings";
@@ -97,7 +98,7 @@ Without --accept-data-loss, this only reports what may be lost or partly
 applied. If you can restart the lost nodes with their data, do that instead. If
 the whole cluster has no majority, use quipu cluster recover.`,
     );
-  return withRequest<[number], { acceptDataLoss?: true; skip: number }>(
+  return withRequest<[number], { acceptDataLoss?: true; skip?: Skip }>(
     command,
     ([shard], { acceptDataLoss = false, skip }) => ({ type: "recoverShard", shard, skip, acceptDataLoss }),
   );

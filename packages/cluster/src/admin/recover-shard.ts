@@ -4,11 +4,12 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
+import { onlyUpPrefixes, problemOfSkip, type Skip, version2Level } from "@quipu/state";
 import { z } from "zod";
 import { runningMembers } from "../controllers/node-controller.ts";
 import { lacksMergeText } from "../controllers/recovered-state.ts";
 import type { ShardCopy } from "../shards/shard-copy.ts";
-import { hasReplicaOn, replicaNodes } from "../topology/placement.ts";
+import { hasReplicaOn, replicaNodes, skipSchema } from "../topology/placement.ts";
 import { busy, refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { type AdminOperation, shardField } from "./operation.ts";
@@ -17,18 +18,18 @@ import { type AdminOperation, shardField } from "./operation.ts";
 export interface RecoverShardRequest {
   readonly type: "recoverShard";
   readonly shard: number;
-  /** The amount by which ONLYUP counters jump ahead. */
-  readonly skip: number;
+  /** How far ONLYUP counters jump ahead. It is required if there are such rules. */
+  readonly skip?: Skip | undefined;
   readonly acceptDataLoss: boolean;
 }
 
 export const recoverShard: AdminOperation<RecoverShardRequest> = {
   type: "recoverShard",
-  fields: { shard: shardField, skip: z.number().int().min(0), acceptDataLoss: z.boolean() },
+  fields: { shard: shardField, skip: skipSchema.optional(), acceptDataLoss: z.boolean() },
   runsOn: ["cluster", "datastore", "single"],
   isResumable: true,
   async run(request, admin) {
-    const [{ shard, skip, acceptDataLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
+    const [{ shard, skip = 0, acceptDataLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
     if (admin.kind === "datastore") throw refuse(inDatastore);
     await topology.sync();
     const { map } = topology;
@@ -40,6 +41,8 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
       const best = await chooseCopy(admin, map, shard);
       const shards = await withChildren(admin, map, shard, best.member);
       if (!acceptDataLoss) throw refuse(lossText(admin, request, shards, best));
+      const problem = problemOfRequest(admin, request);
+      if (problem !== undefined) throw refuse(problem);
       survivor = best.member;
       await topology.change({ type: "recoverShards", shards, revision, survivor, position: best.position, skip });
     }
@@ -177,14 +180,23 @@ function absentNames(admin: AdminContext, shard: number): string {
   return absent.length === 0 ? "its old machines" : absent.map(nameOf).join(", ");
 }
 
+/** Returns what is wrong with the jump of ONLYUP counters. The first shard has the rules of all. */
+function problemOfRequest({ node, topology }: AdminContext, { skip }: RecoverShardRequest): string | undefined {
+  if (typeof skip === "object" && topology.featureLevel < version2Level)
+    return "--skip takes no prefix until the upgrade is finished (quipu cluster upgrade --finish). Pass one number";
+  return problemOfSkip(skip ?? {}, onlyUpPrefixes(node.machine));
+}
+
 /** Tells the operator what the recovery would do. */
 function lossText(
   admin: AdminContext,
-  { shard, skip }: RecoverShardRequest,
+  request: RecoverShardRequest,
   shards: readonly number[],
   copy: MemberCopy,
 ): string {
+  const { shard } = request;
   const { member, position, timeMs, transactions } = copy;
+  const problem = problemOfRequest(admin, request);
   const [name, absent] = [admin.nameOf(nodeOf(member)), absentNames(admin, shard)];
   const { map, state } = admin.topology;
   const [merge, { split }] = [map?.mergeOf(shard), state.placementOf(shard)];
@@ -197,7 +209,8 @@ function lossText(
     `shard ${shard} has no majority. Its best copy is on ${name} and ends at position ${position}${time}. If you recover from that copy:`,
     `- Lost: every later write that was acknowledged without ${name}, along with its idempotency key.`,
     `- Partly applied: later cross-shard transactions and holds, which the other shards keep.${open}`,
-    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and ONLYUP counters jump by ${skip} (--skip), at most to their maximum.`,
+    `- Its sessions and locks end. Versions and fencing tokens jump ahead, and ONLYUP counters jump by --skip, at most to their maximum.`,
+    ...(problem === undefined ? [] : [`- ${problem}.`]),
     ...shards.slice(1).map((child) => `- The same applies to shard ${child}, which is split from it.`),
     ...(split === undefined ? [] : ["- Its split is canceled."]),
     ...(merge?.phase === "copying" ? [`- It cancels ${ofMerge}.`] : []),

@@ -2,7 +2,9 @@
  * The operations of a standby cluster and its primary. The runtime of a standby and the primary's watch for a promotion
  * answer them first, so they get here only if they do not apply.
  */
+import type { Skip } from "@quipu/state";
 import { z } from "zod";
+import { skipSchema } from "../topology/placement.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminOperation } from "./operation.ts";
 
@@ -14,11 +16,15 @@ function refuseAsPrimary(): never {
 export interface PromoteStandbyRequest {
   readonly type: "promoteStandby";
   readonly force: boolean;
+  /** The operator's confirmation, without which a primary cluster that does not answer is not replaced. */
+  readonly isPrimaryStopped?: boolean | undefined;
+  /** How far ONLYUP counters jump ahead if changes may be lost. It is then required if there are such rules. */
+  readonly skip?: Skip | undefined;
 }
 
 export const promoteStandby: AdminOperation<PromoteStandbyRequest> = {
   type: "promoteStandby",
-  fields: { force: z.boolean() },
+  fields: { force: z.boolean(), isPrimaryStopped: z.boolean().optional(), skip: skipSchema.optional() },
   runsOn: ["cluster", "datastore", "single"],
   run: refuseAsPrimary,
 };

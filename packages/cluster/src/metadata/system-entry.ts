@@ -53,7 +53,7 @@ export class SystemEntry<T> {
         watches: isPresent ? [{ ...at, version: positionOf(outcome.items[1]) }] : [],
         conditions: isPresent ? [] : [{ type: "exists", expected: false, ...at }],
         atomicity: isPresent ? "each" : "all",
-        operations: [this.#set(next)],
+        operations: [this.replacement(next)],
       });
       const result = answer.type === "array" ? answer.items[0] : answer;
       if (result?.type === "error") this.#throwIfNoRoom(result.code);
@@ -70,7 +70,8 @@ export class SystemEntry<T> {
       throw new QuipuError(code, `${start}: the first shard is full; delete keys, or split it`);
   }
 
-  #set(value: T): Operation {
+  /** Returns the operation that stores this document, whatever is there. */
+  replacement(value: T): Operation {
     const bytes = new TextEncoder().encode(JSON.stringify(value));
     const on = { database: systemDatabase, key: this.#key, value: bytes } as const;
     return { type: "set", ...on, condition: "always", returnPrevious: false, expiry: { type: "clear" } };

@@ -5,6 +5,7 @@
 import { type Configuration, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
 import { nodeNumberMax } from "@quipu/core";
 import { slotCount, SlotSet } from "@quipu/routing";
+import type { Skip } from "@quipu/state";
 import { z } from "zod";
 
 const phases = ["everywhere", "copying", "releasing", "placed"] as const;
@@ -65,8 +66,8 @@ export interface RecoveryRequest {
   readonly survivor: MemberId;
   /** The new state is at this position or a later one, which no earlier state of the shard has. */
   readonly jumpsTo: number;
-  /** The amount by which ONLYUP counters jump ahead. */
-  readonly skip: number;
+  /** How far ONLYUP counters jump ahead. Amounts by prefix need feature level 3. */
+  readonly skip: Skip;
 }
 
 /** Identifies a configuration of a group, by the group's number and the log index of the configuration. */
@@ -142,6 +143,12 @@ export function awaitsReplicas(placement: Placement): boolean {
 }
 
 const count = z.number().int().min(0);
+/** The most prefixes in a skip: one for each rule. */
+const skipPrefixesMax = 1_000;
+export const skipSchema: z.ZodType<Skip, Skip> = z.union([
+  count,
+  z.record(z.string(), count).refine((amounts) => Object.keys(amounts).length <= skipPrefixesMax),
+]);
 const nodeList = z.array(count.min(1).max(nodeNumberMax)).default([]);
 const slot = count.max(slotCount - 1);
 const storedSchema = z.object({
@@ -153,7 +160,7 @@ const storedSchema = z.object({
   origin: nodeList,
   split: z.object({ leaving: z.array(z.tuple([slot, slot])), isPlanned: z.boolean() }).optional(),
   recovery: z
-    .object({ survivor: count.transform((member) => member as MemberId), jumpsTo: count, skip: count })
+    .object({ survivor: count.transform((member) => member as MemberId), jumpsTo: count, skip: skipSchema })
     .optional(),
   recoveredAt: count.optional(),
   highestUnusableGroup: count.default(0),

@@ -12,6 +12,7 @@ import { type MemberId, nodeOf } from "@quipu/consensus";
 import { lsn } from "@quipu/core";
 import { type Chain, encodeGroupParameters } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
+import type { Skip } from "@quipu/state";
 import { newestBaseOf } from "./chain-changes.ts";
 import { firstPositionAbove } from "./log-beginning.ts";
 import { isDeparting, nodeNumbered } from "./node-registry.ts";
@@ -27,7 +28,7 @@ export interface RecoverShards {
   readonly survivor: MemberId;
   /** The last position of the survivor's copy. */
   readonly position: number;
-  readonly skip: number;
+  readonly skip: Skip;
 }
 
 export interface FinishRecovery {

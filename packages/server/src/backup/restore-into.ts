@@ -14,7 +14,7 @@ import { NodeDisk } from "@quipu/platform/ports/node-disk";
 
 export interface RestoreIntoOptions extends Pick<
   RestoreBackupOptions,
-  "skip" | "isComplete" | "onSystemState" | "acceptsDivergence" | "warn"
+  "skip" | "mayRaiseLevel" | "isComplete" | "prepareSystem" | "acceptsDivergence" | "warn"
 > {
   readonly data: string;
   /** The number of shards of the new cluster. The default is that of the backup. */
@@ -22,11 +22,11 @@ export interface RestoreIntoOptions extends Pick<
 }
 
 export function restoreInto(
-  { data, skip, isComplete, shards: shardCount, onSystemState, acceptsDivergence, warn }: RestoreIntoOptions,
+  { data, shards: shardCount, ...rest }: RestoreIntoOptions,
   backup: StoredBackup,
   later: readonly LaterBackup[] = [],
 ): Promise<RestoreReport> {
-  const options = { backup, clock: new NodeClock(), skip, isComplete, later, onSystemState, acceptsDivergence, warn };
+  const options = { ...rest, backup, clock: new NodeClock(), later };
   return fillDirectory(data, (ports) =>
     restoreBackup({ ...ports, ...options, ...(shardCount !== undefined && { shardCount }) }),
   );

@@ -195,7 +195,7 @@ class StandbyRuntime implements NodeRuntime {
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {
     if (this.#promoted !== undefined) return await this.#promoted.operate(request);
     if (request.type !== "promoteStandby") throw this.#standby.readOnly();
-    return { text: await this.#standby.promote(request.force) };
+    return { text: await this.#standby.promote(request) };
   }
 
   get handler(): RequestHandler {

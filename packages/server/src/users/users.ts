@@ -16,7 +16,7 @@ import {
   type RequestHandler,
   longRestMs,
 } from "@quipu/shard";
-import { type CounterMachine, type StateResource, stateResources } from "@quipu/state";
+import { type CounterMachine, type Operation, type StateResource, stateResources } from "@quipu/state";
 import { z } from "zod";
 import { type UserLimits, userLimitsSchema } from "../common/user-limits.ts";
 import { adminName, allRights, everyone, type Limited, type Rights, User } from "./rights.ts";
@@ -73,6 +73,11 @@ const entry = new SystemEntry<readonly StoredUser[]>("users", z.array(storedUser
 /** Returns the users in a state of the first shard. */
 export function usersIn(machine: CounterMachine): readonly UserAccess[] {
   return entry.knownTo(machine) ?? [];
+}
+
+/** Returns the change to a state of the first shard that disables all users, until each gets a new token. */
+export function revokingAllTokens(machine: CounterMachine): Operation {
+  return entry.replacement((entry.knownTo(machine) ?? []).map((user) => ({ ...user, tokenHashes: [] })));
 }
 
 /** The interval between checks for changed users. Including replication, a change takes effect well within a second. */

@@ -122,7 +122,7 @@ export class Standbys {
   async #switchOver(server: StandbyServer): Promise<number | undefined> {
     if (server.standby?.follower === undefined) return undefined;
     this.#maySwitchOver = false;
-    const text = await server.standby.promote(true).catch((error: unknown) => this.#refused(error));
+    const text = await server.standby.promote({ force: true }).catch((error: unknown) => this.#refused(error));
     const isComplete = text?.includes("every write up to now") === true;
     if (isComplete) {
       await served(server);
@@ -166,7 +166,8 @@ export class Standbys {
   /** Repeats the operator's request until the standby has accepted it. */
   async #promote(server: StandbyServer): Promise<SpareNode> {
     const { clock } = server.machine;
-    while (!server.isPromoted && !(await this.#succeeds(server.standby?.promote(false)))) await sleep(clock, pollMs);
+    const failover = { force: false, isPrimaryStopped: true, skip: 1_000 };
+    while (!server.isPromoted && !(await this.#succeeds(server.standby?.promote(failover)))) await sleep(clock, pollMs);
     return await served(server);
   }
 
