@@ -9,7 +9,7 @@ import { type Bench, bytes } from "./bench.ts";
 import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
 import { grant, hold, partOf, release, settle, windowRule } from "./support/hold-commands.ts";
-import { add, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
+import { add, finish, prepare, set, ShardBench } from "./transactions/shard-bench.ts";
 
 /** Returns the steps of a command, and the number of integers that were decoded for it. */
 function costOf(bench: Bench, operation: Operation): { steps: number; decoded: number } {
@@ -69,6 +69,7 @@ test("a hold that a transaction settles across the end of a period has ended in 
   for (const bench of [direct, prepared]) bench.tick(2);
   prepared.step(finish(1, true));
   direct.run(settle("job"));
+  for (const bench of [direct, prepared]) bench.tick(1);
   for (let period = 0; period < 4; period++) {
     expect(windowsOf(prepared, "u")).toEqual(windowsOf(direct, "u"));
     for (const bench of [direct, prepared]) bench.tick(1_000);
@@ -110,4 +111,26 @@ test("a rollback brings back grants without decoding them", () => {
   expect(costOf(bench, { type: "runScript", ...failing }).decoded).toBeLessThan(100);
   bench.tick(1_049);
   expect(bench.get("c")).toBe("50");
+});
+
+test("a text is refused for grants that have not started without decoding them, also after a rollback", () => {
+  const bench = new ShardBench();
+  for (let at = 0; at < 100; at++) bench.run(grant("c", `g${at}`, 1, null, 2_000));
+  bench.run({ type: "runScript", ...scriptOf("redis.call('DEL', KEYS[1]) error()", ["c"]) });
+  using decode = vi.spyOn(ByteReader.prototype, "varint");
+  expect(bench.run(set("c", "text"))).toBe("NOT_AN_INTEGER");
+  expect(decode.mock.calls.length).toBeLessThan(100);
+});
+
+test.each([
+  [2, 0, 1_000],
+  [3, 2_500, 7_000],
+])("at feature level %i, the most grants and the largest hold cost %i to %i steps", (level, least, most) => {
+  const bench = Object.assign(new ShardBench(), { level });
+  for (let at = 0; at < 199; at++) bench.run(grant("c", `payment-${at}`, 1_000_000, 2_000_000));
+  bench.run(hold("job", 9_000, Object.fromEntries(Array.from({ length: 128 }, (_, at) => [`use:{acme}:${at}`, 1]))));
+  for (const operation of [grant("c", "last", 1, null), settle("job")]) {
+    const { steps } = costOf(bench, operation);
+    expect(steps > least && steps < most, `${steps} steps`).toBe(true);
+  }
 });

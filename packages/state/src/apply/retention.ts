@@ -49,15 +49,16 @@ export function namedKeys(operations: readonly Operation[]): readonly KeyName[] 
 }
 
 /** Returns the counters of the holds that the operations settle in full, as far as the steps of the request reach. */
-export function heldKeys({ holds, budget }: State, operations: readonly Operation[]): readonly KeyName[] {
+export function heldKeys(state: State, operations: readonly Operation[]): readonly KeyName[] {
+  const { holds, budget } = state;
   let stepsLeft = budget.left;
   return operations.flatMap((operation) => {
     if (operation.type !== "settle" || operation.amounts !== null) return [];
     const { database } = operation;
     const hold = holds.lookUp(database, operation.key);
-    if (hold === undefined || hold.contentBytes === 0 || stepsOfHold(hold) > stepsLeft) return [];
-    stepsLeft -= stepsOfHold(hold);
-    budget.worked(stepsOfHold(hold));
+    if (hold === undefined || hold.contentBytes === 0 || stepsOfHold(state, hold) > stepsLeft) return [];
+    stepsLeft -= stepsOfHold(state, hold);
+    budget.worked(stepsOfHold(state, hold));
     return hold.content().amounts.map(({ key }) => ({ database, key }));
   });
 }

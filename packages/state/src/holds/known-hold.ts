@@ -1,5 +1,6 @@
 /** Finds the hold that a command names, and builds the errors of commands on holds. */
 import { keySlot } from "@quipu/routing";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import {
@@ -47,11 +48,9 @@ export function isAsAssumed(
 
 /** The content size in bytes up to which a hold costs no steps. Holds with a few counters are below it. */
 const smallContentBytesMax = 256;
-/**
- * The most steps charged for the counters of a hold, besides those for long keys. A full batch of the SDK has enough
- * steps for each of its holds.
- */
-const counterStepsMax = 600;
+/** The most steps charged for the counters of a hold, besides those for long keys: the time for the most counters. */
+const counterStepsMax = 6_000;
+const counterStepsMaxOfVersion1 = 600;
 /** The content of a full hold with keys of usual length. Longer keys cost more, because each is hashed several times. */
 const usualContentBytesMax = 8_192;
 
@@ -61,20 +60,24 @@ export function isLargeHold({ contentBytes }: FoundHold): boolean {
 }
 
 /** About the most steps that {@link spendOnHold} charges. */
-export const holdStepsMax = 36_000;
+export const holdStepsMax = 42_000;
 
 /**
  * Charges the steps for a hold's counters. Call it before a command visits counters that it does not name. Throws
  * OutOfSteps.
  */
-export function spendOnHold({ budget }: State, hold: FoundHold): void {
-  budget.spend(stepsOfHold(hold));
+export function spendOnHold(state: State, hold: FoundHold): void {
+  state.budget.spend(stepsOfHold(state, hold));
 }
 
-export function stepsOfHold({ contentBytes: bytes }: FoundHold): number {
+export function stepsOfHold({ featureLevel }: State, { contentBytes: bytes }: FoundHold): number {
   if (bytes <= smallContentBytesMax) return 0;
   const ofLongKeys = Math.max(0, bytes - usualContentBytesMax) >> 2;
-  return Math.min(bytes >> 1, counterStepsMax) + (bytes >> 5) + ofLongKeys;
+  const ofCounters =
+    featureLevel < version2Level
+      ? Math.min(bytes >> 1, counterStepsMaxOfVersion1)
+      : Math.min(2 * bytes, counterStepsMax);
+  return ofCounters + (bytes >> 5) + ofLongKeys;
 }
 
 export interface MayBeInBatch {

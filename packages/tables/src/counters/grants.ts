@@ -8,6 +8,7 @@
  */
 import { type Int64, int64Max, int64Saturate } from "@quipu/core";
 import { type BoundEnd, maximumEnd, minimumEnd, type StoredGrants } from "../common/counter-entry.ts";
+import { version2Level } from "../common/feature-level.ts";
 import type { ContentHash } from "../common/hash.ts";
 import { keepImported } from "../merge/merge-table.ts";
 import type { EffectiveRule } from "../rules/rule-set.ts";
@@ -39,6 +40,12 @@ export interface Credit {
   readonly grants: readonly Grant[];
 }
 
+/** What follows from a list without closed grants, whatever is held. */
+export interface GrantSummary {
+  readonly dueMs: number;
+  readonly hasWaiting: boolean;
+}
+
 /** The parts of the counter table that this module uses. */
 interface Counters {
   readonly held: HeldTotals;
@@ -54,11 +61,14 @@ interface Counters {
 const fieldSpendable = 0;
 /** The {@link Grant.closedAt} of the last closed grant that is still held, or 0. */
 const fieldLastClosed = 1;
+/** 1 if a grant has not started. */
+const fieldIsWaiting = 2;
 /** Ending a grant takes as long as ending this many keys, and once more for each {@link costBytes} of the list. */
 const endCost = 2;
 const costBytes = 32;
-/** A list costs a step for two bytes, up to this number. So a full batch of the SDK has the steps for all its lists. */
-export const listStepsMax = 900;
+/** A list costs a step for two bytes, up to this number, which is the time for the most grants. */
+export const listStepsMax = 4_000;
+const listStepsMaxOfVersion1 = 900;
 const freeStepsMax = 64;
 
 /** The grants of all counters, by id. A counter without any takes no memory here. */
@@ -77,12 +87,14 @@ export class CounterGrants {
   /** False if {@link CounterGrants.stepsOf} is 0 for all counters with an ended grant. */
   mayCostSteps = false;
   readonly #counters: Counters;
+  readonly #shard: { readonly featureLevel: number };
   readonly #lists = new ByteColumn();
-  readonly #fields = new Float64Column(2);
+  readonly #fields = new Float64Column(3);
   /** By counter and {@link HeldAmount.afterGrant}: the sum of the holds that came too late for an ended grant. */
   readonly #lateHolds = new IdMap<Map<number, bigint>>();
 
-  constructor(counters: Counters, order: KeyOrder) {
+  constructor(counters: Counters, order: KeyOrder, shard: { readonly featureLevel: number }) {
+    this.#shard = shard;
     this.#counters = counters;
     this.expiry = new ExpiryHeap(order);
   }
@@ -104,8 +116,8 @@ export class CounterGrants {
 
   /** True if something is left of a grant of the counter. */
   has(id: number): boolean {
-    if (this.#fields.get(id, fieldSpendable) > 0 || this.lastClosed(id) > 0) return true;
-    return this.bytesOf(id) > 0 && decodeGrants(this.#lists.get(id, fromSlab)).some(isWaiting);
+    const fields = this.#fields;
+    return fields.get(id, fieldSpendable) > 0 || this.lastClosed(id) > 0 || fields.get(id, fieldIsWaiting) > 0;
   }
 
   lastClosed(id: number): number {
@@ -117,31 +129,29 @@ export class CounterGrants {
     return this.lastClosed(id) > afterGrant;
   }
 
-  /**
-   * Returns the time at which the counter is due, unless that depends on its holds. With it, a rollback brings the list
-   * back without decoding it, which no request has paid for.
-   */
-  knownDueMs(id: number): number | undefined {
+  /** With the summary, a rollback brings the list back without decoding it, which no request has paid for. */
+  summaryOf(id: number): GrantSummary | undefined {
     if (this.bytesOf(id) === 0 || this.lastClosed(id) > 0) return undefined;
     const dueMs = this.expiry.timeOf(id);
-    return dueMs < 0 ? Infinity : dueMs;
+    return { dueMs: dueMs < 0 ? Infinity : dueMs, hasWaiting: this.#fields.get(id, fieldIsWaiting) > 0 };
   }
 
   /** Only for {@link KeyStore.setGrants}, which tracks the change. */
-  set(id: number, stored: StoredGrants | null, knownDueMs?: number): void {
+  set(id: number, stored: StoredGrants | null, summary?: GrantSummary): void {
     // A rollback usually brings back the very list that is stored.
     if (stored !== null && this.get(id)?.list === stored.list)
       return this.#fields.set(id, stored.spendable, fieldSpendable);
     if (this.bytesOf(id) > 0) this.#lists.delete(id);
     if (stored !== null) this.#lists.set(id, stored.list);
-    const grants = stored === null || knownDueMs !== undefined ? [] : decodeGrants(stored.list);
+    const grants = stored === null || summary !== undefined ? [] : decodeGrants(stored.list);
     this.wasUsed = true;
     this.#fields.ensure(id);
     this.#fields.set(id, stored?.spendable ?? 0, fieldSpendable);
     this.#fields.set(id, grants.findLast((grant) => isClosed(grant) && grant.left > 0)?.closedAt ?? 0, fieldLastClosed);
+    this.#fields.set(id, Number(summary?.hasWaiting ?? grants.some(isWaiting)), fieldIsWaiting);
     this.#noteSteps(id);
-    if (knownDueMs === undefined) this.#schedule(id, grants);
-    else this.#setDue(id, knownDueMs);
+    if (summary === undefined) this.#schedule(id, grants);
+    else this.#setDue(id, summary.dueMs);
   }
 
   #noteSteps(id: number): void {
@@ -266,7 +276,8 @@ export class CounterGrants {
 
   /** Returns the steps (budget.ts) to read and write the grants of a counter. A few grants are free. */
   stepsOf(id: number): number {
-    const steps = Math.min(this.bytesOf(id) >> 1, listStepsMax) + 8 * (this.#lateHolds.get(id)?.size ?? 0);
+    const most = this.#shard.featureLevel < version2Level ? listStepsMaxOfVersion1 : listStepsMax;
+    const steps = Math.min(this.bytesOf(id) >> 1, most) + 8 * (this.#lateHolds.get(id)?.size ?? 0);
     return steps <= freeStepsMax ? 0 : steps;
   }
 

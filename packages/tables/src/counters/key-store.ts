@@ -72,7 +72,7 @@ import { ClosedWindows } from "./closed-windows.ts";
 import { hashCounter } from "./counter-hash.ts";
 import { addCounterSizes, ExpiryMeans, setDatabaseSizes, sizeOf } from "./counter-sizes.ts";
 import { endCounter } from "./end-counter.ts";
-import { CounterGrants } from "./grants.ts";
+import { CounterGrants, type GrantSummary } from "./grants.ts";
 import { HeldCounters, type HeldKey, HeldNames, HeldTotals, OutlivingHolds, ReservedSums } from "./held-counters.ts";
 import { KeyLists } from "./key-lists.ts";
 import type { Lookahead } from "./lookahead.ts";
@@ -93,8 +93,7 @@ export interface CounterImage {
   readonly content: CounterContent;
   /** Null if the entry is a counter or a string. */
   readonly link: HashLink | null;
-  /** See {@link CounterGrants.knownDueMs}. */
-  readonly grantsDueMs?: number | undefined;
+  readonly grantSummary?: GrantSummary | undefined;
 }
 
 export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
@@ -151,7 +150,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.tracker = new ChangeTracker(this, sum);
     this.collections = new Collections(this.#words);
     this.fields = new HashFields(this, this.#table);
-    this.grants = new CounterGrants(this, this.#table);
+    this.grants = new CounterGrants(this, this.#table, shard);
     this.periods = new Periods(this, this.#table);
     this.windows = new ClosedWindows(this, shard);
     this.outliving = new OutlivingHolds(seed);
@@ -332,7 +331,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   /** Returns the current content of the entry, or null if it is not live. */
   image(id: number): CounterImage | null {
     if (!this.isPresent(id)) return null;
-    return { content: this.content(id), link: this.fields.linkOf(id), grantsDueMs: this.grants.knownDueMs(id) };
+    return { content: this.content(id), link: this.fields.linkOf(id), grantSummary: this.grants.summaryOf(id) };
   }
 
   /** Removes the entry if it is live, and nothing with it: no fields of a hash, and no hash of a last field. */
@@ -347,7 +346,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
    * Restores the entry from its image, and changes no other entry. If it is live, it must not have been removed since
    * the image was taken.
    */
-  restore(id: number, { content, link, grantsDueMs }: CounterImage): void {
+  restore(id: number, { content, link, grantSummary }: CounterImage): void {
     if (!this.isPresent(id)) {
       this.#makeLive(id, this.database(id), this.slot(id), this.keyLength(id));
       if (link !== null) this.fields.attach(id, link);
@@ -357,7 +356,7 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.fields.setOrdinal(id, content.ordinal);
     if (this.expiresAt(id) !== content.expiresAtMs) this.setExpiry(id, content.expiresAtMs);
     this.setWarned(id, content.warned);
-    this.setGrants(id, content.grants, grantsDueMs);
+    this.setGrants(id, content.grants, grantSummary);
     // The mark does not change while holds are open.
     if (this.#held.holds(id) === 0) this.setHeldMark(id, content.heldMark);
   }
@@ -502,13 +501,13 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
   }
 
   /** Replaces the grants of an integer. Call it after a write of the value, which spends the earlier ones. */
-  setGrants(id: number, grants: StoredGrants | null, dueMs?: number): void {
+  setGrants(id: number, grants: StoredGrants | null, summary?: GrantSummary): void {
     if (grants === null && !this.#hasGrants(id)) return;
     this.tracker.beforeChange(id);
     this.#addBytes(this.database(id), (grants?.list.length ?? 0) - this.grants.bytesOf(id));
     const flags = this.#words.word(id, fieldFlags);
     this.#words.setWord(id, fieldFlags, grants === null ? flags & ~hasGrants : flags | hasGrants);
-    this.grants.set(id, grants, dueMs);
+    this.grants.set(id, grants, summary);
   }
 
   /** Sets the type and the packed content of an entry whose value is `collectionValue`. */
