@@ -141,7 +141,7 @@ describe("an adoption", () => {
     const [original, before] = [site.datastore, await rootOf(site.datastore)];
     const token = site.host(1).up.machine.highestToken;
     site.datastore = original.copy("dump");
-    await expect(site.startEach(2)).rejects.toThrow("To run the copy as a new cluster: quipu datastore adopt");
+    await expect(site.startEach(2)).rejects.toThrow("Otherwise, make it a new cluster: quipu datastore adopt");
     const { cluster, adopted } = await site.adopt();
     expect(adopted).toBe(before.cluster);
     expect((await rootOf(site.datastore)).secret).not.toBe(before.secret);

@@ -96,23 +96,53 @@ describe("a running node", () => {
   });
 });
 
-test("a node that starts with the marks of its last run marks a rewound datastore", async () => {
-  const site = new Site(2);
-  const server = (site.datastore = site.newDatastore(true));
+function marksInMemory(): MarkStore {
   const kept = new Map<string, Mark>();
-  const marks: MarkStore = {
+  return {
     ...{ load: (log) => kept.get(log), keep: (log, mark) => void kept.set(log, mark) },
     ...{ remove: (log) => void kept.delete(log), close: () => undefined },
   };
-  site.wrap = (service, host) => (host === 1 ? Object.assign(service, { marks }) : service);
-  await site.startEach(1);
-  const snapshot = server.copy();
-  await site.addTo(1, "k");
-  await site.stop(1);
-  server.replaceBy(snapshot);
-  await expect(site.startEach(1)).rejects.toThrow("lost batch");
-  expect(await site.ending(1)).toMatch(wentBack);
-  await expect(site.startEach(2)).rejects.toThrow(wentBack);
+}
+
+describe.each([true, false])("chained: %s", (chained) => {
+  test.each([0, 2])("a node with the marks of its last run notices a rewind, after %i other runs", async (runs) => {
+    const site = new Site(2);
+    const server = (site.datastore = site.newDatastore(chained));
+    site.marksByHost.set(1, marksInMemory());
+    await site.startEach(1);
+    await site.stop(1);
+    const snapshot = server.copy();
+    await site.startEach(1);
+    await site.addTo(1, "k");
+    await site.stop(1);
+    server.replaceBy(snapshot);
+    for (let starts = 0; starts < runs; starts++) {
+      await site.startEach(2);
+      await site.addTo(2, "k", 2);
+      await site.stop(2);
+    }
+    await expect(site.startEach(1)).rejects.toThrow(/lost batch|knows batch/);
+    expect(await site.ending(1)).toMatch(wentBack);
+    await expect(site.startEach(2)).rejects.toThrow(wentBack);
+  });
+
+  test("a node that was cut off notices a rewind, although the logs have grown beyond what it knows", async () => {
+    const site = new Site(2);
+    const server = (site.datastore = site.newDatastore(chained));
+    await site.startEach(1);
+    await site.addTo(1, "k");
+    const snapshot = server.copy();
+    await site.addTo(1, "k");
+    server.isDown = true;
+    site.datastore = snapshot;
+    site.host(1).isCut = true;
+    await site.startEach(2);
+    await site.addTo(2, "k", 2);
+    site.lose(2);
+    server.replaceBy(snapshot);
+    server.isDown = false;
+    expect(await site.ending(1)).toMatch(wentBack);
+  });
 });
 
 test("a node of a physical copy gets no link to the original, although that has a node with its name and number", async () => {

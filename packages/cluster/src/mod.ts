@@ -22,12 +22,14 @@ export type { Datastore } from "./datastore/datastore.ts";
 export {
   checkImport,
   reserveImport,
+  resetSecret,
   importCluster,
   type ImportOptions,
   replaceCluster,
   requireRoom,
   type ShardStates,
 } from "./datastore/import.ts";
+export { confirmOriginal } from "./datastore/identity.ts";
 export { foundCluster } from "./datastore/root.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";
 export { defaultMembershipSettings, Evicted, MustRejoin } from "./datastore/membership.ts";

@@ -1,7 +1,7 @@
 /** Logs, registers and blobs on etcd, under one key prefix. */
 import { crc32 } from "node:zlib";
 import { QuipuError, requireSupported } from "@quipu/core";
-import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
+import type { BlobStore, ExternalLog, ExternalService, ServiceSite, MetadataStore } from "@quipu/log";
 import { EtcdClient } from "./client.ts";
 import { checkHead, EtcdLog, headNote } from "./log.ts";
 import {
@@ -89,7 +89,11 @@ class Service implements EtcdService {
     return this.#upkeep.requireChoice();
   }
 
-  /** A restored snapshot has another cluster id, and copied keys have other revisions. */
+  site(): Promise<ServiceSite> {
+    return Promise.resolve({ addresses: this.#settings.endpoints.map((each) => each.replace(/^\w+:\/\//, "")) });
+  }
+
+  /** Copied keys have other revisions. A restored snapshot has another cluster id only if its peer URLs or token differ. */
   async fingerprint(): Promise<string> {
     await this.#isOurs();
     const key = `${this.#settings.prefix}format`;

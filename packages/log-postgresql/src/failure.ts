@@ -48,7 +48,8 @@ const advice: Readonly<Record<string, string>> = {
   "25006":
     "use the address of the primary, or turn default_transaction_read_only off; a full disk may have turned it on",
   "53100": "give the database more disk space; writes will then resume",
-  "55000": "wait for the dump to finish loading; its last step is REFRESH MATERIALIZED VIEW",
+  "55000":
+    "wait for the dump to finish loading; its last step is REFRESH MATERIALIZED VIEW. After a move by logical replication, run quipu datastore confirm",
   "53300": "each node needs five connections: raise the limit, or use PgBouncer",
 };
 

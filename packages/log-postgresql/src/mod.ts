@@ -4,7 +4,6 @@
  */
 export { type Connection, type ConnectionSettings, endpointOf, openConnection } from "./connection.ts";
 export { connectFailure } from "./failure.ts";
-export { LogMarks } from "./log-marks.ts";
 export type { PostgresqlOptions, PostgresqlServer, Replication, SslMode } from "./options.ts";
 export { privateSql } from "./privileges.ts";
 export { type PostgresqlService, postgresqlService } from "./service.ts";

@@ -45,6 +45,8 @@ export interface PostgresqlOptions {
   /** The minimum time from a deletion to the vacuum that frees its space. Default: 5 s. */
   readonly vacuumDelayMs?: number;
   readonly marks?: MarkStore;
+  /** True if the operator says that the storage below the server is replicated. SQL does not show that. */
+  readonly isStorageReplicated?: boolean | undefined;
   /** Called with the first head of a log, and whenever the server gains or loses its synchronous standby. */
   readonly onReplication?: (replication: Replication) => void;
 }
@@ -52,6 +54,6 @@ export interface PostgresqlOptions {
 /** What is known about the copies of a commit, for operators. */
 export interface Replication {
   readonly text: string;
-  /** True if nothing suggests that there is a second copy. */
+  /** True unless a second copy is known to exist. */
   readonly isWarning: boolean;
 }

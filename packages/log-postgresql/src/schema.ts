@@ -41,15 +41,24 @@ export async function claimSchema(client: PostgresqlClient, tables: Tables): Pro
   return providers.find(([role]) => found.roles.includes(role))?.[1];
 }
 
-export function replicationOf(hasStandby: boolean, provider: string | undefined): Replication {
+/** True unless the schema is missing or empty. It creates nothing. */
+export async function hasTables(client: PostgresqlClient, tables: Tables): Promise<boolean> {
+  return (await readSchema(client, tables)).tables.length > 0;
+}
+
+export function replicationOf(
+  hasStandby: boolean,
+  isStorageReplicated: boolean,
+  provider: string | undefined,
+): Replication {
   if (hasStandby) return { isWarning: false, text: "Each write is stored on PostgreSQL and on a synchronous standby." };
-  if (provider !== undefined) {
-    const text = `PostgreSQL appears to be running on ${provider}. Quipu cannot see whether the provider replicates its storage, so check that high availability is enabled.`;
-    return { isWarning: false, text };
-  }
+  if (isStorageReplicated)
+    return { isWarning: false, text: "The storage of PostgreSQL is replicated, according to --datastore-replicated." };
   const text =
-    "PostgreSQL has no synchronous standby (synchronous_standby_names is empty). Unless its storage is replicated, each write is on only one disk.";
-  return { isWarning: true, text };
+    provider === undefined
+      ? "PostgreSQL has no synchronous standby (synchronous_standby_names is empty). Unless its storage is replicated, each write is on only one disk."
+      : `PostgreSQL appears to be running on ${provider}. Unless high availability is enabled there, each write may be on only one disk.`;
+  return { isWarning: true, text: `${text} If it is, confirm that with --datastore-replicated.` };
 }
 
 async function readSchema(client: PostgresqlClient, { schema }: Tables): Promise<SchemaRow> {

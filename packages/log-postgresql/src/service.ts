@@ -1,13 +1,14 @@
 /** Logs, registers and blobs in one schema of a PostgreSQL database. */
 import { randomBytes } from "node:crypto";
 import { invariant, QuipuError } from "@quipu/core";
-import type { BlobStore, ExternalLog, ExternalService, MetadataStore } from "@quipu/log";
+import type { BlobStore, ExternalLog, ExternalService, MetadataStore, ServiceSite } from "@quipu/log";
 import pg from "pg";
 import { type FromServer, PostgresqlClient } from "./client.ts";
 import { chainBytes, PostgresqlLog } from "./log.ts";
 import { type LogStatements, logStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
-import { claimSchema, replicationOf } from "./schema.ts";
+import { claimSchema, hasTables, replicationOf } from "./schema.ts";
+import { readSite } from "./site.ts";
 import { confirmed, isDurable, type Tables, tablesIn } from "./tables.ts";
 import { Vacuum } from "./vacuum.ts";
 
@@ -28,6 +29,7 @@ export function postgresqlService(options: PostgresqlOptions): PostgresqlService
 
 class Service implements PostgresqlService {
   readonly engine = "postgresql";
+  readonly hasChains = true;
   readonly description: string;
   readonly valueBytesMax: number;
   readonly registers: MetadataStore;
@@ -55,7 +57,8 @@ class Service implements PostgresqlService {
     this.#vacuum = new Vacuum(options, this.#tables);
     this.description = `postgresql ${this.#client.where}, schema ${schema}`;
     this.valueBytesMax = valueBytesMax;
-    const values = { client: this.#client, tables: this.#tables, valueBytesMax, ready: () => this.#isOurs() };
+    const schemaChecks = { ready: () => this.#isOurs(), isEmpty: () => this.#isEmpty() };
+    const values = { client: this.#client, tables: this.#tables, valueBytesMax, ...schemaChecks };
     this.registers = registersOn(values);
     this.blobs = blobsOn(values, this.#vacuum);
   }
@@ -72,8 +75,22 @@ class Service implements PostgresqlService {
     return row.value;
   }
 
-  async listLogs(): Promise<readonly string[]> {
+  /** A copy of the schema without its data, as for logical replication, leaves the view empty. */
+  async restoreFingerprint(): Promise<void> {
     await this.#isOurs();
+    const { fingerprint } = this.#tables;
+    const text = "SELECT relispopulated FROM pg_class WHERE oid = $1::regclass";
+    const [row] = await this.#client.run<{ readonly relispopulated: boolean }>("read", text, [fingerprint]);
+    if (row?.relispopulated === false) await this.#client.run("write", `REFRESH MATERIALIZED VIEW ${fingerprint}`, []);
+  }
+
+  async site(): Promise<ServiceSite> {
+    await this.#isOurs();
+    return await readSite(this.#client, this.#tables);
+  }
+
+  async listLogs(): Promise<readonly string[]> {
+    if (await this.#isEmpty()) return [];
     const text = `SELECT s.*, l.log AS name ${one} ${this.#tables.logs} l ON true ORDER BY l.log`;
     return namesOf(await this.#client.run<NameRow>("read", text, []));
   }
@@ -111,13 +128,11 @@ class Service implements PostgresqlService {
     const allGone = `WITH gone AS (DELETE FROM ${logs} WHERE log = $1) ${batchesGone}`;
     for (const text of [allGone, batchesGone]) await this.#client.run("write", text, [checkedName(log)]);
     this.#vacuum.request();
-    this.#options.marks?.remove(log);
   }
 
   close(): Promise<void> {
     this.#client.close();
     this.#vacuum.close();
-    this.#options.marks?.close();
     return Promise.resolve();
   }
 
@@ -130,6 +145,13 @@ class Service implements PostgresqlService {
     return this.#ready;
   }
 
+  /** Like {@link #isOurs}, but leaves an empty schema alone: a node that waits at a mistyped one writes nothing. */
+  async #isEmpty(): Promise<boolean> {
+    if (this.#ready === undefined && !(await hasTables(this.#client, this.#tables))) return true;
+    await this.#isOurs();
+    return false;
+  }
+
   async #claim(): Promise<void> {
     this.#provider = await claimSchema(this.#client, this.#tables);
   }
@@ -137,7 +159,8 @@ class Service implements PostgresqlService {
   #learn(isReplicated: boolean): void {
     if (this.isReplicated === isReplicated) return;
     this.isReplicated = isReplicated;
-    this.#options.onReplication?.(replicationOf(isReplicated, this.#provider));
+    const { onReplication, isStorageReplicated = false } = this.#options;
+    onReplication?.(replicationOf(isReplicated, isStorageReplicated, this.#provider));
   }
 }
 
@@ -163,6 +186,8 @@ export interface ValuesOptions {
   readonly valueBytesMax: number;
   /** Resolves when the schema is known to belong to Quipu. */
   readonly ready: () => Promise<void>;
+  /** Like `ready`, but resolves to true instead of creating the tables. */
+  readonly isEmpty: () => Promise<boolean>;
 }
 
 /**
@@ -171,11 +196,11 @@ export interface ValuesOptions {
 const one = `FROM (SELECT pg_is_in_recovery() AS standby, ${confirmed("true")}) s LEFT JOIN`;
 
 function registersOn(options: ValuesOptions): MetadataStore {
-  const { client, tables, ready } = options;
+  const { client, tables, ready, isEmpty } = options;
   const table = tables.registers;
   return {
     async get(name) {
-      await ready();
+      if (await isEmpty()) return undefined;
       const text = `SELECT s.*, r.version, r.value ${one} ${table} r ON r.name = $1`;
       const [row] = await client.run<ValueRow>("read", text, [name]);
       const { version, value } = row ?? {};
@@ -196,7 +221,7 @@ function registersOn(options: ValuesOptions): MetadataStore {
 }
 
 function blobsOn(options: ValuesOptions, vacuum: Vacuum): BlobStore {
-  const { client, tables, ready } = options;
+  const { client, tables, ready, isEmpty } = options;
   const table = tables.blobs;
   return {
     async put(name, bytes) {
@@ -219,7 +244,7 @@ function blobsOn(options: ValuesOptions, vacuum: Vacuum): BlobStore {
       vacuum.request();
     },
     async list(prefix) {
-      await ready();
+      if (await isEmpty()) return [];
       // Names are ASCII, so this range of the index has exactly those with the prefix.
       const text = `SELECT s.*, b.name ${one} ${table} b ON b.name >= $1 AND b.name < $2 ORDER BY b.name`;
       return namesOf(await client.run<NameRow>("read", text, [prefix, `${prefix}\x7f`]));

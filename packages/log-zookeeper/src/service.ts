@@ -1,6 +1,13 @@
 /** ZooKeeper as the service for external logs: its options, and the creation and check of the prefix. */
 import { invariant, QuipuError, requireSupported } from "@quipu/core";
-import { type BlobStore, type ExternalLog, type ExternalService, isMetadataLog, type MetadataStore } from "@quipu/log";
+import {
+  type BlobStore,
+  type ExternalLog,
+  type ExternalService,
+  type ServiceSite,
+  isMetadataLog,
+  type MetadataStore,
+} from "@quipu/log";
 import { Client } from "./client.ts";
 import {
   blobBuckets,
@@ -84,6 +91,7 @@ class ZooKeeperService implements ExternalService {
   readonly valueBytesMax: number;
   readonly registers: MetadataStore;
   readonly blobs: BlobStore;
+  readonly #addresses: readonly string[];
   readonly #layout: Layout;
   readonly #client: Client;
   /** The servers whose release matters. */
@@ -99,6 +107,7 @@ class ZooKeeperService implements ExternalService {
     if (endpoints.length === 0) throw misconfigured("no endpoint is given");
     this.valueBytesMax = options.valueBytesMax ?? valueBytesMaxDefault;
     this.#appendsMax = options.appendsMax ?? appendsMaxDefault;
+    this.#addresses = options.endpoints;
     this.#layout = layoutOf(prefix);
     this.#checked = options.allowsDataLoss === true ? [] : endpoints;
     this.#client = new Client({
@@ -136,6 +145,10 @@ class ZooKeeperService implements ExternalService {
   async checkFounding(): Promise<void> {
     const risk = await this.risk();
     if (risk !== undefined) throw new QuipuError("INVALID_CONFIGURATION", risk);
+  }
+
+  site(): Promise<ServiceSite> {
+    return Promise.resolve({ addresses: this.#addresses });
   }
 
   /** A copy of a node is created by another transaction, at another time. */

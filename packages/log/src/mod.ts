@@ -67,6 +67,7 @@ export {
   type BlobStore,
   type ExternalLog,
   type ExternalService,
+  type ServiceSite,
   isMetadataLog,
   type LogHead,
 } from "./engines/external/service.ts";

@@ -38,6 +38,7 @@ test("by default, the server listens on the fixed ports of this machine only", (
     data: "d",
     dataDirectory: "d",
     init: false,
+    datastoreReplicated: false,
     bind: "127.0.0.1",
     respPort: 7379,
     httpPort: 7380,

@@ -29,5 +29,38 @@ Examples:
     });
   return new Command("datastore")
     .description("manage a cluster's datastore while its nodes are stopped")
-    .addCommand(adopt);
+    .addCommand(adopt)
+    .addCommand(confirmCommand())
+    .addCommand(resetSecretCommand());
+}
+
+function confirmCommand(): Command {
+  const command = new Command("confirm").description("declare that a moved datastore is the original, not a copy");
+  return datastoreOptions(command, "new datastore URL")
+    .addOption(outputOption())
+    .addHelpText(
+      "after",
+      `
+Run it if nodes refuse to start after a move by logical replication or by a
+dump, or after a change of the address. The cluster keeps its ID, archive and
+webhook, and no counter jumps.
+
+The datastore must have every acknowledged write, and no node may run on the
+old one again. Otherwise, run quipu datastore adopt instead.`,
+    )
+    .action(async (options) => {
+      const { runConfirm } = await import("./run-datastore.ts");
+      await runConfirm(options);
+    });
+}
+
+function resetSecretCommand(): Command {
+  const command = new Command("reset-secret").description("let the next node that starts set a new cluster secret");
+  return datastoreOptions(command, "datastore URL")
+    .addOption(outputOption())
+    .addHelpText("after", "\nUse it if the secret is lost. Stop all nodes first.")
+    .action(async (options) => {
+      const { runResetSecret } = await import("./run-datastore.ts");
+      await runResetSecret(options);
+    });
 }

@@ -29,7 +29,10 @@ export interface DatastoreOptions extends Pick<DatastoreMetadataOptions, "onAwai
   /** Called before each retry while the datastore is unreachable or full. */
   readonly onWaiting: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
-  readonly engine?: Pick<ExternalEngineOptions, "settings" | "onDamage" | "onRefusal" | "onRewind" | "failpoint">;
+  readonly engine?: Pick<
+    ExternalEngineOptions,
+    "settings" | "onDamage" | "onRefusal" | "onRewind" | "marks" | "failpoint"
+  >;
 }
 
 /** The share of a datastore's limit at which the data stops growing. The rest is for the log and for the next upload. */

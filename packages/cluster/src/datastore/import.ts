@@ -6,14 +6,13 @@
  *
  * Each attempt has a cluster id of its own, and writes only under names with that id.
  */
-import { clusterText, invariant, lsn, sleep } from "@quipu/core";
+import { type Clock, clusterText, invariant, lsn } from "@quipu/core";
 import { bootstrappedChain, encodeSegmentStart, type ExternalService } from "@quipu/log";
 import type { ShardMap } from "@quipu/routing";
 import { snapshotOf } from "@quipu/shard";
 import { bytesOf, filesOf, type Manifest, type StateStore } from "@quipu/store";
 import { featureLevelMax } from "@quipu/state";
 import { transact } from "../metadata/transaction.ts";
-import { memberOfNode } from "../topology/datastore-nodes.ts";
 import { violationsOf } from "../topology/invariants.ts";
 import { everywhere, type Placement } from "../topology/placement.ts";
 import type { PublishedCheckpoint } from "../topology/published.ts";
@@ -21,7 +20,8 @@ import { publishedOf } from "../topology/publishing.ts";
 import { liveShards, requireFeatureLevel } from "../topology/state.ts";
 import { registersOf } from "../topology/stored-topology.ts";
 import { Datastore, type DatastoreOptions, datastoreShareMax, untilAnswered } from "./datastore.ts";
-import { defaultMembershipSettings } from "./membership.ts";
+import { requireRoot } from "./identity.ts";
+import { runningNodes } from "./membership.ts";
 import {
   adoptCommand,
   completeRoot,
@@ -122,7 +122,7 @@ export async function replaceCluster<States extends ShardStates>(
   if (found.phase === "creating") await untilAnswered(options, () => completeRoot(service, found));
   // Damage in the old cluster's logs ends only this part, so their removal comes later.
   const [root, states] = await withDatastore(options, { ...found, imported: undefined, ...adopts }, async (old) => {
-    await old.untilAnswered(() => requireStopped(old, options));
+    await old.untilAnswered(() => requireAdoptable(old, options));
     const { state } = old.topology;
     const sizes = liveShards(state).map((shard) => publishedOf(state, shard).checkpoints.at(-1)?.bytes ?? 0);
     const bytes = sizes.reduce((sum, each) => sum + each, 0);
@@ -138,31 +138,37 @@ export async function replaceCluster<States extends ShardStates>(
   return { ...states, cluster: root.cluster, adopted: adopts.cluster };
 }
 
-/**
- * Asks through the datastore whether a node is running on it. The registered nodes may run on the original of which this
- * is a copy, so they are not contacted.
- */
-async function requireStopped(old: Datastore, { clock }: ImportOptions): Promise<void> {
+async function requireAdoptable(old: Datastore, { clock }: ImportOptions): Promise<void> {
   const { topology, service } = old;
   await topology.sync();
   requireFeatureLevel(topology.state, featureLevelMax);
   if (topology.map === undefined)
     throw refuse(`the cluster in ${service.description} has never had any data. Start a new one in an empty datastore`);
-  const nodes = topology.registry?.nodes ?? [];
-  if (nodes.length === 0 || (await old.isSealed())) return;
-  for (const node of nodes) {
-    const suspicion = (node.process?.suspicions ?? 0) + 1;
-    await topology.change({ type: "suspectNode", member: memberOfNode(node), suspicion });
-  }
-  await sleep(clock, defaultMembershipSettings.refuteMs);
-  await topology.sync();
-  const running = topology.registry?.nodes.filter(({ process }) => process?.isSuspected === false) ?? [];
+  await requireStopped(old, clock, adoptCommand);
+}
+
+async function requireStopped(datastore: Datastore, clock: Clock, command: string): Promise<void> {
+  const running = await runningNodes(datastore, clock);
   if (running.length === 0) return;
-  const what = `cluster ${clusterText(old.root.cluster)} is running on ${service.description}, so nothing was changed`;
+  const { root, service } = datastore;
+  const what = `cluster ${clusterText(root.cluster)} is running on ${service.description}, so nothing was changed`;
   const names = running.map(({ name }) => name).join(", ");
-  throw refuse(
-    `${what}. Check --datastore. If it is correct, stop these nodes and run ${adoptCommand} again: ${names}`,
+  throw refuse(`${what}. Check --datastore. If it is correct, stop these nodes and run ${command} again: ${names}`);
+}
+
+/**
+ * Lets the next node choose the secret of the cluster, and resolves to the cluster's id. Rejects with INVALID_CONFIGURATION
+ * if there is no cluster, or if one of its nodes is running.
+ */
+export async function resetSecret(options: ImportOptions): Promise<number> {
+  const { service, clock } = options;
+  const root = await requireRoot(service);
+  if (root.phase === "ready")
+    await withDatastore(options, root, (datastore) => requireStopped(datastore, clock, "this command"));
+  await rootRegister(service).change((found) =>
+    found?.cluster === root.cluster ? { ...found, secret: undefined, secretHashes: [] } : found,
   );
+  return root.cluster;
 }
 
 /** Writes the root of a new attempt, and removes what an earlier one has written. `importedAfter` may throw. */

@@ -337,3 +337,22 @@ export async function enterCluster(
     return entered;
   });
 }
+
+/**
+ * Resolves to the nodes that are running on this datastore: it suspects all, and they refute. The registered nodes may run
+ * on the original of which this is a copy, so they are not contacted.
+ */
+export async function runningNodes(datastore: Datastore, clock: Clock): Promise<readonly RegisteredNode[]> {
+  const { topology } = datastore;
+  const nodes = (): readonly RegisteredNode[] => topology.registry?.nodes ?? [];
+  const running = (): readonly RegisteredNode[] => nodes().filter(({ process }) => process?.isSuspected === false);
+  await topology.sync();
+  if (nodes().length === 0 || (await datastore.isSealed())) return [];
+  for (const node of nodes()) {
+    const suspicion = (node.process?.suspicions ?? 0) + 1;
+    await topology.change({ type: "suspectNode", member: memberOfNode(node), suspicion });
+  }
+  const patience = { timeoutMs: defaultMembershipSettings.refuteMs, pollMs: 5 * checkIntervalMs };
+  await waitUntil(clock, patience, () => topology.sync().then(() => running().length === nodes().length));
+  return running();
+}

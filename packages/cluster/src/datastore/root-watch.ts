@@ -1,17 +1,29 @@
 /**
  * Ends a node whose datastore has gone back in time, or whose cluster was adopted (docs/design/datastore.md#rewinds-and-copies).
- * The node that notices a rewind leaves a mark in the root, and the others find it there.
+ * The node that notices a rewind leaves a mark in the root, and the others find it there. The leader also keeps the
+ * root's identity and hashes up to date: a datastore that the running cluster writes to is the original.
  */
 import { clusterText, QuipuError } from "@quipu/core";
 import { LogRewound } from "@quipu/log";
 import { Controller } from "@quipu/shard";
 import { type DatastoreOptions, untilAnswered } from "./datastore.ts";
+import { identityOf, withIdentity } from "./identity.ts";
 import { MustRejoin } from "./membership.ts";
 import { refusalOf, refuse, type Root, rootRegister, wentBack } from "./root.ts";
+import { hashesOf } from "./secret.ts";
 
 const checkIntervalMs = 1_000;
 /** Most checks do not read the root, so that an idle node sends few statements. */
 const checksPerRead = 10;
+
+/** The node that watches. */
+interface Watcher {
+  /** While it returns true, the root is read often enough to come before an eviction. */
+  readonly isUrgent: () => boolean;
+  readonly isLeader: () => boolean;
+  /** Returns the secrets that the node uses now. */
+  readonly secrets: () => readonly string[];
+}
 
 export class RootWatch {
   readonly #options: DatastoreOptions;
@@ -24,11 +36,15 @@ export class RootWatch {
     this.#root = root;
   }
 
-  /** Starts to read the root. While `isUrgent` returns true, it does so often enough to come before an eviction. */
-  start(isUrgent: () => boolean): void {
+  start({ isUrgent, isLeader, secrets }: Watcher): void {
     let checks = 0;
+    let recorded: string | undefined;
     const reconcile = async (): Promise<void> => {
-      if (++checks % checksPerRead === 0 || isUrgent()) await this.#read();
+      const isDue = ++checks % checksPerRead === 0;
+      if (isDue || isUrgent()) await this.#read();
+      const own = isLeader() && !this.#isOver ? secrets() : undefined;
+      if (own !== undefined && (isDue || own.join("\n") !== recorded)) await this.#record(own);
+      recorded = own?.join("\n");
     };
     const { clock, monitor, onFatal } = this.#options;
     this.#loop = new Controller({ clock, monitor, onFatal }, { name: "root", intervalMs: checkIntervalMs, reconcile });
@@ -83,6 +99,15 @@ export class RootWatch {
     }
     const refusal = refusalOf(service, found);
     if (refusal !== undefined) this.#end(refusal);
+  }
+
+  async #record(secrets: readonly string[]): Promise<void> {
+    const { service } = this.#options;
+    const present = await identityOf(service);
+    const secretHashes = hashesOf(this.#root, secrets);
+    await rootRegister(service).change((found) =>
+      found?.cluster === this.#root.cluster ? { ...withIdentity(found, present), secretHashes } : found,
+    );
   }
 
   #end(error: unknown): void {

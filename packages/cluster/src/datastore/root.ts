@@ -3,7 +3,7 @@
  * founds the cluster, which no node does unasked. It is written before anything else, so data without a root is damage.
  * import.ts writes the root of a cluster that begins with data.
  */
-import { clusterText, QuipuError, type Random, requireSupported } from "@quipu/core";
+import { clusterText, QuipuError, requireSupported } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import { z } from "zod";
 import { SharedRegister } from "../metadata/shared-register.ts";
@@ -18,10 +18,14 @@ export interface Root {
   readonly cluster: number;
   /** The secret of the links between nodes. Absent if the operator gives them one. */
   readonly secret?: string | undefined;
-  /** Empty until the first node has chosen between its own secret and a stored one. */
+  /** See secret.ts. Empty until the first node has chosen the secret, and absent in a root of version 1. */
   readonly secretHashes?: readonly string[] | undefined;
-  /** The {@link ExternalService.fingerprint} of the datastore in which the cluster was created. */
+  /** This field and the next three are the last known identity of the original datastore (identity.ts). */
   readonly fingerprint: string;
+  readonly secondFingerprint?: string | undefined;
+  readonly serverProcess?: string | undefined;
+  /** All that nodes have used, newest first. Absent or empty until a node has recorded its own. */
+  readonly addresses?: readonly string[] | undefined;
   /** While "importing", nodes must not start. While "creating", anyone may finish it with {@link completeRoot}. */
   readonly phase: "creating" | "importing" | "ready";
   /** Present if the cluster began with the states of another one. */
@@ -43,6 +47,9 @@ const rootSchema: z.ZodType<Root> = formatSchema.extend({
   secret: z.string().optional(),
   secretHashes: z.array(z.string()).optional(),
   fingerprint: z.string(),
+  secondFingerprint: z.string().optional(),
+  serverProcess: z.string().optional(),
+  addresses: z.array(z.string()).optional(),
   phase: z.enum(["creating", "importing", "ready"]),
   imported: z
     .object({
@@ -52,15 +59,6 @@ const rootSchema: z.ZodType<Root> = formatSchema.extend({
     .optional(),
   rewound: z.string().optional(),
 });
-
-export interface RootOptions {
-  readonly service: ExternalService;
-  readonly random: Random;
-  /** True if the operator has given the nodes a secret. None is stored then, because it would be in every dump. */
-  readonly hasSecret: boolean;
-  /** The cluster of which this node's data directory is a cache, if any. */
-  readonly cachedCluster?: number | undefined;
-}
 
 /** Its members throw VERSION_TOO_OLD or VERSION_TOO_NEW for a root of another format, whatever its other fields are. */
 export function rootRegister({ registers, description }: ExternalService): SharedRegister<Root> {
@@ -85,11 +83,11 @@ export function prefixOf({ cluster, imported }: Root): string {
 }
 
 /**
- * Resolves to the root, or to undefined if the datastore has no cluster. Rejects with INVALID_CONFIGURATION if this
+ * Resolves to the root, or to undefined if the datastore has no cluster. `cachedCluster` is the one of which the node's data
+ * directory is a cache. Rejects with INVALID_CONFIGURATION if this
  * node must not start there, with LOG_CORRUPT if the root was removed, and with the errors of the datastore.
  */
-export async function openRoot(options: RootOptions): Promise<Root | undefined> {
-  const { service, cachedCluster, hasSecret } = options;
+export async function openRoot(service: ExternalService, cachedCluster: number | undefined): Promise<Root | undefined> {
   const { description } = service;
   const found = await rootRegister(service).get();
   if (cachedCluster !== undefined && found?.cluster !== cachedCluster) {
@@ -105,37 +103,7 @@ export async function openRoot(options: RootOptions): Promise<Root | undefined> 
   if (root === undefined) return undefined;
   const refusal = refusalOf(service, root);
   if (refusal !== undefined) throw refusal;
-  if (root.fingerprint !== (await service.fingerprint())) {
-    const what = `${description} is a copy of cluster ${clusterText(root.cluster)}, which may still be running`;
-    throw refuse(`${what}. To run the copy as a new cluster: ${adoptCommand}`);
-  }
-  const opened = await chooseSecret(options, root.phase === "ready" ? root : await completeRoot(service, root));
-  if (opened.secret === undefined && !hasSecret)
-    throw refuse(`the cluster in ${description} uses its own secret: set --cluster-secret-file`);
-  return opened;
-}
-
-/** The first node of a cluster stores a secret, unless it has its own. */
-async function chooseSecret({ service, random, hasSecret }: RootOptions, root: Root): Promise<Root> {
-  if (root.secretHashes?.length !== 0) return root;
-  const word = (): string => random.uint32().toString(16).padStart(8, "0");
-  const secret = hasSecret ? undefined : Array.from({ length: 8 }, word).join("");
-  return await rootRegister(service).change((found = root) =>
-    found.secretHashes?.length === 0 ? { ...found, secret, secretHashes: undefined } : found,
-  );
-}
-
-/**
- * Deletes the stored secret if it is among the `secrets` of this node. The operator has then saved it, and may replace it,
- * so a node without the file must not continue to use it.
- */
-export async function forgetSavedSecret(
-  service: ExternalService,
-  { secret }: Root,
-  secrets: readonly string[],
-): Promise<void> {
-  if (secret === undefined || !secrets.includes(secret)) return;
-  await rootRegister(service).change((now) => (now?.secret === secret ? { ...now, secret: undefined } : now));
+  return root;
 }
 
 /** Returns the reason why no node may run on a datastore with this root, if there is one. */
@@ -162,7 +130,8 @@ export function wentBack(description: string, evidence: string): QuipuError {
 /** Returns the root of a cluster that is about to be created. Rejects as {@link ExternalService.checkFounding} does. */
 export async function newRoot(service: ExternalService, cluster: number, phase: Root["phase"]): Promise<Root> {
   await service.checkFounding?.();
-  return { format, cluster, secretHashes: [], fingerprint: await service.fingerprint(), phase };
+  const [fingerprint, { secondFingerprint }] = [await service.fingerprint(), await service.site()];
+  return { format, cluster, secretHashes: [], fingerprint, secondFingerprint, phase };
 }
 
 /** Resolves to the root, or to undefined if the datastore is empty. Rejects with LOG_CORRUPT if it has data and no root. */

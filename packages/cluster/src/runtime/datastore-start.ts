@@ -1,6 +1,6 @@
 /** Makes a process a node of the cluster in a datastore: it waits for that to be founded, enters it, and links to its peers. */
 import { generationMax } from "@quipu/consensus";
-import { type Disk, type PeerAddress, QuipuError } from "@quipu/core";
+import { type Disk, type PeerAddress, QuipuError, type Random } from "@quipu/core";
 import { isMetadataLog, LogRewound } from "@quipu/log";
 import { featureLevelMax as ownLevelMax } from "@quipu/state";
 import type { StateStore } from "@quipu/store";
@@ -8,6 +8,7 @@ import { drawCluster } from "../bootstrap/protocol.ts";
 import { loadableBytesOf } from "../controllers/memory-account.ts";
 import { openCacheDirectory } from "../datastore/cache-directory.ts";
 import { Datastore, type DatastoreOptions, untilAnswered } from "../datastore/datastore.ts";
+import { type Identity, identityOf, requireSameData, requireSameSite } from "../datastore/identity.ts";
 import {
   defaultMembershipSettings,
   enterCluster,
@@ -15,7 +16,8 @@ import {
   type MembershipSettings,
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
-import { forgetSavedSecret, foundCluster, initCommand, openRoot, type Root, rootRegister } from "../datastore/root.ts";
+import { foundCluster, initCommand, completeRoot, openRoot, type Root, rootRegister } from "../datastore/root.ts";
+import { chooseSecret, forgetSavedSecret, requireSecret, secretsInUse } from "../datastore/secret.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
@@ -29,7 +31,9 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
   readonly disk: Disk;
   readonly store: StateStore;
   /** The secrets that the operator has given the node for its links. Without them, it uses the one in the datastore. */
-  readonly secrets?: readonly string[] | undefined;
+  readonly secrets?: { readonly values: readonly string[] } | undefined;
+  /** Called once the datastore is known to be no copy. Marks of a copy's logs would later accuse the original. */
+  readonly onOriginal?: (() => void) | undefined;
   /** True if the node founds a cluster in a datastore that has none. Otherwise it waits for one. */
   readonly mayFound?: boolean | undefined;
   /** Returns the memory that the node may use. The limit of a container can change. */
@@ -76,7 +80,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   // A node that a new cluster would refuse must neither found one, nor choose its secret.
   const root = await untilAnswered({ ...options, onWaiting }, () => rootRegister(entry.service).get());
   if (root === undefined || root.secretHashes?.length === 0) options.admit(undefined);
-  const [datastore, watch] = await open(
+  const [datastore, watch, present] = await open(
     { ...options, ...entry, engine, onWaiting, onAwaitingRepair: onWaiting },
     entry,
   );
@@ -92,11 +96,14 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const loadableBytes = (): number => loadableBytesOf(entry.memoryBytes());
     const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes() };
     await datastore.untilAnswered(() => datastore.requireMetadata());
+    await datastore.untilAnswered(() => requireSameSite(datastore, present, clock));
+    entry.onOriginal?.();
     const { listen, address, featureLevelMax } = await admitTo(datastore, options);
+    requireSecret(datastore, entry.secrets?.values);
     const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     const self = await enterCluster(datastore, request, { clock, settings });
     // Only now is it certain that this version may change anything.
-    await datastore.untilAnswered(() => forgetSavedSecret(entry.service, datastore.root, entry.secrets ?? []));
+    await datastore.untilAnswered(() => forgetSavedSecret(entry.service, datastore.root, entry.secrets?.values ?? []));
     // A node that has lost the datastore is as good as dead, whatever its links.
     const reachable = (): readonly string[] =>
       peers?.peers.flatMap(({ name: peer, reachable: isLinked }) =>
@@ -120,8 +127,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
       onEvicted,
     });
     writes.start(context, datastore.metadata);
-    // A node that has noticed a rewind ends, and its shards must not go to this one.
-    watch.start(() => datastore.topology.registry?.nodes.some((each) => each.process?.isSuspected) === true);
+    watchRoot(watch, datastore, self, entry);
     const own = { name: self.name, peers: new Map([[self.name, address]]), initialMembers: [], labels };
     peers = new ClusterPeers(options, { ...own, datastore: datastore.topology });
     const identity = { cluster: datastore.root.cluster, node: self.node };
@@ -152,6 +158,15 @@ async function admitTo(
   return { ...addresses, featureLevelMax: holdsBack ? featureLevelOfChoice - 1 : featureLevelMax };
 }
 
+function watchRoot(watch: RootWatch, { root, topology }: Datastore, self: RegisteredNode, entry: DatastoreEntry): void {
+  watch.start({
+    // A node that has noticed a rewind ends, and its shards must not go to this one.
+    isUrgent: () => topology.registry?.nodes.some((each) => each.process?.isSuspected) === true,
+    isLeader: () => topology.clusterLeader === memberOfNode(self),
+    secrets: () => secretsInUse(root, entry.secrets?.values),
+  });
+}
+
 function archivingOf(
   datastore: Datastore,
   watch: RootWatch,
@@ -174,21 +189,12 @@ function archivingOf(
 
 async function open(
   options: DatastoreOptions,
-  { disk, store, secrets, mayFound = false }: DatastoreEntry,
-): Promise<readonly [Datastore, RootWatch]> {
-  const { service, random, onFatal } = options;
-  const cache = await openCacheDirectory(disk, store, onFatal);
+  entry: DatastoreEntry,
+): Promise<readonly [Datastore, RootWatch, Identity]> {
+  const { onFatal } = options;
+  const cache = await openCacheDirectory(entry.disk, entry.store, onFatal);
   try {
-    const wanted = { service, random, hasSecret: secrets !== undefined, cachedCluster: cache.cluster };
-    const root = await untilAnswered(options, async (): Promise<Root> => {
-      const found = await openRoot(wanted);
-      if (found !== undefined) return found;
-      if (mayFound) await foundCluster(service, drawCluster(random));
-      const founded = mayFound ? await openRoot(wanted) : undefined;
-      if (founded !== undefined) return founded;
-      const next = `Check --datastore. If it is correct, create a cluster with ${initCommand}, or restore a backup`;
-      throw new QuipuError("NOQUORUM", `${service.description} has no cluster. ${next}`);
-    });
+    const [root, present] = await untilAnswered(options, () => readyRoot(entry, options.random, cache.cluster));
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);
     const onDamage = (error: QuipuError, parameters: string): void => {
@@ -200,8 +206,29 @@ async function open(
       { ...options, engine: { ...options.engine, onDamage, onRewind: watch.onRewind } },
       root,
     );
-    return [await opening, watch];
+    return [await opening, watch, present];
   } finally {
     await cache.close();
   }
+}
+
+/** Rejects with a temporary error while the datastore has no cluster. */
+async function readyRoot(
+  { service, secrets, mayFound = false }: DatastoreEntry,
+  random: Random,
+  cachedCluster: number | undefined,
+): Promise<readonly [Root, Identity]> {
+  let found = await openRoot(service, cachedCluster);
+  if (found === undefined && mayFound) {
+    await foundCluster(service, drawCluster(random));
+    found = await openRoot(service, cachedCluster);
+  }
+  if (found === undefined) {
+    const next = `Check --datastore. If it is correct, create a cluster with ${initCommand}, or restore a backup`;
+    throw new QuipuError("NOQUORUM", `${service.description} has no cluster. ${next}`);
+  }
+  const present = await identityOf(service);
+  requireSameData(service, found, present);
+  const ready = found.phase === "ready" ? found : await completeRoot(service, found);
+  return [await chooseSecret(service, ready, secrets?.values, random), present];
 }

@@ -54,6 +54,7 @@ import { defaultSnapshotSettings, Controller, type RequestHandler, Router, longR
 import type { ServiceSettings } from "../config/datastore-url.ts";
 import { Exposure } from "../config/exposure.ts";
 import { connectDatastore } from "../engines/connect-datastore.ts";
+import { LogMarks } from "../engines/log-marks.ts";
 import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { BootTime } from "../runtime/boot-time.ts";
@@ -86,6 +87,7 @@ class ClusterRuntime implements NodeRuntime {
   #membership: Pick<ClusterMember, "cluster" | "node"> | undefined;
   #node: ClusterNode | undefined;
   #service: ExternalService | undefined;
+  #marks: LogMarks | undefined;
   /** Set while the datastore may have only one copy of each change. */
   #notice: string | undefined;
   #opened: ClusterHandler | undefined;
@@ -163,6 +165,7 @@ class ClusterRuntime implements NodeRuntime {
     closers.add("the data directory watcher", () => watch.stop());
     if (configuration.datastore === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
     // A node leaves its datastore when it closes its links.
+    closers.add("the marks of the logs", () => this.#marks?.close());
     closers.add("the datastore connections", async () => await this.#service?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
@@ -425,7 +428,8 @@ class ClusterRuntime implements NodeRuntime {
 
   async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
     const { configuration, log } = this.#options;
-    const service = await this.#connect(settings);
+    const marks = (this.#marks = new LogMarks(this.dataDirectory, log));
+    const service = await this.#connect(settings, marks);
     // A damaged log is never opened again, so only a new start can find it repaired. After a rewind, the node ends once it
     // has marked the root.
     const onDamage = (error: QuipuError): void => {
@@ -434,18 +438,19 @@ class ClusterRuntime implements NodeRuntime {
       else this.#start.fail(this.#withAdvice(error));
     };
     const own = {
-      secrets: configuration.cluster?.secrets?.values,
+      secrets: configuration.cluster?.secrets,
+      onOriginal: () => marks.startKeeping(),
       mayFound: configuration.init,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
-    const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage } });
+    const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage, marks } });
     this.#membership = member;
     return member;
   }
 
-  async #connect(settings: ServiceSettings): Promise<ExternalService> {
-    const { ports, log, monitor, settings: shared } = this.#options;
-    const own = { etcd: () => shared?.etcd, directory: this.dataDirectory };
+  async #connect(settings: ServiceSettings, marks: LogMarks): Promise<ExternalService> {
+    const { configuration, ports, log, monitor, settings: shared } = this.#options;
+    const own = { etcd: () => shared?.etcd, marks, isStorageReplicated: configuration.datastoreReplicated };
     const onNotice = (notice: string | undefined): void => void (this.#notice = notice);
     return (this.#service = await connectDatastore({ settings, clock: ports.clock, log, monitor, onNotice, ...own }));
   }

@@ -37,6 +37,7 @@ const needCluster: readonly SettingName[] = ["name", "advertise", "label", "peer
 /** The settings that are refused without a datastore. */
 const needDatastore: readonly SettingName[] = [
   "init",
+  "datastore-replicated",
   "datastore-password",
   "datastore-password-file",
   "datastore-tls",

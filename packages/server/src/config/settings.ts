@@ -81,6 +81,11 @@ class SettingTable {
     help: "for trials with --datastore: create an empty cluster if there is none, even if the URL is wrong or the data was lost",
     details: "In production, run `quipu cluster init --datastore URL` once instead.",
   };
+  readonly "datastore-replicated": Setting<boolean> = {
+    type: flag,
+    default: false,
+    help: "confirm that your provider replicates PostgreSQL's storage synchronously, which ends the warning about a single copy",
+  };
   readonly "datastore-password-file": Setting<string | undefined> = {
     type: text,
     argument: "FILE",

@@ -1,6 +1,6 @@
 /** Connects to a datastore: etcd, ZooKeeper or PostgreSQL. The client code of each is loaded only when it is needed. */
 import type { Clock } from "@quipu/core";
-import type { ExternalService } from "@quipu/log";
+import type { ExternalService, MarkStore } from "@quipu/log";
 import type { EtcdLimits } from "@quipu/log-etcd";
 import type { Log } from "@quipu/platform/process/log";
 import type { ControllerMonitor } from "@quipu/shard";
@@ -20,8 +20,10 @@ export interface ConnectOptions {
   readonly etcd?: () => EtcdLimits | undefined;
   /** True if this is no node. Only nodes compact etcd, because only they know the cluster's settings. */
   readonly isTool?: boolean;
-  /** The directory for the marks of logs in PostgreSQL. If undefined, the marks are lost when the process stops. */
-  readonly directory?: string;
+  /** PostgreSQL checks its logs against these itself. If undefined, the marks are lost when the process stops. */
+  readonly marks?: MarkStore;
+  /** True if the operator says that the storage below PostgreSQL is replicated. */
+  readonly isStorageReplicated?: boolean;
   /** Gets a warning while PostgreSQL may have only one copy of each change, and undefined when that is over. */
   readonly onNotice?: (notice: string | undefined) => void;
 }
@@ -76,9 +78,9 @@ async function zooKeeper(
 }
 
 async function postgresql(options: ConnectOptions, prefix: string): Promise<ExternalService> {
-  const { clock, log, directory, onNotice } = options;
+  const { clock, log, marks, isStorageReplicated, onNotice } = options;
   const { servers = [], login, tls } = options.settings;
-  const { endpointOf, LogMarks, postgresqlService } = await import("@quipu/log-postgresql");
+  const { endpointOf, postgresqlService } = await import("@quipu/log-postgresql");
   return postgresqlService({
     servers,
     // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
@@ -86,7 +88,8 @@ async function postgresql(options: ConnectOptions, prefix: string): Promise<Exte
     clock,
     passwords: login && (() => login.passwords.values),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
-    ...(directory === undefined ? {} : { marks: new LogMarks(directory, log) }),
+    ...(marks === undefined ? {} : { marks }),
+    isStorageReplicated,
     onReplication: (replication) => {
       onNotice?.(replication.isWarning ? replication.text : undefined);
       log[replication.isWarning ? "warn" : "info"]({ endpoints: servers.map(endpointOf) }, replication.text);

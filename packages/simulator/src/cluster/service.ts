@@ -100,7 +100,7 @@ export class ClusterService {
     const service = this.#ensemble.connect(marks, { clock, isCutOff: () => this.cutOff.has(node) });
     const pollMs = (datastorePollMs * swarm.membershipPercent) / 100;
     const settings = { deadlineMs, ...smallLimits, pollMs };
-    const engine = { settings, onDamage, ...(failpoint === undefined ? {} : { failpoint }) };
+    const engine = { settings, onDamage, marks, ...(failpoint === undefined ? {} : { failpoint }) };
     return { engine, service, close: () => void service.close() };
   }
 

@@ -13,6 +13,7 @@ import {
   KnownBatch,
   type LogHead,
   LogRewound,
+  type ServiceSite,
   type Mark,
   type MarkStore,
   memoryMetadataStore,
@@ -98,6 +99,8 @@ export class ModelEnsemble {
   takeovers = 0;
   /** A test changes it to turn the service into a copy of itself. */
   fingerprint = "original";
+  /** A copy has the address of its original, unless a test changes it. */
+  site: ServiceSite = { addresses: ["model:1"] };
 
   constructor(options: ModelServiceOptions) {
     this.options = options;
@@ -200,6 +203,14 @@ class ModelService implements ExternalService {
 
   fingerprint(): Promise<string> {
     return this.call("read", () => this.ensemble.fingerprint);
+  }
+
+  site(): Promise<ServiceSite> {
+    return Promise.resolve(this.ensemble.site);
+  }
+
+  get hasChains(): boolean {
+    return this.ensemble.options.hasStandby === true;
   }
 
   listLogs(): Promise<readonly string[]> {

@@ -5,7 +5,7 @@
 import type { ClusterNodeOptions, ControlPlane, DatastoreMember } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
-import { type ExternalService, LogRewound } from "@quipu/log";
+import { type ExternalService, LogRewound, type MarkStore } from "@quipu/log";
 import { ModelEnsemble } from "../external/model-service.ts";
 import { OperatedCluster } from "./operated-cluster.ts";
 import type { TestHost } from "./test-cluster.ts";
@@ -30,6 +30,10 @@ export class DatastoreCluster extends OperatedCluster {
   readonly names: Map<number, string> = new Map();
   /** The lines of `--cluster-secret-file` for the nodes that start from now on. */
   secrets: readonly string[] | undefined;
+  /** The secrets of the running nodes. Changing one is like changing its file. */
+  readonly secretsByHost: Map<number, { values: readonly string[] }> = new Map();
+  /** The marks in the data directories of these hosts. */
+  readonly marksByHost: Map<number, MarkStore> = new Map();
   /** The `--init` of the nodes that start from now on. */
   mayFound: boolean = true;
   /** Wraps the connections of the nodes that start from now on, for example to hold their requests. */
@@ -73,15 +77,18 @@ export class DatastoreCluster extends OperatedCluster {
   }
 
   protected override enter(control: ControlPlane, { number, disk, store, fatal }: TestHost): Promise<DatastoreMember> {
-    const service = this.datastore.connect();
+    const marks = this.marksByHost.get(number);
+    const service = this.datastore.connect(marks);
     this.#services.set(number, service);
     const atStartBytes = this.memoryBytes;
     const memoryBytes = (): number => this.memoryBytesByHost.get(number) ?? atStartBytes;
-    const { secrets, mayFound } = this;
+    const { mayFound, secrets: values } = this;
+    const secrets = values && { values };
+    if (secrets !== undefined) this.secretsByHost.set(number, secrets);
     const own = { disk, store, memoryBytes, secrets, mayFound, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
-    return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage } });
+    return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage, marks } });
   }
 
   protected override nameOf(number: number): string | undefined {

@@ -76,13 +76,24 @@ export function encodeBatch(batch: Batch, seed: number): Uint8Array {
   return writer.bytes();
 }
 
+/** Returns the id of a batch that is known to be intact. */
+export function idOfBatch(bytes: Uint8Array): string {
+  const reader = new ByteReader();
+  reader.reset(bytes.subarray(8));
+  return readId(reader);
+}
+
+function readId(reader: ByteReader): string {
+  return Array.from({ length: idWords }, () => reader.u32().toString(16).padStart(8, "0")).join("");
+}
+
 /** Throws {@link DecodeError} if {@link encodeBatch} did not produce the bytes for this log. */
 export function decodeBatch(bytes: Uint8Array, seed: number): Batch {
   const reader = new ByteReader();
   reader.reset(bytes);
   if (reader.u32() !== magic) throw new DecodeError("not a batch");
   if (reader.u32() !== crc32(bytes.subarray(8), seed)) throw new DecodeError("wrong checksum");
-  const id = Array.from({ length: idWords }, () => reader.u32().toString(16).padStart(8, "0")).join("");
+  const id = readId(reader);
   const number = reader.varint();
   const first = reader.varint();
   const count = reader.varint();

@@ -4,13 +4,14 @@ import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { drawId } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { isUnreachable } from "./follower.ts";
-import { LogRewound } from "./known-batch.ts";
+import { LogRewound, type MarkStore } from "./known-batch.ts";
 import { ExternalLoglet } from "./loglet.ts";
 import { backOffMs, Pauses } from "./pauses.ts";
 import { PollTicks } from "./poll-ticks.ts";
 import { type ExternalLog, type ExternalService, isMetadataLog, type LogHead } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
 import { Throttle } from "./throttle.ts";
+import { WitnessedLog } from "./witnessed-log.ts";
 
 export interface ExternalEngineOptions {
   /** The caller closes the service, after the loglets. */
@@ -33,13 +34,15 @@ export interface ExternalEngineOptions {
    * is still so. It must not reject.
    */
   readonly onRewind?: (check: () => Promise<unknown>) => Promise<void>;
+  /** What this node has seen of each log. A service with chains keeps them itself. */
+  readonly marks?: MarkStore | undefined;
   /** Tests only. */
   readonly failpoint?: ExternalFailpoint;
 }
 
 /** Loglets on `service`. Their parameters are JSON: `{"log": name}`. */
 export function externalEngine(options: ExternalEngineOptions): LogletEngine<Loglet> {
-  const { service, clock, random, failpoint, onRewind } = options;
+  const { service, clock, random, failpoint, onRewind, marks } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   const ticks = new PollTicks(clock, settings.pollMs);
   const throttle = new Throttle(service, clock);
@@ -64,8 +67,11 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
     },
     async open(parameters: string): Promise<Loglet> {
       const name = parseParameters(parameters);
+      const describe = `${service.description}, log ${name}`;
+      const witness = { name, describe, marks, clock, silenceMs: 2 * settings.pollMs };
       const open = async (): Promise<readonly [ExternalLog, LogHead]> => {
-        const opened = await untilReached(() => service.openLog(name));
+        const plain = await untilReached(() => service.openLog(name));
+        const opened = service.hasChains === true ? plain : new WitnessedLog(plain, witness);
         return [opened, await untilReached(() => opened.head())];
       };
       const [log, head] = await open().catch(async (error: unknown) => {
@@ -75,7 +81,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       return new ExternalLoglet({
         ...{ log, head, name, clock, random, settings, ticks, failpoint, onRewind },
         engine: service.engine,
-        describe: `${service.description}, log ${name}`,
+        describe,
         valueBytesMax: service.valueBytesMax,
         throttle: isMetadataLog(name) ? undefined : throttle,
         onDamage: (error) => options.onDamage?.(error, parameters),
@@ -84,7 +90,9 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       });
     },
     async discard(parameters: string): Promise<void> {
-      await untilReached(() => service.removeLog(parseParameters(parameters)));
+      const name = parseParameters(parameters);
+      await untilReached(() => service.removeLog(name));
+      marks?.remove(name);
     },
   };
 }

@@ -186,7 +186,7 @@ export class Follower implements ReaderSource {
     if (batch.number > this.#nextBatch || batch.first !== this.#end) return this.#hint(batch.number + 1);
     const tail = lsn(batch.first + batch.records.length);
     const head = { ...this.heads.newest, nextBatch: batch.number + 1, tail, token };
-    this.#options.log.learn?.(head);
+    this.#options.log.learn?.(head, bytes);
     this.#take(batch);
     try {
       this.heads.learn(head);

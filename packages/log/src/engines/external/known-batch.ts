@@ -13,7 +13,7 @@ export class LogRewound extends QuipuError {
   }
 }
 
-/** A batch that the service has acknowledged. Equal chains mean equal batches up to it. */
+/** A batch that the service has acknowledged. Equal chains mean equal batches up to it. Without chains, its id is used. */
 export interface Mark {
   readonly number: number;
   readonly chain: string;

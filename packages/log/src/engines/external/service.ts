@@ -58,6 +58,12 @@ export interface ExternalService {
    * logical copy, such as a restored dump. A copy of the servers' files has the fingerprint of the original.
    */
   fingerprint(): Promise<string>;
+  /** Draws a fingerprint if the data was copied without one. Absent if that cannot happen. */
+  restoreFingerprint?(): Promise<void>;
+  /** Tells a copy of the servers' files from the original. */
+  site(): Promise<ServiceSite>;
+  /** True if its logs reject with `LogRewound` when a batch that they have seen is lost. Otherwise the driver checks that. */
+  readonly hasChains?: boolean | undefined;
   /** The names of all logs, ascending. */
   listLogs(): Promise<readonly string[]>;
   /** Creates an empty log. Idempotent; rejects with LOG_CORRUPT if foreign keys are in its place. */
@@ -67,6 +73,15 @@ export interface ExternalService {
   /** Removes every key of the log. Idempotent. */
   removeLog(log: string): Promise<void>;
   close(): Promise<void>;
+}
+
+export interface ServiceSite {
+  /** `host:port` of each server that this client knows, followed by the database if there are several on a server. */
+  readonly addresses: readonly string[];
+  /** Identifies the running server and its database, at whichever address. */
+  readonly serverProcess?: string | undefined;
+  /** Differs in a logical copy too. It outlasts the maintenance that changes the first fingerprint, and vice versa. */
+  readonly secondFingerprint?: string | undefined;
 }
 
 /** The state of a log at one moment. */
@@ -104,8 +119,6 @@ export interface ExternalLog {
    * written.
    */
   append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined>;
-  /** Takes note of a head that the service has returned to another node. */
-  learn?(head: LogHead): void;
   /**
    * Returns consecutive batches from number `from` on, about `bytesMax` bytes, and at least one unless `from` is not
    * written yet or is trimmed. Covers every head that this handle has returned, and never returns uncommitted data; so
@@ -122,8 +135,8 @@ export interface ExternalLog {
    * idempotent; a concurrent trim may win.
    */
   trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void>;
-  /** Notes a head that the service has confirmed to a peer, so that this handle notices if the service loses it. */
-  learn?(head: LogHead): void;
+  /** Notes a head that the service has confirmed to a peer after `batch`, so that this handle notices if it is lost. */
+  learn?(head: LogHead, batch: Uint8Array): void;
   /**
    * Calls `onHint` when the head may have changed, with its `nextBatch` if the service reports it. Hints may be missed,
    * late or wrong: the driver also polls. Absent if the service cannot notify its clients.

@@ -1,6 +1,6 @@
 /**
- * Stores the marks of logs in PostgreSQL, as files `marks/LOG` in the data directory. A mark records how far a log was
- * when this node last saw it, so that the node notices if PostgreSQL loses data. Marks are written for every batch
+ * Stores the marks of logs in a datastore, as files `marks/LOG` in the data directory. A mark records how far a log was
+ * when this node last saw it, so that the node notices if the datastore loses data. Marks are written for every batch
  * without fsync: they survive `kill -9`, but a power failure loses the last few seconds.
  */
 import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
@@ -22,10 +22,16 @@ export class LogMarks implements MarkStore {
   /** The file descriptors of the open files, by log. */
   readonly #files: Map<string, number> = new Map();
   #hasFailed = false;
+  #isKeeping = false;
 
   constructor(dataDirectory: string, log: Log) {
     this.#directory = path.join(dataDirectory, marksDirectory);
     this.#log = log;
+  }
+
+  /** Until this call, the marks stay as they are, because the datastore may be a copy. */
+  startKeeping(): void {
+    this.#isKeeping = true;
   }
 
   /** Reads the mark of a log. Returns undefined if the file is missing or incomplete. */
@@ -43,6 +49,7 @@ export class LogMarks implements MarkStore {
   }
 
   keep(log: string, { number, chain }: Mark): void {
+    if (!this.#isKeeping) return;
     try {
       writeSync(this.#fileOf(log), `${`${number} ${chain}`.padEnd(markCharacters - 1)}\n`, 0);
       this.#hasFailed = false;
@@ -77,7 +84,7 @@ export class LogMarks implements MarkStore {
     if (this.#hasFailed) return;
     this.#hasFailed = true;
     const what =
-      "the node cannot record its position in the PostgreSQL log; after a restart, it may not notice if the server has lost data";
+      "the node cannot record its position in the log; after a restart, it may not notice if the datastore has lost data";
     this.#log.warn({ error: (error as Error).message, directory: this.#directory }, what);
   }
 }

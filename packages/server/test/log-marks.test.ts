@@ -3,13 +3,14 @@ import { mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import { LogMarks } from "../src/log-marks.ts";
+import { LogMarks } from "../src/engines/log-marks.ts";
 
 const descriptors = (): number => readdirSync("/dev/fd").length;
 
 test("the logs of merged shards hold no file descriptors, even if this node does not remove them", () => {
   const directory = mkdtempSync(path.join(tmpdir(), "quipu-marks-"));
   const marks = new LogMarks(directory, { warn: (_fields, message) => expect.fail(message) });
+  marks.startKeeping();
   onTestFinished(() => {
     marks.close();
     rmSync(directory, { recursive: true });
