@@ -139,6 +139,7 @@ describe.each([true, false])("chained: %s", (chained) => {
     await site.startEach(2);
     await site.addTo(2, "k", 2);
     site.lose(2);
+    await site.run(3_000);
     server.replaceBy(snapshot);
     server.isDown = false;
     expect(await site.ending(1)).toMatch(wentBack);
