@@ -170,6 +170,10 @@ test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook",
   await expect.poll(() => original.log, { timeout }).toContain("created the base backup");
   await postgres.promote();
 
+  expect(await refusalOf("--datastore", replica)).toMatch(/is a copy of cluster.*none is running here/);
+
+  // The archive protects the original even from an operator who is wrong.
+  await succeed("datastore", "confirm", "--datastore", replica);
   // The original archives an empty record every 20 s, which ends the copy at whatever step it is.
   const drill = async (): Promise<string> => {
     const copy = await start("--datastore", replica, ...secret);

@@ -83,6 +83,7 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await untilSaid(server, /has no cluster.*quipu cluster init --datastore/);
     const endpoint = `http://127.0.0.1:${ports[1]}`;
     expect(await (await fetch(`${endpoint}/readyz`)).text()).toContain("has no cluster");
+    await expect(sql(`TABLE "founded${flag}".format`)).rejects.toThrow("does not exist");
     const founded = await runCli(["cluster", "init", ...(flag === "--endpoint" ? [flag, endpoint] : flags)]);
     expect(founded).toMatchObject({ code: 0, stdout: expect.stringContaining("was created") });
     expect(await count(server)).toBe(1);
@@ -201,6 +202,30 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await expectRefusal(start(flags), /is a copy of cluster/);
     expect(await runCli(["datastore", "adopt", ...flags])).toMatchObject({ code: 0 });
     expect(await count(start(flags))).toBe(3);
+  });
+
+  test("goes on after maintenance, and asks about a copy or a move", async () => {
+    const urlOf = (database: string): string => (postgres.endpoints[0] as string).replace(/postgres$/, database);
+    const flagsOf = (database: string): string[] => ["--datastore", urlOf(database), "--data", path.join(root, "kept")];
+    const psql = (database: string, input: Buffer | string): unknown =>
+      execFileSync("psql", ["--quiet", "-v", "ON_ERROR_STOP=1", urlOf(database)], { input });
+    psql("postgres", "CREATE DATABASE original; CREATE DATABASE moved");
+    expect(await count(start(flagsOf("original")))).toBe(1);
+    psql("original", "REFRESH MATERIALIZED VIEW quipu.fingerprint; VACUUM FULL");
+    expect(await count(start(flagsOf("original")), "SIGKILL")).toBe(2);
+
+    await sql("CREATE DATABASE clone TEMPLATE original");
+    await expectRefusal(start(flagsOf("clone")), /is a copy of cluster.*datastore confirm.*datastore adopt/);
+    // The node has written to the clone, but its directory does not hold that against the original.
+    expect(await count(start(flagsOf("original")))).toBe(3);
+
+    // Logical replication copies the rows of the tables, and leaves the view empty.
+    for (const part of [["--schema-only"], ["--data-only", "--exclude-table", "quipu.fingerprint"]])
+      psql("moved", execFileSync("pg_dump", [...part, urlOf("original")]));
+    const waiting = start(flagsOf("moved"));
+    await untilSaid(waiting, /quipu datastore confirm/);
+    expect(await runCli(["datastore", "confirm", "--datastore", urlOf("moved")])).toMatchObject({ code: 0 });
+    expect(await count(waiting)).toBe(4);
   });
 
   test("goes on from a backup if its cluster was deleted", async () => {

@@ -98,10 +98,13 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     const service = open({ endpoints: [urlOf("shop").replace("postgres@", "guest@")] });
     await expect(service.listLogs()).rejects.toMatchObject(refusal("INVALID_CONFIGURATION", /or create it/));
     const shop = await newDatabase("shop");
-    await expect(service.listLogs()).rejects.toMatchObject(refusal("INVALID_CONFIGURATION", /AUTHORIZATION role/));
+    await expect(service.fingerprint()).rejects.toMatchObject(refusal("INVALID_CONFIGURATION", /AUTHORIZATION role/));
     await ask(shop, "CREATE SCHEMA quipu AUTHORIZATION guest");
     expect(await service.listLogs()).toEqual([]);
     expect(await service.fingerprint()).toMatch(/^\w+-\w+$/);
+    expect((await service.site()).secondFingerprint).toMatch(/^\d+-\d+$/);
+    await ask(shop, "REVOKE EXECUTE ON FUNCTION pg_control_system FROM PUBLIC");
+    expect((await service.site()).secondFingerprint).toBeUndefined();
   });
 
   test("a read-only database is named, and the same node writes once that has ended", async () => {
@@ -129,10 +132,10 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     expect(await log.append(head, bytes("x"), lsn(2))).toMatchObject({ nextBatch: 2 });
   });
 
-  test("there is no warning about one disk where a provider may replicate the storage", async () => {
+  test("the warning about one disk stays at a provider, until the operator says that it replicates", async () => {
     const seen: Replication[] = [];
-    const look = async (): Promise<void> => {
-      const service = open({ onReplication: (replication) => seen.push(replication) });
+    const look = async (isStorageReplicated = false): Promise<void> => {
+      const service = open({ isStorageReplicated, onReplication: (replication) => seen.push(replication) });
       await service.createLog("a");
       await service.openLog("a");
     };
@@ -140,9 +143,11 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql as a guest", () => 
     await ask(primary, "CREATE ROLE rds_superuser");
     onTestFinished(async () => void (await ask(primary, "DROP ROLE rds_superuser")));
     await look();
+    await look(true);
     expect(seen).toEqual([
       { isWarning: true, text: expect.stringMatching(/Unless its storage is replicated/) },
-      { isWarning: false, text: expect.stringMatching(/Amazon RDS or Aurora. Quipu cannot see/) },
+      { isWarning: true, text: expect.stringMatching(/Amazon RDS or Aurora.*--datastore-replicated/) },
+      { isWarning: false, text: expect.stringMatching(/is replicated/) },
     ]);
   });
 
