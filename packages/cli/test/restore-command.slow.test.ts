@@ -3,7 +3,7 @@ import path from "node:path";
 import { mkdirSync, readdirSync, renameSync, writeFileSync } from "node:fs";
 import { PassThrough } from "node:stream";
 import { BackupFiles, RestoreChoice } from "@quipu/backup";
-import { type Command, CounterMachine, fieldName, recoveryWriter, systemDatabase } from "@quipu/state";
+import { type Command, CounterMachine, featureLevelMax, fieldName, recoveryWriter, systemDatabase } from "@quipu/state";
 import { ThreadedStore } from "@quipu/platform/ports/threaded-store";
 import { loadMachine } from "@quipu/store";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -75,6 +75,9 @@ test("the report names a field of a hash, and a counter that its maximum has sto
     skipped: [{ database: 0, key: "seats", field: "hall", from: "7", to: "50", target: "107" }],
     notes: expect.arrayContaining([expect.stringContaining("seats hall at 50 instead of 107")]) as unknown,
   });
+  expect(await restoreText(from, {})).toContain("an ONLYUP counter that isn't listed starts at 0");
+  cluster.featureLevel = featureLevelMax;
+  await cluster.archive(2, add("a", 1));
   expect(await restoreText(from, {})).toContain("An ONLYUP counter that doesn't exist yet starts above");
 });
 
@@ -342,6 +345,7 @@ const parsedSkip = (...values: string[]) =>
 test("with ONLYUP rules, the operator states each jump, and counters that the backup lacks start above it", async () => {
   const from = path.join(root, "stated skip");
   const cluster = new WrittenCluster(from);
+  cluster.featureLevel = featureLevelMax;
   cluster.apply(0, add("visits", 1));
   const backup = await cluster.backUp();
   expect(await restore(from, { skip: undefined })).toMatchObject({ keys: 1 });

@@ -1,5 +1,5 @@
 /** A server with --archive ensures that there is a base backup of its own cluster. */
-import { rmSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
 import { takeDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
@@ -286,4 +286,24 @@ test.each([
     }
   }
   expect(await locationOf(from).blobs.list("log/")).toEqual(files);
+});
+
+test("a server remembers its archive, and doesn't turn on an unencrypted one beside encrypted backups", async () => {
+  const [location, data, keyFile] = ["with a key", "remembering", "key"].map((name) => path.join(root, name));
+  writeFileSync(keyFile, "k".repeat(64), { mode: 0o600 });
+  const files = new BackupFiles(locationOf(location, Buffer.from("k".repeat(64))));
+  const first = await openNodeIn(data, { archive: { location, keyFile } });
+  await archiveNow(first);
+  await until(async () => (await files.ids()).length === 1);
+  await first.close();
+  await expect(openNodeIn(data)).rejects.toThrow("no --archive-key-file");
+  await expect(openNodeIn(data, { archive: { location, keyFile: undefined } })).rejects.toThrow(
+    "add --archive-key-file",
+  );
+  const again = await openNodeIn(data, { archiveKeyFile: keyFile });
+  expect(again.status().settings?.values["archive"]).toBe(`${location} (encrypted)`);
+  await again.close();
+  await expect(openNodeIn(path.join(root, "only a key"), { archiveKeyFile: keyFile })).rejects.toThrow(
+    "requires --archive",
+  );
 });

@@ -87,7 +87,7 @@ describe.each([
     const list = { version: 1, rules: [{ database: 0, prefix: key, onlyUp: true }] };
     from.apply([{ type: "adoptRules", database: null, list }], epochMs);
     from.apply([{ type: "settleWindows", database: null, version: 1 }], epochMs);
-    const options = { given: new Map(), slots: moving, nowMs: epochMs, mayRaiseLevel: true };
+    const options = { given: new Map(), slots: moving, nowMs: epochMs };
     skipAhead(from.machine, recoveryWriter(from.machine), 500, options);
     from.position = from.machine.appliedLsn;
     expect(move(from, []).apply([{ ...add, delta: 1 }], epochMs)).toEqual([{ type: "integer", value: 501 }]);

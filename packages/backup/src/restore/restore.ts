@@ -20,7 +20,7 @@ import {
 export interface RestoreBackupOptions
   extends
     NewClusterPorts,
-    Pick<RestoredMachinesOptions, "skip" | "mayRaiseLevel" | "prepareSystem">,
+    Pick<RestoredMachinesOptions, "skip" | "prepareSystem">,
     Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "onReplayed" | "acceptsDivergence" | "warn"> {
   readonly backup: StoredBackup;
   readonly clock: Clock;
@@ -39,7 +39,9 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
-  /** True if ONLYUP counters that the restored cluster lacks start above 0. */
+  /** True if the restored cluster has an ONLYUP rule. */
+  readonly hasOnlyUp: boolean;
+  /** True if ONLYUP counters that it lacks start above 0. */
   readonly hasFloors: boolean;
   /** For each shard that has one, the first restored change that its writer's clock dates after the cut. */
   readonly lateByClock: readonly LateByClock[];
@@ -119,7 +121,8 @@ async function restoreIn(
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
   const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
   const hasFloors = restored.some((each) => each.hasFloors);
-  const report = { cutMs, shards: map.shards.length, keys, skipped, hasFloors, lateByClock };
+  const hasOnlyUp = restored.some((each) => each.hasOnlyUp);
+  const report = { cutMs, shards: map.shards.length, keys, skipped, hasOnlyUp, hasFloors, lateByClock };
   return { store, map, states, featureLevel, report };
 }
 

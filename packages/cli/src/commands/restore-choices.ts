@@ -35,10 +35,9 @@ export class RestoreChoices {
   }
 
   /** The options of a restore with these choices. It rejects with INVALID_CONFIGURATION if one is needed and missing. */
-  get options(): Required<Pick<RestoreBackupOptions, "skip" | "prepareSystem" | "mayRaiseLevel">> {
+  get options(): Required<Pick<RestoreBackupOptions, "skip" | "prepareSystem">> {
     return {
       skip: this.skip,
-      mayRaiseLevel: true,
       prepareSystem: async (machine, onlyUp) => {
         this.users = usersIn(machine);
         const ofSkip = problemOfSkip(this.skip, onlyUp);

@@ -11,7 +11,7 @@ import {
 } from "@quipu/backup";
 import { clusterText, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "@quipu/state";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase, type Skip } from "@quipu/state";
 import { withConnection } from "quipudb/backup/datastore-connection";
 import { openLocation } from "quipudb/backup/location";
 import { type UserAccess, usersIn } from "quipudb/users/users";
@@ -72,7 +72,7 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     skipped,
     notes: [...notes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
-  printResult(output, result, () => textOf(result, floorLines(report), options));
+  printResult(output, result, () => textOf(result, floorLines(report, choices.skip), options));
 }
 
 async function restoreChosen(
@@ -179,12 +179,15 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function floorLines({ hasFloors }: Pick<RestoreReport, "hasFloors">): readonly string[] {
-  if (!hasFloors) return [];
-  return [
-    "",
-    "An ONLYUP counter that doesn't exist yet starts above the skipped numbers too, until its window ends or its rule is deleted.",
-  ];
+function floorLines({ hasOnlyUp, hasFloors }: Omit<RestoreReport, "cluster">, skip: Skip): readonly string[] {
+  const above =
+    "An ONLYUP counter that doesn't exist yet starts above the skipped numbers too, until its window ends or its rule is deleted.";
+  if (hasFloors) return ["", above];
+  const jumps = typeof skip === "number" ? skip > 0 : Object.values(skip).some((amount) => amount > 0);
+  const atZero =
+    "This data has the feature level of version 1.0, so an ONLYUP counter that isn't listed starts at 0. If one issued its " +
+    "first number, or its first since a reset, in the lost changes, advance it with INCRBY before clients connect.";
+  return hasOnlyUp && jumps ? ["", atZero] : [];
 }
 
 function textOf(result: Result, floors: readonly string[], flags: DatastoreFlags): string {
@@ -247,7 +250,7 @@ export async function runAdopt(
     `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
-    ...floorLines(report),
+    ...floorLines(report, choices.skip),
     "",
     `Next: start the nodes without their old data directories: ${startCommandOf({ datastore }, options)}`,
   ];

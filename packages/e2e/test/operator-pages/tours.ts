@@ -22,7 +22,8 @@ export interface Tour {
 export const notRun: readonly (readonly [page: string, text: string, reason: string])[] = [
   ["autoscaling.md", "--provider ./provider.sh", "needs the reader's own script"],
   ["autoscaling.md", "helm upgrade", "needs Kubernetes"],
-  ["backup.md", "s3://my-bucket", "needs S3; backup.deep.test.ts uses a local store"],
+  ["backup.md", "--to s3://my-bucket", "needs S3; backup.deep.test.ts uses a local store"],
+  ["backup.md", "?as-of=", "needs a bucket with versioning; s3-store.test.ts imitates one"],
   ["datastore.md", "etcd://", "needs etcd and ZooKeeper; datastore-{etcd,zookeeper}.deep.test.ts start nodes on them"],
   ["deploy.md", "npm install --global", "changes the machine; packages.deep.test.ts installs the package"],
   ["deploy.md", "systemd/quipu.service", "needs systemd"],

@@ -14,7 +14,7 @@ import { NodeDisk } from "@quipu/platform/ports/node-disk";
 
 export interface RestoreIntoOptions extends Pick<
   RestoreBackupOptions,
-  "skip" | "mayRaiseLevel" | "isComplete" | "prepareSystem" | "acceptsDivergence" | "warn"
+  "skip" | "isComplete" | "prepareSystem" | "acceptsDivergence" | "warn"
 > {
   readonly data: string;
   /** The number of shards of the new cluster. The default is that of the backup. */
