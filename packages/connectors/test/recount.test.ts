@@ -1,10 +1,12 @@
 /** `quipu recount`: finds the counters that are wrong, and repairs them without losing what is counted meanwhile. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
+import type { CounterMachine } from "@quipu/state";
 import { afterTest, openTestServer } from "@quipu/testkit/fixtures/resp-server";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { type Client, connect } from "quipudb-client";
 import { describe, expect, test } from "vitest";
+import { create } from "../src/import-export/create-entry.ts";
 import { InputFile } from "../src/import-export/input-file.ts";
 import { QuipuReader } from "../src/import-export/quipu-reader.ts";
 import { recount, type RecountOptions, type RecountResult } from "../src/recount/recount.ts";
@@ -14,13 +16,14 @@ const root = temporaryDirectory();
 
 interface Shop {
   readonly client: Client;
+  readonly machine: CounterMachine;
   /** The values that the counters should have. */
   readonly rows: Map<string, bigint>;
   compare(options?: Partial<RecountOptions>): Promise<RecountResult>;
 }
 
 async function openShop(): Promise<Shop> {
-  const { port } = await openTestServer();
+  const { port, replica } = await openTestServer();
   const client = await connect(`quipu://127.0.0.1:${port}`);
   afterTest(() => client.close());
   const reader = await QuipuReader.open(`quipu://127.0.0.1:${port}`);
@@ -40,7 +43,7 @@ async function openShop(): Promise<Shop> {
     settle: async () => undefined,
     id: "recount",
   };
-  return { client, rows, compare: (options) => recount({ ...defaults, ...options }) };
+  return { client, rows, machine: replica.machine, compare: (options) => recount({ ...defaults, ...options }) };
 }
 
 /** Repairs by a CSV file. */
@@ -172,6 +175,17 @@ describe("recount", () => {
       drifts: [{ problem: "it changed during the recount" }],
     });
     expect(await client.counter("a").get()).toBe(4n);
+  });
+
+  test("a repair or an import says so if a restore has made a new counter start higher", async () => {
+    const { client, rows, compare, machine } = await openShop();
+    await client.setRule("invoice:", { onlyUp: true });
+    machine.rules.setFloors([{ database: 0, prefix: Buffer.from("invoice:"), value: 1000, atMs: Date.now() }]);
+    rows.set("invoice:1", 5n);
+    const drifts = [{ problem: expect.stringContaining("it is 1005") }];
+    expect(await compare({ target: client })).toMatchObject({ repaired: 0, drifts });
+    const entry = { key: Buffer.from("invoice:2"), value: Buffer.from("5"), expiresAtMs: null };
+    expect(await create(client, entry, false)).toMatchObject({ why: "5 in the source, 1005 in Quipu" });
   });
 
   test("rules hold, also for corrections", async () => {

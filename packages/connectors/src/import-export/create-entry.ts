@@ -51,10 +51,13 @@ export async function overwrite(target: Target, entry: Entry, isSame: boolean): 
   }
 }
 
+/** Returns nil if it has created the value. After a restore, a new ONLYUP counter starts above the lost numbers instead. */
 const addingScript = `
 local present = redis.call('GET', KEYS[1])
-if not present then redis.call('INCRBY', KEYS[1], ARGV[1]) end
-return present`;
+if present then return present end
+redis.call('INCRBY', KEYS[1], ARGV[1])
+present = redis.call('GET', KEYS[1])
+return present ~= ARGV[1] and present`;
 
 /**
  * Creates a counter under ONLYUP or KEEP, which allow only additions to create one. Its rule decides when it ends. An

@@ -261,14 +261,14 @@ async function repairOne(
   idempotencyKey: string,
 ): Promise<string | undefined> {
   try {
-    await target.transaction(
+    const [value] = await target.transaction(
       (t) => {
         t.require(key, quipu === null ? { exists: false } : { equals: quipu });
         return [t.add(key, truth - (quipu ?? 0n))];
       },
       { idempotencyKey },
     );
-    return undefined;
+    return value === truth ? undefined : `it is ${value}, because ONLYUP counters start above what a restore has lost`;
   } catch (error) {
     if (error instanceof QuipuError && error.code === "PRECONDITION_FAILED") return "it changed during the recount";
     return refused({ key: encodeUtf8(key), value: encodeUtf8(String(truth)), expiresAtMs: null }, error).why;
