@@ -2,7 +2,7 @@
 import path from "node:path";
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { isFailureOf } from "quipudb-client";
 import { open } from "../src/mod.ts";
 
@@ -22,6 +22,27 @@ test("counters survive the process, and transactions are atomic", async () => {
   expect(await second.counter("visits").get()).toBe(2_000n);
   expect(await second.counter("stock").get()).toBe(7n);
   await second.close();
+});
+
+test("a clock that is more than 35 days ahead expires nothing until it is confirmed", async () => {
+  const data = temporaryDirectory();
+  const now = Date.now.bind(Date);
+  let aheadDays = 0;
+  const wall = vi.spyOn(Date, "now").mockImplementation(() => now() + aheadDays * 86_400_000);
+  onTestFinished(() => wall.mockRestore());
+  const keysAfter = async (days, options = {}) => {
+    aheadDays = days;
+    const quipu = await open({ data, ...options });
+    return await quipu.getMany(["week", "year"]).finally(() => quipu.close());
+  };
+  const first = await open({ data });
+  await first.counter("week").set(1n, { expiresAtMs: Date.now() + 7 * 86_400_000 });
+  await first.counter("year").set(2n, { expiresAtMs: Date.now() + 365 * 86_400_000 });
+  await first.close();
+  await expect(keysAfter(400)).rejects.toThrow(/(?:399|400) days ahead.*trustClock: true/);
+  expect(await keysAfter(0)).toEqual([1n, 2n]);
+  expect(await keysAfter(34)).toEqual([0n, 2n]);
+  expect(await keysAfter(400, { trustClock: true })).toEqual([0n, 0n]);
 });
 
 test("has everything that the SDK has: limits, lists, idempotency keys", async () => {

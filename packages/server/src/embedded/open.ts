@@ -27,8 +27,9 @@ export interface OpenOptions extends Pick<ClientOptions, "requestTimeoutMs" | "m
   /** The data directory; created if needed. Only one process can use it at a time. */
   readonly data: string;
   /**
-   * Whether the machine's clock is trusted at once. Default: true. If false, a clock that is far ahead of the data is
-   * trusted only after a minute, as by a server, and calls whose result depends on it reject with OVERLOADED until then.
+   * Whether the machine's clock is trusted at once. By default it is, unless it is more than 35 days ahead of the data:
+   * then `open()` rejects with INVALID_CONFIGURATION. If false, a clock that is far ahead of the data is trusted only after
+   * a minute, as by a server, and calls whose result depends on it reject with OVERLOADED until then.
    */
   readonly trustClock?: boolean;
   /**
@@ -98,7 +99,7 @@ export function open(options: MemoryOptions): Promise<TestClient>;
  * DATA_DIRECTORY_LOST if acknowledged changes are on no disk.
  *
  * @throws {QuipuError} DATA_DIRECTORY_IN_USE, DATA_DIRECTORY_UNUSABLE, LOG_CORRUPT, STORE_CORRUPT, VERSION_TOO_OLD,
- * VERSION_TOO_NEW
+ * VERSION_TOO_NEW, INVALID_CONFIGURATION (see `trustClock`)
  */
 export function open(options: OpenOptions): Promise<Client>;
 export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Promise<Client> {
@@ -111,7 +112,7 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     data,
     memory,
     now,
-    trustClock = true,
+    trustClock,
     finishUpgrade = false,
     requestSteps,
     log = silentLog,
@@ -171,18 +172,34 @@ interface EmbeddedNode {
   readonly testClock?: TestClock;
 }
 
+/** The longest time between two runs that needs no confirmation. It covers a monthly job. */
+const trustedGapDays = 35;
+const dayMs = 86_400_000;
+
+/** Nothing has expired yet: log time continues from the last stop until the clock is trusted. */
+function refuseDoubtfulClock(runtime: NodeRuntime): void {
+  const days = Math.max(...runtime.status().shards.map(({ clockAheadMs }) => clockAheadMs)) / dayMs;
+  if (days < 1) return;
+  throw new NodeError(
+    "INVALID_CONFIGURATION",
+    `this machine's clock is ${Math.floor(days)} days ahead of the data, and all that is due by then would expire. Correct the clock, or if it is right, open with trustClock: true`,
+  );
+}
+
 async function openOnDisk(
   data: string,
-  { trustClock, finishUpgrade }: Required<Pick<OpenOptions, "trustClock" | "finishUpgrade">>,
+  { trustClock, finishUpgrade }: { readonly trustClock: boolean | undefined; readonly finishUpgrade: boolean },
   setup: Setup,
 ): Promise<EmbeddedNode> {
-  const configuration = { ...loadConfiguration({ flags: { data }, environment: {} }), trustClock };
+  const configuration = { ...loadConfiguration({ flags: { data }, environment: {} }), trustClock: trustClock === true };
+  const clockTrustedAheadMs = trustClock === undefined ? trustedGapDays * dayMs : 0;
   const ports = nodePorts(() => undefined);
   const { clock } = ports;
   const monitor = loggingMonitor(clock, setup.log);
   const watch = new DirectoryWatch(clock, setup.log, monitor);
-  const runtime = await openClusterRuntime({ ...setup, configuration, ports, watch, monitor });
+  const runtime = await openClusterRuntime({ ...setup, configuration, ports, watch, monitor, clockTrustedAheadMs });
   await runtime.serving;
+  if (trustClock === undefined) refuseDoubtfulClock(runtime);
   if (finishUpgrade === true) await runtime.operate({ type: "upgrade", isFinish: true });
   return { runtime, clock, watch };
 }
