@@ -260,8 +260,8 @@ test("a change whose node stopped before all shards had it is completed by anoth
   const list = { version: 1, rules: [{ database: 0, prefix: Uint8Array.of(97), minimum: 0 }] };
   await submit(router, { type: "adoptRules", database: systemDatabase, list });
   const timers: (() => void)[] = [];
-  const setTimer = (_ms: number, callback: () => void): (() => void) => {
-    timers.push(callback);
+  const setTimer = (ms: number, callback: () => void): (() => void) => {
+    if (ms <= 1_000) timers.push(callback);
     return () => undefined;
   };
   afterTest(keepRules({ replica: router, clock: { monotonicMs: () => 0, setTimer } }));

@@ -123,10 +123,11 @@ export {
 } from "./restore/only-up.ts";
 export { onlyUpPrefixes, problemOfSkip, requireSkip, type Skip } from "./restore/skip.ts";
 export { RestoreWriter } from "./restore/restore-writer.ts";
+export { PeriodSearch } from "./searches/period-search.ts";
 export { WindowSearch } from "./searches/window-search.ts";
 export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/tables/rules/window";
 export { isCustomerName, type Period, prefixOfCustomer, windowOfPeriod } from "@quipu/tables/rules/period";
-export { type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
+export { offsetsOf, type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { RuleSet } from "@quipu/tables/rules/rule-set";
 export {

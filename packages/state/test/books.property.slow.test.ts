@@ -28,6 +28,7 @@ const situations = {
   "a revocation before its grant": /^revoke {2}\[i:1,i:-?\d+,i:0,/,
   "a new period": /^newPeriod {2}\[i:1/,
   "a changed period": /^setPeriod {2}\[i:1/,
+  "a renewed zone": /^renewZone {2}i:1/,
   "an erased customer": /^erase {2}i:[1-9]/,
   "a customer that is held": /^erase {2}e:HELD/,
   "a refused DEL": /^delete {2}e:KEPT/,

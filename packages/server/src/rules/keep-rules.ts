@@ -17,6 +17,7 @@ import {
   longRestMs,
 } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
+import { renewZones } from "./renew-zones.ts";
 import { renewedWindow } from "./rule-words.ts";
 
 /**
@@ -25,6 +26,10 @@ import { renewedWindow } from "./rule-words.ts";
  */
 const checkIntervalMs = 1_000;
 
+/** Zone data changes only with a start. Later passes find what a node with older data has set, and busy customers. */
+const firstZonePassMs = 60_000;
+const zonePassMs = 3_600_000;
+
 /** Starts the background work. Returns a function that stops it. */
 export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => void {
   let unfinished = 0;
@@ -32,17 +37,26 @@ export function keepRules(port: RulesPort, monitor?: ControllerMonitor): () => v
     const version = missingRules(machinesOf(port.replica))?.version ?? 0;
     const isOld = version !== 0 && version === unfinished;
     unfinished = version;
-    await (isOld ? finishRules(port) : renewZones(port)).catch((error: unknown) => loop.failed(error));
+    await (isOld ? finishRules(port) : extendZones(port)).catch((error: unknown) => loop.failed(error));
   };
   const loop: Controller = new Controller(
     { clock: port.clock, monitor },
     { name: "rules", restMs: longRestMs, intervalMs: checkIntervalMs, reconcile },
   );
-  return () => void loop.close();
+  let intervalMs = firstZonePassMs;
+  const renew = async (): Promise<void> => {
+    await renewZones(port, process.versions["tz"] ?? "", () => zones.isClosed);
+    intervalMs = zonePassMs;
+  };
+  const zones: Controller = new Controller(
+    { clock: port.clock, monitor },
+    { name: "time zones", intervalMs: () => intervalMs, reconcile: renew },
+  );
+  return () => void Promise.all([loop.close(), zones.close()]);
 }
 
-/** Renews the time zone offsets that are stored in rules, years before they run out. */
-async function renewZones(port: RulesPort): Promise<void> {
+/** Extends the time zone offsets that are stored in rules, years before they run out. */
+async function extendZones(port: RulesPort): Promise<void> {
   const nowMs = presentMsOf(port.replica);
   const renewed = (rule: Rule): Rule => {
     const { window: present = null } = rule;

@@ -2,7 +2,7 @@
  * Reads the offsets of time zones from the tables of Node.js. Rules and periods store the result, so that all replicas use
  * the same offsets.
  */
-import { type ZoneOffset, type ZoneRules, zoneRulesOf } from "@quipu/state";
+import { offsetsOf, type ZoneOffset, type ZoneRules, zoneRulesOf } from "@quipu/state";
 
 /** The interval at which offsets are sampled. Some zones change their offset for only a month. */
 const stepMs = 7 * 86_400_000;
@@ -41,9 +41,14 @@ export function rulesOfZone(zone: string): ZoneRules {
   return rules;
 }
 
+/** Returns the offsets of a valid zone for the coming decades. */
+export function currentOffsets(zone: string): readonly ZoneOffset[] {
+  return offsetsOf(rulesOfZone(zone));
+}
+
 /** Returns all offsets of the zone between the two times. The first one applies from `fromMs`. */
 export function zoneOffsets(zone: string, fromMs: number, untilMs: number): readonly ZoneOffset[] {
-  const offsetAt = offsetsOf(zone);
+  const offsetAt = offsetReader(zone);
   const offsets: ZoneOffset[] = [{ fromMs, offsetMs: offsetAt(fromMs) }];
   for (let timeMs = fromMs; timeMs < untilMs; timeMs += stepMs) {
     const offsetMs = offsetAt(timeMs + stepMs);
@@ -65,7 +70,7 @@ function changeIn(offsetAt: (timeMs: number) => number, fromMs: number, toMs: nu
   return after * 1_000;
 }
 
-function offsetsOf(zone: string): (timeMs: number) => number {
+function offsetReader(zone: string): (timeMs: number) => number {
   const format = new Intl.DateTimeFormat("en-US", {
     timeZone: zone,
     hourCycle: "h23",

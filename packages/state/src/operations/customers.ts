@@ -31,7 +31,7 @@ import {
   spanOf,
 } from "./customer-keys.ts";
 import { erase } from "./erase.ts";
-import { newPeriod, setPeriod } from "./periods.ts";
+import { newPeriod, renewZone, setPeriod } from "./periods.ts";
 
 export interface Customer extends KeyName {
   readonly type: "customer";
@@ -97,6 +97,6 @@ export function shownPeriod(stored: StoredPeriod): OutcomeValue {
   return bytes(encodeWindow({ ...window, offsets: window.offsets.slice(0, 1) }));
 }
 
-export type CustomerKind = typeof setPeriod | typeof newPeriod | typeof erase | typeof customer;
+export type CustomerKind = typeof setPeriod | typeof renewZone | typeof newPeriod | typeof erase | typeof customer;
 
-export const customerKinds: Kinds<CustomerKind> = { setPeriod, newPeriod, erase, customer };
+export const customerKinds: Kinds<CustomerKind> = { setPeriod, renewZone, newPeriod, erase, customer };

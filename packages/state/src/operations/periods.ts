@@ -1,9 +1,9 @@
-/** Sets a customer's period, and starts a new one (docs/design/books.md#customers). */
+/** Sets a customer's period, renews its zone, and starts a new one (docs/design/books.md#customers). */
 import { codec, resultItems } from "@quipu/core";
 import { keyFields, userNameCodec } from "@quipu/tables/common/codec-fields";
 import { collectionValue, companionContent } from "@quipu/tables/common/counter-entry";
-import { periodDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import { version2Level } from "@quipu/tables/common/feature-level";
+import { periodDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { bookLimits, grantLimits } from "@quipu/tables/common/limits";
 import { array, failure, integer, type OutcomeValue } from "@quipu/tables/common/outcome";
@@ -25,6 +25,7 @@ import {
   anchorAt,
   endAfterChange,
   type FirstWindow,
+  isSameWindow,
   lengthMsOf,
   type Span,
   type Window,
@@ -237,6 +238,39 @@ export const setPeriod: WriteKind<SetPeriod> = {
     const span = first ?? spanOf(regular, logTimeMs);
     const isStored = putPeriod(state, operation, affected, { period, first: first ?? null }, span.endMs);
     return isStored ? periodOutcome(true, span) : failure("OVERLOADED");
+  },
+};
+
+export interface RenewZone extends KeyName {
+  readonly type: "renewZone";
+  /** The customer's period, with the new rules of its zone. */
+  readonly period: Period;
+}
+
+/**
+ * Gives a customer's period newer rules of its zone, from its next window on. integer: 0 if the customer no longer has this
+ * period, otherwise 1 | error.
+ */
+export const renewZone: WriteKind<RenewZone> = {
+  ...ofCustomer,
+  opcode: 39,
+  level: version2Level,
+  mode: "write",
+  isFinal: true,
+  growsOnly: () => true,
+  encoding: { ...keyFields, period: periodCodec },
+  apply(state, operation) {
+    const { database, key, period } = operation;
+    if (!isValid(operation)) return failure("INVALID_ARGUMENT");
+    const entry = state.counters.find(periodDatabaseOf(database), key);
+    const before = entry < 0 ? undefined : state.counters.periods.get(entry);
+    if (before === undefined || !isSameWindow(before.period, period)) return integer(0);
+    const affected = affectedBy(state, operation);
+    if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
+      return refusal("ABORTED", key, "busy");
+    const { startMs, endMs } = spanOf(before, state.logTimeMs);
+    const first = { startMs, endMs, cutStartMs: before.first?.startMs === startMs ? before.first.cutStartMs : null };
+    return putPeriod(state, operation, affected, { period, first }, endMs) ? integer(1) : failure("OVERLOADED");
   },
 };
 

@@ -290,5 +290,5 @@ export function eachKeyIn(
 const otherNames: ReadonlySet<string> = new Set<Operation["type"]>([
   ...(["hold", "extend", "release", "settle"] as const),
   ...(["lock", "renewLock", "unlock"] as const),
-  ...(["setPeriod", "newPeriod", "erase"] as const),
+  ...(["setPeriod", "renewZone", "newPeriod", "erase"] as const),
 ]);

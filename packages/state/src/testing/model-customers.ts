@@ -125,6 +125,18 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   return replyOf(1, span);
 }
 
+export function renewZone(state: ModelState, { database, key, period }: Variant<"renewZone">): Expected {
+  const name = textOf(key);
+  if (!isValid(database, name)) return error("INVALID_ARGUMENT");
+  const before = state.periods.get(`${database}/${name}`);
+  const terms = ["unit", "count", "anchorMs", "zone"] as const;
+  if (before === undefined || terms.some((term) => before.period[term] !== period[term])) return integer(0);
+  const { startMs, endMs } = spanOf(before, state.logTimeMs);
+  const cutStartMs = before.first?.startMs === startMs ? before.first.cutStartMs : null;
+  put(state, database, name, { period, first: { startMs, endMs, cutStartMs } }, endMs);
+  return integer(1);
+}
+
 export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): Expected {
   const [{ database, id }, name, { logTimeMs }] = [operation, textOf(operation.key), state];
   const [rule] = isValid(database, name) && id.length > 0 && id.length <= 128 ? rulesOf(state, database, name) : [];

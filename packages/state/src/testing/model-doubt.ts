@@ -53,7 +53,7 @@ function dependsOnTime(state: ModelState, operation: Operation): boolean {
     return expiry.type === "in" ? expiry.ms > 0 : expiry.type === "at" && isBetween(expiry.ms);
   }
   if (type === "grant") return isBetween(operation.expiresAtMs) || isBetween(operation.startsAtMs ?? 0);
-  if (["customer", "setPeriod", "newPeriod", "erase"].includes(type)) return true;
+  if (["customer", "setPeriod", "renewZone", "newPeriod", "erase"].includes(type)) return true;
   if (type === "timeToLive")
     return !operation.absolute && state.get(operation.database, textOf(operation.key))?.expiresAtMs !== undefined;
   if (type === "keys" || type === "scan" || type === "randomKey") return true;

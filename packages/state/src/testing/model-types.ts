@@ -23,7 +23,7 @@ const onAnything: readonly string[] = [
   ],
   ...["deliverWarnings", "deleteKeyRule", "setMany", "rename", "putEntry"],
   ...["enterWindows", "runScript", "readScript", "publish"],
-  ...["windows", "customer", "setPeriod", "newPeriod", "erase"],
+  ...["windows", "customer", "setPeriod", "renewZone", "newPeriod", "erase"],
 ];
 const onHashes: readonly string[] = ["countFields", "fields", "scanFields"];
 const reads: readonly string[] = [

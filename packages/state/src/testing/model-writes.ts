@@ -14,7 +14,7 @@ import {
   parse,
 } from "./decimals.ts";
 import { adoptRules } from "./model-adopt-rules.ts";
-import { erase, newPeriod, setPeriod } from "./model-customers.ts";
+import { erase, newPeriod, renewZone, setPeriod } from "./model-customers.ts";
 import { endGrantsOf, grant, revoke } from "./model-grants.ts";
 import { book, extend, followPrimary, hold, release, settle } from "./model-holds.ts";
 import { awaitLock, lock, renewLock, unlock } from "./model-locks.ts";
@@ -36,7 +36,7 @@ const freeTypes: readonly string[] = [
   // These operations check the additions that they make.
   ...["hold", "settle", "release", "extend", "followPrimary", "book", "grant"],
   ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings", "publish"],
-  ...["setPeriod", "newPeriod", "erase"],
+  ...["setPeriod", "renewZone", "newPeriod", "erase"],
 ];
 
 /** True if KEEP forbids the operation. It allows additions of integers to keys, and what changes no value. */
@@ -150,6 +150,8 @@ export function applyWrite(state: ModelState, operation: WriteOperation): Expect
       return revoke(state, operation);
     case "setPeriod":
       return setPeriod(state, operation);
+    case "renewZone":
+      return renewZone(state, operation);
     case "newPeriod":
       return newPeriod(state, operation);
     case "erase":

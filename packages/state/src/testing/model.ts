@@ -205,7 +205,7 @@ export class Model {
       "holdsList",
       "locksList",
       ...["lock", "unlock", "renewLock", "awaitLock", "deliverWarnings"],
-      ...["customer", "setPeriod", "newPeriod", "erase"],
+      ...["customer", "setPeriod", "renewZone", "newPeriod", "erase"],
       "loadScript",
       "endSessions",
       "knownScripts",

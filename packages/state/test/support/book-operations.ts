@@ -110,6 +110,9 @@ const onCustomers = fc.oneof(
     key: keyOf(customers),
     period: fc.tuple(fc.constantFrom(30, 50, 200), fc.nat(40)).map(([count, anchorMs]) => periodOf(count, anchorMs)),
   }),
+  // These have the same period often enough for a renewal to find it.
+  of("setPeriod", { key: keyOf(customers), period: fc.constant(periodOf(50, 7)) }),
+  of("renewZone", { key: keyOf(customers), period: fc.constant(periodOf(50, 7)) }),
   of("newPeriod", { key: keyOf(customers), id: grantId }),
   of("newPeriod", { key: keyOf(customers), id: grantId }),
   of("erase", { key: keyOf(customers) }),

@@ -251,8 +251,10 @@ function toUtc(localMs: number, offsets: readonly ZoneOffset[]): number {
   return localMs;
 }
 
-/** True if two rules have the same windows. Offsets are ignored, because nodes renew them. */
-export function isSameWindow(left: Window | null, right: Window | null): boolean {
+type WindowTerms = Pick<Window, "unit" | "count" | "anchorMs" | "zone">;
+
+/** True if two rules or periods have the same windows. Offsets are ignored, because nodes renew them. */
+export function isSameWindow(left: WindowTerms | null, right: WindowTerms | null): boolean {
   if (left === null || right === null) return left === right;
   const { unit, count, anchorMs, zone } = right;
   return left.unit === unit && left.count === count && left.anchorMs === anchorMs && left.zone === zone;
