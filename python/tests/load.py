@@ -66,7 +66,7 @@ async def main() -> None:
             tasks = [work_async(client, worker) for worker in range(WORKERS)]
             try:
                 await asyncio.gather(report(blocking, client), *threads, *tasks)
-            except Exception as error:
+            except Exception as error:  # noqa: BLE001 (it ends the whole program)
                 print(repr(error), file=sys.stderr, flush=True)
                 os._exit(1)  # The threads would keep the process alive.
     print(json.dumps({kind: sum(jobs) for kind, jobs in done.items()}))

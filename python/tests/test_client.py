@@ -6,12 +6,19 @@ import pickle
 import re
 import socket
 import socketserver
+import subprocess
+import sys
 import threading
+import time
 import unittest
+import uuid
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
+from functools import partial
 from typing import Any
+from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 from quipudb import (
@@ -24,6 +31,8 @@ from quipudb import (
     QuipuError,
     Revoked,
     Unavailable,
+    Unbooked,
+    UnbookedError,
     WrongCluster,
 )
 
@@ -54,6 +63,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
         self.word, self.faults = word, list(faults)
         self.requests: list[bytes] = []
+        self.clients: list[socket.socket] = []
         self.node = f"127.0.0.1:{self.server_address[1]}"
         self.address = f"{LOGIN}@{self.node}"
         threading.Thread(target=self.serve_forever, args=(0.01,), daemon=True).start()
@@ -61,6 +71,7 @@ class Proxy(socketserver.ThreadingTCPServer):
         test.addCleanup(self.shutdown)
 
     def finish_request(self, client: Any, _: Any) -> None:
+        self.clients.append(client)
         with socket.create_connection((HOST, int(PORT))) as node, suppress(OSError):
 
             def ask() -> bytes:
@@ -83,6 +94,11 @@ def after(reply: bytes | None) -> Fault:
 
 def instead(reply: bytes) -> Fault:
     return lambda *_: reply
+
+
+def until(event: threading.Event) -> Fault:
+    """The request reaches the node only after `event`."""
+    return lambda _, ask: (event.wait(30), ask())[1]
 
 
 def lineage(id: str, complete: str = "", partial: str = "", replaced: int = 0) -> Fault:
@@ -117,7 +133,9 @@ class Calls(unittest.TestCase):
 
     def test_wrong_arguments_are_not_sent(self) -> None:
         self.assertRaises(ValueError, admin.run_idempotent, "multi")
-        self.assertRaises(ValueError, admin.grant, "t:credit:naive", "a", 1, expires=datetime(2100, 1, 1))
+        self.assertRaises(
+            ValueError, admin.grant, "t:credit:naive", "a", 1, expires=datetime.fromisoformat("2100-01-01")
+        )
         self.assertRaises(ValueError, admin.hold_by_id("t:any").settle, {})
         self.assertRaises(ValueError, Quipu, f"{ADDRESS}?clutser=a")
         with self.assertRaises(TypeError):
@@ -169,7 +187,7 @@ class Calls(unittest.TestCase):
 
     def test_the_books_of_a_customer(self) -> None:
         key = "t:use:{books}"
-        admin.set_period(key, "quarter", zone=ZoneInfo("Asia/Tokyo"), anchor=datetime(2027, 1, 17, 6, 30))
+        admin.set_period(key, "quarter", zone=ZoneInfo("Asia/Tokyo"), anchor=datetime.fromisoformat("2027-01-17T06:30"))
         with admin.hold({key: 9}, seconds=600) as job:
             period = admin.new_period(key, "upgrade")
             [closed] = admin.windows(key).windows
@@ -221,11 +239,48 @@ class Retries(unittest.TestCase):
                     quipu.add(key)
             self.assertEqual(admin.add(key, idempotency_key=caught.exception.idempotency_key), 1)
 
+    @patch("quipudb._cluster.PAUSE_FIRST_SECONDS", 9)
+    @patch("quipudb._cluster.PAUSE_MAX_SECONDS", 9)
     def test_refusals_and_reads_leave_no_doubt(self) -> None:
-        with Quipu(Proxy(self, b"INCRBY", *REFUSED * 99).address, timeout=0.1) as quipu:
-            self.assertRaises(Unavailable, quipu.add, "t:refused")
+        with Quipu(Proxy(self, b"INCRBY", *REFUSED * 99).address, timeout=1) as quipu:
+            self.assertRaisesRegex(Unavailable, "OVERLOADED no answer within 1 s", quipu.add, "t:refused")
         with Quipu(Proxy(self, b"GET", *[LOST] * 99).address, timeout=0.1) as quipu:
             self.assertRaises(Unavailable, quipu.get, "t:refused")
+
+    def test_a_bound_does_not_hide_a_doubt(self) -> None:
+        with Quipu(Proxy(self, b"INCRBY", instead(b"-INDOUBT x\r\n")).address) as quipu:
+            self.assertRaisesRegex(OutcomeUnknown, "OUTOFBOUNDS", quipu.add, "t:credit:{bound}", -1)
+
+    def test_a_connection_that_was_closed_while_idle_causes_no_doubt(self) -> None:
+        proxy = Proxy(self, b"none")
+        with Quipu(proxy.address) as quipu:
+            quipu.add("t:idle")
+            proxy.clients[0].shutdown(socket.SHUT_RDWR)
+            self.assertRaises(OutOfBounds, quipu.add, "t:credit:{idle}", -1)
+
+    def test_an_invalid_reply_leaves_the_outcome_unknown(self) -> None:
+        with Quipu(Proxy(self, b"INCRBY", after(b"+nonsense\r\n")).address) as quipu:
+            self.assertRaises(OutcomeUnknown, quipu.add, "t:nonsense")
+
+    def test_a_key_has_the_time_of_the_cluster(self) -> None:
+        proxy = Proxy(self, b"INCRBY", LOST, NOPERM)
+        with Quipu(proxy.address) as quipu, patch("time.time", return_value=0), patch("time.time_ns", return_value=0):
+            with self.assertRaises(OutcomeUnknown) as caught:
+                quipu.add("t:dated")
+            key = caught.exception.idempotency_key or ""
+            self.assertEqual(quipu.add("t:dated", idempotency_key=key), 1)
+        first, second, by_caller = (
+            re.findall(rb"AT\r\n\S+\r\n(\d+)", each) for each in proxy.requests if b"INCRBY" in each
+        )
+        self.assertEqual((first, by_caller), (second, []))
+        self.assertEqual(int(key[:8] + key[9:13], 16), int(first[0]))
+        self.assertAlmostEqual(int(first[0]) / 1000, time.time(), delta=60)
+
+    def test_a_suspended_client_asks_for_the_time_again(self) -> None:
+        with Quipu(Proxy(self, b"TIME", instead(b"*2\r\n:1\r\n:0\r\n")).address) as quipu:
+            # This leaves it with a time that is long past, as a suspension would.
+            self.assertRaisesRegex(QuipuError, "IDEMPOTENCYEXPIRED", quipu.add, "t:suspended")
+            self.assertEqual(quipu.add("t:suspended"), 1)
 
     def test_a_settlement_in_doubt_can_be_repeated(self) -> None:
         key = "t:use:{doubt}"
@@ -251,6 +306,131 @@ class Retries(unittest.TestCase):
         with Quipu(f"quipu://nobody:wrong@{NODES}") as quipu, self.assertRaises(QuipuError) as caught:
             quipu.get("t:any")
         self.assertEqual(caught.exception.code, "WRONGPASS")
+
+
+class Deadlines(unittest.TestCase):
+    def assert_ends_soon(self, error: type[QuipuError], text: str, call: Callable[[], object]) -> None:
+        """The clients of these tests wait a minute for a silent node."""
+        start = time.monotonic()
+        self.assertRaisesRegex(error, text, call)
+        self.assertLess(time.monotonic() - start, 3)
+
+    def test_a_timeout_ends_a_call_at_any_stage(self) -> None:
+        async def add(address: str) -> None:
+            async with AsyncQuipu(address, attempt_timeout=60) as quipu:
+                await quipu.add("t:stalled", timeout=0.5)
+
+        for word, error, text in [
+            (b"LINEAGE", Unavailable, "cannot connect"),
+            (b"TIME", Unavailable, "did not reply"),
+            (b"INCRBY", OutcomeUnknown, "within 0.5 s: .* did not reply"),
+        ]:
+            address = Proxy(self, word, SILENT, SILENT).address
+            with Quipu(address, timeout=0.5, attempt_timeout=60) as quipu:
+                self.assert_ends_soon(error, text, partial(quipu.add, "t:stalled"))
+            self.assert_ends_soon(error, text, partial(asyncio.run, add(address)))
+
+    def test_a_timeout_includes_the_lookup_of_a_name(self) -> None:
+        end = threading.Event()
+        self.addCleanup(end.set)
+        with patch("socket.getaddrinfo", lambda *_: end.wait(30) and []), Quipu(ADDRESS) as quipu:
+            self.assert_ends_soon(Unavailable, "cannot connect", lambda: quipu.get("t:any", timeout=0.1))
+
+    def test_a_slow_handshake_serves_the_next_call(self) -> None:
+        greeted = threading.Event()
+        proxy = Proxy(self, b"LINEAGE", until(greeted))
+        with Quipu(proxy.address) as quipu:
+            for _ in range(3):
+                self.assertRaises(Unavailable, quipu.get, "t:any", timeout=0.02)
+            greeted.set()
+            quipu.get("t:any")
+        self.assertEqual(sum(b"LINEAGE" in each for each in proxy.requests), 1)
+
+    def test_a_hold_that_times_out_is_released(self) -> None:
+        key, arrived = "t:use:{timed}", threading.Event()
+        # Either the reply is late, or the request comes after the first release.
+        for fault in (SILENT, until(arrived)):
+            proxy = Proxy(self, b"Q.HOLD", fault)
+            with Quipu(proxy.address) as quipu:
+                quipu.get(key)
+                self.assertRaises(OutcomeUnknown, quipu.open_hold, {key: 9}, seconds=600, timeout=0.3)
+            sent = re.findall(rb"(t:use:{timed}:\w+)", b"".join(proxy.requests))
+            self.assertEqual(admin.available(key), 100)
+            self.assertRaises(HoldEnded, admin.open_hold, {key: 9}, seconds=600, id=sent[0].decode())
+        arrived.set()
+
+    def test_a_hold_with_an_id_can_be_retried(self) -> None:
+        id = f"t:{uuid.uuid4()}"
+        with Quipu(Proxy(self, b"Q.HOLD", SILENT).address) as quipu:
+            quipu.get("t:any")
+            self.assertRaises(OutcomeUnknown, quipu.open_hold, {"t:named": 9}, seconds=600, id=id, timeout=0.3)
+        admin.open_hold({"t:named": 9}, seconds=600, id=id).release()
+
+    def test_a_cancelled_hold_is_released_after_its_loop_has_ended(self) -> None:
+        key = "t:use:{cancelled}"
+
+        async def request(id: str | None) -> None:
+            loop, [task] = asyncio.get_running_loop(), asyncio.all_tasks()
+            proxy.faults.append(lambda _, ask: (ask(), loop.call_soon_threadsafe(task.cancel), b"")[2])
+            async with quipu.hold({key: 9}, seconds=600, id=id):
+                self.fail("the block was entered")
+
+        proxy = Proxy(self, b"Q.HOLD")
+        quipu = AsyncQuipu(proxy.address)
+        for id in (None, f"t:{uuid.uuid4()}"):
+            self.assertRaises(asyncio.CancelledError, asyncio.run, request(id))
+        asyncio.run(quipu.close())
+        self.assertEqual(admin.available(key), 100)
+
+    def test_one_client_serves_many_loops_and_threads(self) -> None:
+        quipu = AsyncQuipu(ADDRESS)
+
+        async def add() -> list[int]:
+            return await asyncio.gather(*(quipu.add("t:loops") for _ in range(3)))
+
+        with ThreadPoolExecutor(3) as threads:
+            values = [value for some in threads.map(lambda _: asyncio.run(add()), range(9)) for value in some]
+        self.assertCountEqual(values, range(1, 28))
+
+
+class Settlements(unittest.TestCase):
+    def test_it_names_every_held_counter(self) -> None:
+        with admin.hold({"t:use:{all}": 9, "t:slots": 1}, seconds=600) as job:
+            for handle in (job, admin.hold_by_id(job.id)):
+                self.assertRaisesRegex(ValueError, "omits t:slots", handle.settle, {"t:use:{all}": 4})
+            used = {"t:use:{all}": 4, "t:slots": 0}
+            self.assertEqual(admin.hold_by_id(job.id).settle(used).values, used)
+
+    def test_it_outlasts_the_timeout_of_its_client(self) -> None:
+        key = "t:use:{patient}"
+        job = admin.open_hold({key: 9}, seconds=600)
+        with Quipu(Proxy(self, b"Q.SETTLE", LOST, *REFUSED).address, timeout=0.001) as quipu:
+            self.assertEqual(quipu.hold_by_id(job.id).settle({key: 4}).values, {key: 4})
+
+    def test_it_goes_on_after_its_own_timeout(self) -> None:
+        for call in ("settle", "settle_part"):
+            key = f"t:use:{{late {call}}}"
+            with Quipu(Proxy(self, b"Q.SETTLE", *REFUSED).address) as quipu, quipu.hold({key: 9}, seconds=600) as job:
+                self.assertRaises(OutcomeUnknown, getattr(job, call), {key: 4}, timeout=0.001)
+            self.assertEqual((admin.get(key), admin.available(key)), (4, 96))
+
+    def test_close_names_what_is_unbooked(self) -> None:
+        key = "t:use:{unbooked}"
+        quipu = Quipu(Proxy(self, b"Q.SETTLE", *REFUSED * 99).address)
+        job = quipu.open_hold({key: 9}, seconds=600)
+        self.assertRaises(OutcomeUnknown, job.settle, {key: 4}, timeout=0.01)
+        with self.assertRaisesRegex(UnbookedError, re.escape(job.id)) as caught:
+            quipu.close(timeout=0.01)
+        self.assertEqual(pickle.loads(pickle.dumps(caught.exception)).unbooked, [Unbooked(job.id, {key: 4}, False)])
+
+    def test_a_program_that_ends_without_close_books_it(self) -> None:
+        key = "t:use:{exit}"
+        job = admin.open_hold({key: 9}, seconds=600)
+        address = Proxy(self, b"Q.SETTLE", *REFUSED).address
+        program = f"import quipudb; quipudb.Quipu({address!r}).hold_by_id({job.id!r}).settle(timeout=0.001)"
+        ended = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
+        self.assertIn(b"OutcomeUnknown", ended.stderr)
+        self.assertEqual(admin.get(key), 9)
 
 
 class ClusterId(unittest.TestCase):

@@ -1,8 +1,18 @@
 """The Python client for Quipu. Use `Quipu` in blocking code, and `AsyncQuipu` with asyncio."""
 
 from ._blocking import Hold, Quipu
-from ._client import AsyncHold, AsyncQuipu
-from ._errors import HoldEnded, OutcomeUnknown, OutOfBounds, QuipuError, Unavailable, WrongCluster
+from ._client import AsyncQuipu
+from ._errors import (
+    HoldEnded,
+    OutcomeUnknown,
+    OutOfBounds,
+    QuipuError,
+    Unavailable,
+    Unbooked,
+    UnbookedError,
+    WrongCluster,
+)
+from ._hold import AsyncHold
 from ._results import (
     CounterInfo,
     Customer,
@@ -37,6 +47,8 @@ __all__ = [
     "Revoked",
     "Settlement",
     "Unavailable",
+    "Unbooked",
+    "UnbookedError",
     "Window",
     "WrongCluster",
 ]

@@ -2,22 +2,22 @@
 
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
-from typing import Any, Concatenate, ParamSpec, TypeVar, cast
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    contextmanager,
+)
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
-from ._client import AsyncHold, AsyncQuipu
-from ._io import Io
+from ._client import AsyncQuipu
+from ._hold import AsyncHold
+from ._io import Io, finish
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-
-def finish(call: Awaitable[T]) -> T:
-    try:
-        next(call.__await__())
-    except StopIteration as end:
-        return cast(T, end.value)
-    raise AssertionError("a blocking call has suspended")
 
 
 def blocking(method: Callable[Concatenate[Any, P], Awaitable[T]]) -> Callable[Concatenate[Any, P], T]:
@@ -48,17 +48,18 @@ def opening(method: Callable[Concatenate[Any, P], Awaitable[AsyncHold]]) -> Call
 
 
 def scoped(
-    method: Callable[Concatenate[Any, P], Awaitable[AsyncHold]],
+    method: Callable[Concatenate[Any, P], AbstractAsyncContextManager[AsyncHold]],
 ) -> Callable[Concatenate[Any, P], AbstractContextManager["Hold"]]:
     @contextmanager
     def call(self: Any, /, *args: Any, **kwargs: Any) -> Iterator[Hold]:
-        hold = finish(method(self._inner, *args, **kwargs))
+        block = method(self._inner, *args, **kwargs)
+        hold = finish(block.__aenter__())
         try:
             yield Hold(hold)
         finally:
-            finish(hold._leave())
+            finish(block.__aexit__(None, None, None))
 
-    return described(call, AsyncQuipu.hold)
+    return described(call, method)
 
 
 def described(call: T, method: Any) -> T:
@@ -84,7 +85,7 @@ class Hold:
 
 
 class Unsuspended(AsyncQuipu):
-    _io = Io
+    _io_type = Io
 
 
 class Quipu:
@@ -109,7 +110,7 @@ class Quipu:
         """The node that receives the next call, as written in the address."""
         return self._inner.node
 
-    def __enter__(self) -> "Quipu":
+    def __enter__(self) -> "Self":
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -130,7 +131,7 @@ class Quipu:
     set_key_rule = blocking(AsyncQuipu.set_key_rule)
     grant = blocking(AsyncQuipu.grant)
     revoke = blocking(AsyncQuipu.revoke)
-    hold = scoped(AsyncQuipu.open_hold)
+    hold = scoped(AsyncQuipu.hold)
     open_hold = opening(AsyncQuipu.open_hold)
     set_period = blocking(AsyncQuipu.set_period)
     new_period = blocking(AsyncQuipu.new_period)

@@ -1,20 +1,25 @@
 """Sends a command to the nodes of one cluster until it has an answer, or the time is over."""
 
 import itertools
-import os
+import math
 import random
 import re
 import time
-from collections import defaultdict, deque
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Callable
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from ._errors import OutcomeUnknown, QuipuError, Unavailable, WrongCluster, error_of
-from ._io import CONNECTION_ERRORS, ErrorReply, Io
-
-Word = str | bytes | int | float
+from ._io import (
+    CONNECTION_ERRORS,
+    ErrorReply,
+    Io,
+    Pool,
+    has_succeeded,
+    seconds_until,
+    taken,
+)
+from ._request import Request
 
 ADDRESS = re.compile(
     r"quipu(?P<tls>s)?://(?:(?P<user>[^:@]*):(?P<token>.*)@)?(?P<nodes>[^/?@]+)(?:/(?P<database>\d*))?(?:\?(?P<query>.*))?"
@@ -24,16 +29,14 @@ LINEAGE = re.compile(r"id=(\S+) complete=(\S*) partial=(\S*) replaced=([01])")
 
 # Another attempt may succeed. READONLY comes from a standby cluster, which may be promoted soon.
 TEMPORARY = {"INDOUBT", "OVERLOADED", "NOQUORUM", "TRYAGAIN", "READONLY", "UNREACHABLE"}
-# These refuse an attempt without looking up its idempotency key, so they say nothing about an earlier one.
-UNDECIDED = {"NOAUTH", "NOPERM", "SERVERERROR", "IDEMPOTENCYEXPIRED"}
-# Without an idempotency key, neither do these: the hold may have ended after an earlier attempt has booked a part.
-ENDED = {"HOLDENDED", "NOHOLD", "GONE"}
 
 PAUSE_FIRST_SECONDS = 0.01
 PAUSE_MAX_SECONDS = 1.0
 # A client that has never reached a node probably has a wrong address. This gives a starting server time to listen.
 FIRST_CONTACT_SECONDS = 3.0
 FIRST_CONTACT_ADVICE = " (the address needs the Redis protocol port, 7379 by default, and quipus:// for TLS)"
+# The client asks for the time of the cluster this often, because its own clock may drift.
+CLOCK_AGE_MAX_SECONDS = 60.0
 
 
 class Rejected(Exception):
@@ -43,8 +46,91 @@ class Rejected(Exception):
         self.error = error
 
 
+def is_outage(error: BaseException) -> bool:
+    """True if a call has failed only because no node could serve it in time."""
+    return isinstance(error.__cause__ if isinstance(error, OutcomeUnknown) else error, Unavailable)
+
+
+def checked_seconds(seconds: float, name: str = "timeout") -> float:
+    if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
+        raise TypeError(f"`{name}` must be a number of seconds, not {seconds!r}")
+    if not seconds > 0:
+        raise ValueError(f"`{name}` must be above 0, not {seconds}")
+    return seconds
+
+
+class Call:
+    """Sends the requests of one call, within one deadline. One that `is_patient` also waits for its first contact."""
+
+    def __init__(self, cluster: "Cluster", io: Io, seconds: float, is_patient: bool = False) -> None:
+        self.cluster = cluster
+        self.io = io
+        self.seconds = checked_seconds(seconds)
+        self.deadline = time.monotonic() + seconds
+        self._first_contact_deadline = math.inf if is_patient else time.monotonic() + FIRST_CONTACT_SECONDS
+
+    async def send(self, request: Request) -> Any:
+        """Returns the result. An error is definite only if that of every attempt was."""
+        try:
+            reply = await self._retry(request)
+        except QuipuError as error:
+            # Even a refusal says nothing about an attempt that is still on its way.
+            if request.is_in_doubt:
+                raise request.unknown(f"the last attempt failed with: {error}") from error
+            raise
+        return request.result(reply)
+
+    async def _retry(self, request: Request) -> Any:
+        cluster = self.cluster
+        rejected: set[str] = set()
+        error: QuipuError | None = None
+        for attempt in itertools.count(1):
+            node, earlier = cluster.node, error
+            try:
+                async with self.io.turn(self.deadline):
+                    node = cluster.node
+                    return await cluster.attempt(self.io, node, request, self.deadline)
+            except TimeoutError:
+                error = QuipuError("OVERLOADED", "all connections of this client were busy")
+            except Rejected as rejection:
+                error = rejection.error
+                rejected.add(node)
+                if len(rejected) == len(cluster.nodes):
+                    raise error from None
+                cluster.leave(node)
+            except QuipuError as failure:
+                error = failure
+                if error.code not in TEMPORARY:
+                    raise
+                cluster.leave(node)
+            if time.monotonic() >= self.deadline:
+                # The deadline may have cut this attempt short, so the one before can be the real cause.
+                before = "" if earlier is None or str(earlier) == str(error) else f"; before that: {earlier}"
+                raise Unavailable(error.code, f"no answer within {self.seconds:g} s: {error.message}{before}")
+            if (
+                not cluster.has_met
+                and attempt >= len(cluster.nodes)
+                and time.monotonic() > self._first_contact_deadline
+            ):
+                raise Unavailable(error.code, error.message) if error.code in TEMPORARY else error
+            pause = min(PAUSE_FIRST_SECONDS * 2 ** min(attempt - 1, 10), PAUSE_MAX_SECONDS)
+            pause = random.uniform(pause / 2, pause)
+            left = seconds_until(self.deadline)
+            await self.io.sleep(min(pause, left))
+            if pause >= left or time.monotonic() >= self.deadline:
+                raise Unavailable(error.code, f"no answer within {self.seconds:g} s: {error.message}")
+
+    async def wait_while(self, is_waiting: Callable[[], bool], why: str) -> None:
+        while is_waiting():
+            if time.monotonic() >= self.deadline:
+                raise Unavailable("OVERLOADED", f"no answer within {self.seconds:g} s: {why}")
+            await self.io.sleep(PAUSE_FIRST_SECONDS)
+
+
 class Cluster:
-    def __init__(self, io: Io, address: str, timeout: float, attempt_timeout: float, tls: dict[str, str | None]):
+    """What a client knows about its cluster. All its threads and event loops share it."""
+
+    def __init__(self, address: str, attempt_timeout: float, tls: dict[str, str | None]):
         parts = ADDRESS.fullmatch(address)
         # The message does not quote the address, which may have a token.
         if parts is None or not all(PARAMETER.fullmatch(each) for each in (parts["query"] or "").split("&") if each):
@@ -52,13 +138,12 @@ class Cluster:
         if any(tls.values()) and not parts["tls"]:
             raise ValueError("certificates require a quipus:// address")
         parameters = dict(parse_qsl(parts["query"] or ""))
-        self.io = io
         self.id = parameters.get("cluster")
         self._accepts_data_loss = parameters.get("acceptDataLoss") == "true"
         hosts = [urlsplit(f"//{node}") for node in parts["nodes"].split(",")]
-        self._nodes = {host.netloc: (host.hostname, host.port or 7379) for host in hosts}
-        self.node = random.choice(list(self._nodes))
-        self._timeout = timeout
+        self.nodes = {host.netloc: (host.hostname, host.port or 7379) for host in hosts}
+        self.node = random.choice(list(self.nodes))
+        self.attempt_timeout = checked_seconds(attempt_timeout, "attempt_timeout")
         self._options: dict[str, Any] = {
             "is_tls": bool(parts["tls"]),
             "socket_timeout": attempt_timeout,
@@ -68,99 +153,101 @@ class Cluster:
         self._greeting = [["SELECT", parts["database"]]] if parts["database"] else []
         if parts["token"]:
             self._greeting.insert(0, ["AUTH", *(unquote(each) for each in (parts["user"], parts["token"]) if each)])
-        self._has_met = False
-        # By process, cluster and node: neither a forked child nor a successor may use an older connection.
-        self._idle: defaultdict[tuple[int, str | None, str], deque[Any]] = defaultdict(deque)
+        self.has_met = False
+        self._clock = (-math.inf, 0)
+        """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
 
-    async def send(self, words: Sequence[Word], *, is_read: bool = False, idempotency_key: str | None = None) -> Any:
-        """Returns the reply. Without an idempotency key, the command itself must be safe to repeat."""
-        command = [text_of(word) for word in words]
-        if idempotency_key is not None:
-            command = ["Q.ONCE", idempotency_key, *command]
-        started, is_in_doubt = time.monotonic(), False
-        rejected: set[str] = set()
-        error: QuipuError = Unavailable("OVERLOADED", "all connections of this client were busy")
-        for attempt in itertools.count(1):
-            async with self.io.turn:
-                if time.monotonic() - started > self._timeout:
-                    break
-                node = self.node
-                try:
-                    return await self._attempt(node, command)
-                except Rejected as rejection:
-                    error = rejection.error
-                    rejected.add(node)
-                    if len(rejected) == len(self._nodes):
-                        break
-                except QuipuError as failure:
-                    error = failure
-                    if error.code in UNDECIDED or (error.code in ENDED and idempotency_key is None):
-                        break
-                    if error.code not in TEMPORARY:
-                        # An earlier attempt may have erased a part of a large customer.
-                        if words[0] == "Q.ERASE":
-                            break
-                        raise
-            is_in_doubt |= error.code == "INDOUBT" and not is_read
-            self._leave(node)
-            if not self._has_met and attempt >= len(self._nodes) and time.monotonic() - started > FIRST_CONTACT_SECONDS:
-                break
-            pause = min(PAUSE_FIRST_SECONDS * 2 ** min(attempt - 1, 10), PAUSE_MAX_SECONDS)
-            await self.io.sleep(random.uniform(pause / 2, pause))
-        if is_in_doubt:
-            unknown = OutcomeUnknown("INDOUBT", f"the change may have been made; the last attempt failed with: {error}")
-            unknown.idempotency_key = idempotency_key
-            raise unknown from error
-        raise Unavailable(error.code, error.message) if error.code in TEMPORARY else error
-
-    def _leave(self, node: str) -> None:
+    def leave(self, node: str) -> None:
         """Moves on to the next node, unless another call has done so."""
         if self.node == node:
-            nodes = list(self._nodes)
+            nodes = list(self.nodes)
             self.node = nodes[(nodes.index(node) + 1) % len(nodes)]
 
-    async def _attempt(self, node: str, command: list[str | bytes]) -> Any:
-        cluster_id = self.id
+    async def attempt(self, io: Io, node: str, request: Request, deadline: float) -> Any:
+        """Sends the request to one node, and returns its reply."""
+        pool = await io.pool()
+        connection, cluster_id = await self._take(io, pool, node, deadline)
+        idle = pool.idle[cluster_id, node]
+        was_in_doubt, is_sent = request.is_in_doubt, False
+        has_old_time = request.needs_time
         try:
-            connection = self._idle[os.getpid(), cluster_id, node].pop()
-        except IndexError:
-            connection, cluster_id = await self._connect(node)
-        idle = self._idle[os.getpid(), cluster_id, node]
-        try:
-            reply = await self.io.ask(connection, *command)
+            if request.needs_time and time.monotonic() - self._clock[0] > CLOCK_AGE_MAX_SECONDS:
+                seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
+                self._clock, has_old_time = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000), False
+            read_at, read_ms = self._clock
+            words = request.next_attempt(
+                read_ms + int((time.monotonic() - read_at) * 1000) if request.needs_time else 0
+            )
+            request.is_in_doubt, is_sent = not request.is_read, True
+            reply = await io.ask(connection, *words, deadline=deadline)
         except ErrorReply as refusal:
             idle.append(connection)
-            raise error_of(str(refusal)) from None
-        except BaseException as cause:
-            # Its reply may still come, and would be taken for that of the next command.
-            await self.io.disconnect(connection)
-            if not isinstance(cause, CONNECTION_ERRORS):
-                raise
-            await self._close(idle)
-            raise QuipuError("INDOUBT", f"{node} did not reply: {cause}") from cause
+            error = error_of(str(refusal))
+            if error.code != "INDOUBT":
+                request.is_in_doubt = was_in_doubt
+            if error.code == "IDEMPOTENCYEXPIRED" and has_old_time:
+                # The monotonic clock has stood still while this machine was suspended.
+                self._clock = (-math.inf, 0)
+                raise QuipuError("TRYAGAIN", error.message) from None
+            raise error from None
+        except Exception as cause:
+            for other in taken(idle):
+                await io.disconnect(other)
+            why = str(cause) or type(cause).__name__
+            raise QuipuError("INDOUBT" if is_sent else "UNREACHABLE", f"{node} did not reply: {why}") from cause
         idle.append(connection)
         return reply
 
-    async def _connect(self, node: str) -> tuple[Any, str]:
-        """Returns a connection and the id of its cluster. A node of another cluster does not get the token."""
-        host, port = self._nodes[node]
-        connection = self.io.connection(host=host, port=port, **self._options)
+    async def _take(self, io: Io, pool: Pool, node: str, deadline: float) -> tuple[Any, str | None]:
+        """Returns an idle connection or a new one, and the id of its cluster."""
+        cluster_id = self.id
+        for connection in taken(pool.idle[cluster_id, node]):
+            if io.is_usable(connection):
+                return connection, cluster_id
+            await io.disconnect(connection)
+        for opening in taken(pool.opening[node]):
+            if has_succeeded(opening):
+                connection, cluster_id = opening.result()
+                pool.idle[cluster_id, node].append(connection)
+                return await self._take(io, pool, node, deadline)
+            if not opening.done():
+                break
+        else:
+            opening = io.start(self._connect(io, node))
         try:
-            cluster_id = self._check(node, await self.io.ask(connection, "Q.LINEAGE"))
-            self._has_met = True
+            await io.wait(opening, deadline)
+        except BaseException as cause:
+            # Otherwise calls whose timeout is shorter than a handshake would never get a connection.
+            pool.opening[node].append(opening)
+            if isinstance(cause, TimeoutError):
+                raise self._unreachable(node, "it has not answered yet") from None
+            raise
+        opened: tuple[Any, str] = opening.result()
+        return opened
+
+    def _unreachable(self, node: str, why: object) -> QuipuError:
+        advice = "" if self.has_met else FIRST_CONTACT_ADVICE
+        return QuipuError("UNREACHABLE", f"cannot connect to {node}{advice}: {why}")
+
+    async def _connect(self, io: Io, node: str) -> tuple[Any, str]:
+        """Returns a connection and the id of its cluster. A node of another cluster does not get the token."""
+        host, port = self.nodes[node]
+        connection = io.connection(host=host, port=port, **self._options)
+        try:
+            cluster_id = self._check(node, await io.ask(connection, "Q.LINEAGE"))
+            self.has_met = True
             for words in self._greeting:
-                await self.io.ask(connection, *words)
+                await io.ask(connection, *words)
             return connection, cluster_id
         except BaseException as cause:
-            await self.io.disconnect(connection)
+            await io.disconnect(connection)
             if isinstance(cause, ErrorReply):
                 error = error_of(str(cause))
                 error = QuipuError(error.code, f"{node} refused the connection: {error.message}")
                 is_passing = error.code in TEMPORARY or "max number of clients" in error.message
                 raise QuipuError("OVERLOADED", error.message) if is_passing else Rejected(error) from None
             if isinstance(cause, CONNECTION_ERRORS):
-                advice = "" if self._has_met else FIRST_CONTACT_ADVICE
-                raise QuipuError("UNREACHABLE", f"cannot connect to {node}{advice}: {cause}") from cause
+                raise self._unreachable(node, cause) from cause
             raise
 
     def _check(self, node: str, lineage: object) -> str:
@@ -179,19 +266,3 @@ class Cluster:
         else:
             problem = f"but this client uses cluster {self.id}: correct the address, or restart the client"
         raise Rejected(WrongCluster("WRONGCLUSTER", f"{node} belongs to cluster {id}, {problem}"))
-
-    async def close(self) -> None:
-        await self.io.drain()
-        for idle in list(self._idle.values()):
-            await self._close(idle)
-
-    async def _close(self, idle: deque[Any]) -> None:
-        with suppress(IndexError):
-            while True:
-                await self.io.disconnect(idle.pop())
-
-
-def text_of(word: Word) -> str | bytes:
-    if isinstance(word, bool) or not isinstance(word, (str, bytes, int, float)):
-        raise TypeError(f"expected a string, bytes or a number, not {word!r}")
-    return word if isinstance(word, (str, bytes)) else str(word)

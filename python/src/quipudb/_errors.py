@@ -1,6 +1,7 @@
 """The exceptions, and how an error reply becomes one."""
 
 import re
+from dataclasses import dataclass
 from datetime import datetime
 from urllib.parse import parse_qsl
 
@@ -75,11 +76,42 @@ class OutcomeUnknown(QuipuError):
     """None if the call is safe to retry as is."""
 
 
+@dataclass(frozen=True)
+class Unbooked:
+    """A settlement that was not confirmed. To book it, repeat it on `hold_by_id(hold_id)`: it never counts twice."""
+
+    hold_id: str
+    totals: dict[str, int] | None
+    """None for everything that is held."""
+    is_part: bool
+
+    def __str__(self) -> str:
+        return f"{'a part of ' if self.is_part else ''}{self.hold_id} with {self.totals or 'all it holds'}"
+
+
+# The most settlements that a message names.
+NAMED_MAX = 20
+
+
+class UnbookedError(OutcomeUnknown):
+    """Raised by `close` if settlements were not confirmed. The connections are closed all the same."""
+
+    def __init__(self, unbooked: list[Unbooked]) -> None:
+        rest = [f"and {len(unbooked) - NAMED_MAX} more"] if len(unbooked) > NAMED_MAX else []
+        names = "; ".join([*map(str, unbooked[:NAMED_MAX]), *rest])
+        super().__init__("INDOUBT", f"these settlements may be unbooked, so repeat them: {names}")
+        # For pickle, which passes them to this constructor.
+        self.args = (unbooked,)
+        self.unbooked = unbooked
+
+
 def error_of(reply: str) -> QuipuError:
     """Parses an error reply: a code, a message and, in a refusal, fields that are encoded like the query of a URL."""
     code, _, message = reply.partition(" ")
     if code == "NOAUTH":
-        return QuipuError(code, "the server requires a token: put it in the address, as in quipu://shop:TOKEN@host:7379")
+        return QuipuError(
+            code, "the server requires a token: put it in the address, as in quipu://shop:TOKEN@host:7379"
+        )
     refusal = re.fullmatch(r"(.*); (\w+=\S*)", message) if code != "ERR" else None
     if refusal is None:
         return QuipuError(code, message)

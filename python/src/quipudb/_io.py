@@ -1,15 +1,26 @@
-"""All that differs between blocking code and asyncio: connections, pauses and cancellation.
+"""All that differs between blocking code and asyncio: connections, pauses and waits with a deadline.
 
 The client is written once, as coroutines. Those of `Io` block instead of suspending, so a call runs to its end
-without an event loop.
+without an event loop. A deadline is a value of `time.monotonic()`, and a wait that reaches it raises `TimeoutError`.
 """
 
 import asyncio
 import functools
+import math
+import os
+import threading
 import time
-from collections.abc import Coroutine
-from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from typing import Any, TypeVar
+from collections import defaultdict, deque
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Coroutine,
+    Iterator,
+)
+from concurrent import futures
+from contextlib import asynccontextmanager, suppress
+from typing import Any, TypeVar, cast
 
 import redis
 import redis.asyncio.connection
@@ -20,8 +31,28 @@ T = TypeVar("T")
 ErrorReply = redis.ResponseError
 CONNECTION_ERRORS = (redis.RedisError, OSError)
 
-# Beyond this, calls wait for a connection. Blocking code has at most one for each thread.
+# Beyond this, the calls of an event loop wait for a connection. Blocking code has at most one for each thread.
 CONNECTIONS_MAX = 128
+
+
+def finish(call: Awaitable[T]) -> T:
+    """Runs a coroutine that blocks instead of suspending."""
+    try:
+        next(call.__await__())
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("a blocking call has suspended")
+
+
+def seconds_until(deadline: float) -> float:
+    return min(max(0, deadline - time.monotonic()), threading.TIMEOUT_MAX)
+
+
+def taken(items: deque[T]) -> Iterator[T]:
+    """Removes and yields the latest items. Other threads may do the same."""
+    with suppress(IndexError):
+        while True:
+            yield items.pop()
 
 
 @functools.cache
@@ -30,73 +61,227 @@ def keeping_codes(parser: type) -> type:
     return type("Parser", (parser,), {"EXCEPTION_CLASSES": {}})
 
 
+class TimedSocket:
+    """A socket with a deadline. Its timeout alone would begin anew with each piece of a reply."""
+
+    def __init__(self, socket: Any) -> None:
+        self._socket = socket
+        self._silence_seconds = socket.gettimeout()
+        self.deadline = math.inf
+
+    def __getattr__(self, name: str) -> Any:
+        # With a timeout of 0, redis-py only looks whether something has arrived.
+        if name in ("recv", "recv_into", "sendall") and self._socket.gettimeout() != 0:
+            self._socket.settimeout(max(1e-6, min(self._silence_seconds, seconds_until(self.deadline))))
+        return getattr(self._socket, name)
+
+
+@functools.cache
+def with_timed_socket(kind: Any) -> type:
+    return type("Connection", (kind,), {"_connect": lambda self: TimedSocket(kind._connect(self))})
+
+
+class Pool:
+    """The unused connections of one process and event loop. No other may use them."""
+
+    def __init__(self) -> None:
+        self.idle: defaultdict[tuple[str | None, str], deque[Any]] = defaultdict(deque)
+        """By cluster and node, because a successor must not use an older connection."""
+        self.opening: defaultdict[str, deque[Any]] = defaultdict(deque)
+        """By node, the futures of connections whose callers have stopped waiting. The next call continues the wait."""
+
+
 class Io:
     """Blocks. It uses the plain connections of redis-py, whose clients would reconnect without checking the cluster."""
 
-    _module: Any = redis.connection
-
     def __init__(self) -> None:
-        self.turn: AbstractAsyncContextManager[None] = nullcontext()
+        # A forked child keeps the pools of its parent, because a connection that is dropped is also closed.
+        self._pools: dict[int, Pool] = {}
+
+    async def pool(self) -> Pool:
+        return self._pools.get(os.getpid()) or self._pools.setdefault(os.getpid(), Pool())
 
     def connection(self, is_tls: bool, **options: Any) -> Any:
         """Returns a connection that opens with its first command."""
         if int(redis.__version__.split(".")[0]) >= 5:
             options["protocol"] = 2
-        kind = self._module.SSLConnection if is_tls else self._module.Connection
-        connection = kind(decode_responses=True, encoding_errors="surrogateescape", **options)
+        connection = self._kind(is_tls)(decode_responses=True, encoding_errors="surrogateescape", **options)
         # Only the connection knows the parser for its protocol: `DefaultParser` may be one for RESP3.
         connection.set_parser(keeping_codes(connection._parser.__class__))
         return connection
 
-    async def ask(self, connection: Any, *words: str | bytes) -> Any:
-        await self._result(connection.send_command(*words))
-        return await self._result(connection.read_response())
+    def _kind(self, is_tls: bool) -> Any:
+        return with_timed_socket(redis.connection.SSLConnection if is_tls else redis.connection.Connection)
+
+    def is_usable(self, connection: Any) -> bool:
+        """False if the node has closed an idle connection. A change that is sent on it would be in doubt."""
+        try:
+            return not connection.can_read(0)
+        except CONNECTION_ERRORS:
+            return False
+
+    async def ask(self, connection: Any, *words: str | bytes, deadline: float = math.inf) -> Any:
+        """Returns the reply. Closes the connection if there is none, because it would be taken for the next one."""
+        try:
+            connection.connect()
+            connection._sock.deadline = deadline
+            connection.send_command(*words)
+            return connection.read_response()
+        except BaseException as error:
+            if not isinstance(error, ErrorReply):
+                await self.disconnect(connection)
+            raise
 
     async def disconnect(self, connection: Any) -> None:
         with suppress(*CONNECTION_ERRORS):
-            await self._result(connection.disconnect())
+            connection.disconnect()
 
-    async def _result(self, returned: Any) -> Any:
-        return returned
-
-    def lock(self) -> AbstractAsyncContextManager[None]:
-        """Returns a lock that keeps shielded work in order."""
-        return nullcontext()
+    @asynccontextmanager
+    async def turn(self, deadline: float) -> AsyncIterator[None]:
+        """Waits until the call may have a connection."""
+        yield
 
     async def sleep(self, seconds: float) -> None:
-        time.sleep(seconds)
+        threading.Event().wait(seconds)
 
-    async def shield(self, work: Coroutine[Any, Any, T]) -> T:
-        """Runs `work` to its end, even if the caller is cancelled."""
-        return await work
+    def start(self, work: Coroutine[Any, Any, Any]) -> Any:
+        """Returns the future of `work`. It has its own thread, because nothing can interrupt the lookup of a name."""
+        future: futures.Future[Any] = futures.Future()
 
-    async def drain(self) -> None:
-        """Waits for all shielded work."""
+        def run() -> None:
+            try:
+                future.set_result(finish(work))
+            except Exception as error:  # noqa: BLE001 (the future passes it on)
+                future.set_exception(error)
+
+        try:
+            threading.Thread(target=run, name="quipudb-connect", daemon=True).start()
+        except RuntimeError:
+            # An interpreter that is exiting starts no threads.
+            run()
+        return future
+
+    async def wait(self, future: Any, deadline: float) -> None:
+        """Waits until `future` is done. It goes on if the wait ends first."""
+        if not futures.wait([future], seconds_until(deadline)).done:
+            raise TimeoutError("timed out")
+
+    async def close(self) -> None:
+        await self._empty(await self.pool())
+
+    async def _empty(self, pool: Pool) -> None:
+        for opening in list(pool.opening.values()):
+            for future in taken(opening):
+                if has_succeeded(future):
+                    await self.disconnect(future.result()[0])
+                elif isinstance(future, asyncio.Task):
+                    future.cancel()
+        for idle in list(pool.idle.values()):
+            for connection in taken(idle):
+                await self.disconnect(connection)
+
+
+def has_succeeded(future: Any) -> bool:
+    return bool(future.done() and not future.cancelled() and future.exception() is None)
+
+
+class LoopPool(Pool):
+    def __init__(self, keeper: AsyncGenerator[None, None]) -> None:
+        super().__init__()
+        self.keeper = keeper
+        self.turns = asyncio.Semaphore(CONNECTIONS_MAX)
 
 
 class AsyncIo(Io):
-    _module = redis.asyncio.connection
+    """Waits only with `asyncio.wait`, on tasks of its own: `wait_for` can swallow the caller's cancellation."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.turn = asyncio.Semaphore(CONNECTIONS_MAX)
-        self._shielded: set[asyncio.Task[Any]] = set()
+        self._loops: dict[tuple[int, asyncio.AbstractEventLoop], LoopPool] = {}
+        # The event loop has only weak references to tasks.
+        self._tasks: set[asyncio.Task[Any]] = set()
 
-    async def _result(self, returned: Any) -> Any:
-        return await returned
+    async def pool(self) -> LoopPool:
+        owner = (os.getpid(), asyncio.get_running_loop())
+        if owner not in self._loops:
+            self._forget_closed_loops()
+            self._loops[owner] = LoopPool(self._keep(owner))
+            await anext(self._loops[owner].keeper)
+        return self._loops[owner]
 
-    def lock(self) -> AbstractAsyncContextManager[None]:
-        return asyncio.Lock()
+    async def _keep(self, owner: tuple[int, asyncio.AbstractEventLoop]) -> AsyncGenerator[None, None]:
+        """Closes the connections when their loop ends: `asyncio.run` closes the generators that are still open."""
+        try:
+            yield
+        finally:
+            if owner[0] == os.getpid() and owner in self._loops:
+                await self._empty(self._loops.pop(owner))
+
+    def _forget_closed_loops(self) -> None:
+        """Leaves the sockets of loops that were closed abruptly to the garbage collector."""
+        for pid, loop in list(self._loops):
+            if pid == os.getpid() and loop.is_closed() and (pool := self._loops.pop((pid, loop), None)):
+                for idle in pool.idle.values():
+                    for connection in idle:
+                        # Otherwise redis-py would try to close it in the present loop.
+                        connection._writer = None
+
+    def _kind(self, is_tls: bool) -> Any:
+        return redis.asyncio.connection.SSLConnection if is_tls else redis.asyncio.connection.Connection
+
+    def is_usable(self, connection: Any) -> bool:
+        return not connection._reader.at_eof() and not connection._writer.is_closing()
+
+    async def ask(self, connection: Any, *words: str | bytes, deadline: float = math.inf) -> Any:
+        async def exchange() -> Any:
+            await connection.send_command(*words)
+            return await connection.read_response()
+
+        task = self.start(exchange())
+        try:
+            await self.wait(task, deadline)
+            return task.result()
+        except BaseException as error:
+            if not isinstance(error, ErrorReply):
+                task.cancel()
+                await self.disconnect(connection)
+            raise
+
+    async def disconnect(self, connection: Any) -> None:
+        # An orderly end would wait for a node that may be silent.
+        if connection._writer is not None:
+            connection._writer.transport.abort()
+        connection._reader = connection._writer = None
+
+    @asynccontextmanager
+    async def turn(self, deadline: float) -> AsyncIterator[None]:
+        turns = (await self.pool()).turns
+        if turns.locked():
+            waiting = self.start(turns.acquire())
+            try:
+                await self.wait(waiting, deadline)
+            except BaseException:
+                if not waiting.cancel() and has_succeeded(waiting):
+                    turns.release()
+                raise
+        else:
+            await turns.acquire()
+        try:
+            yield
+        finally:
+            turns.release()
 
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    async def shield(self, work: Coroutine[Any, Any, T]) -> T:
+    def start(self, work: Coroutine[Any, Any, Any]) -> Any:
         task = asyncio.create_task(work)
-        self._shielded.add(task)
-        task.add_done_callback(self._shielded.discard)
-        return await asyncio.shield(task)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        # Marks its exception as seen, because its caller may have left.
+        task.add_done_callback(has_succeeded)
+        return task
 
-    async def drain(self) -> None:
-        if self._shielded:
-            await asyncio.wait(self._shielded)
+    async def wait(self, future: Any, deadline: float) -> None:
+        done, _ = await asyncio.wait([future], timeout=seconds_until(deadline))
+        if not done:
+            raise TimeoutError("timed out")

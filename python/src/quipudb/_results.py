@@ -65,6 +65,10 @@ class Granted:
     value: int
 
 
+def read_granted(reply: list[Any]) -> Granted:
+    return Granted(bool(reply[0]), reply[1])
+
+
 @dataclass(frozen=True)
 class Revoked:
     """`amount` is the sum of `revoked`, `held`, `spent` and `expired`, or 0 if the grant has not arrived.
@@ -83,6 +87,10 @@ class Revoked:
     """The amount that a chargeback reclaimed for `spent`."""
 
 
+def read_revoked(reply: list[Any]) -> Revoked:
+    return Revoked(bool(reply[0]), *reply[1:8])
+
+
 @dataclass(frozen=True)
 class PastWindow:
     """An amount charged to the closed window that admitted it, rather than the current one."""
@@ -99,7 +107,7 @@ class Settlement:
     values: dict[str, int]
     """The new value of each counter named in the call."""
     unbooked: dict[str, int]
-    """After a partial settlement, the usage beyond the hold that could not be covered, by key."""
+    """By key, the usage of a counter that is gone or, in a part, the usage beyond the hold that could not be covered."""
     past_windows: list[PastWindow]
 
 

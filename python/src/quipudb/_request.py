@@ -1,0 +1,85 @@
+"""One command through all its attempts: its idempotency key, and whether it may have been applied."""
+
+import re
+import secrets
+import uuid
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from ._errors import OutcomeUnknown
+
+Word = str | bytes | int | float
+
+UUID7 = re.compile(r"[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}", re.IGNORECASE)
+
+
+class Request:
+    """A command that is safe to repeat as it is. `read` converts its reply."""
+
+    def __init__(self, *words: Word, is_read: bool = False, read: Callable[[Any], Any] = lambda reply: reply) -> None:
+        self.words = [encoded(word) for word in words]
+        self.is_read = is_read
+        self.is_in_doubt = False
+        """True if an attempt may have been applied, or still may be."""
+        self.idempotency_key: str | None = None
+        self._read = read
+
+    @property
+    def needs_time(self) -> bool:
+        """True if the next attempt takes the time of the cluster."""
+        return False
+
+    def next_attempt(self, cluster_ms: int) -> Sequence[bytes]:
+        return self.words
+
+    def result(self, reply: Any) -> Any:
+        try:
+            return self._read(reply)
+        except Exception as cause:
+            if self.is_read:
+                raise
+            raise self.unknown(f"its reply {reply!r} is invalid") from cause
+
+    def unknown(self, why: str) -> OutcomeUnknown:
+        error = OutcomeUnknown("INDOUBT", f"the change may have been made; {why}")
+        error.idempotency_key = self.idempotency_key
+        return error
+
+
+class Once(Request):
+    """A command under an idempotency key, with the time of its first attempt.
+
+    So the server refuses a retry that comes after it has forgotten the key. The client's own keys are UUIDv7, which
+    keep that time when the application retries with one.
+    """
+
+    def __init__(self, *words: Word, key: str | None = None, read: Callable[[Any], Any] = lambda reply: reply) -> None:
+        super().__init__(*words, read=read)
+        self.idempotency_key = self._given = key
+        self._head = [] if key is None else [b"Q.ONCE", encoded(key)]
+        self._has_own_time = key is not None and UUID7.fullmatch(str(key)) is not None
+
+    @property
+    def needs_time(self) -> bool:
+        return not self.is_in_doubt and not self._has_own_time
+
+    def next_attempt(self, cluster_ms: int) -> Sequence[bytes]:
+        if self.needs_time:
+            self.idempotency_key = uuid7(cluster_ms) if self._given is None else self._given
+            self._head = [b"Q.ONCE", encoded(self.idempotency_key), b"AT", encoded(cluster_ms)]
+        return [*self._head, *self.words]
+
+
+def uuid7(time_ms: int) -> str:
+    """RFC 9562, section 5.7."""
+    return str(uuid.UUID(int=time_ms << 80 | 7 << 76 | secrets.randbits(12) << 64 | 2 << 62 | secrets.randbits(62)))
+
+
+def encoded(word: Word) -> bytes:
+    if isinstance(word, bool) or not isinstance(word, (str, bytes, int, float)):
+        raise TypeError(f"expected a string, bytes or a number, not {word!r}")
+    return (
+        word
+        if isinstance(word, bytes)
+        else (word if isinstance(word, str) else str(word)).encode(errors="surrogateescape")
+    )
