@@ -67,6 +67,7 @@ export type Effect =
   | "final window read"
   | "window dropped"
   | "windows scanned"
+  | "zone renewed"
   | "new period started"
   | "customer erased"
   | "customer erased in steps"

@@ -165,6 +165,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "final window read": (swarm) => swarm.changesRules || runs("books")(swarm),
   "window dropped": runs("books"),
   "windows scanned": runs("books"),
+  "zone renewed": (swarm) => runs("books")(swarm) && !swarm.upgrades,
   "new period started": runs("books"),
   "customer erased": runs("books"),
   "customer erased in steps": runs("books"),

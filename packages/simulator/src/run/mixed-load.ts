@@ -54,9 +54,11 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
       ...(swarm.workloads.includes("budgets") ? budgetRules : []),
       ...(swarm.workloads.includes("books") ? bookRules(change) : []),
     ]),
-  books: (options, { histories }) =>
-    new BookWorkload(options, () =>
-      histories.filter((each) => each.lastLsn > 0 && !each.isMerged).map(({ logTimeMs }) => logTimeMs),
+  books: (options, { histories, swarm }) =>
+    new BookWorkload(
+      options,
+      () => histories.filter((each) => each.lastLsn > 0 && !each.isMerged).map(({ logTimeMs }) => logTimeMs),
+      !swarm.upgrades,
     ),
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),

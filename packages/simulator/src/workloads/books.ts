@@ -76,11 +76,13 @@ type Settle = Extract<Operation, { readonly type: "settle" }>;
 export class BookWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #logTimesMs: () => readonly number[];
+  readonly #renewsZones: boolean;
   readonly #customers: Customer[] = [];
   readonly #erased: Usage[] = [];
 
-  /** `logTimesMs` returns the log time of each shard. */
-  constructor(options: WorkloadOptions, logTimesMs: () => readonly number[]) {
+  /** `logTimesMs` returns the log time of each shard. An older version cannot renew zones. */
+  constructor(options: WorkloadOptions, logTimesMs: () => readonly number[], renewsZones: boolean) {
+    this.#renewsZones = renewsZones;
     this.#options = options;
     this.#logTimesMs = logTimesMs;
   }
@@ -213,6 +215,8 @@ export class BookWorkload implements MixedWorkload {
     const { asker, random, effects } = this.#options;
     const period = millisecondPeriod(150 + random.below(300), random.below(150));
     if (random.chance(2, 3)) await asker.insist({ type: "setPeriod", ...named(name), period });
+    if (this.#renewsZones && numberOf(await asker.insist({ type: "renewZone", ...named(name), period })) === 1)
+      effects.count("zone renewed");
     if (random.chance(1, 3)) return;
     const renewal = { type: "newPeriod", ...named(name), id: bytesOf("upgrade") } as const;
     const replies = await Promise.all([asker.insist(renewal), asker.insist(renewal)]);
