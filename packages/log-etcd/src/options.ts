@@ -42,6 +42,8 @@ export interface EtcdOptions {
   readonly tls?: () => EtcdTls;
   readonly user?: { readonly name: string; readonly passwords: () => readonly string[] };
   readonly clock: Clock;
+  /** True if the operator accepts a release that can lose acknowledged changes. */
+  readonly allowsDataLoss?: boolean;
   /** Timeout of a request. Default: 5 s, about what etcd itself allows for an election. */
   readonly requestTimeoutMs?: number;
   /** Timeout of a connection attempt. Default: 1 s. */
@@ -76,6 +78,7 @@ const defaults = {
   requestTimeoutMs: 5000,
   connectTimeoutMs: 1000,
   valueBytesMax: mebibyte,
+  allowsDataLoss: false,
   isMaintaining: true,
   ownHistoryMs: 5 * 60_000,
   checkIntervalMs: 5000,

@@ -23,6 +23,7 @@ import {
 import { type EtcdOptions, type EtcdSettings, type Pressure, withDefaults } from "./options.ts";
 import { Quota } from "./quota.ts";
 import { Upkeep } from "./upkeep.ts";
+import { lossyRelease } from "./versions.ts";
 
 /** Pause before a watch is reopened; polling is about as fast. */
 const watchPauseMs = 200;
@@ -85,8 +86,16 @@ class Service implements EtcdService {
     await this.#quota.poll();
   }
 
-  checkFounding(): Promise<void> {
-    return this.#upkeep.requireChoice();
+  async risk(): Promise<string | undefined> {
+    // The members that are down can't be asked, so wait until one is up.
+    await this.#client.call("read", "/v3/kv/range", range(`${this.#settings.prefix}format`));
+    return this.#settings.allowsDataLoss ? undefined : await lossyRelease(this.#settings);
+  }
+
+  async checkFounding(): Promise<void> {
+    const risk = await this.risk();
+    if (risk !== undefined) throw new QuipuError("INVALID_CONFIGURATION", risk);
+    await this.#upkeep.requireChoice();
   }
 
   site(): Promise<ServiceSite> {

@@ -140,6 +140,20 @@ describe.skipIf(etcdMissing() !== undefined)("etcd", { timeout: 60_000 }, () => 
     expect(service.pressure).toMatchObject({ level: "full", quotaBytes: 1000 });
   });
 
+  test("gets no cluster if its release can lose data, unless the operator accepts that", async () => {
+    let release = "";
+    const endpoint = await proxyOf(await started(), (path) =>
+      path === "/version" ? Promise.resolve(Response.json({ etcdserver: release })) : undefined,
+    );
+    const { service } = nodeOn(endpoint);
+    const lossy = [];
+    for (release of ["3.4.21", "3.4.22", "3.5.6", "3.6.0-rc.1", "3.5.5"])
+      if ((await service.risk?.()) !== undefined) lossy.push(release);
+    expect(lossy).toEqual(["3.4.21", "3.5.5"]);
+    await expect(service.checkFounding?.()).rejects.toThrow("etcd 3.5.5 at");
+    await nodeOn(endpoint, { allowsDataLoss: true }).service.checkFounding?.();
+  });
+
   const noSpace = () => refusal("etcdserver: mvcc: database space exceeded");
   test.each([
     ["applies and then refuses for lack of space", (forward: Forward) => forward().then(noSpace)],

@@ -23,7 +23,7 @@ export interface DatastoreUrl {
   readonly user: string | undefined;
   readonly password: string | undefined;
   readonly postgres?: PostgresUrl;
-  /** True if the operator accepts a release of ZooKeeper that can lose acknowledged changes. */
+  /** True if the operator accepts a release of etcd or ZooKeeper that can lose acknowledged changes. */
   readonly allowsDataLoss?: boolean;
 }
 
@@ -66,11 +66,9 @@ export function parseDatastoreUrl(url: string, where: string): DatastoreUrl {
       throw invalidConfiguration(`${where}: encode % in the user name or password as %25`);
     }
   };
-  const allowsDataLoss = engine === "zookeeper" && query === "allow-data-loss=true";
-  if (query !== "" && !allowsDataLoss) {
-    const except = engine === "zookeeper" ? " but allow-data-loss=true" : "";
-    throw invalidConfiguration(`${where}: ${engine} URLs take no parameters${except}`);
-  }
+  const allowsDataLoss = query === "allow-data-loss=true";
+  if (query !== "" && !allowsDataLoss)
+    throw invalidConfiguration(`${where}: ${engine} URLs take no parameters but allow-data-loss=true`);
   return {
     ...(allowsDataLoss && { allowsDataLoss }),
     engine,

@@ -38,7 +38,7 @@ export async function connectDatastore(options: ConnectOptions): Promise<Externa
 
 async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalService> {
   const { clock, log, etcd: limits, isTool = false } = options;
-  const { endpoints, login, tls } = options.settings;
+  const { endpoints, login, tls, allowsDataLoss = false } = options.settings;
   const health = options.monitor?.healthOf("etcd quota");
   const { etcdService } = await import("@quipu/log-etcd");
   return etcdService({
@@ -47,6 +47,7 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
     clock,
     limits: () => limits?.() ?? {},
     isMaintaining: !isTool,
+    allowsDataLoss,
     ...(login?.name === undefined ? {} : { user: { name: login.name, passwords: () => login.passwords.values } }),
     ...(tls === undefined ? {} : { tls: () => ({ ca: tls.ca, cert: tls.certificate, key: tls.key }) }),
     onProblem: (text) => health?.failed(text, 0, true),
