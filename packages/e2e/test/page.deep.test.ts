@@ -608,7 +608,7 @@ test("views recover from an outage, and nothing of one user is left for the next
   expect(await page.locator("body").innerText()).not.toContain("job:1");
 });
 
-test("long names and large values fit at 700 px", async () => {
+test("long names and large values fit at 920 and 700 px", async () => {
   const [long, large] = ["n".repeat(200), "9223372036854775807"];
   const { page, dialog, button, open } = await signedIn(
     [
@@ -619,7 +619,6 @@ test("long names and large values fit at 700 px", async () => {
     ],
     "",
   );
-  await page.setViewportSize({ width: 700, height: 800 });
   for (const [view, section] of [
     ["", "Running low"],
     ["keys/", "Prefixes"],
@@ -630,7 +629,13 @@ test("long names and large values fit at 700 px", async () => {
   ] as const) {
     await open(view);
     await row(page, section, "").last().waitFor();
-    expect(await page.evaluate(tooWide), view).toEqual([]);
+    for (const width of [920, 700]) {
+      await page.setViewportSize({ width, height: 800 });
+      // A chart follows one frame later.
+      await expect
+        .poll(() => page.evaluate(tooWide), { message: `${view} at ${width} px`, timeout: 5_000 })
+        .toEqual([]);
+    }
     if (view === "nodes")
       expect((await page.getByRole("heading", { name: "Capacity" }).boundingBox())?.height).toBeLessThan(30);
   }

@@ -81,7 +81,7 @@ export function Action(props: ActionProps): JSX.Element {
       <h2 id={titleId}>{visibleText(title)}</h2>
       {!isDone && children}
       {command === undefined ? (
-        missing !== undefined && <p class="note">{missing}</p>
+        missing !== undefined && <p>{missing}</p>
       ) : (
         <p>
           <Command text={command} />

@@ -7,7 +7,7 @@ import type { Grant } from "./books.ts";
 import { DialogButton } from "./dialogs.tsx";
 import { day, integer, moment } from "./format.ts";
 import type { Overview, UserSection } from "./overview.ts";
-import { Name, Section, Table } from "./parts.tsx";
+import { Amount, Name, Section, Table } from "./parts.tsx";
 import { mayChange, noneText } from "./rights.tsx";
 import { isOpen, sentChanges, useSentChanges } from "./sent-changes.ts";
 import { ask } from "./server.ts";
@@ -112,11 +112,9 @@ function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
         {startsAtMs === null ? stateText : `starts ${day(Number(startsAtMs))}`}
       </td>
       {Object.entries({ granted, spent, held, remaining: left }).map(([name, amount]) => (
-        <td key={name} class="number" data-name={name}>
-          {integer(amount)}
-        </td>
+        <Amount key={name} name={name} text={amount} />
       ))}
-      <td class="number" data-name="expires">
+      <td class="number time" data-name="expires">
         {expiresAtMs === null ? "never" : moment(Number(expiresAtMs))}
       </td>
     </>
@@ -177,6 +175,7 @@ function CounterChoices({ bound, ...choice }: Choice & { readonly bound: Bound }
     <>
       {(keys.length > 1 || proposed === undefined) && (
         <div class="choices">
+          <span class="note">Choose:</span>
           {keys.slice(0, choicesMax).map((value) => (
             <button
               key={value}

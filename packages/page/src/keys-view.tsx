@@ -3,7 +3,7 @@ import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import { clock, integer, moment, type PrefixRoute, prefixLink } from "./format.ts";
 import type { UserSection } from "./overview.ts";
-import { CounterName, Figure, Meter, Name, Refresh, Section, ShowMore, Table } from "./parts.tsx";
+import { Amount, CounterName, Figure, Meter, Name, Refresh, Section, ShowMore, Table } from "./parts.tsx";
 import { ReadProblem, useRead } from "./reading.tsx";
 import { noneText, seesAll } from "./rights.tsx";
 import { ask } from "./server.ts";
@@ -138,15 +138,6 @@ function Totals({ count, kind, sum, held, left, bounded, empty }: Summary["total
       {left !== null && bounded > 0 && <Figure name="Available">{integer(left)}</Figure>}
       {bounded > 0 && <Figure name="Exhausted">{integer(String(empty))}</Figure>}
     </dl>
-  );
-}
-
-/** A cell with an integer. On a phone it shows its `name`, or is hidden if there is no integer. */
-function Amount({ name, text }: { readonly name: string; readonly text: string | null }): JSX.Element {
-  return (
-    <td class={name === "available" && text !== null && Number(text) <= 0 ? "number empty" : "number"} data-name={name}>
-      {text !== null && integer(text)}
-    </td>
   );
 }
 

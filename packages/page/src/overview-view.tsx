@@ -12,7 +12,7 @@ import type {
   StuckTransaction,
   UserSection,
 } from "./overview.ts";
-import { Command, CounterHeading, hasAllShards, MissingShards, Section, Table } from "./parts.tsx";
+import { Amount, Command, CounterHeading, hasAllShards, MissingShards, Section, Table } from "./parts.tsx";
 import { OwnPart, seesAll } from "./rights.tsx";
 
 const rowsShown = 6;
@@ -143,13 +143,16 @@ function scarceRow({ database, key, value, left, leftShare }: ScarceCounter): JS
   return (
     <tr key={`${database}:${key}`}>
       <CounterHeading database={database} name={key} />
-      <td class="number">{integer(value)}</td>
-      <td class={isEmpty ? "number empty" : "number"}>
-        {isEmpty ? "none" : integer(left)}
-        {!isEmpty && leftShare !== undefined && (
-          <span class="note"> {leftShare < 0.01 ? "<1" : Math.round(leftShare * 100)}%</span>
-        )}
-      </td>
+      <Amount name="value" text={value} />
+      {isEmpty ? (
+        <td class="number empty">none</td>
+      ) : (
+        <Amount name="available" text={left}>
+          {leftShare !== undefined && (
+            <span class="note"> {leftShare < 0.01 ? "<1" : Math.round(leftShare * 100)}%</span>
+          )}
+        </Amount>
+      )}
     </tr>
   );
 }
@@ -165,7 +168,7 @@ function Busiest({ counters: { busiest } }: { readonly counters: CountersSection
           {busiest.slice(0, rowsShown).map(({ database, key, value, share }) => (
             <tr key={`${database}:${key}`}>
               <CounterHeading database={database} name={key} />
-              <td class="number">{value === null ? "–" : integer(value)}</td>
+              <Amount name="value" text={value} />
               <td class="number share">
                 <span class="bar" style={{ width: `${(share / most.share) * 4}rem` }} />
                 {(share * 100).toFixed(share < 0.1 ? 1 : 0)}%

@@ -1,7 +1,7 @@
 /** Small parts that several views use. */
 import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
-import { counterLink, type PrefixRoute, prefixLink } from "./format.ts";
+import { counterLink, integer, type PrefixRoute, prefixLink } from "./format.ts";
 import { type ClusterSection, ownShards } from "./overview.ts";
 import { visibleText } from "./visible-text.ts";
 
@@ -56,6 +56,27 @@ function headingOf(column: Column): JSX.Element {
     <th key={text} scope="col" class={isNumber ? "number" : undefined}>
       {text}
     </th>
+  );
+}
+
+/** Integers with more digits may wrap between their groups, or a few of them would be wider than any screen. */
+const unbrokenDigitsMax = 12;
+
+/** A cell with an integer. On a phone it shows its `name`, or is hidden if there is no integer. */
+export function Amount(props: {
+  readonly name: string;
+  readonly text: string | null;
+  readonly children?: ComponentChildren;
+}): JSX.Element {
+  const { name, text, children } = props;
+  const isEmpty = name === "available" && text !== null && Number(text) <= 0;
+  const isLong = (text?.length ?? 0) > unbrokenDigitsMax;
+  const shown = text === null ? null : integer(text);
+  return (
+    <td class={`number${isEmpty ? " empty" : ""}${isLong ? " long" : ""}`} data-name={name}>
+      {isLong ? shown?.replaceAll("\u202f", "\u2009") : shown}
+      {children}
+    </td>
   );
 }
 

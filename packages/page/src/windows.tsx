@@ -2,7 +2,7 @@
 import type { JSX } from "preact";
 import type { CustomerKey, KeptWindow } from "./books.ts";
 import { compact, day, integer, knownZone, moment } from "./format.ts";
-import { Name, Section, Table } from "./parts.tsx";
+import { Amount, Name, Section, Table } from "./parts.tsx";
 
 /** A year of months and the current one. The table has all. */
 const barsMax = 13;
@@ -36,12 +36,10 @@ export function Windows({ of: { key, sinceMs, windows, resets } }: { readonly of
                 {boundaryText(window.startMs, zone, "numeric")}
               </th>
               <td data-name="to">{boundaryText(window.endMs, zone, "numeric")}</td>
-              <td class="number" data-name="used">
-                {integer(window.used)}
-              </td>
-              <td class="number" data-name="limit">
-                {window.limit === null ? "none" : integer(window.limit)}
-              </td>
+              <Amount name="used" text={window.used} />
+              <Amount name="limit" text={window.limit}>
+                {window.limit === null && "none"}
+              </Amount>
               <td>
                 <Name text={stateText(window)} />
               </td>
