@@ -65,10 +65,11 @@ describe.each([
 
   test("is not finished while a node is exposed, and tells a starting node its level", async () => {
     const cluster = await startOlder(create());
+    const someNodes = expect.arrayContaining([expect.objectContaining({ host: expect.any(String) })]);
     const admit = vi.fn((_level: number | undefined) => undefined);
     cluster.exposuresByHost.set(2, { risk: "it has no TLS", admit });
     await install(cluster, newer, 1, 2, 3);
-    expect(admit.mock.calls).toEqual([[older]]);
+    expect(admit.mock.calls).toEqual([[older, someNodes]]);
     expect(await cluster.operate(1, finish)).toMatch(/^INVALID_ARGUMENT: .*Restart n\d .*it has no TLS/);
     expect(levelsOf(cluster)).toEqual([older]);
 
@@ -76,7 +77,7 @@ describe.each([
     await install(cluster, newer, 2);
     expect(await cluster.operate(1, finish)).toContain("The upgrade is finished");
     await install(cluster, newer, 2);
-    expect(admit).toHaveBeenLastCalledWith(newer);
+    expect(admit).toHaveBeenLastCalledWith(newer, someNodes);
   });
 
   test("refuses an older version afterwards, which changes nothing", async () => {

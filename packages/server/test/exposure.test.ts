@@ -66,6 +66,7 @@ test.each([
   const trial = exposureOf(flags);
   expect([trial.admit(undefined), trial.risk]).toEqual(["127.0.0.1", undefined]);
   expect(exposureOf(flags).admit(2)).toBeUndefined();
+  expect(() => exposureOf(flags).admit(3, [{ host: "10.0.0.2", port: 7381 }]), "it is no trial").toThrow("without TLS");
 });
 
 test("a datastore that loses data is refused even with --insecure, except in an unfinished upgrade", () => {

@@ -72,10 +72,11 @@ export interface ExposurePort {
   /** The node sets it to its datastore's `ExternalService.risk` before it asks to be admitted. */
   datastoreRisk?: string | undefined;
   /**
-   * Lets the node run in a cluster at this feature level, which is undefined for a new one. Returns the host on which it
-   * has to listen for peers, or undefined for that of its settings. Throws PUBLIC_BIND_REFUSED.
+   * Lets the node run in a cluster at this feature level, which is undefined for a new one. `known` are the addresses of
+   * its nodes. Returns the host on which it has to listen for peers, or undefined for that of its settings. Throws
+   * PUBLIC_BIND_REFUSED.
    */
-  admit(featureLevel: number | undefined): string | undefined;
+  admit(featureLevel: number | undefined, known?: readonly PeerAddress[]): string | undefined;
 }
 
 /** Tests only: shorter waits, so that the control plane acts within a short simulated run. */

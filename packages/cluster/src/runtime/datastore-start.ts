@@ -45,7 +45,10 @@ export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engi
 export interface DatastoreStartOptions extends ClusterPeersOptions {
   readonly cluster: ClusterOptions;
   /** Returns where the node listens for peers, and where they reach it. Throws as `ExposurePort.admit` does. */
-  readonly admit: (featureLevel: number | undefined) => { readonly listen: PeerAddress; readonly address: PeerAddress };
+  readonly admit: (
+    featureLevel: number | undefined,
+    known?: readonly PeerAddress[],
+  ) => { readonly listen: PeerAddress; readonly address: PeerAddress };
   readonly isStopped: () => boolean;
 }
 
@@ -152,7 +155,8 @@ async function admitTo(
 ): Promise<ReturnType<DatastoreStartOptions["admit"]> & { readonly featureLevelMax: number }> {
   const { topology } = datastore;
   await datastore.untilAnswered(() => topology.sync());
-  const addresses = admit(topology.map === undefined ? undefined : topology.featureLevel);
+  const known = topology.registry?.nodes.flatMap(({ address }) => address ?? []);
+  const addresses = admit(topology.map === undefined ? undefined : topology.featureLevel, known);
   // The node that finishes an upgrade may have no link to this one, and sees only its entry in the registry.
   const holdsBack = exposure?.risk !== undefined && topology.featureLevel < featureLevelOfChoice;
   return { ...addresses, featureLevelMax: holdsBack ? featureLevelOfChoice - 1 : featureLevelMax };

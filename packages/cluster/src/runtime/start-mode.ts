@@ -103,17 +103,17 @@ export class StartMode {
   async begin(disk: Disk): Promise<void> {
     if (this.#options.cluster === undefined && this.#options.exposure?.risk === undefined) return;
     this.#directory = await readKnownDirectory(disk);
-    const { identity } = this.#directory;
-    this.#admitted = this.#admit(identity && (identity.featureLevel ?? firstFeatureLevel));
+    const { identity, cluster: known } = this.#directory;
+    this.#admitted = this.#admit(identity && (identity.featureLevel ?? firstFeatureLevel), known?.nodes);
     if (this.#admitted === undefined) return;
     const own = this.#ownSettings(this.#admitted);
     if (own !== undefined) await this.#open(this.#admitted, own);
   }
 
   /** Returns the cluster settings for a cluster at this feature level. Throws as `ExposurePort.admit` does. */
-  #admit(featureLevel: number | undefined): ClusterOptions | undefined {
+  #admit(featureLevel: number | undefined, known?: readonly PeerAddress[]): ClusterOptions | undefined {
     const { cluster, exposure } = this.#options;
-    const host = exposure?.admit(featureLevel);
+    const host = exposure?.admit(featureLevel, known);
     return cluster === undefined || host === undefined ? cluster : { ...cluster, listen: { ...cluster.listen, host } };
   }
 
@@ -129,8 +129,8 @@ export class StartMode {
   async enterDatastore(entry: DatastoreEntry): Promise<EnteredDatastore> {
     const { cluster, machine, signal } = this.#options;
     invariant(cluster !== undefined, "a node in a datastore has a peer port");
-    const admit: DatastoreStartOptions["admit"] = (featureLevel) => {
-      const { advertise, listen } = this.#admit(featureLevel) ?? cluster;
+    const admit: DatastoreStartOptions["admit"] = (featureLevel, known) => {
+      const { advertise, listen } = this.#admit(featureLevel, known) ?? cluster;
       const address = advertise ?? { host: guessHost(listen.host, undefined, machine.ownHosts()), port: listen.port };
       return { listen, address };
     };

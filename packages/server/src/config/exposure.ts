@@ -3,7 +3,7 @@
  * (docs/design/security.md#remote-access).
  */
 import { type ExposurePort, featureLevelOfChoice } from "@quipu/cluster";
-import { isLoopback, QuipuError } from "@quipu/core";
+import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ServiceSettings } from "./datastore-url.ts";
@@ -30,12 +30,12 @@ export class Exposure implements ExposurePort {
     );
   }
 
-  admit(featureLevel: number | undefined): string | undefined {
-    this.#admitted ??= { peerHost: this.#decide(featureLevel) };
+  admit(featureLevel: number | undefined, known: readonly PeerAddress[] = []): string | undefined {
+    this.#admitted ??= { peerHost: this.#decide(featureLevel, known) };
     return this.#admitted.peerHost;
   }
 
-  #decide(featureLevel: number | undefined): string | undefined {
+  #decide(featureLevel: number | undefined, known: readonly PeerAddress[]): string | undefined {
     const { risk } = this;
     if (risk === undefined) return undefined;
     if (featureLevel !== undefined && featureLevel < featureLevelOfChoice) {
@@ -43,7 +43,7 @@ export class Exposure implements ExposurePort {
       return undefined;
     }
     if (risk === this.datastoreRisk) throw new QuipuError("INVALID_CONFIGURATION", risk);
-    if (namesOnlyLoopback(this.#configuration)) return "127.0.0.1";
+    if (namesOnlyLoopback(this.#configuration) && known.every(({ host }) => isLoopback(host))) return "127.0.0.1";
     throw new QuipuError("PUBLIC_BIND_REFUSED", risk);
   }
 }
