@@ -44,7 +44,8 @@ tls:
   # clients and between nodes. The certificate needs the names under which clients reach the Service.
   secretName: ""
 
-# Allows pods without TLS, and a cluster secret stored in the datastore. Anyone on the network can read tokens and data.
+# Allows pods, etcd and ZooKeeper without TLS, and a cluster secret stored in the datastore. Anyone on the network can
+# read tokens and data.
 insecure: false
 
 # An existing ServiceAccount, such as one with access to the archive's bucket. Defaults to that of the namespace.

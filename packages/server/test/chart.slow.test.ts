@@ -168,6 +168,8 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     for (const pod of [podOf(all), podOf(hook)]) expect(pod).toMatchObject({ serviceAccountName: "archiver", volumes });
     expect(podOf(hook).containers[0].env).toEqual(env);
     expect(configurationOf(podOf(all), "shop-x").init).toBe(false);
+    const insecure = render({ datastore, insecure: true }).filter(({ kind }) => kind === "Job");
+    expect(podOf(insecure).containers[0].env).toContainEqual({ name: "QUIPU_INSECURE", value: "true" });
     for (const other of [render(values, "--is-upgrade"), render({ datastore: { ...datastore, init: false } })])
       expect(namesOf(other)).not.toContain("Job shop-init");
   });

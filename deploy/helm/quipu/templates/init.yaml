@@ -20,6 +20,10 @@ spec:
           args: [cluster, init, --datastore, $(QUIPU_DATASTORE)]
           env:
             {{- include "quipu.datastoreEnv" . | nindent 12 }}
+            {{- if .Values.insecure }}
+            - name: QUIPU_INSECURE
+              value: "true"
+            {{- end }}
             {{- range $setting, $value := .Values.settings }}
             {{- if hasPrefix "etcd-" $setting }}
             - name: QUIPU_{{ $setting | upper | replace "-" "_" }}
