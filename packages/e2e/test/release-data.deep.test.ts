@@ -50,7 +50,7 @@ test("the current version has stored its data: npm run release-data", () => {
 
 test("a server of 1.0.0 keeps its plain transport until the finish, which demands the choice", async () => {
   const unpacked = path.join(root, "exposed");
-  await unpack("1.0.0", unpacked);
+  unpack("1.0.0", unpacked);
   const start = (part: string, ...flags: string[]) =>
     started(path.join(unpacked, part), ["--bind", "0.0.0.0", ...flags]);
   const finish = ({ httpUrl }: ChildServer) =>

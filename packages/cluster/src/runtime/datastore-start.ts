@@ -107,11 +107,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const self = await enterCluster(datastore, request, { clock, settings });
     // Only now is it certain that this version may change anything.
     await datastore.untilAnswered(() => forgetSavedSecret(entry.service, datastore.root, entry.secrets?.values ?? []));
-    // A node that has lost the datastore is as good as dead, whatever its links.
-    const reachable = (): readonly string[] =>
-      peers?.peers.flatMap(({ name: peer, reachable: isLinked }) =>
-        isLinked && peers?.reports.get(peer)?.sickness?.part !== "datastore" ? peer : [],
-      ) ?? [];
+    const reachable = (): readonly string[] => reachableAmong(peers);
     const isServing = (): boolean => node()?.isServing === true;
     const { log, monitor, onFatal } = options;
     const archiving = archivingOf(datastore, watch, self, reachable);
@@ -169,6 +165,12 @@ function watchRoot(watch: RootWatch, { root, topology }: Datastore, self: Regist
     isLeader: () => topology.clusterLeader === memberOfNode(self),
     secrets: () => secretsInUse(root, entry.secrets?.values),
   });
+}
+
+/** Returns the names of the linked nodes. One that has lost the datastore is as good as dead, whatever its links. */
+function reachableAmong(peers: ClusterPeers | undefined): readonly string[] {
+  const isAlive = (name: string): boolean => peers?.reports.get(name)?.sickness?.part !== "datastore";
+  return peers?.peers.flatMap(({ name, reachable }) => (reachable && isAlive(name) ? name : [])) ?? [];
 }
 
 function archivingOf(
