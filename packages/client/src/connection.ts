@@ -1,6 +1,14 @@
 /** One connection: handshake, then dispatches replies to their expectations, in order. Independent of batches. */
-import { type ClusterPin, formatAddress, parseLineage, QuipuError } from "@quipu/core";
-import { appendCommand, ReplyError, replyText, type ReplyValue, RespReplyParser, RespWriter } from "@quipu/protocol";
+import { type ClusterPin, formatAddress, parseLineage, positionsOffer, QuipuError, rewoundWord } from "@quipu/core";
+import {
+  appendCommand,
+  encodeCommand,
+  ReplyError,
+  replyText,
+  type ReplyValue,
+  RespReplyParser,
+  RespWriter,
+} from "@quipu/protocol";
 import { type Address, type Endpoint } from "./endpoints.ts";
 import type { ClientPorts, ClientSocket } from "./ports.ts";
 import {
@@ -41,6 +49,8 @@ export interface Handshake {
   readonly commands: readonly (readonly string[])[];
   /** If set, the server has to belong to this cluster, and the connection ends when the client moves to a successor. */
   readonly pin: ClusterPin | undefined;
+  /** True if the connection may send commands of its own, to notice that a datastore has gone back in time. */
+  readonly tracksPositions?: boolean;
   /** Returns the error with which the connection ends if `command` is refused. */
   readonly refusal: (command: string, reply: ReplyError) => QuipuError;
   /** The reason that is given if the server does not answer in time. */
@@ -52,6 +62,12 @@ export interface Handshake {
  * after a pause of this process, replies may be waiting to be read.
  */
 const heartbeatsPerTimeout = 8;
+
+/**
+ * A connection asks for the positions whenever it has all its replies, up to so many times in a row, and then at this
+ * interval. A question waits for the earlier commands, so one that is never idle asks only once in a second.
+ */
+const positionQuestions = { burst: 50, intervalMs: 20, busyIntervalMs: 1_000 };
 
 /** Returns the handshake of the SDK: RESP3, the token, heartbeats while a reply is due, and the database. */
 export function helloOf(
@@ -65,6 +81,7 @@ export function helloOf(
   return {
     commands: database === 0 ? [hello] : [hello, ["SELECT", String(database)]],
     pin,
+    tracksPositions: true,
     refusal(command, reply) {
       if (/^ERR (?:unknown command|syntax error in HELLO)/i.test(reply.text)) return notQuipu(reply.text);
       if (command === "SELECT" && reply.code === "ERR") {
@@ -89,6 +106,12 @@ export class Connection {
   #cause: QuipuError | undefined = undefined;
   #closed = false;
   #unpin: (() => void) | undefined;
+  /** Set once the handshake is over, if the connection tracks the positions of the cluster. */
+  #tracked: ClusterPin | undefined;
+  #hasUntrackedReplies = false;
+  #askedMs = -Infinity;
+  /** The time at which the connection would have used up its questions if it asked at their interval. */
+  #questionsUsedUntilMs = -Infinity;
   #isGreeted = false;
   #hasHeard = false;
   readonly #name: string;
@@ -134,7 +157,8 @@ export class Connection {
     this.#socket.destroy();
   }
 
-  #greet({ commands: first, pin, refusal }: Handshake): void {
+  #greet(handshake: Handshake): void {
+    const { commands: first, pin, refusal, tracksPositions = false } = handshake;
     const commands = pin === undefined ? first : [...first, ["Q.LINEAGE"]];
     const writer = new RespWriter();
     for (const words of commands) appendCommand(writer, words);
@@ -145,9 +169,9 @@ export class Connection {
       if (reply instanceof ReplyError) this.destroy(refusal(command, reply));
       else if (answered < commands.length) return false;
       else if (pin === undefined || this.#pinTo(pin, reply)) {
-        this.#cancelTimer?.();
-        this.#watchSilence();
-        this.#events.ready();
+        const isOffered = tracksPositions && replyText(reply)?.includes(positionsOffer) === true;
+        if (pin !== undefined && isOffered) this.#comparePositions(pin, handshake);
+        else this.#becomeReady();
       }
       return true;
     };
@@ -155,11 +179,55 @@ export class Connection {
     this.send(writer.take());
   }
 
+  #becomeReady(): void {
+    this.#cancelTimer?.();
+    this.#watchSilence();
+    this.#events.ready();
+  }
+
+  /** Ends the handshake with a node in a datastore, which must have everything that this client has seen. */
+  #comparePositions(pin: ClusterPin, { refusal }: Handshake): void {
+    const { positions } = pin;
+    this.#ask(positions === "" ? ["Q.POSITIONS"] : ["Q.POSITIONS", positions], (reply) => {
+      if (reply instanceof ReplyError) {
+        if (reply.code === rewoundWord) pin.noteRewind(reply.text.slice(rewoundWord.length + 1));
+        return this.destroy(refusal("Q.POSITIONS", reply));
+      }
+      pin.notePositions(replyText(reply) ?? "");
+      this.#tracked = pin;
+      this.#becomeReady();
+    });
+  }
+
+  #trackPositions(pin: ClusterPin): void {
+    const { burst, intervalMs, busyIntervalMs } = positionQuestions;
+    const nowMs = this.#ports.clock.monotonicMs();
+    const mayAsk =
+      this.#expected.length === 0 ? this.#questionsUsedUntilMs <= nowMs : nowMs - this.#askedMs >= busyIntervalMs;
+    if (!mayAsk) return;
+    this.#askedMs = nowMs;
+    this.#questionsUsedUntilMs = Math.max(this.#questionsUsedUntilMs, nowMs - burst * intervalMs) + intervalMs;
+    this.#ask(["Q.POSITIONS"], (reply) => {
+      // The answer covers all replies before it.
+      this.#hasUntrackedReplies = false;
+      if (!(reply instanceof ReplyError)) pin.notePositions(replyText(reply) ?? "");
+    });
+  }
+
+  #ask(words: readonly string[], onReply: (reply: ReplyValue) => void): void {
+    const receive = (reply: ReplyValue): boolean => {
+      onReply(reply);
+      return true;
+    };
+    this.expect({ receive, lost: () => undefined });
+    this.send(encodeCommand(words));
+  }
+
   /** Returns false, and ends the connection, if the server belongs to another cluster. */
   #pinTo(pin: ClusterPin, lineage: ReplyValue): boolean {
     const problem = pin.check(this.#name, parseLineage(replyText(lineage) ?? ""));
     if (problem !== undefined) this.#give(problem);
-    else this.#unpin = pin.onMove(() => this.#give(`the cluster of ${this.#name} has a successor`));
+    else this.#unpin = pin.onMove(() => this.#give(pin.rewindText ?? `the cluster of ${this.#name} has a successor`));
     return problem === undefined;
   }
 
@@ -171,14 +239,16 @@ export class Connection {
     this.#parser.feed(bytes);
     for (;;) {
       const event = this.#parser.next();
-      if (event === "more") return;
+      if (event === "more") break;
       if (event === "error") return this.#give(this.#parser.errorText ?? "invalid replies");
       if (event === "push") continue;
       const expectation = this.#expected[0];
       if (expectation === undefined) return this.#give("a reply without a request");
+      this.#hasUntrackedReplies = this.#tracked !== undefined;
       if (expectation.receive(this.#parser.value)) this.#expected.shift();
       if (this.#closed || this.#cause !== undefined) return;
     }
+    if (this.#hasUntrackedReplies && this.#tracked !== undefined) this.#trackPositions(this.#tracked);
   }
 
   #watchSilence(): void {

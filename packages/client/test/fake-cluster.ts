@@ -3,7 +3,7 @@
  * refuse requests and lose connections. Bytes are in transit for a while, in order, and are lost with their connection
  * or arrive after it has ended.
  */
-import { formatLineage, type Lineage, type Random } from "@quipu/core";
+import { formatLineage, positionsOffer, type Lineage, type Random } from "@quipu/core";
 import type { ClientSocket, Endpoint, SocketEvents } from "quipudb-client/internal";
 import { RespRequestParser, RespWriter } from "@quipu/protocol";
 import { slotCount } from "@quipu/routing";
@@ -59,6 +59,8 @@ interface ServerConnection {
 
 export class FakeServer {
   latencyMs = 1;
+  /** The end of its only log. Undefined if it is not in a datastore. */
+  position: number | undefined;
   lineage: Lineage = { id: "a", complete: [], partial: [], isReplaced: false };
   /** Answered to each batch instead of applying it; with `applied:` before it, after applying it. */
   refusal: string | undefined = undefined;
@@ -192,7 +194,10 @@ export class FakeServer {
         else writer.error(this.refuseGreeting);
         return;
       case "Q.LINEAGE":
-        return writer.simpleString(formatLineage(this.lineage));
+        return writer.simpleString(formatLineage(this.lineage) + (this.position === undefined ? "" : positionsOffer));
+      case "Q.POSITIONS":
+        if (Number(args[1]?.slice("0:".length)) > Number(this.position)) return writer.error("REWOUND it has less");
+        return writer.bulkText(`0:${this.position}`);
       case "Q.SESSION": {
         const session = store.openSession(Number(args[1]));
         writer.arrayHeader(2);

@@ -1,5 +1,5 @@
 /** A client stays with one cluster, and moves only to a successor of it. */
-import { type Lineage, SeededRandom } from "@quipu/core";
+import { type Lineage, SeededRandom, sleep } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
 import { VirtualClock } from "quipudb-client/testing";
 import { beforeEach, expect, test } from "vitest";
@@ -66,4 +66,29 @@ test.each([
 
 test.each(["?clustre=a", "?acceptDataLoss=1", "?cluster=a&cluster=b"])("%s is refused", async (parameters) => {
   await expect(open(parameters)).rejects.toMatchObject({ code: "INVALID_CONFIGURATION" });
+});
+
+/** Returns a client that has written at position 20 of a datastore, which then goes back to position 10. */
+async function afterRewind(parameters: string): Promise<Client> {
+  const moveTo = (position: number) => cluster.servers.forEach((server) => (server.position = position));
+  moveTo(5);
+  const client = await open(parameters);
+  moveTo(20);
+  await add(client);
+  await clock.until(sleep(clock, 100));
+  moveTo(10);
+  for (const server of cluster.servers) server.cutAll();
+  return client;
+}
+
+test("a datastore that went back in time gets no request, even when its log has grown again", async () => {
+  const client = await afterRewind("");
+  expect(await add(client)).toContain("went back in time");
+  for (const server of cluster.servers) server.position = 30;
+  expect(await add(client)).toContain("went back in time");
+  expect(first.batches + second.batches).toBe(1);
+});
+
+test("a client that accepts the loss of data goes on after a rewind", async () => {
+  expect(await add(await afterRewind("?acceptDataLoss=true"))).toBe(2n);
 });

@@ -29,6 +29,7 @@ export {
   requireRoom,
   type ShardStates,
 } from "./datastore/import.ts";
+export { ClientPositions } from "./datastore/client-positions.ts";
 export { confirmOriginal } from "./datastore/identity.ts";
 export { foundCluster } from "./datastore/root.ts";
 export { storedEnd, storedRecords } from "./datastore/stored-logs.ts";

@@ -31,11 +31,25 @@ export function parseLineage(text: string): Lineage | undefined {
   return { id, complete: ids(complete), partial: ids(partial), isReplaced: replaced === "1" };
 }
 
+/** Ends the reply to `Q.LINEAGE` if the client should keep track of `Q.POSITIONS`. */
+export const positionsOffer = " positions=1";
+/** The first word of the error with which `Q.POSITIONS` says that the datastore lacks what the client has seen. */
+export const rewoundWord = "REWOUND";
+
+/** Returns the argument or the reply of `Q.POSITIONS`. */
+export function formatPositions(byShard: ReadonlyMap<number, number>): string {
+  return [...byShard].map(([shard, position]) => `${shard}:${position}`).join();
+}
+
 /** The cluster that a client uses: the first one that it meets, and later only successors of that one. */
 export class ClusterPin {
   #id: string | undefined;
   readonly #acceptsDataLoss: boolean;
   readonly #listeners: Set<() => void> = new Set();
+  /** The highest position of each shard that the client has seen in this cluster. */
+  #positions: ReadonlyMap<number, number> = new Map();
+  /** The evidence that the cluster has lost writes. It stays, because the logs soon grow past those positions again. */
+  #rewind: string | undefined;
 
   /** With `acceptsDataLoss`, the client also follows a successor that may lack changes. */
   constructor(id?: string, acceptsDataLoss: boolean = false) {
@@ -95,11 +109,42 @@ export class ClusterPin {
         return `${belongs}, which may be missing writes from cluster ${before}: to use it anyway, restart the client with the new cluster's address or with ?acceptDataLoss=true`;
     }
     this.#id = id;
-    if (before !== undefined && before !== id) for (const listener of [...this.#listeners]) listener();
-    return undefined;
+    if (before !== undefined && before !== id) this.#move(undefined);
+    return this.rewindText;
   }
 
-  /** Calls `listener` whenever the client moves on to a successor. Returns a function that cancels this. */
+  /** Says that the cluster has lost writes. Undefined if the client has no evidence of that. */
+  get rewindText(): string | undefined {
+    const next = "Tell the operator. To use the cluster anyway, restart the client";
+    return this.#rewind && `the datastore of cluster ${this.#id} went back in time: ${this.#rewind}. ${next}`;
+  }
+
+  /** The argument for `Q.POSITIONS`. It is empty if the client has seen none. */
+  get positions(): string {
+    return formatPositions(this.#positions);
+  }
+
+  /** Takes a reply to `Q.POSITIONS`. A shard that it skips has ended. Later shards may just be unknown to that node. */
+  notePositions(reply: string): void {
+    const told = [...reply.matchAll(/(\d+):(\d+)/g)].map((match) => [Number(match[1]), Number(match[2])] as const);
+    const last = Math.max(-1, ...told.map(([shard]) => shard));
+    const positions = new Map([...this.#positions].filter(([shard]) => shard > last));
+    for (const [shard, position] of told) positions.set(shard, Math.max(position, this.#positions.get(shard) ?? 0));
+    this.#positions = positions;
+  }
+
+  /** Stops using the cluster, unless the client accepts the loss of data. Either way, its connections end. */
+  noteRewind(evidence: string): void {
+    this.#move(this.#acceptsDataLoss ? undefined : evidence);
+  }
+
+  #move(rewind: string | undefined): void {
+    this.#positions = new Map();
+    this.#rewind = rewind;
+    for (const listener of [...this.#listeners]) listener();
+  }
+
+  /** Calls `listener` whenever the client moves on to a successor, or notices a rewind. Returns a function that cancels this. */
   onMove(listener: () => void): () => void {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);

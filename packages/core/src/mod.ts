@@ -84,7 +84,17 @@ export {
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
 export { readTwoCopies, type TwoCopies, twoCopiesOf } from "./two-copies.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";
-export { clusterHeader, ClusterPin, formatLineage, type Lineage, lineageHeader, parseLineage } from "./lineage.ts";
+export {
+  clusterHeader,
+  ClusterPin,
+  formatLineage,
+  formatPositions,
+  type Lineage,
+  lineageHeader,
+  parseLineage,
+  positionsOffer,
+  rewoundWord,
+} from "./lineage.ts";
 export { version } from "./version.ts";
 export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";
 export { isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";

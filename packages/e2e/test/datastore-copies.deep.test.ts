@@ -10,6 +10,7 @@ import { runCli } from "@quipu/testkit/fixtures/run-cli";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
 import { fetchStatus } from "quipudb/admin/endpoint";
+import { healthOf } from "quipudb/admin/node-health";
 import { expect, onTestFinished, test } from "vitest";
 import { admin, Books, Nodes, type Site, timeoutMs as timeout } from "./datastore-processes.ts";
 import { testInEach } from "./datastore-services.ts";
@@ -146,6 +147,23 @@ testInEach("a node ends if the server goes back in time, and none starts until i
   expect((await runCli(["datastore", "adopt", ...flags])).stderr).toContain("--skip PREFIX=N");
   await succeed("datastore", "adopt", ...flags, "--skip", "1000");
   expect(await RawConnection.askOnce((await start(...flags)).respPort, "INCR", "invoice")).toBe(1_008);
+});
+
+testInEach("an SDK that has seen more fails its calls after a rewind that no node can notice", async (service) => {
+  const nodes = await Nodes.create(service.urlOf("shop"), 1, ["--shards", "2"]);
+  const client = await nodes.connect();
+  const next = () => client.counter("invoice").add(1n, { timeoutMs: 3_000 });
+  await next();
+  await nodes.server("n1").stop("SIGTERM");
+  await service.servers.goBackAfter(async () => {
+    await nodes.start("n1");
+    for (let count = 2n; count <= 20n; count++) expect(await next()).toBe(count);
+    await nodes.lose("n1");
+  });
+  await nodes.start("n1");
+  await expect(next()).rejects.toThrow("went back in time");
+  expect(healthOf(await nodes.status()).sentence).toMatch(/needs attention.*may have gone back in time: a client at/);
+  expect(await (await nodes.connect()).counter("invoice").add(1n)).toBe(2n);
 });
 
 test.skipIf(postgresMissing() !== undefined)("a physical copy calls no webhook", { timeout: 3 * timeout }, async () => {

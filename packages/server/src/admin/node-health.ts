@@ -390,7 +390,8 @@ function healthInDatastore(cluster: ClusterStatus, isWell: boolean): NodeHealth 
   const unlinked = inState(undefined).filter((node) => away.includes(node));
   const unready = inState(undefined).filter((node) => !away.includes(node) && !node.isReady);
   const told: readonly (readonly [readonly ClusterPeerStatus[], string])[] = [
-    [suspected, "suspected to be down and about to be evicted"],
+    [suspected.filter(({ state }) => state !== "joining"), "suspected to be down and about to be evicted"],
+    [suspected.filter(({ state }) => state === "joining"), "starting but not responding: down, or short of CPU"],
     [unlinked, `unreachable from ${name}: check the network, --peer-port and --advertise`],
     [unready, "not ready"],
     [inState("joining"), "starting"],

@@ -16,6 +16,7 @@ import {
   type ClusterStatus,
   clusterStatus,
   ControlPlane,
+  ClientPositions,
   type DatastoreMember,
   defaultPlannerSettings,
   leadershipOf,
@@ -81,6 +82,7 @@ export async function openClusterRuntime(options: RuntimeOptions): Promise<NodeR
 
 class ClusterRuntime implements NodeRuntime {
   dataDirectory = "";
+  positions: ClientPositions | undefined;
   readonly #options: RuntimeOptions;
   readonly #start: RuntimeStart;
   readonly #control: ControlPlane;
@@ -427,7 +429,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
-    const { configuration, log } = this.#options;
+    const { configuration, log, monitor } = this.#options;
     const marks = (this.#marks = new LogMarks(this.dataDirectory, log));
     const service = await this.#connect(settings, marks);
     // A damaged log is never opened again, so only a new start can find it repaired. After a rewind, the node ends once it
@@ -445,6 +447,7 @@ class ClusterRuntime implements NodeRuntime {
     };
     const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage, marks } });
     this.#membership = member;
+    this.positions = new ClientPositions({ datastore: member.datastore, node: () => this.#node, monitor });
     return member;
   }
 

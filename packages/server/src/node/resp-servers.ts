@@ -47,6 +47,7 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
     aside,
     clients: setup.clients,
     lineage: () => runtime.lineage,
+    positions: () => runtime.positions,
     history,
     events,
     ...(runtime.nodeAddresses === undefined ? {} : { nodeAddresses: runtime.nodeAddresses.bind(runtime) }),

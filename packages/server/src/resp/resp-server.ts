@@ -1,5 +1,6 @@
 /** The RESP server. It listens, owns the connections, and provides the services that they share. */
 import type { Server } from "node:net";
+import type { ClientPositions } from "@quipu/cluster";
 import { type Clock, type Lineage, type QuipuError, type Random, withTimeout } from "@quipu/core";
 import { ClientMemory } from "@quipu/platform/connections/client-memory";
 import { ClientSlots, clientsMaxDefault } from "@quipu/platform/connections/client-slots";
@@ -35,6 +36,8 @@ export interface RespServerOptions {
   readonly nodeAddresses?: () => readonly NodeAddress[] | undefined;
   /** Answers `Q.LINEAGE`. */
   readonly lineage?: () => Lineage | undefined;
+  /** Answers `Q.POSITIONS`. */
+  readonly positions?: () => ClientPositions | undefined;
   /** The limits that all servers of the process share. Otherwise the server has its own. */
   readonly clients?: Partial<SharedClients>;
   /** Makes this the server for Redis Cluster clients: database 0, `CLUSTER …`, MOVED. */
@@ -220,6 +223,10 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
 
   get lineage(): Lineage | undefined {
     return this.#setup.options.lineage?.();
+  }
+
+  get positions(): ClientPositions | undefined {
+    return this.#setup.options.positions?.();
   }
 
   get users(): Users {

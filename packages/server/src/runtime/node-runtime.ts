@@ -4,6 +4,7 @@
  */
 import type { NodeBackupSource } from "@quipu/backup";
 import type {
+  ClientPositions,
   ClusterAnswer,
   ClusterRequest,
   ControlPlane,
@@ -84,6 +85,8 @@ export interface NodeRuntime {
   readonly backup: NodeBackupSource | undefined;
   /** Defined once the node has entered a datastore. */
   readonly inDatastore?: DatastoreArchiving | undefined;
+  /** Defined once the node has entered a datastore. */
+  readonly positions?: ClientPositions | undefined;
   /** The replicas whose changes clients can watch. Undefined while the node does not serve. */
   readonly watched: WatchedShards | undefined;
   /** True if this node leads the shard. */

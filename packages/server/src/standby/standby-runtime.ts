@@ -272,6 +272,10 @@ class StandbyRuntime implements NodeRuntime {
     return this.#promoted?.backup;
   }
 
+  get positions(): NodeRuntime["positions"] {
+    return this.#promoted?.positions;
+  }
+
   get inDatastore(): NodeRuntime["inDatastore"] {
     return this.#promoted?.inDatastore;
   }

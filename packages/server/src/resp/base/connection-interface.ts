@@ -1,4 +1,5 @@
 /** The interfaces through which commands see their connection and the server. */
+import type { ClientPositions } from "@quipu/cluster";
 import type { Clock, Lineage, Lsn, QuipuError, Random } from "@quipu/core";
 import type { ClientMemory } from "@quipu/platform/connections/client-memory";
 import type { ClientSlots } from "@quipu/platform/connections/client-slots";
@@ -175,6 +176,8 @@ export interface ServerServices {
   /** The RESP servers of the cluster that currently serve, this one first. */
   nodeAddresses(): readonly NodeAddress[];
   readonly lineage: Lineage | undefined;
+  /** Undefined unless the node is in a datastore. */
+  readonly positions: ClientPositions | undefined;
   /** Set only on the server for Redis Cluster clients. */
   readonly cluster: ClusterPort | undefined;
   connections(): Iterable<RespConnection>;

@@ -1,13 +1,18 @@
 /** Quipu's own commands about a connection and its cluster: read mode, sessions, addresses. */
-import { formatLineage, type Lsn, lsn } from "@quipu/core";
+import { formatLineage, formatPositions, type Lsn, lsn, positionsOffer, rewoundWord } from "@quipu/core";
 import type { RespWriter } from "@quipu/protocol";
+import { shardsMax } from "@quipu/routing";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
 import { commandRows, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
+import { replyAfter } from "../base/deferred-reply.ts";
 import { writeTree } from "../base/reply-tree.ts";
 import { makeSessionId } from "../../common/session-id.ts";
+
+/** Room for the longest position of each shard. */
+const positionsBytesMax = 32 * shardsMax;
 
 /** `Q.READMODE linearizable | session [position] | stale`. */
 function setReadMode({ client }: RespConnection, args: CommandArguments, reply: RespWriter): void {
@@ -70,6 +75,20 @@ function listNodes({ server }: RespConnection, _args: CommandArguments, reply: R
   writeTree(reply, nodes);
 }
 
+/** `Q.POSITIONS [shard:position,…]`. Replies with the same form, which is empty without a datastore. */
+function tellPositions(connection: RespConnection, args: CommandArguments): void {
+  if (args.length > 2) throw syntaxError();
+  const { server, client } = connection;
+  const write = (reply: RespWriter): void => reply.bulkText(formatPositions(server.positions?.seen ?? new Map()));
+  if (args.length === 1 || server.positions === undefined) return connection.replyLocally(write);
+  const claimed = (args[1]?.length ?? 0) <= positionsBytesMax ? positionAt(args, 1) : undefined;
+  if (typeof claimed !== "object") throw new Refusal("ERR expected positions as Q.POSITIONS returns them");
+  const who = `a client at ${client.address}${client.user === undefined ? "" : ` (user ${client.user.name})`}`;
+  const answer = (evidence: string | undefined): typeof write =>
+    evidence === undefined ? write : (reply) => reply.error(`${rewoundWord} this client has seen ${evidence}`);
+  replyAfter(connection, server.positions.check(claimed, who).then(answer));
+}
+
 export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
   {
     name: "q.readmode",
@@ -101,7 +120,15 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     summary: "Get the IDs of the cluster and its predecessors",
     run({ client, server }, _args, reply) {
       client.isPinned = true;
-      reply.simpleString(formatLineage(server.lineage));
+      reply.simpleString(formatLineage(server.lineage) + (server.positions === undefined ? "" : positionsOffer));
     },
+  },
+  {
+    name: "q.positions",
+    syntax: "[seen]",
+    flags: ["no_multi"],
+    summary: "Get the position of each shard, and check that the datastore has not gone back in time",
+    complexity: "O(N) where N is the number of shards",
+    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: tellPositions },
   },
 ]);
