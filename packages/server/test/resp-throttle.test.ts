@@ -34,3 +34,16 @@ test("in a transaction, once, and in a script; and what it refuses", async () =>
   expect(await client.ask("CL.THROTTLE e 2 x 60")).toBe("-ERR value is not an integer or out of range\r\n");
   expect(await client.ask("EXISTS e")).toBe(":0\r\n");
 });
+
+test("a limited bucket refuses Q.TRANSACTION, and only replies in MULTI and behind a fence", async () => {
+  const client = await (await openTestServer()).client();
+  const limited = "*5\r\n:1\r\n:1\r\n:0\r\n";
+  await client.ask("CL.THROTTLE a 0 1 3600");
+  expect(await client.ask("Q.TRANSACTION ADD n 1 *5 CL.THROTTLE a 0 1 3600")).toMatch(
+    /^-OUTOFBOUNDS .* key=a&bound=min&available=0&windowEndMs=\d+&operation=1\r\n/,
+  );
+  const token = /\d+/.exec(await client.ask("Q.LOCK l 60000"))?.[0];
+  expect(await client.ask(`Q.FENCE l ${token} CL.THROTTLE a 0 1 3600`)).toContain(limited);
+  client.lines("MULTI", "INCR n", "CL.THROTTLE a 0 1 3600");
+  expect(await client.ask("EXEC")).toContain(`:1\r\n${limited}`);
+});

@@ -62,6 +62,33 @@ describe("a period", () => {
     expect(windowsOf(bench, "u{a}").at(-1)).toBe(`2000-${endMs} 1 open`);
   });
 
+  test.each([
+    ["{a}", 3, null],
+    ["u{a}", 3, null],
+    ["{a}", 2, "1"],
+  ])("of %s at feature level %i leaves a rate limit at %s after its own window", (name, level, expected) => {
+    const first = Object.assign(new ShardBench(), { level });
+    const [usage, rate] = [windowRule("u", 1_000, { keep: 2 }), windowRule("u:rate", 100, {})];
+    first.run({ ...usage, list: { version: 1, rules: [...usage.list.rules, ...rate.list.rules] } });
+    first.run({ type: "settleWindows", database: null, version: 1 });
+    first.run(add("u:rate{a}:old", 1));
+    first.run(setPeriod(name, periodOf(1_000, 900)));
+    for (const bench of [first.restored(), first]) {
+      for (const key of ["u{a}", "u:rate{a}"]) bench.run(add(key, 1));
+      bench.tick(100);
+      expect([bench.get("u:rate{a}:old"), bench.get("u:rate{a}")]).toEqual([expected, expected]);
+      expect(windowsOf(bench, "u{a}")[0]).toMatch(/-1900 1 open/);
+    }
+  });
+
+  test("stays in force when the rule of the customer's prefix becomes much shorter", () => {
+    const bench = withUsage();
+    bench.run(setPeriod("u{a}", periodOf(1_000, 900)));
+    bench.run(windowRule("u", 100, { keep: 2 }, 2));
+    bench.run(add("u{a}", 1));
+    expect(windowsOf(bench, "u{a}")).toEqual(["900-1900 1 open"]);
+  });
+
   test("needs a rule with windows", () => {
     expect(withUsage().run(setPeriod("credit:{a}", periodOf(1_000)))).toBe("INVALID_ARGUMENT");
   });
@@ -186,7 +213,7 @@ describe("a new period", () => {
 
   test("leaves the start of a final window as it is when the one before is dropped", () => {
     const bench = new Bench();
-    const rules = [windowRule("long", 10_000, { keep: 1 }), windowRule("short", 1_000, { keep: 1 })];
+    const rules = [windowRule("long", 1_900, { keep: 1 }), windowRule("short", 1_000, { keep: 1 })];
     bench.run({
       type: "adoptRules",
       database: null,
@@ -259,7 +286,7 @@ test.each([
   ["a new period", newPeriod("{a}", "x"), "0-9500 8 final"],
 ])("%s keeps the start of a long window, although a short one ends later", (_, change, expected) => {
   const bench = new Bench();
-  const rules = [windowRule("long", 10_000, { keep: 1 }), windowRule("short", 3_000, {})];
+  const rules = [windowRule("long", 10_000, { keep: 1 }), windowRule("short", 9_000, {})];
   bench.run({
     type: "adoptRules",
     database: null,

@@ -13,6 +13,7 @@ export interface NaiveHeader {
   readonly stampMs: number;
   /** The writer's clock, if it was ahead of log time and not yet trusted; else 0. */
   readonly clockMs: number;
+  readonly featureLevel: number;
 }
 
 /**

@@ -199,6 +199,7 @@ export class RecordHistory {
 export function readHeader(bytes: Uint8Array): NaiveHeader {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   return {
+    featureLevel: view.getUint8(2),
     node: view.getUint32(4, true),
     incarnation: view.getUint32(8, true),
     number: view.getFloat64(12, true),

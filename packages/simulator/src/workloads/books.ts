@@ -111,6 +111,7 @@ export class BookWorkload implements MixedWorkload {
       later(() => this.#meter(customer, "second")),
       later(() => this.#changePeriod(customer)),
       later(() => this.#read(customer)),
+      random.chance(1, 3) && this.#outliveCounter(customer),
     ]);
     await this.#checkRefund(customer, revocation, first, used);
     await (random.chance(1, 3) ? this.#scan() : this.#read(customer));
@@ -209,6 +210,27 @@ export class BookWorkload implements MixedWorkload {
     else await asker.insist({ type: "release", ...named(job), parts: 0 }, "HOLD_ENDED");
     for (const each of customer.usage) each.sent -= sent - booked;
     return booked;
+  }
+
+  /** Runs a job that also holds a counter which expires meanwhile, perhaps on another shard. */
+  async #outliveCounter({ tag, usage: [usage] }: Customer): Promise<void> {
+    const { asker, effects } = this.#options;
+    const [job, session] = [named(`visit ${tag}`), named(`session ${tag.slice(1, -1)}`)];
+    const how = { condition: "ifAbsent", returnPrevious: false, expiry: { type: "in", ms: 200 } } as const;
+    await asker.insist({ type: "set", ...session, value: bytesOf("0"), ...how });
+    const amounts = [bytesOf(usage.key), session.key].map((key) => ({ key, delta: 1 }));
+    const terms = { lifetimeMs: 5_000, owner: null, upTo: false, spread: null };
+    await asker.insist({ type: "hold", ...job, ...terms, amounts }, "HOLD_ENDED");
+    await asker.pause(2 * pauseUsMax);
+    usage.sent += 1;
+    const settle = { type: "settle", ...job, amounts, counters: [], indexes: [], parts: 0 } as const;
+    let outcome = await asker.askUntilKnown(`end of visit ${tag}`, settle);
+    // The upgrade is not finished yet.
+    if (outcomeText(outcome) === "e:GONE")
+      outcome = await asker.askUntilKnown(`rest of visit ${tag}`, { ...settle, amounts: amounts.slice(0, 1) });
+    check(outcome.type === "array", "reply-differs", () => `the visit of ${tag} got ${outcomeText(outcome)}`);
+    usage.acknowledged += 1;
+    if (outcomeText(outcome).includes("nil")) effects.count("hold settled past a gone counter");
   }
 
   async #changePeriod({ name }: Customer): Promise<void> {

@@ -3,12 +3,13 @@
  * changes ({@link EventFollower}).
  *
  * A script that was loaded once must be known for ever, on each node and in each shard. At the end each counter is the
- * number of its calls, and each limiter has let through exactly as many requests as it has tokens.
+ * number of its calls, and each limiter has let through exactly as many requests as it has tokens, also in transactions.
  */
 import { QuipuError } from "@quipu/core";
 import type { OutcomeValue } from "@quipu/state";
 import type { ClusterHost } from "../cluster/host.ts";
 import type { LoadOptions } from "../cluster/load.ts";
+import { wallOriginMs } from "../clock.ts";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText, textOf } from "../text.ts";
 import { EventFollower } from "./event-follower.ts";
@@ -37,7 +38,16 @@ const requestsPerLimiter = 12;
 
 const increment = "return redis.call('INCR', KEYS[1])";
 
+/** Takes an eighth of the steps of a request, and little time. */
+const costlyIncrement = `string.rep('a', 16e6) ${increment}`;
+const costlyCalls = 10;
+const costlyBatchesMax = 2;
+/** The expiry of sessions: later than any clock gets in a run. */
+const expiresAtMs = wallOriginMs + 3 * 86_400_000;
+
 interface Limiter {
+  /** The transactions that have committed their addition. */
+  committed: number;
   begun: number;
   admitted: number;
 }
@@ -48,6 +58,7 @@ export class ScriptWorkload implements MixedWorkload {
   readonly #counters: Tally[];
   readonly #limiters: Limiter[] = [];
   #requests = 0;
+  #costlyBatches = 0;
   #isMoving = false;
 
   constructor(options: WorkloadOptions, load: LoadOptions) {
@@ -124,6 +135,7 @@ export class ScriptWorkload implements MixedWorkload {
   step(): Promise<void> {
     const { random } = this.#options;
     if (random.chance(1, 4)) return this.#takeToken();
+    if (this.#costlyBatches < costlyBatchesMax && random.chance(1, 20)) return this.#callInBatch();
     const draw = (): Tally => this.#counters[random.below(this.#counters.length)] as Tally;
     return this.#call([...new Set(Array.from({ length: 1 + random.below(3) }, draw))]);
   }
@@ -150,23 +162,68 @@ export class ScriptWorkload implements MixedWorkload {
     this.#options.effects.count("script called by its hash");
   }
 
+  /** Repeats a batch that needs more steps than a request has. Each of its calls must run once, in order. */
+  async #callInBatch(): Promise<void> {
+    const { asker, effects } = this.#options;
+    const name = `costly ${this.#costlyBatches++}`;
+    const operations = Array.from({ length: costlyCalls }, () => scriptCall(costlyIncrement, [name]));
+    const batch = {
+      type: "session",
+      session: bytesOf(name),
+      expiresAtMs,
+      number: 1,
+      lowestOpen: 1,
+      operations,
+    } as const;
+    let answer = await asker.ask(batch);
+    for (; answer instanceof QuipuError || answer.type === "error"; answer = await asker.ask(batch)) {
+      if (answer.code === "SESSION_EXPIRED") return;
+      if ("detail" in answer && answer.detail?.type === "unfinishedBatch") effects.count("batch continued");
+      await asker.pause(retryUsMax);
+    }
+    let count = 0;
+    for (const outcome of itemsOf(itemsOf(answer)[2] as OutcomeValue)) {
+      const mayFail =
+        outcomeText(outcome) === "e:TOO_MANY_STEPS" ? this.#load.swarm.upgrades : outcome.type === "error";
+      const isNext = mayFail || (outcome.type === "bytes" && textOf(outcome.value) === `:${++count}\r\n`);
+      check(isNext, "reply-differs", () => `call ${count} of ${name} answered ${outcomeText(outcome)}`);
+    }
+  }
+
   async #takeToken(): Promise<void> {
     if ((this.#limiters.at(-1)?.begun ?? Infinity) >= requestsPerLimiter)
-      this.#limiters.push({ begun: 0, admitted: 0 });
+      this.#limiters.push({ committed: 0, begun: 0, admitted: 0 });
     const number = this.#limiters.length - 1;
     const limiter = this.#limiters[number] as Limiter;
     limiter.begun += 1;
-    const rate = { maxBurst: tokens - 1, count: 1, periodSeconds: tokenSeconds, quantity: 1 } as const;
+    const { asker, random, effects } = this.#options;
+    // A token takes no whole number of nanoseconds.
+    const rate = { maxBurst: tokens - 1, count: 3, periodSeconds: 3 * tokenSeconds + 1, quantity: 1 } as const;
     const take = { type: "throttle", ...named(`limiter ${number}`), ...rate } as const;
-    const outcome = await this.#options.asker.askUntilKnown(`take${this.#requests++}`, take);
+    const counted = transaction("all", [take, { type: "add", ...named(`served ${number}`), delta: 1 }]);
+    const command = random.chance(1, 2) ? take : counted;
+    const reply = await asker.askUntilKnown(`take${this.#requests++}`, command);
+    if (command === counted && outcomeText(reply) === "e:OUT_OF_BOUNDS")
+      return effects.count("transaction refused by a bucket");
+    const outcome = command === take ? reply : (itemsOf(reply)[0] ?? reply);
     const [isLimited] = itemsOf(outcome);
     check(isLimited?.type === "integer", "reply-differs", () => `a limiter answered ${outcomeText(outcome)}`);
     if (isLimited.value === 0) limiter.admitted += 1;
+    if (command === take) return;
+    check(
+      isLimited.value === 0 || this.#load.swarm.upgrades,
+      "bounds",
+      () => `limiter ${number} let a transaction commit`,
+    );
+    limiter.committed += 1;
   }
 
   checkState(read: ReadState): void {
     for (const counter of this.#counters) counter.checkState(read);
-    for (const [number, { begun, admitted }] of this.#limiters.entries()) {
+    for (const [number, { begun, admitted, committed }] of this.#limiters.entries()) {
+      const served = read({ type: "get", ...named(`served ${number}`) });
+      const isRight = (served.type === "integer" ? served.value : 0) === committed;
+      check(isRight, "bounds", () => `limiter ${number} served ${committed}, and counted ${outcomeText(served)}`);
       const expected = Math.min(tokens, begun);
       check(admitted === expected, "bounds", () => `limiter ${number} let ${admitted} of ${begun} requests through`);
     }

@@ -73,7 +73,9 @@ interface Affected {
   readonly entry: number;
   /** The entry with the period that its keys have so far: its own, that of a shorter prefix, or -1. */
   readonly source: number;
-  /** Its keys with windows, unless a longer prefix has a period. */
+  /** See `StoredPeriod.meantForMs`. It never grows, so that no key loses its period. */
+  readonly meantForMs: number | undefined;
+  /** The keys that follow its period: those with long enough windows, unless a longer prefix has a period. */
   readonly keys: readonly Uint8Array[];
   /** Those keys, and the ones that only have closed windows. Empty if it has its own period. */
   readonly known: readonly Uint8Array[];
@@ -83,16 +85,20 @@ interface Affected {
   readonly startMs: number;
 }
 
-/** Throws OutOfSteps. */
-function affectedBy(state: State, { database, key: name }: KeyName): Affected {
+/** `lengthMs` is the length of the new period or of the customer's longest rule, whichever is shorter. Throws OutOfSteps. */
+function affectedBy(state: State, { database, key: name }: KeyName, lengthMs: number): Affected {
   const [{ counters, budget, logTimeMs }, { length }] = [state, prefixOfCustomer(name)];
   const { periods } = counters;
   const entry = counters.find(periodDatabaseOf(database), name);
   const source = periods.idFor(database, name);
+  const earlierMs = source < 0 ? Infinity : periods.get(source).meantForMs;
+  const isForAll = earlierMs === undefined || state.featureLevel < version2Level;
+  const meantForMs = isForAll ? undefined : Math.min(earlierMs, lengthMs);
   const isOwn = (key: Uint8Array): boolean => {
     const id = periods.idFor(database, key);
     const isLonger = id >= 0 && prefixOfCustomer(counters.key(id)).length > length;
-    return !isLonger && counters.rules.inherited(database, key).times !== null;
+    const { times } = counters.rules.inherited(database, key);
+    return !isLonger && times !== null && periods.follows(database, times, meantForMs, () => name);
   };
   const keysIn = (each: number): Uint8Array[] => {
     const ids = entriesOf(state, name, each);
@@ -110,7 +116,7 @@ function affectedBy(state: State, { database, key: name }: KeyName): Affected {
       : known.filter((key) => outlastsOverdue(state, { database, key })).map(windowOf);
   const [current] = spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
   const startMs = spans.reduce((earliestMs, span) => Math.min(earliestMs, span.startMs), Infinity);
-  return { entry, source, keys, known, current, startMs };
+  return { entry, source, meantForMs, keys, known, current, startMs };
 }
 
 /**
@@ -130,11 +136,11 @@ function outlastsOverdue(state: State, name: KeyName): boolean {
 function putPeriod(
   state: State,
   name: KeyName,
-  { entry, keys }: Affected,
+  { entry, keys, meantForMs }: Affected,
   stored: StoredPeriod,
   endMs: number,
 ): boolean {
-  const [{ counters, lsn, index }, { database, key }, packed] = [state, name, encodePeriod(stored)];
+  const [{ counters, lsn, index }, { database, key }, packed] = [state, name, encodePeriod({ ...stored, meantForMs })];
   if (state.refusalOfStoring(entry, database, key.length, packed) !== null) return false;
   // More counters than this stay overdue, and close like those at the end of any window.
   const closesAtOnce = endMs <= state.logTimeMs && keys.length <= closedAtOnceMax;
@@ -199,7 +205,7 @@ export interface SetPeriod extends KeyName {
 }
 
 /**
- * Q.PERIOD: gives all keys of a customer that have windows these ones. The result `period` of `resultFields` | error. The
+ * Q.PERIOD: gives the keys of a customer that have windows these ones. The result `period` of `resultFields` | error. The
  * current window keeps its use, and ends as after a change of a rule (`endAfterChange`). After a sign-up, it lasts at least
  * as long as the first period, or a call that came just before would give that period's limit twice.
  */
@@ -220,10 +226,14 @@ export const setPeriod: WriteKind<SetPeriod> = {
     // Numbers that may only grow must not start again more often than their rule says.
     if (rules.some(({ onlyUp, window }) => onlyUp && lengthMsOf(period) < lengthMsOf(window as Window)))
       return refusal("ONLY_UP", key, "onlyUp");
-    const affected = affectedBy(state, operation);
+    const longest = rules[0]?.window as Window;
+    const affected = affectedBy(state, operation, Math.min(lengthMsOf(period), lengthMsOf(longest)));
     const [{ entry, current }, regular] = [affected, { period, first: null }];
     const before = entry < 0 ? undefined : counters.periods.get(entry);
-    if (before !== undefined && compareBytes(encodePeriod({ ...before, first: null }), encodePeriod(regular)) === 0)
+    if (
+      before !== undefined &&
+      compareBytes(encodePeriod({ period: before.period, first: null }), encodePeriod(regular)) === 0
+    )
       return periodOutcome(false, current as Span);
     if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
       return refusal("ABORTED", key, "busy");
@@ -265,7 +275,7 @@ export const renewZone: WriteKind<RenewZone> = {
     const entry = state.counters.find(periodDatabaseOf(database), key);
     const before = entry < 0 ? undefined : state.counters.periods.get(entry);
     if (before === undefined || !isSameWindow(before.period, period)) return integer(0);
-    const affected = affectedBy(state, operation);
+    const affected = affectedBy(state, operation, Infinity);
     if (isBusy(state, operation, true) || hasKeptKey(state, database, affected.keys))
       return refusal("ABORTED", key, "busy");
     const { startMs, endMs } = spanOf(before, state.logTimeMs);
@@ -298,7 +308,7 @@ export const newPeriod: WriteKind<NewPeriod> = {
       return failure("INVALID_ARGUMENT");
     const [rule] = rulesOf(state, operation);
     if (rule === undefined) return refusal("INVALID_ARGUMENT", key, "noWindows");
-    const affected = affectedBy(state, operation);
+    const affected = affectedBy(state, operation, lengthMsOf(rule.window as Window));
     const { source, keys } = affected;
     const before = {
       period: source < 0 ? periodOf(rule.window as Window) : counters.periods.get(source).period,

@@ -241,7 +241,8 @@ export const ruleOf: ReadKind<RuleOf> = {
       const what = window === null ? textOutcome("NONE") : bytes(encodeWindow(window));
       lines.push(array([textOutcome("EVERY"), what, bytes(sources.window.prefix)]));
     }
-    const period = window === null ? -1 : counters.periods.idFor(database, key);
+    const { times } = counters.rules.inherited(database, key);
+    const period = times === null ? -1 : counters.periods.followedBy(database, key, times);
     if (period >= 0)
       lines.push(
         array([textOutcome("PERIOD"), shownPeriod(counters.periods.get(period)), bytes(counters.key(period))]),

@@ -51,10 +51,22 @@ function rulesOf(
     .sort((left, right) => lengthMsOf(right.window) - lengthMsOf(left.window));
 }
 
+/** Returns the length that the customer's period is meant for after a command that has these windows in view. */
+function meantFor(
+  state: ModelState,
+  database: number,
+  name: string,
+  ...windows: (Period | Window)[]
+): number | undefined {
+  const earlier = state.periods.get(`${database}/${state.customerOf(database, name)}`);
+  if (!state.isVersion2 || (earlier !== undefined && earlier.meantForMs === undefined)) return undefined;
+  return Math.min(earlier?.meantForMs ?? Infinity, ...windows.map(lengthMsOf));
+}
+
 /** True for a key that gets its windows from this customer, once that has a period. */
-function follows(state: ModelState, database: number, name: string, key: string): boolean {
+function follows(state: ModelState, database: number, name: string, key: string, meantForMs?: number): boolean {
   const isLonger = state.customerOf(database, key).length > name.length;
-  return belongsTo(name, key) && !isLonger && state.timesOf(database, key) !== undefined;
+  return belongsTo(name, key) && !isLonger && state.isLongEnough(database, key, name, meantForMs);
 }
 
 function spanOf(stored: StoredPeriod, atMs: number): Span {
@@ -63,12 +75,12 @@ function spanOf(stored: StoredPeriod, atMs: number): Span {
 }
 
 /** Returns the current windows of the customer's keys. The first ends last. */
-function spansOf(state: ModelState, database: number, name: string): readonly Span[] {
+function spansOf(state: ModelState, database: number, name: string, meantForMs?: number): readonly Span[] {
   const own = state.periods.get(`${database}/${name}`);
   if (own !== undefined) return [spanOf(own, state.logTimeMs)];
   const withWindows = namesIn(state.books, database).filter((key) => state.booksOf(database, key).windows.length > 0);
   const keys = [...namesIn(state.counters, database), ...withWindows].filter((key) =>
-    follows(state, database, name, key),
+    follows(state, database, name, key, meantForMs),
   );
   const spans = keys.map((key) => state.timesOf(database, key)?.at(state.logTimeMs) as Span);
   return spans.sort((left, right) => right.endMs - left.endMs || left.startMs - right.startMs);
@@ -78,7 +90,9 @@ const earliestStartOf = (spans: readonly Span[]): number => Math.min(...spans.ma
 
 function put(state: ModelState, database: number, name: string, stored: StoredPeriod, endMs: number): void {
   state.periods.set(`${database}/${name}`, stored);
-  for (const counter of state.in(database).filter(({ key }) => follows(state, database, name, key))) {
+  for (const counter of state
+    .in(database)
+    .filter(({ key }) => follows(state, database, name, key, stored.meantForMs))) {
     const moved = { ...counter, expiresAtMs: endMs, version: state.position };
     state.counters.set(`${database}/${counter.key}`, moved);
     state.changed.add(`${database}/${counter.key}`);
@@ -95,7 +109,8 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   if (rules.length === 0 || isTooShort) return error("INVALID_ARGUMENT");
   const growing = rules.filter(({ prefix }) => ruled(state.rules, database, prefix, "onlyUp") === true);
   if (growing.some(({ window }) => lengthMsOf(period) < lengthMsOf(window))) return error("ONLY_UP");
-  const [before, spans] = [state.periods.get(`${database}/${name}`), spansOf(state, database, name)];
+  const meantForMs = meantFor(state, database, name, period, rules[0]?.window as Window);
+  const [before, spans] = [state.periods.get(`${database}/${name}`), spansOf(state, database, name, meantForMs)];
   const [current] = spans;
   const termsOf = ({ unit, count, anchorMs, zone, zoneRules: { offsets, yearly } }: Period): string =>
     JSON.stringify([
@@ -108,11 +123,12 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
   if (before !== undefined && termsOf(before.period) === termsOf(period)) return replyOf(0, current as Span);
   const regular = { period, first: null };
   const isSignUp =
+    state.isVersion2 &&
     current !== undefined &&
     state.customerOf(database, name) === "" &&
     (period.anchorMs >= anchorAt(windowOfPeriod(regular), earliestStartOf(spans)) ||
       namesIn(state.books, database)
-        .filter((each) => follows(state, database, name, each))
+        .filter((each) => follows(state, database, name, each, meantForMs))
         .every((each) => state.booksOf(database, each).windows.every(({ used }) => used === 0n)));
   const paidUntilMs = isSignUp ? spanOf(regular, state.logTimeMs).endMs : 0;
   const first = current && {
@@ -121,7 +137,7 @@ export function setPeriod(state: ModelState, { database, key, period }: Variant<
     cutStartMs: before?.first?.startMs === current.startMs ? before.first.cutStartMs : null,
   };
   const span = first ?? spanOf(regular, state.logTimeMs);
-  put(state, database, name, { period, first: first ?? null }, span.endMs);
+  put(state, database, name, { period, first: first ?? null, meantForMs }, span.endMs);
   return replyOf(1, span);
 }
 
@@ -133,7 +149,7 @@ export function renewZone(state: ModelState, { database, key, period }: Variant<
   if (before === undefined || terms.some((term) => before.period[term] !== period[term])) return integer(0);
   const { startMs, endMs } = spanOf(before, state.logTimeMs);
   const cutStartMs = before.first?.startMs === startMs ? before.first.cutStartMs : null;
-  put(state, database, name, { period, first: { startMs, endMs, cutStartMs } }, endMs);
+  put(state, database, name, { ...before, period, first: { startMs, endMs, cutStartMs } }, endMs);
   return integer(1);
 }
 
@@ -147,12 +163,13 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
     period: state.periods.get(`${database}/${state.customerOf(database, name)}`)?.period ?? ofRule,
     first: null,
   };
-  const [spans, receipt] = [spansOf(state, database, name), receiptOf(state, operation)];
+  const meantForMs = meantFor(state, database, name, rule.window);
+  const [spans, receipt] = [spansOf(state, database, name, meantForMs), receiptOf(state, operation)];
   const [current = spanOf(before, logTimeMs)] = spans;
   if (receipt.amount !== undefined) return replyOf(0, current);
   const withPeriod = namesIn(state.periods, database).filter((each) => belongsTo(name, each));
   if (withPeriod.length > 0 && !withPeriod.includes(name)) return error("INVALID_ARGUMENT");
-  const keys = namesIn(state.counters, database).filter((key) => follows(state, database, name, key));
+  const keys = namesIn(state.counters, database).filter((key) => follows(state, database, name, key, meantForMs));
   if (keys.some((key) => ruled(state.rules, database, key, "onlyUp") === true)) return error("ONLY_UP");
   if (keys.some((key) => state.booksOf(database, key).windows.at(-1)?.endMs === logTimeMs)) return error("ABORTED");
   const period = { ...before.period, anchorMs: anchorAt(windowOfPeriod(before), logTimeMs) };
@@ -161,7 +178,7 @@ export function newPeriod(state: ModelState, operation: Variant<"newPeriod">): E
     endMs: spanOf({ period, first: null }, logTimeMs).endMs,
     cutStartMs: earliestStartOf([current, ...spans]),
   };
-  put(state, database, name, { period, first }, logTimeMs);
+  put(state, database, name, { period, first, meantForMs }, logTimeMs);
   receipt.put(0n, 0, null);
   return replyOf(1, first);
 }

@@ -335,6 +335,7 @@ function planBooking(
     const delta = known.state !== "open" ? 0n : abs(excess) < abs(portion.delta) ? excess : portion.delta;
     const kept = delta === 0n ? undefined : windowOfHold(state, database, key, portion)?.endMs;
     if (excess !== 0n && kept === undefined && isLost(state, known, key, portion)) {
+      if (!state.isVersion2) return gone("GONE", known.id, key);
       isLeftOut = true;
       break;
     }

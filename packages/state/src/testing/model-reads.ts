@@ -269,7 +269,7 @@ function ruleOf(state: ModelState, { database, key }: Variant<"ruleOf">): Expect
     const value: Expected = window === null ? text("NONE") : { type: "bytes", value: encodeWindow(window) };
     lines.push(array(text("EVERY"), value, text(textOf(rule.prefix))));
   }
-  const owner = state.timesOf(database, name) === undefined ? "" : state.customerOf(database, name);
+  const owner = state.followedBy(database, name);
   if (owner !== "") lines.push(array(text("PERIOD"), shownPeriod(state, database, owner), text(owner)));
   return array(...lines);
 }

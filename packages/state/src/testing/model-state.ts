@@ -6,7 +6,7 @@ import { keySlot } from "@quipu/routing";
 import { removalBucket } from "@quipu/tables/counters/removals";
 import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { RuleList } from "@quipu/tables/rules/rule";
-import { replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
+import { lengthMsOf, replaceWindow, type Window, WindowTimes } from "@quipu/tables/rules/window";
 import { heldOf, isIn, type ModelHold, openHoldsOn, partsOf } from "./model-held.ts";
 import { type Bounds, boundsOf, isOutside, ruled } from "./model-rules.ts";
 import { error, type Expected, type Value } from "./replies.ts";
@@ -155,6 +155,8 @@ export class ModelState {
   readonly books: Map<string, ModelBooks> = new Map();
   /** The periods of customers, by `database/name`. */
   readonly periods: Map<string, StoredPeriod> = new Map();
+  /** True once a record has had the feature level of version 2.0. */
+  isVersion2 = false;
   /** The seats of each lock in the order of their tokens, by `database/name`. */
   readonly locks: Map<string, readonly Seat[]> = new Map();
   /** The highest token of each slot. */
@@ -247,8 +249,22 @@ export class ModelState {
   /** Returns the windows of the key's customer, or else those of its rule. The arithmetic has tests of its own. */
   timesOf(database: number, key: string): WindowTimes | undefined {
     const ofRule = this.timesOfRule(database, key);
-    const period = this.periods.get(`${database}/${this.customerOf(database, key)}`);
-    return ofRule === undefined || period === undefined ? ofRule : new WindowTimes(windowOfPeriod(period));
+    const period = this.periods.get(`${database}/${this.followedBy(database, key)}`);
+    return period === undefined ? ofRule : new WindowTimes(windowOfPeriod(period));
+  }
+
+  /** Returns the name of the customer whose period the key follows, or an empty text. */
+  followedBy(database: number, key: string): string {
+    const name = this.customerOf(database, key);
+    const period = this.periods.get(`${database}/${name}`);
+    return period !== undefined && this.isLongEnough(database, key, name, period.meantForMs) ? name : "";
+  }
+
+  /** True if the key has windows of more than half this length, or no shorter ones than the prefix of the customer. */
+  isLongEnough(database: number, key: string, customer: string, meantForMs: number = 0): boolean {
+    const [own, usual] = [key, prefixOf(customer)].map((each) => ruled(this.rules, database, each, "window"));
+    if (!own) return false;
+    return lengthMsOf(own) > meantForMs / 2 || lengthMsOf(own) >= (usual ? lengthMsOf(usual) : Infinity);
   }
 
   timesOfRule(database: number, key: string): WindowTimes | undefined {

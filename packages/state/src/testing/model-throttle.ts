@@ -26,7 +26,8 @@ export function throttle(
   const { minimum, maximum } = state.boundsOf(database, name);
   const periodNs = period * 10n ** 9n;
   // Times are fractions of nanoseconds with this denominator.
-  const parts = periodNs % count === 0n || minimum !== undefined || maximum !== undefined ? 1n : count;
+  const isExact = state.isVersion2 && minimum === undefined && maximum === undefined;
+  const parts = isExact && periodNs % count !== 0n ? count : 1n;
   const price = (periodNs * parts) / count;
   const credit = price * (burst + 1n);
   if (price === 0n || credit > centuryNs * parts || !fits(burst + 1n)) return error("INVALID_ARGUMENT");

@@ -4,6 +4,7 @@
  * Written from the documentation (operations.ts, docs/), not from the machine, so that tests compare two readings of
  * it.
  */
+import { featureLevelMax, version2Level } from "@quipu/tables/common/feature-level";
 import { ownedId } from "@quipu/tables/common/owners";
 import type { Operation, ReadOperation } from "../operations/operations.ts";
 import type {
@@ -38,6 +39,8 @@ export interface ModelRecord {
   readonly stampMs: number;
   /** The writer's clock, if it was ahead of log time and not yet trusted; else 0. */
   readonly clockMs?: number;
+  /** Default: the highest. */
+  readonly featureLevel?: number;
 }
 
 /** The id of a record: its node, the node's incarnation, and its number within that incarnation. */
@@ -96,8 +99,9 @@ export class Model {
   }
 
   /** Advances log time, and removes the entries that have expired. */
-  beginRecord({ lsn, stampMs, clockMs = 0 }: ModelRecord): void {
+  beginRecord({ lsn, stampMs, clockMs = 0, featureLevel = featureLevelMax }: ModelRecord): void {
     const { state } = this;
+    state.isVersion2 ||= featureLevel >= version2Level;
     this.#lsn = lsn;
     this.#index = 0;
     state.position = `${lsn}-0`;
@@ -217,7 +221,7 @@ export class Model {
       const reply = this.#operation(operation, index);
       const isLimited =
         operation.type === "throttle" && isRefusal(operation, replyText(reply)) && reply.type !== "error";
-      return isLimited && atomicity === "all" ? error("OUT_OF_BOUNDS") : reply;
+      return isLimited && atomicity === "all" && state.isVersion2 ? error("OUT_OF_BOUNDS") : reply;
     });
     const failed = replies.find((reply) => reply.type === "error");
     if (before === undefined || failed === undefined) return array(...replies);
@@ -359,6 +363,7 @@ export class Model {
   split(leaves: (slot: number) => boolean): Model {
     const child = new Model(this.#refusalRetentionMs);
     child.state.take(this.state, leaves);
+    child.state.isVersion2 = this.state.isVersion2;
     for (const [scope, entry] of this.#once) {
       if (!leaves(Number.parseInt(scope, 10))) continue;
       child.#once.set(scope, entry);

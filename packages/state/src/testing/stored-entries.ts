@@ -76,7 +76,8 @@ function contentOf(
   storeValue: Uint8Array,
 ): StoredKey | undefined {
   const database = storeKey[storeKeyHeadBytes - 1] as number;
-  if (database === systemDatabase || isLeftoverDatabase(database)) return undefined;
+  // The list of all closed windows shows the held ones too.
+  if (database === systemDatabase || isLeftoverDatabase(database) || isHeldWindowDatabase(database)) return undefined;
   const key = storeKey.subarray(storeKeyHeadBytes);
   const reader = new ByteReader();
   reader.reset(storeValue);
@@ -104,7 +105,7 @@ function companionOf(machine: CounterMachine, id: number): Partial<StoredKey> | 
   const database = counters.database(id);
   if (isRuleDatabase(database)) return { companion: "rule" };
   if (isPeriodDatabase(database)) return { companion: "period", value: JSON.stringify(counters.periods.get(id)) };
-  if (!isWindowDatabase(database) && !isHeldWindowDatabase(database)) return undefined;
+  if (!isWindowDatabase(database)) return undefined;
   // A mark is a position in the log of one shard.
   const windows = counters.windows
     .of({ database: clientDatabaseOf(database), key: counters.key(id) })

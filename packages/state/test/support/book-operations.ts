@@ -8,7 +8,7 @@ import type { Command } from "../../src/record/command.ts";
 import { bytesOf, epochMs } from "./fields.ts";
 import { schedule, type Step } from "./harness.ts";
 
-const usage = ["u:{a}", "u:{a}:t", "u:{b}"];
+const usage = ["u:{a}", "u:{a}:t", "u:{a}:r", "u:{b}"];
 const credit = ["c:{a}", "c:{b}"];
 const customers = ["u:{a}", "{a}", "u:{b}"];
 export const bookKeys: readonly string[] = [...usage, ...credit];
@@ -24,6 +24,8 @@ export function bookRules(version: number, count: number, keep: number | null, o
   const window = { unit: "ms", count, anchorMs: 0, zone: "UTC", offsets, knownUntilMs: 2 ** 42 } as const;
   const rules: Rule[] = [
     { database: 0, prefix: bytesOf("u:"), window, maximum: 12, keep, overdraft },
+    // A rate limit, which follows only the shortest periods.
+    { database: 0, prefix: bytesOf("u:{a}:r"), window: { ...window, count: 20 } },
     { database: 0, prefix: bytesOf("c:"), minimum: 0, overdraft },
   ];
   const operations: Operation[] = [

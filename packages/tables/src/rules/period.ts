@@ -48,6 +48,11 @@ export interface StoredPeriod {
   readonly period: Period;
   /** Null if the customer has had this period from the beginning. */
   readonly first: FirstWindow | null;
+  /**
+   * The length of the windows that the period is meant for. Keys with much shorter ones, such as rate limits, keep those.
+   * Undefined for a period of version 1.0, which all keys follow.
+   */
+  readonly meantForMs?: number | undefined;
 }
 
 const zoneCodec = codec.mapped(
@@ -68,7 +73,7 @@ export const periodCodec: Codec<Period> = codec.checked(
 );
 
 const { safeInteger } = codec;
-const storedCodec = codec.struct<StoredPeriod>({
+const storedCodec = codec.struct<Omit<StoredPeriod, "meantForMs">>({
   period: periodCodec,
   first: codec.nullable(
     codec.struct<FirstWindow>({ startMs: safeInteger, endMs: safeInteger, cutStartMs: codec.nullable(safeInteger) }),
@@ -80,12 +85,14 @@ const [writer, reader] = [new ByteWriter(64), new ByteReader()];
 export function encodePeriod(stored: StoredPeriod): Uint8Array {
   writer.reset();
   storedCodec.write(writer, stored);
+  if (stored.meantForMs !== undefined) writer.varint(stored.meantForMs);
   return writer.copy();
 }
 
 export function decodePeriod(bytes: Uint8Array): StoredPeriod {
   reader.reset(bytes);
-  return storedCodec.read(reader);
+  const stored = storedCodec.read(reader);
+  return reader.remaining === 0 ? stored : { ...stored, meantForMs: reader.varint() };
 }
 
 export function windowOfPeriod({ period, first }: StoredPeriod): Window {

@@ -9,7 +9,7 @@ import { bookLimits } from "../common/limits.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
 import { decodePeriod, prefixOfCustomer, type StoredPeriod, tagOf, windowOfPeriod } from "./period.ts";
 import type { EffectiveRule } from "./rule-set.ts";
-import { WindowTimes } from "./window.ts";
+import { lengthMsOf, WindowTimes } from "./window.ts";
 
 /** The members of the counter table that this module uses. */
 interface Entries {
@@ -19,6 +19,11 @@ interface Entries {
   ruleOf(id: number): EffectiveRule;
 }
 
+interface Decoded extends StoredPeriod {
+  readonly id: number;
+  readonly times: WindowTimes;
+}
+
 const name = new Uint8Array(bookLimits.customerBytesMax);
 
 export class Periods {
@@ -26,9 +31,8 @@ export class Periods {
   readonly #table: ByteTable;
   /** By database: the lengths of the prefixes that have had a period, the longest first. Most databases have one. */
   readonly #prefixLengths = new Map<number, readonly number[]>();
-  // The last result, because the keys of a command usually have the same customer.
-  #lastId = -1;
-  #last: WindowTimes | null = null;
+  /** The last period that was used, because the keys of a command usually have the same customer. */
+  #last: Decoded | undefined = undefined;
 
   constructor(entries: Entries, table: ByteTable) {
     this.#entries = entries;
@@ -38,14 +42,33 @@ export class Periods {
   /** Returns the windows of a key, which need not exist, or null if its rule has none. */
   timesFor(database: number, key: Uint8Array): WindowTimes | null {
     const { times } = this.#entries.rules.inherited(database, key);
-    return times === null ? null : (this.#timesIn(this.idFor(database, key)) ?? times);
+    return times === null ? null : (this.#timesIn(this.followedBy(database, key, times)) ?? times);
   }
 
   /** Like {@link Periods.timesFor}, for entry `id` of the counters. */
   timesOf(id: number): WindowTimes | null {
     const [{ times }, database] = [this.#entries.ruleOf(id), this.#table.space(id)];
     if (times === null || !this.#prefixLengths.has(database)) return times;
-    return this.#timesIn(this.idFor(database, this.#table.key(id))) ?? times;
+    return this.#timesIn(this.followedBy(database, this.#table.key(id), times)) ?? times;
+  }
+
+  /** Like {@link Periods.idFor}, but -1 if the key keeps the windows `ofRule`. */
+  followedBy(database: number, key: Uint8Array, ofRule: WindowTimes): number {
+    const id = this.idFor(database, key);
+    if (id < 0) return -1;
+    const customer = (): Uint8Array => this.#table.key(id);
+    return this.follows(database, ofRule, this.#decoded(id).meantForMs, customer) ? id : -1;
+  }
+
+  /**
+   * True if a key with the windows `ofRule` follows a period. The rule of the customer's own prefix always does, also if it
+   * becomes shorter.
+   */
+  follows(database: number, ofRule: WindowTimes, meantForMs: number | undefined, customer: () => Uint8Array): boolean {
+    const lengthMs = lengthMsOf(ofRule.window);
+    if (2 * lengthMs > (meantForMs ?? 0)) return true;
+    const { times } = this.#entries.rules.inherited(database, prefixOfCustomer(customer()));
+    return times !== null && lengthMs >= lengthMsOf(times.window);
   }
 
   /** Returns the entry with the period of the key's customer, or -1. Of several customers, the longest prefix counts. */
@@ -69,14 +92,18 @@ export class Periods {
   }
 
   #timesIn(id: number): WindowTimes | null {
-    if (id < 0) return null;
-    if (id !== this.#lastId) [this.#lastId, this.#last] = [id, new WindowTimes(windowOfPeriod(this.get(id)))];
-    return this.#last;
+    return id < 0 ? null : this.#decoded(id).times;
+  }
+
+  #decoded(id: number): Decoded {
+    if (this.#last?.id === id) return this.#last;
+    const stored = this.get(id);
+    return (this.#last = { id, times: new WindowTimes(windowOfPeriod(stored)), ...stored });
   }
 
   /** Records that the content of a period's entry changes. */
   noteEntry(id: number): void {
-    this.#lastId = -1;
+    this.#last = undefined;
     const database = clientDatabaseOf(this.#table.space(id));
     const [lengths = [], { length }] = [this.#prefixLengths.get(database), prefixOfCustomer(this.#table.key(id))];
     if (lengths.includes(length)) return;
