@@ -25,7 +25,7 @@ test("each example works alone and twice, and leaves the data of the tutorial as
   const page = (await server.ask(undefined, "GET", "/docs"))[1] as string;
   const sections = [...page.matchAll(/<section id="([a-z]\w+)">.*?(?:<pre>(.*?)<\/pre>)?<\/section>/gs)];
   const lacking = sections.filter(([, , example]) => example === undefined).map(([, id]) => id);
-  expect(lacking.sort()).toEqual(["changeCluster", "getCounterHistory", "resolveTransaction"]);
+  expect(new Set(lacking)).toEqual(new Set(["changeCluster", "getCounterHistory", "resolveTransaction"]));
 
   const paste = async ([section = "", id, example = ""]: readonly string[]) => {
     const lines = example.replaceAll(/&(\w+);/g, (_, name) => characters[name] ?? "");

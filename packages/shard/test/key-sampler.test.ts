@@ -1,5 +1,6 @@
 /** The key sampler finds the busiest counters from samples of records. */
 import { lsn } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
 import { KeySampler } from "../src/replica/samplers.ts";
@@ -76,7 +77,7 @@ test("a minute after its last change, a counter is not busy", () => {
   expect(sampler.busiest(1)).toEqual([]);
 });
 
-test("refusals and reads are no changes, but a hold is", () => {
+test("refusals and reads are no changes, but a hold and a vote are", () => {
   const sampler = new KeySampler({ monotonicMs: () => 0 });
   const machine = new CounterMachine();
   const on = (key: string) => ({ database: 0, key: bytes(key) });
@@ -91,6 +92,17 @@ test("refusals and reads are no changes, but a hold is", () => {
     hold("refused", "full"),
     { type: "transaction", conditions: [], watches: [], atomicity: "all", operations },
     hold("taken", "b"),
+    {
+      ...{ type: "prepare", protocol: "two", participants: [0, keySlot(bytes("c"))], remembers: false, once: null },
+      ...{ transaction: { primarySlot: 0, node: 1, incarnation: 1, number: 1 }, startedAtMs: 1_000, deadlineMs: 2_000 },
+      work: {
+        watches: [],
+        conditions: [],
+        operations: [{ type: "add", ...on("c"), delta: 1 }],
+        indexes: [0],
+        atomicity: "all",
+      },
+    },
   ];
   for (const [index, command] of commands.entries()) {
     const builder = new RecordBuilder();
@@ -99,8 +111,5 @@ test("refusals and reads are no changes, but a hold is", () => {
     machine.apply(lsn(index + 1), record);
     if (index > 0) sampler.applied(record, machine);
   }
-  expect(sampler.busiest(9)).toEqual([
-    { ...on("a"), share: 0.5 },
-    { ...on("b"), share: 0.5 },
-  ]);
+  expect(sampler.busiest(9)).toEqual(["a", "b", "c"].map((key) => ({ ...on(key), share: 1 / 3 })));
 });

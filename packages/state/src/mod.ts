@@ -90,7 +90,7 @@ export type { ExpireConditions } from "./operations/keys.ts";
 export { pairsByKey } from "./operations/strings.ts";
 export { refusalOfBucket, type ThrottleRate } from "./operations/buckets.ts";
 export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
-export { commandOf, commandsOf, eachKeyIn, featureLevelOf, RecordBuilder } from "./record/record.ts";
+export { commandOf, commandsOf, eachKeyIn, featureLevelOf, type KeySource, RecordBuilder } from "./record/record.ts";
 export {
   type EndHash,
   type LoggedHash,

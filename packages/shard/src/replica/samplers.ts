@@ -1,7 +1,7 @@
 /** Samples the changes of a node's shards, to find the busiest counters and slots. */
 import { type Clock, SeededRandom, stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
-import { type CounterMachine, eachKeyIn, isRead, type KeyName, type Operation, readRecordId } from "@quipu/state";
+import { type CounterMachine, eachKeyIn, isRead, type KeyName, type KeySource, readRecordId } from "@quipu/state";
 
 /** The maximum number of tracked keys. Beyond it, the less busy half is forgotten. */
 const keysMax = 1_024;
@@ -21,7 +21,7 @@ interface Period {
 
 const newPeriod = (): Period => ({ keys: new Map(), total: 0 });
 
-type AppliedState = Pick<CounterMachine, "appliedLsn" | "lastChangeOf" | "read">;
+type AppliedState = Pick<CounterMachine, "appliedLsn" | "lastChangeOf" | "read" | "hasTransactions">;
 
 /** Estimates which counters of a node's shards change most often, for operators. */
 export class KeySampler {
@@ -43,9 +43,9 @@ export class KeySampler {
     if (weight === 0) return;
     const period = this.#advance();
     this.#sorted = undefined;
-    eachKeyIn(record, operationsMax, (key, times, database, isCounter, operation) => {
-      if (!isCounter || (operation !== undefined && isRead(operation))) return;
-      if (state !== undefined && !hasChanged(state, { database, key }, operation)) return;
+    eachKeyIn(record, operationsMax, (key, times, database, isCounter, source) => {
+      if (!isCounter || (source !== undefined && isRead(source.operation))) return;
+      if (state !== undefined && !hasChanged(state, { database, key }, source)) return;
       period.total += weight * times;
       const name = String.fromCharCode(database) + stringOfBytes(key);
       period.keys.set(name, (period.keys.get(name) ?? 0) + weight * times);
@@ -81,9 +81,13 @@ export class KeySampler {
 }
 
 /** True if the last record has changed the counter, or reserved some of it, which leaves its version as it is. */
-function hasChanged(state: AppliedState, name: KeyName, operation: Operation | undefined): boolean {
+function hasChanged(state: AppliedState, name: KeyName, source: KeySource | undefined): boolean {
   if (state.lastChangeOf(name).position.lsn === state.appliedLsn) return true;
-  if (operation?.type !== "hold") return false;
+  if (source === undefined) return false;
+  const { command, operation } = source;
+  // The record that finishes a transaction over shards names no keys, so its vote stands for it.
+  if (command.type === "prepare") return state.hasTransactions;
+  if (operation.type !== "hold") return false;
   return state.read({ type: "holdInfo", database: operation.database, key: operation.key }).type === "array";
 }
 

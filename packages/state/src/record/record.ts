@@ -237,17 +237,23 @@ export function commandOf(bytes: Uint8Array): Command {
  */
 const keysMax = 256;
 
+/** The operation that names a key, and its command. */
+export interface KeySource {
+  readonly command: Command;
+  readonly operation: Operation;
+}
+
 /**
  * Lists the keys that the commands of a record name, for sampling busy keys.
  *
  * Calls `take` with each key in the first `operationsMax` operations of a record, and the number of equal additions to
- * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks; a run has no `operation`.
+ * it. `key` is valid only during the call; `isCounter` is false for names of holds and locks; a run has no `source`.
  * Stops at the first command that cannot be read.
  */
 export function eachKeyIn(
   record: Uint8Array,
   operationsMax: number,
-  take: (key: Uint8Array, times: number, database: Database, isCounter: boolean, operation?: Operation) => void,
+  take: (key: Uint8Array, times: number, database: Database, isCounter: boolean, source?: KeySource) => void,
 ): void {
   const reader = new ByteReader();
   reader.reset(record);
@@ -266,7 +272,8 @@ export function eachKeyIn(
         }
         continue;
       }
-      const operations = operationsOf(readCommand(reader)).slice(0, left);
+      const command = readCommand(reader);
+      const operations = operationsOf(command).slice(0, left);
       left -= Math.max(1, operations.length);
       for (const operation of operations) {
         // Otherwise the operations of a large batch would count for less than runs.
@@ -277,7 +284,7 @@ export function eachKeyIn(
           if (database >= systemDatabase || keysLeft <= 0) return;
           // A long key takes as much time as many short ones.
           keysLeft -= 1 + (key.length >> 6);
-          take(key, 1, database, key !== otherName, operation);
+          take(key, 1, database, key !== otherName, { command, operation });
         });
       }
     }
