@@ -7,7 +7,7 @@
 import { type OptionNames, QuipuError } from "@quipu/core";
 import { checkRecord, checkSize, checkText, exactInt64, toInt64, isLonger, wordText } from "./arguments.ts";
 import type { Reject, Resolve, Sending } from "./batch.ts";
-import { type CallOptions, callOptions, type Limit } from "./deadline.ts";
+import { type CallOptions, callOptions, countDown, type Limit } from "./deadline.ts";
 import type { Key, Keys, Lanes } from "./lanes.ts";
 import { type Operation, plainCommand, type Reply } from "./operations.ts";
 import { keyBytesMax } from "./options.ts";
@@ -236,7 +236,14 @@ export function runCommand(lanes: Lanes, given: CommandWords, options: ChangeOpt
   const words = countedWords(given);
   if (!needsOwnRequest(options)) {
     refuseScript(given[0]);
-    return send(lanes, batchedCommand(words), [words[countedKeyAt] ?? ""], words, "session", options);
+    const keys = [words[countedKeyAt] ?? ""];
+    const left = countDown(lanes.clock, options);
+    return send<Reply>(lanes, batchedCommand(words), keys, words, "session", options).catch((error: unknown) => {
+      if (!(error instanceof QuipuError) || error.code !== "VALUE_TOO_LARGE" || error.outcome !== "definite")
+        throw error;
+      // The replies of a batch share one limit, which the other calls may have used up.
+      return send<Reply>(lanes, { ...plainCommand, stepShare: 1 }, keys, words, "session", left());
+    });
   }
   // Only the server knows which arguments are keys.
   return sendOnce(lanes, plainCommand, words.slice(countedKeyAt), words.slice(1), options);

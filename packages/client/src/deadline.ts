@@ -46,6 +46,17 @@ export function checkLimit({ timeoutMs, signal }: CallOptions): void {
     throw new QuipuError("INVALID_ARGUMENT", "signal must be an AbortSignal");
 }
 
+/** For a call that sends several requests: returns a function that gives its options with the time that is left. */
+export function countDown<Options extends CallOptions>(
+  clock: Pick<Clock, "monotonicMs">,
+  options: Options,
+): () => Options {
+  const { timeoutMs } = options;
+  if (timeoutMs === undefined) return () => options;
+  const deadlineMs = clock.monotonicMs() + timeoutMs;
+  return () => ({ ...options, timeoutMs: Math.max(1, Math.ceil(deadlineMs - clock.monotonicMs())) });
+}
+
 /** Why a call is given up. */
 export type Ending =
   | { readonly type: "timeout"; readonly timeoutMs: number }

@@ -9,7 +9,7 @@
  * the batch of the next one is held until that is settled. A batch only waits for older ones, so never for itself.
  */
 import crypto from "node:crypto";
-import type { QuipuError } from "@quipu/core";
+import type { Clock, QuipuError } from "@quipu/core";
 import { encodeUtf8, type RespWriter, unitAt } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import type { Batch, Reject, Resolve, Sending } from "./batch.ts";
@@ -76,6 +76,10 @@ export class Lanes {
 
   get all(): readonly Dispatcher[] {
     return this.#lanes;
+  }
+
+  get clock(): Clock {
+    return this.#options.ports.clock;
   }
 
   /** The deadline of a call that has none of its own. */

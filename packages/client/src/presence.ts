@@ -10,6 +10,7 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Counter } from "./counter.ts";
+import { countDown } from "./deadline.ts";
 import { type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 
 export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal" | "timeoutMs"> {
@@ -86,14 +87,11 @@ export async function makePresence(
 ): Promise<Presence | null> {
   const { clock, lanes } = ports;
   const { signal, timeoutMs } = options;
-  const startMs = clock.monotonicMs();
+  const limit = countDown(clock, { ...(signal && { signal }), ...(timeoutMs !== undefined && { timeoutMs }) });
   const lock = await takeLock(ports, counter.key, { ...options, forMs });
   if (lock === null) return null;
-  const leftMs =
-    timeoutMs === undefined ? undefined : Math.max(1, Math.ceil(startMs + timeoutMs - clock.monotonicMs()));
-  const limit = { ...(signal && { signal }), ...(leftMs !== undefined && { timeoutMs: leftMs }) };
   try {
-    await counter.set(value, { expiresInMs: forMs, fence: lock, ...limit });
+    await counter.set(value, { expiresInMs: forMs, fence: lock, ...limit() });
   } catch (error) {
     const isSet = error instanceof QuipuError && error.outcome === "unknown";
     lanes.unfinished.forget(isSet ? new Presence(counter, lock, forMs, clock).release() : lock.release());

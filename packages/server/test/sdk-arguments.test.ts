@@ -228,3 +228,13 @@ test("a refusal names the key", async () => {
     message: "NOPERM user shop may not change order:1",
   });
 });
+
+test("a large reply does not fail because of the others in its batch", async () => {
+  const client = await open([""]);
+  const value = new Uint8Array(1024 * 1024);
+  await client.run(["SET", "large", value]);
+  const write = client.counter("a").add();
+  const replies = await Promise.all(Array.from({ length: 18 }, () => client.run(["GET", "large"])));
+  expect(replies.map((reply) => (reply as Uint8Array).length)).toEqual(Array(18).fill(value.length));
+  expect(await write).toBe(1n);
+});

@@ -151,6 +151,20 @@ describe.each([
   });
 });
 
+test("a presence whose counter gets no reply leaves neither the counter nor its lock", async () => {
+  const { clock, client, other, traffic } = await setUp();
+  const made = outcomeOf(client.presence("online", { forMs, timeoutMs: 100 }));
+  Object.defineProperty(traffic, "isDeaf", { get: () => traffic.sent.includes("Q.FENCE"), configurable: true });
+  await clock.pass(50);
+  expect(await clock.until(other.counter("online").get())).toBe(1n);
+  await clock.pass(51);
+  expect(made.value).toMatchObject({ outcome: "unknown" });
+  Object.defineProperty(traffic, "isDeaf", { value: false });
+  await clock.pass(15_000);
+  const left = Promise.all([other.counter("online").info(), other.locks({ prefix: "online" })]);
+  expect(await clock.until(left)).toEqual([null, []]);
+});
+
 test("a release that times out goes on", async () => {
   const { clock, client, other, wires, powerOff, powerOn } = await setUp("a:1", { requestTimeoutMs: 200 });
   const hold = await clock.until(client.hold({ a: 1 }, { forMs }));
