@@ -35,8 +35,8 @@ export interface HoldOptions extends ChangeOptions {
   /**
    * The name of the hold, by which other processes can settle it and this request can be retried. Default: the key of
    * the first counter with a random suffix, so that any user who may change that counter may use the hold. Required
-   * with an `idempotencyKey`. If the call fails with an unknown outcome, a hold without an id is released in the
-   * background. One with an id stays, so that you can retry the call.
+   * with an `idempotencyKey`. If the call fails with an unknown outcome, the hold is released in the
+   * background. Only one with an id stays after a time-out, so that you can retry the call.
    */
   readonly id?: string;
   /** A name for the holder, which `Q.HOLDS` shows. */
@@ -323,18 +323,31 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
   const words = ["Q.HOLD", id, digitsOf(forMs), ...options, ...amountWords(amounts)] as const;
   // A session covers only one slot. Outside of it, a retry gets the same reply while the hold is open.
   const isTogether = areTogether([id, ...keys]);
-  const send = (limit: HoldOptions & Limit): Promise<readonly bigint[]> =>
+  const send = (limit: ChangeOptions & Limit): Promise<readonly bigint[]> =>
     needsOwnRequest(terms) || isTogether
       ? sendChange(lanes, holdCommand, words, limit, keys)
       : sendAlone(lanes, holdCommand, [id, ...keys], words, limit);
   const release = (): Promise<void> => new Hold(id, new Map(), lanes).release({ timeoutMs: Infinity });
-  // The caller may retry a hold that has an id, also in another process. A release would end that job.
+  const releaseIfUnwanted = (error: unknown): never => {
+    // Opening it again is harmless, and keeps the release from overtaking the first request.
+    if (isUnwanted(error)) lanes.unfinished.forget(send(patientTerms(terms)).then(release));
+    throw error;
+  };
   const held = await (given === undefined
     ? lanes.unfinished.take((onDoubt) => send({ ...terms, onDoubt }), release)
-    : send(terms));
+    : send(terms).catch(releaseIfUnwanted));
   const totals = new Map<string, bigint>();
   keys.forEach((key, index) => totals.set(key, held[index] as bigint));
   return new Hold(id, totals, lanes, isTogether);
+}
+
+/**
+ * True if the caller has canceled a hold that may be open. After a time-out it may instead retry with the same id, also in
+ * another process, and a release would end that job.
+ */
+function isUnwanted(error: unknown): boolean {
+  if (!(error instanceof QuipuError) || error.code !== "CANCELED" || error.outcome === "definite") return false;
+  return !(error.cause instanceof Error && error.cause.name === "TimeoutError");
 }
 
 /** The maximum length of the start of a generated id. An id has at most 255 bytes, and the random suffix takes 37. */

@@ -108,8 +108,9 @@ test("a time-out names the present trouble, and not one that is over", async () 
 describe.each([
   ["the client's time-out", () => ({})],
   ["its own time-out", () => ({ timeoutMs: 50 })],
+  ["a signal that times out", (signal: AbortSignal) => ({ signal })],
   ["its signal", (signal: AbortSignal) => ({ signal })],
-])("a call that is ended by %s", (_, limitOf) => {
+])("a call that is ended by %s", (how, limitOf) => {
   /** Makes the call, loses its reply, and lets the client reconnect after a minute. */
   async function lose(call: (client: Client, options: object) => Promise<unknown>, during: (other: Client) => unknown) {
     const { clock, client, other, traffic } = await setUp("a:1", { requestTimeoutMs: 200 });
@@ -117,7 +118,7 @@ describe.each([
     traffic.isDeaf = true;
     const outcome = outcomeOf(call(client, limitOf(aborter.signal)));
     await clock.pass(100);
-    aborter.abort();
+    aborter.abort(new DOMException("", how === "its signal" ? "AbortError" : "TimeoutError"));
     await clock.pass(50_000);
     expect(outcome.value).toBeInstanceOf(Error);
     expect(await clock.until(Promise.resolve(during(other)))).toHaveLength(1);
@@ -134,12 +135,12 @@ describe.each([
     expect(left).toEqual([]);
   });
 
-  test("leaves a hold that has an id, so that it can be retried", async () => {
+  test("leaves a hold that has an id only after a time-out, so that it can be retried", async () => {
     const left = await lose(
       (client, options) => client.hold({ a: 1 }, { forMs, id: "job:1", ...options }),
       (other) => other.holds(),
     );
-    expect(left).toMatchObject([{ id: "job:1" }]);
+    expect(left).toMatchObject(how === "its signal" ? [] : [{ id: "job:1" }]);
   });
 
   test("leaves no lock", async () => {

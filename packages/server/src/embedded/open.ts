@@ -138,7 +138,11 @@ export async function open(given: Partial<OpenOptions & MemoryOptions> = {}): Pr
     const client = await connect("quipu://in-process:1", { ...options, discover: false, ports });
     endCalls = client.close.bind(client);
     client.close = async (closeOptions): Promise<void> => {
-      await endCalls?.(closeOptions).finally(() => closers.closeAll());
+      try {
+        await endCalls?.(closeOptions);
+      } finally {
+        await closers.closeAll();
+      }
       if (node.watch?.lost !== undefined) throw clientError(node.watch.lost);
     };
     return node.testClock === undefined ? client : Object.assign(client, { clock: node.testClock });
