@@ -16,6 +16,7 @@ import { RemoteSource } from "quipudb/backup/remote-source";
 import type { QuipuServer } from "quipudb/node/node";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { parseMoment } from "../src/commands/moment.ts";
+import { requireNoPlainArchive } from "../src/commands/run-backup.ts";
 
 const root = temporaryDirectory();
 const files = new BackupFiles(locationOf(path.join(root, "backups")));
@@ -146,4 +147,13 @@ test("a moment whose form leaves room for a guess is refused, and a day alone be
 test("a day that its month does not have is no moment", () => {
   expect(parseMoment("2026-02-29 10:00")).toBeNaN();
   expect(parseMoment("2028-02-29T10:00:00Z")).toBe(Date.UTC(2028, 1, 29, 10));
+});
+
+test("an encrypted backup is refused where the cluster archives without a key", async () => {
+  const location = path.join(root, "plain archive");
+  const node = await openNodeIn(path.join(root, "archiving"), { archive: { location, keyFile: undefined } });
+  const endpoint = `http://127.0.0.1:${node.endpoints.http.port}`;
+  await expect(requireNoPlainArchive(`${location}/`, endpoint)).rejects.toThrow("without encryption");
+  await expect(requireNoPlainArchive(`${location} 2`, endpoint)).resolves.toBeUndefined();
+  await node.close();
 });

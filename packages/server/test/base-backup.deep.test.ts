@@ -153,7 +153,7 @@ test("changes of a time without the archive are a gap, and a new backup closes i
   await first.close();
 
   // Each checkpoint trims the log before the next one begins.
-  const without = await openNodeIn(data, { checkpointSeconds: 0.05 });
+  const without = await openNodeIn(data, { checkpointSeconds: 0.05, changeSettings: ["archive"] });
   await until(async () => {
     await add(without, "key", 1n);
     return (without.status().shards[0]?.checkpoints ?? 0) > 2;

@@ -48,7 +48,7 @@ const splitMsMax = 120_000;
 const splitCheckMs = 200;
 
 /** Refuses the first encrypted backup in a location to which the cluster archives without a key. It would stop that archive. */
-async function requireNoPlainArchive(to: string, endpoint: string): Promise<void> {
+export async function requireNoPlainArchive(to: string, endpoint: string): Promise<void> {
   const archive = (await fetchStatus(endpoint, process.env)).settings?.values["archive"];
   const nameOf = (location: string): string =>
     isAddress(location) ? location.replace(/\/$/, "") : path.resolve(location);
