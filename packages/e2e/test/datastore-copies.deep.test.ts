@@ -118,13 +118,15 @@ testInEach("a copy that was taken under load is adopted, and a backup is restore
   const drill = copy.urlOf("shop");
   if (copy.hasSameFingerprint !== true) expect(await refusalOf("--datastore", drill)).toContain("datastore adopt");
   const [refused, adopted] = await Promise.all(
-    [url, drill].map((each) => runCli(["datastore", "adopt", "--datastore", each, "--skip", "1000"])),
+    [url, drill].map((each) =>
+      runCli(["datastore", "adopt", "--datastore", each, "--skip", "1000", "--users", "keep"]),
+    ),
   );
   expect(refused?.stderr).toContain("stop these nodes");
   expect(adopted?.stdout, adopted?.stderr).toContain("as the new cluster");
   await check(drill);
 
-  const restore = ["restore", "--from", backups, "--skip", "1000", "--datastore"];
+  const restore = ["restore", "--from", backups, "--skip", "1000", "--users", "keep", "--datastore"];
   expect((await runCli([...restore, url])).stderr).toContain("Choose an empty");
   await succeed(...restore, service.urlOf("restored"));
   await check(service.urlOf("restored"));
