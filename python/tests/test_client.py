@@ -55,13 +55,13 @@ def tearDownModule() -> None:
 
 
 class Proxy(socketserver.ThreadingTCPServer):
-    """Stands before a real node. Each request that contains `word` meets the next of `faults`."""
+    """Stands before a real node. Each request that contains `word`, or one of several, meets the next of `faults`."""
 
     daemon_threads = True
 
-    def __init__(self, test: unittest.TestCase, word: bytes, *faults: Fault) -> None:
+    def __init__(self, test: unittest.TestCase, word: bytes | tuple[bytes, ...], *faults: Fault) -> None:
         super().__init__(("127.0.0.1", 0), socketserver.BaseRequestHandler)
-        self.word, self.faults = word, list(faults)
+        self.words, self.faults = word if isinstance(word, tuple) else (word,), list(faults)
         self.requests: list[bytes] = []
         self.clients: list[socket.socket] = []
         self.node = f"127.0.0.1:{self.server_address[1]}"
@@ -81,7 +81,8 @@ class Proxy(socketserver.ThreadingTCPServer):
             # The requests and replies of these tests are so short that each arrives in one piece.
             while request := client.recv(65536):
                 self.requests.append(request)
-                reply = self.faults.pop(0)(request, ask) if self.word in request and self.faults else ask()
+                is_met = self.faults and any(word in request for word in self.words)
+                reply = self.faults.pop(0)(request, ask) if is_met else ask()
                 if reply is None:
                     return
                 client.sendall(reply)
@@ -462,6 +463,22 @@ class ClusterId(unittest.TestCase):
                     quipu.get("t:any")
                 else:
                     self.assertRaises(WrongCluster, quipu.get, "t:any")
+
+    def test_a_datastore_that_went_back_in_time_gets_no_command(self) -> None:
+        offer = instead(b"+id=a complete= partial= replaced=0 positions=1\r\n")
+        at_5, at_20, rewound = (instead(each) for each in (b"+0:5\r\n", b"+0:20\r\n", b"-REWOUND it has less\r\n"))
+        # The first Q.POSITIONS ends a handshake, and the second follows the write.
+        for query, is_followed in [("", False), ("?acceptDataLoss=true", True)]:
+            proxy = Proxy(self, (b"LINEAGE", b"POSITIONS"), offer, at_5, at_20, offer, rewound, offer, at_20)
+            with Quipu(proxy.address + query) as quipu:
+                quipu.add("t:rewound")
+                quipu.close()
+                for _ in range(2):
+                    if is_followed:
+                        quipu.get("t:rewound")
+                    else:
+                        self.assertRaisesRegex(WrongCluster, "went back in time", quipu.get, "t:rewound")
+            self.assertEqual(sum(b"0:20" in each for each in proxy.requests), 1)
 
 
 class Asyncio(unittest.IsolatedAsyncioTestCase):

@@ -19,6 +19,7 @@ from ._io import (
     seconds_until,
     taken,
 )
+from ._positions import Positions
 from ._request import Request
 
 ADDRESS = re.compile(
@@ -154,6 +155,8 @@ class Cluster:
         if parts["token"]:
             self._greeting.insert(0, ["AUTH", *(unquote(each) for each in (parts["user"], parts["token"]) if each)])
         self.has_met = False
+        self._positions = Positions()
+        self._nodes_with_positions: set[str] = set()
         self._clock = (-math.inf, 0)
         """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
 
@@ -165,6 +168,7 @@ class Cluster:
 
     async def attempt(self, io: Io, node: str, request: Request, deadline: float) -> Any:
         """Sends the request to one node, and returns its reply."""
+        self._refuse_if_rewound()
         pool = await io.pool()
         connection, cluster_id = await self._take(io, pool, node, deadline)
         idle = pool.idle[cluster_id, node]
@@ -195,8 +199,42 @@ class Cluster:
                 await io.disconnect(other)
             why = str(cause) or type(cause).__name__
             raise QuipuError("INDOUBT" if is_sent else "UNREACHABLE", f"{node} did not reply: {why}") from cause
-        idle.append(connection)
+        if request.is_read or await self._track(io, node, connection, deadline):
+            idle.append(connection)
         return reply
+
+    async def _track(self, io: Io, node: str, connection: Any, deadline: float) -> bool:
+        """Asks a node in a datastore how far a write has brought the logs. False if that has closed the connection."""
+        positions = self._positions
+        if node not in self._nodes_with_positions or not positions.may_ask():
+            return True
+        try:
+            positions.note(await io.ask(connection, "Q.POSITIONS", deadline=deadline))
+        except Exception as error:
+            # The write has its answer, whatever happens here.
+            return isinstance(error, ErrorReply)
+        return True
+
+    async def _compare_positions(self, io: Io, node: str, connection: Any) -> None:
+        """Ends the handshake with a node in a datastore, which must have everything that this client has seen."""
+        positions = self._positions
+        try:
+            positions.note(await io.ask(connection, *positions.question()))
+        except ErrorReply as refusal:
+            error = error_of(str(refusal))
+            if error.code != "REWOUND":
+                raise
+            if self._accepts_data_loss:
+                self._positions = Positions()
+            else:
+                positions.rewind = error.message
+        self._nodes_with_positions.add(node)
+
+    def _refuse_if_rewound(self) -> None:
+        if self._positions.rewind is not None:
+            what = f"the datastore of cluster {self.id} went back in time: {self._positions.rewind}"
+            advice = "Tell the operator. To use the cluster anyway, restart the client"
+            raise Rejected(WrongCluster("WRONGCLUSTER", f"{what}. {advice}"))
 
     async def _take(self, io: Io, pool: Pool, node: str, deadline: float) -> tuple[Any, str | None]:
         """Returns an idle connection or a new one, and the id of its cluster."""
@@ -234,10 +272,16 @@ class Cluster:
         host, port = self.nodes[node]
         connection = io.connection(host=host, port=port, **self._options)
         try:
-            cluster_id = self._check(node, await io.ask(connection, "Q.LINEAGE"))
+            lineage = await io.ask(connection, "Q.LINEAGE")
+            cluster_id = self._check(node, lineage)
             self.has_met = True
             for words in self._greeting:
                 await io.ask(connection, *words)
+            if " positions=1" in str(lineage):
+                await self._compare_positions(io, node, connection)
+            else:
+                self._nodes_with_positions.discard(node)
+            self._refuse_if_rewound()
             return connection, cluster_id
         except BaseException as cause:
             await io.disconnect(connection)
@@ -259,6 +303,8 @@ class Cluster:
         if match[4] == "1":
             problem = "whose standby has taken over: connect to the new cluster"
         elif self.id in (None, id, *complete) or (self._accepts_data_loss and self.id in partial):
+            if self.id != id:
+                self._positions = Positions()
             self.id = id
             return id
         elif self.id in partial:
