@@ -1,5 +1,5 @@
 /**
- * Lets clients witness a rewind of the datastore (docs/design/datastore.md#rewinds). They learn how far each log is, and
+ * Lets clients witness a rewind of the datastore (docs/design/datastore.md#rewinds-and-copies). They learn how far each log is, and
  * name those positions when they connect again. A client may lie, so its word causes a warning and nothing else.
  */
 import type { ControllerMonitor } from "@quipu/shard";

@@ -1,5 +1,5 @@
 /**
- * Tells the datastore of a cluster from its copies (docs/design/datastore.md#copies). A dump has other fingerprints than
+ * Tells the datastore of a cluster from its copies (docs/design/datastore.md#rewinds-and-copies). A dump has other fingerprints than
  * the root, and a snapshot of the server has another address. Where neither proves anything, the operator decides.
  */
 import { type Clock, clusterText, type QuipuError } from "@quipu/core";
