@@ -155,18 +155,21 @@ describe.skipIf(postgresMissing() !== undefined)("the tables of the connectors",
     const refuse = (taken: Awaited<ReturnType<PostgresRows["exchange"]>>): Promise<unknown> =>
       rows.exchange({ ...nothingSettled, refused: taken.map((row) => ({ row, error: "no" })) }, 10);
     const first = await rows.exchange(nothingSettled, 10);
-    expect(daysOld(first)).toEqual([3]);
+    expect([daysOld(first), first[0].mayHaveBeenRefused]).toEqual([[3], true]);
     await refuse(first);
     await sql("UPDATE quipu_outbox SET error = NULL");
     const second = await open().exchange(nothingSettled, 10);
     expect(daysOld(second)).toEqual([0]);
     await refuse(second);
     // A retry two days after the refusal.
-    const refusedAt = (Date.now() - 2 * dayMs).toString(16).padStart(12, "0");
-    const retry = `UPDATE quipu_outbox SET error = NULL, sent_at = NULL, once = '${refusedAt}8${"0".repeat(19)}'`;
+    const retry = "UPDATE quipu_outbox SET error = NULL, sent_at = sent_at - '48h'::interval";
     await sql(retry);
     expect(daysOld(await rows.exchange(nothingSettled, 10))).toEqual([0]);
-    // A process that has just started cannot tell it from a row in a backup.
+    // A row that was taken keeps its time, however long it waits.
+    await sql(retry);
+    expect(daysOld(await rows.exchange(nothingSettled, 10))).toEqual([2]);
+    // A process that has just started cannot tell a retry from a row in a backup.
+    await refuse(second);
     await sql(retry);
     expect(daysOld(await open().exchange(nothingSettled, 10))).toEqual([2]);
   });

@@ -4,6 +4,7 @@ import { ReplyError, type ReplyValue, RespReplyParser, RespWriter } from "@quipu
 import fc from "fast-check";
 import type { CommandLink } from "quipudb-client/pipeline";
 import { describe, expect, test } from "vitest";
+import { nextKey } from "../src/outbox/attempt.ts";
 import { wordsOf } from "../src/outbox/command-words.ts";
 import { OnceSender, type Sent } from "../src/outbox/once-sender.ts";
 import { PostgresAway } from "../src/outbox/postgres-link.ts";
@@ -115,6 +116,7 @@ describe("sending", () => {
     once: `key-${id}`,
     command,
     sentAtMs: 1000,
+    mayHaveBeenRefused: false,
     hasReference: false,
   });
 
@@ -178,14 +180,14 @@ describe("sending", () => {
   test("a refusal belongs to its row, and a lost lock ends everything", async () => {
     const refusals = [error("OUTOFBOUNDS sold out"), 1, error("FENCED token 3 of other")];
     const rows = [row(1, "DECR a"), row(2, "Q.SETTLE cart"), row(3, "Q.FENCE other 3 INCR b"), row(4, 'SET "')];
-    const { sender, sent } = conversation(refusals, [error("FENCED token 7 does not hold the lock table")]);
+    const { sender, sent } = conversation(refusals, [0, 0], [error("FENCED token 7 does not hold the lock table")]);
     expect(await sender.settle(rows, fence, signal)).toEqual({
       ...settledAll,
       done: [rows[1]],
       refused: [
         { row: rows[3], error: "ERR unbalanced quotes in the command" },
-        { row: rows[0], error: "OUTOFBOUNDS sold out" },
-        { row: rows[2], error: "FENCED token 3 of other" },
+        { row: rows[0], error: "OUTOFBOUNDS sold out", retryKey: nextKey("key-1") },
+        { row: rows[2], error: "FENCED token 3 of other", retryKey: nextKey("key-3") },
       ],
     });
     expect(sent[1]).toBe("Q.ONCE key-2 AT 1000 Q.SETTLE cart");
@@ -207,10 +209,10 @@ describe("sending", () => {
       open: 2,
       needsNewToken: true,
     });
-    const refused = [{ row: rows[0], error: "OUTOFBOUNDS sold out" }];
+    const refused = [{ row: rows[0], error: "OUTOFBOUNDS sold out", retryKey: nextKey("key-1") }];
     const next = await sender.settle([rows[0] as CommandRow], { ...fence, token: 8n }, signal);
     expect(next).toEqual({ ...settledAll, done: [], refused });
-    expect(sent.at(-1)).toContain("Q.FENCE table 8 DECRBY stock 2");
+    expect(sent.at(-2)).toContain("Q.FENCE table 8 DECRBY stock 2");
   });
 
   test("a reply that says no is believed only under a new token, too", async () => {
@@ -218,7 +220,13 @@ describe("sending", () => {
     const rows = [row(1, "SET seat anna NX")];
     expect(await sender.settle(rows, fence, signal)).toMatchObject({ done: [], refused: [], needsNewToken: true });
     const { refused } = (await sender.settle(rows, { ...fence, token: 8n }, signal)) ?? {};
-    expect(refused).toEqual([{ row: rows[0], error: expect.stringMatching(/^DECLINED SET/), reply: "null" }]);
+    expect(refused).toMatchObject([{ row: rows[0], error: expect.stringMatching(/^DECLINED SET/), reply: "null" }]);
+  });
+
+  test("a row keeps its key if its refusal cannot be noted", async () => {
+    const { sender } = conversation([error("NOPERM")], [error("NOPERM")]);
+    const sent = await sender.settle([row(1, "INCR a")], fence, signal);
+    expect(sent?.refused).toMatchObject([{ error: "NOPERM", retryKey: "key-1" }]);
   });
 
   test("a server with a problem of its own refuses no row", async () => {
@@ -273,7 +281,7 @@ describe("sending", () => {
 
   test("a command that was done, but whose reply is too long to store, does not come again and again", async () => {
     const stored = error(redisErrorText("INDOUBT"));
-    const { sender } = conversation([stored], [stored], [stored], [stored]);
+    const { sender } = conversation([stored], [stored], [stored]);
     const sent = await sender.settle([row(1, "Q.TRANSACTION GET a GET b")], fence, signal);
     expect(sent).toMatchObject({ done: [], open: 0, needsNewToken: false });
     expect(sent?.refused[0]?.error).toContain("was applied, but its reply is too long");
@@ -281,7 +289,14 @@ describe("sending", () => {
 });
 
 describe("serving the table", () => {
-  const row: CommandRow = { id: "1", once: "key", command: "INCR a", sentAtMs: 1000, hasReference: false };
+  const row: CommandRow = {
+    id: "1",
+    once: "key",
+    command: "INCR a",
+    sentAtMs: 1000,
+    mayHaveBeenRefused: false,
+    hasReference: false,
+  };
   const nothing: Sent = { done: [], answered: [], refused: [], open: 0, needsNewToken: false };
 
   /** The numbers of rows for which it asks, until it ends. */

@@ -220,6 +220,24 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     expect(await client.counter("old").get()).toBe(1n);
   });
 
+  test("a restored row that was refused and then retried with success does not run again", async () => {
+    await client.setRule("hat:", { min: 0n });
+    await pool.query(`${schema} INSERT INTO quipu_outbox (command) VALUES ('DECRBY hat:red 2')`);
+    await pool.query("CREATE TABLE backup AS TABLE quipu_outbox");
+    const retry = () => pool.query("UPDATE quipu_outbox SET error = NULL").then(untilDone);
+    await start();
+    await untilDone();
+    await retry();
+    await client.counter("hat:red").set(10n);
+    await retry();
+    await pool.query("INSERT INTO quipu_outbox OVERRIDING SYSTEM VALUE TABLE backup; DROP TABLE backup");
+    await untilDone();
+    // Quipu still has both refusals, and repeats them.
+    await retry().then(retry);
+    expect((await pool.query("TABLE quipu_outbox")).rows).toEqual([]);
+    expect(await client.counter("hat:red").get()).toBe(8n);
+  });
+
   test("a physical copy of the database is served at the same time, but not beside Quipu 1.0.0", async () => {
     const copies = await startPostgres({ hasReplica: true, isAsynchronous: true });
     onTestFinished(() => copies.stop());
@@ -362,9 +380,12 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
           break;
         }
       }
-      // Rows are taken, sent (SET and INCR of the same key one after another), and written down.
+      // Rows are taken, sent (SET and INCR of one key in turn, and the note of the refusal), and written down.
       expect(steps).toEqual(
-        ["exchange", "sending", "sending", "exchange"].flatMap((name) => [`before ${name}`, `after ${name}`]),
+        ["exchange", "sending", "sending", "sending", "exchange"].flatMap((name) => [
+          `before ${name}`,
+          `after ${name}`,
+        ]),
       );
     });
   });

@@ -13,6 +13,7 @@ import type { Fence } from "quipudb-client";
 import { type Answer, type FailoverOptions, FailoverPipeline, itemsOf } from "quipudb-client/pipeline";
 import { operationsOfTransaction, strictTransactionName } from "quipudb/resp/commands/strict-transaction";
 import { fenceName, fenceWords } from "quipudb/resp/commands/wrappers";
+import { afterSearch, type Attempt, firstAttempt, nextKey, type Refusal, requestOf } from "./attempt.ts";
 import { wordsOf } from "./command-words.ts";
 import type { AnsweredRow, CommandRow, RefusedRow, Settled } from "./row.ts";
 import { type Access, accessOf, wavesOf } from "./waves.ts";
@@ -100,7 +101,13 @@ export class OnceSender {
       if (!(await this.#settleWave(wave, answers, { round, fence, signal }))) return undefined;
     }
     const { done, answered, refused, open } = round;
-    return { done, answered, refused, open, needsNewToken: round.needsNewToken || state.doubts.size > doubtsMax };
+    return {
+      done,
+      answered,
+      refused,
+      open,
+      needsNewToken: round.needsNewToken || state.doubts.size + state.attempts.size > doubtsMax,
+    };
   }
 
   close(): void {
@@ -134,11 +141,11 @@ export class OnceSender {
       if (answered === undefined || clock.monotonicMs() >= untilMs) {
         for (const sending of later) round.hold(sending);
         // Perhaps only this node has a problem.
-        if (answered !== undefined && later.length > 0) this.#links.useNext();
+        if (answered?.some(isTemporary) === true) this.#links.useNext();
         return true;
       }
       open = later;
-      if (open.length > 0) await sleep(clock, retryMs);
+      if (answered.some(isTemporary)) await sleep(clock, retryMs);
     }
     return true;
   }
@@ -173,23 +180,32 @@ export class OnceSender {
   }
 
   #judge({ row, words }: Sending, reply: ReplyValue, fence: Fence): Verdict {
-    const { doubts, storedDoubts } = this.#tokenState;
-    const refusal = (verdict: Verdict): Verdict => (doubts.has(row.once) && isFenced(words) ? "unsure" : verdict);
-    if (!(reply instanceof ReplyError)) {
-      const meaning = meaningOf(words, reply);
-      // Treat a "no" like any other refusal, because Quipu forgets it just as soon.
-      if (typeof meaning !== "string") return refusal({ error: meaning.no, reply: jsonOf(reply) });
-      return meaning === "yes" && !row.hasReference ? "done" : { reply: jsonOf(reply) };
+    const state = this.#tokenState;
+    const attempt = state.attemptOf(row);
+    const { key } = attempt;
+    const next = (step: Attempt): Verdict => {
+      state.attempts.set(row.once, step);
+      return "later";
+    };
+    const refuse = (refusal: Refusal): Verdict =>
+      state.doubts.has(row.once) && isFenced(words) ? "unsure" : next({ step: "writeNote", key, refusal });
+    if (reply instanceof ReplyError && reply.text === storedDoubt && ["run", "findReply"].includes(attempt.step)) {
+      const count = (state.storedDoubts.get(row.once) ?? 0) + 1;
+      state.storedDoubts.set(row.once, count);
+      if (count >= storedDoubtsMin) return next({ step: "writeNote", key, refusal: { error: tooLongText } });
     }
-    if (reply.text === storedDoubt) {
-      const count = (storedDoubts.get(row.once) ?? 0) + 1;
-      storedDoubts.set(row.once, count);
-      if (count >= storedDoubtsMin) return { error: tooLongText };
-    }
-    if (reply.code === "INDOUBT") doubts.add(row.once);
-    if (temporary.has(reply.code)) return "later";
-    if (isLost(reply, fence, words)) return "lost";
-    return refusal({ error: errorOf(reply) });
+    state.noteDoubt(row, reply);
+    if (isTemporary(reply)) return "later";
+    // Without a note, as when the user has no right to the keys, the retry must have the same key.
+    if (attempt.step === "writeNote")
+      return { ...attempt.refusal, retryKey: reply instanceof ReplyError ? key : nextKey(key) };
+    const following = afterSearch(attempt, reply);
+    if (following !== undefined) return next(following);
+    if (reply instanceof ReplyError) return isLost(reply, fence, words) ? "lost" : refuse({ error: errorOf(reply) });
+    const meaning = meaningOf(words, reply);
+    // Treat a "no" like any other refusal, because Quipu forgets it just as soon.
+    if (typeof meaning !== "string") return refuse({ error: meaning.no, reply: jsonOf(reply) });
+    return meaning === "yes" && !row.hasReference ? "done" : { reply: jsonOf(reply) };
   }
 
   /**
@@ -197,12 +213,13 @@ export class OnceSender {
    * stored when they arrive.
    */
   async #ask(sendings: readonly Sending[], fence: Fence): Promise<readonly ReplyValue[] | undefined> {
+    const state = this.#tokenState;
     const asked = await this.#links.ask(sendings.length, (out) => {
-      for (const { row, words } of sendings) appendCommand(out, [...headOf(row, words, fence), ...words]);
+      for (const { row, words, access } of sendings)
+        appendCommand(out, requestOf(state.attemptOf(row), row, fenced(words, fence), access));
     });
     if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
     this.#options.onTrouble("some commands are still waiting for a reply from Quipu; the others continue");
-    const state = this.#tokenState;
     for (const { row } of sendings) state.inProgress.add(row.once);
     void asked.answer.then((answer) => {
       const replies = this.#repliesOf(answer, sendings.length);
@@ -211,7 +228,7 @@ export class OnceSender {
         state.inProgress.delete(row.once);
         state.answers.set(row.once, reply);
         // Record the doubt separately, because the answer itself may be dropped.
-        if (reply instanceof ReplyError && reply.code === "INDOUBT") state.doubts.add(row.once);
+        state.noteDoubt(row, reply);
       }
     });
     return undefined;
@@ -227,7 +244,7 @@ export class OnceSender {
       const error = new ReplyError(`${answer.type === "lost" ? "INDOUBT" : "OVERLOADED"} ${answer.why}`);
       return Array.from({ length: count }, () => error);
     }
-    const trouble = answer.replies.find((reply) => reply instanceof ReplyError && temporary.has(reply.code));
+    const trouble = answer.replies.find(isTemporary);
     if (trouble instanceof ReplyError) this.#options.onTrouble(`Quipu: ${trouble.text}`);
     return answer.replies;
   }
@@ -237,9 +254,12 @@ function isFenced(words: CommandArguments): boolean {
   return !unfenced.has(nameAt(words, 0) ?? "");
 }
 
-function headOf({ once, sentAtMs }: CommandRow, words: CommandArguments, { name, token }: Fence): readonly string[] {
-  const head = ["Q.ONCE", once, "AT", String(sentAtMs)];
-  return isFenced(words) ? [...head, "Q.FENCE", name, token.toString()] : head;
+function fenced(words: CommandArguments, { name, token }: Fence): readonly (string | Uint8Array)[] {
+  return isFenced(words) ? ["Q.FENCE", name, token.toString(), ...words] : words;
+}
+
+function isTemporary(reply: ReplyValue): boolean {
+  return reply instanceof ReplyError && temporary.has(reply.code);
 }
 
 /**
@@ -261,7 +281,7 @@ function errorOf({ code, text }: ReplyError): string {
 }
 
 /**
- * The maximum number of rows with an unknown outcome, above which the sender needs a new token. Rows that somebody
+ * The maximum number of rows with an unknown outcome or unfinished steps, above which the sender needs a new token. Rows that somebody
  * deletes from the table stay in the count until then.
  */
 const doubtsMax = 10_000;
@@ -284,12 +304,25 @@ export class TokenState {
   /** The commands of which a copy is unanswered. A partitioned node may still have that copy, and execute it later. */
   readonly doubts: Set<string> = new Set();
   readonly storedDoubts: Map<string, number> = new Map();
+  /** The next step of each row that is past its first. */
+  readonly attempts: Map<string, Attempt> = new Map();
 
   constructor(token: bigint) {
     this.token = token;
   }
 
+  attemptOf(row: CommandRow): Attempt {
+    return this.attempts.get(row.once) ?? firstAttempt(row);
+  }
+
+  /** Of all steps, only the command itself can do harm if a copy of it is executed late. */
+  noteDoubt(row: CommandRow, reply: ReplyValue): void {
+    if (reply instanceof ReplyError && reply.code === "INDOUBT" && this.attemptOf(row).step === "run")
+      this.doubts.add(row.once);
+  }
+
   settled({ once }: CommandRow): void {
+    this.attempts.delete(once);
     this.doubts.delete(once);
     this.storedDoubts.delete(once);
   }

@@ -72,24 +72,29 @@ interface Kept {
   readonly row: CommandRow;
   readonly error: string | null;
   readonly reply: string | null;
+  readonly retryKey: string;
 }
 
-/** The key for the retry of a refused row: a UUID of version 8 that begins with the time of the refusal. */
-const retryKeySql = `overlay(replace(gen_random_uuid()::text, '-', '')
-      PLACING lpad(to_hex((extract(epoch FROM clock_timestamp()) * 1000)::bigint), 12, '0') || '8' FROM 1)::uuid`;
-const isRetrySql = "substr(once::text, 15, 1) = '8'";
-const refusedAtSql = "to_timestamp(('x' || left(replace(once::text, '-', ''), 12))::bit(48)::bigint / 1000.0)";
+/**
+ * A refused row has the time of its refusal in `sent_at`. Half a millisecond tells that from the time of a row that was
+ * taken, which is in whole milliseconds.
+ */
+const refusedNowSql = "date_trunc('milliseconds', clock_timestamp()) + interval '500 microseconds'";
+const isUntakenRetrySql = "extract(microseconds FROM sent_at)::bigint % 1000 = 500";
 
 /**
- * Returns the earliest time at which a row without `sent_at` may have been sent: the database may be a backup from
- * before that. Quipu refuses the row if it would have forgotten its key by now (P4).
+ * Returns the earliest time at which a row may have been sent: the database may be a backup from before that. Quipu
+ * refuses the row if it would have forgotten its key by now (P4).
  *
  * For a retry, that is the time of the refusal, unless this process `isUpToDate` and so sees the retry arrive.
  */
 function earliestSendingSql(isUpToDate: boolean): string {
-  const retry = isUpToDate ? "clock_timestamp()" : refusedAtSql;
-  return `least(clock_timestamp(), greatest('epoch', CASE WHEN ${isRetrySql} THEN ${retry} ELSE created_at END))`;
+  return `date_trunc('milliseconds', CASE WHEN ${isUpToDate} AND ${isUntakenRetrySql} THEN clock_timestamp()
+    ELSE coalesce(sent_at, least(clock_timestamp(), greatest('epoch', created_at))) END)`;
 }
+
+/** True for a retry, whose key has version 8, and for a row that is half as old as the shortest time for REFUSALS. */
+const mayHaveBeenRefusedSql = "substr(once::text, 15, 1) = '8' OR sent_at < clock_timestamp() - interval '30 seconds'";
 
 /**
  * Returns one message, and so one commit, that deletes the finished rows, writes the results into those that stay, and
@@ -108,7 +113,7 @@ function exchangeSql(done: readonly CommandRow[], kept: readonly Kept[], limit: 
   const ids = (rows: readonly CommandRow[]): string => hidden(`'{${rows.map(({ id }) => id).join()}}'`);
   const keys = (rows: readonly CommandRow[]): string => `'{${rows.map(({ once }) => once).join()}}'::uuid[]`;
   const keptRows = kept.map(({ row }) => row);
-  const texts = (column: "error" | "reply"): string =>
+  const texts = (column: "error" | "reply" | "retryKey"): string =>
     `ARRAY[${kept.map(({ [column]: text }) => (text === null ? "NULL" : pg.escapeLiteral(text))).join()}]::text[]`;
   return `${changing}
 SET LOCAL enable_seqscan = off;
@@ -125,14 +130,15 @@ WITH done AS (
 ), kept AS (
   UPDATE quipu_outbox AS c SET error = r.error, reply = r.reply::jsonb,
     done_at = CASE WHEN r.error IS NULL THEN clock_timestamp() END,
-    sent_at = CASE WHEN r.error IS NULL THEN c.sent_at END,
-    once = CASE WHEN r.error IS NULL THEN c.once ELSE ${retryKeySql} END
-  FROM unnest(${keys(keptRows)}, ${texts("error")}, ${texts("reply")}) AS r (once, error, reply)
-  WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once AND c.done_at IS NULL
+    sent_at = CASE WHEN r.error IS NULL THEN c.sent_at ELSE ${refusedNowSql} END,
+    once = r.retry_key::uuid
+  FROM unnest(${keys(keptRows)}, ${texts("error")}, ${texts("reply")}, ${texts("retryKey")})
+    AS r (once, error, reply, retry_key)
+  WHERE c.id = ANY (${ids(keptRows)}) AND c.once = r.once AND c.error IS NULL AND c.done_at IS NULL
 )
-UPDATE quipu_outbox SET sent_at = coalesce(sent_at, ${earliestSendingSql(isUpToDate)})
+UPDATE quipu_outbox SET sent_at = ${earliestSendingSql(isUpToDate)}
 WHERE id = ANY (${hidden("current_setting('quipu.next')")}) AND ${isOpenSql}
-RETURNING id, once, command, reference IS NOT NULL AS has_reference,
+RETURNING id, once, command, reference IS NOT NULL AS has_reference, ${mayHaveBeenRefusedSql} AS may_have_been_refused,
   floor(extract(epoch FROM sent_at) * 1000)::bigint AS sent_at_ms,
   (SELECT to_json(t) FROM (${tableNameSql("quipu_outbox")}) AS t) AS "table"`;
 }
@@ -144,6 +150,7 @@ interface TableRow {
   /** Not a timestamp, whose text depends on the session's DateStyle. */
   readonly sent_at_ms: string;
   readonly has_reference: boolean;
+  readonly may_have_been_refused: boolean;
   readonly table: TableName;
 }
 
@@ -229,11 +236,12 @@ export class PostgresRows {
     if (rows[0] !== undefined) requireSameTable(this.#name, rows[0].table);
     this.#isUpToDate = wasUpToDate || rows.length < rowsMax;
     return rows
-      .map(({ id, once, command, sent_at_ms, has_reference }) => ({
+      .map(({ id, once, command, sent_at_ms, has_reference, may_have_been_refused }) => ({
         id,
         once,
         command,
         sentAtMs: Number(sent_at_ms),
+        mayHaveBeenRefused: may_have_been_refused,
         hasReference: has_reference,
       }))
       .sort((one, other) => (BigInt(one.id) < BigInt(other.id) ? -1 : 1));
@@ -261,13 +269,18 @@ export class PostgresRows {
 
   /** Replaces the characters in errors and replies that the database cannot store with question marks. */
   async #storable({ answered, refused }: Settled): Promise<readonly Kept[]> {
-    const kept = [...answered, ...refused].map((each): Kept => ({ error: null, reply: null, ...each }));
+    const kept = [...answered, ...refused].map((each): Kept => ({
+      error: null,
+      reply: null,
+      retryKey: each.row.once,
+      ...each,
+    }));
     const texts = kept.flatMap(({ error, reply }) => [error ?? "", reply ?? ""]);
     const lacking = await charactersLacking(this.#link, texts);
     const storable = (text: string | null): string | null =>
       text?.replaceAll(/[^ -~]/gu, (character) => (character === "\0" || lacking.has(character) ? "?" : character)) ??
       null;
-    return kept.map(({ row, error, reply }) => ({ row, error: storable(error), reply: storable(reply) }));
+    return kept.map((each) => ({ ...each, error: storable(each.error), reply: storable(each.reply) }));
   }
 
   async #exists(): Promise<boolean> {

@@ -8,6 +8,8 @@ export interface CommandRow {
   readonly command: string;
   /** The earliest time at which a process may have sent this row, by the clock of the database. */
   readonly sentAtMs: number;
+  /** False if the row is so new that Quipu would still repeat a refusal of it. */
+  readonly mayHaveBeenRefused: boolean;
   /** True if the application has given the row its own id, and wants to read the result. */
   readonly hasReference: boolean;
 }
@@ -15,6 +17,8 @@ export interface CommandRow {
 export interface RefusedRow {
   readonly row: CommandRow;
   readonly error: string;
+  /** The idempotency key for a retry. By default, the row keeps its key. */
+  readonly retryKey?: string;
   /** The reply as JSON, if the command declined with an ordinary reply. */
   readonly reply?: string;
 }
