@@ -56,10 +56,11 @@ export class EtcdClient {
       if (this.#isClosed) throw new QuipuError("NOQUORUM", "etcd: the connection is closed");
       const answer = await transport.send(path, text, token, shareMs);
       if (answer.ok) {
-        const reply = parseReply<Reply>(answer.body);
-        if (reply !== undefined) return reply;
+        // etcd's replies about keys have a header. Without one, a reply of a proxy would look like deleted keys.
+        const reply = parseReply<Reply & { readonly header?: unknown }>(answer.body);
+        if (reply !== undefined && (reply.header !== undefined || !path.startsWith("/v3/kv/"))) return reply;
       }
-      const failure = answer.ok ? answeredFailure(transport.endpoint, 200, "not JSON") : answer.failure;
+      const failure = answer.ok ? answeredFailure(transport.endpoint, 200, "not a reply of etcd") : answer.failure;
       if (failure.isTokenOld === true && !isTokenNew) {
         isTokenNew = true;
         this.#token = undefined;

@@ -36,9 +36,9 @@ async function member(handler: Handler): Promise<{ readonly endpoint: string; re
 }
 
 const answer =
-  (status: number, body: unknown): Handler =>
+  (status: number, body: string | object): Handler =>
   (_, response) =>
-    void response.writeHead(status).end(typeof body === "string" ? body : JSON.stringify(body));
+    void response.writeHead(status).end(typeof body === "string" ? body : JSON.stringify({ header: {}, ...body }));
 const says = (error: string, status = 503): Handler => answer(status, { error, message: error, code: 14 });
 /** Lets `handler` answer deletions, and answers all other requests with success. */
 const onWrite =
@@ -93,6 +93,7 @@ test.each([
   [499, "", "LOG_APPEND_UNKNOWN"],
   [400, "Bad Request", "INVALID_CONFIGURATION"],
   [200, "null", "LOG_APPEND_UNKNOWN"],
+  [200, "{}", "LOG_APPEND_UNKNOWN"],
 ])("a write that a proxy answers with %i %s may have been passed on", async (status, body, code) => {
   const { endpoint } = await member(onWrite(answer(status, body)));
   expect(await write([endpoint])).toMatchObject({ code, outcome: "unknown" });

@@ -133,7 +133,8 @@ describe.skipIf(etcdMissing() !== undefined)("etcd", { timeout: 60_000 }, () => 
   });
 
   test("is believed if it reports its quota, as from version 3.6", async () => {
-    const status = () => Promise.resolve(Response.json({ dbSize: "900", dbSizeInUse: "900", dbSizeQuota: "1000" }));
+    const status = () =>
+      Promise.resolve(Response.json({ header: {}, dbSize: "900", dbSizeInUse: "900", dbSizeQuota: "1000" }));
     const endpoint = await proxyOf(await started(), (path) => (path.endsWith("status") ? status() : undefined));
     const { service } = nodeOn(endpoint, { isMaintaining: false });
     await service.measureRoom?.();

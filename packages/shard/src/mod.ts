@@ -2,7 +2,14 @@
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer.ts";
 export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
-export { isTemporary, recordNotUnderstood, replicaStopped, stopping, isDamage } from "./common/log-errors.ts";
+export {
+  isForOperator,
+  isTemporary,
+  recordNotUnderstood,
+  replicaStopped,
+  stopping,
+  isDamage,
+} from "./common/log-errors.ts";
 export type { ClusterFailpoint } from "./common/failpoint.ts";
 export { Activity } from "./common/activity.ts";
 export {

@@ -10,7 +10,7 @@ import {
   type Loglet,
   type LogletEngine,
 } from "@quipu/log";
-import { BlobCheckpoints, type ControllerMonitor, isTemporary } from "@quipu/shard";
+import { BlobCheckpoints, type ControllerMonitor, isForOperator, isTemporary } from "@quipu/shard";
 import { metadataShard } from "../metadata/cluster-metadata.ts";
 import { liveShards } from "../topology/state.ts";
 import { Topology } from "../topology/topology.ts";
@@ -26,6 +26,8 @@ export interface DatastoreOptions extends Pick<DatastoreMetadataOptions, "onAwai
   readonly monitor?: ControllerMonitor | undefined;
   /** Returns true when the process is stopping, which ends all waiting. */
   readonly isStopped: () => boolean;
+  /** Returns true once the node runs. It then waits while the datastore refuses its login, where a start would fail. */
+  readonly isRunning?: () => boolean;
   /** Called before each retry while the datastore is unreachable or full. */
   readonly onWaiting: (cause: QuipuError) => void;
   readonly onFatal: (error: unknown) => void;
@@ -171,7 +173,7 @@ function metadataParameters(root: Root): string {
 
 /** Like {@link Datastore.untilAnswered}. */
 export async function untilAnswered<Result>(
-  { clock, isStopped, onWaiting }: Pick<DatastoreOptions, "clock" | "isStopped" | "onWaiting">,
+  { clock, isStopped, isRunning, onWaiting }: Pick<DatastoreOptions, "clock" | "isStopped" | "isRunning" | "onWaiting">,
   action: () => Promise<Result>,
 ): Promise<Result> {
   for (;;) {
@@ -179,7 +181,8 @@ export async function untilAnswered<Result>(
     try {
       return await action();
     } catch (error) {
-      if (!(error instanceof QuipuError) || !isTemporary(error)) throw error;
+      const mayPass = isTemporary(error) || (isForOperator(error) && isRunning?.() === true);
+      if (!(error instanceof QuipuError) || !mayPass) throw error;
       onWaiting(error);
     }
     await sleep(clock, retryMs);

@@ -73,6 +73,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     hasWaited = true;
     options.onWaiting(`the datastore: ${message}`);
   };
+  const isRunning = (): boolean => node()?.openShards !== undefined;
   const writes = new WriteWatch();
   // Every node polls this log, and a read does not wait for the datastore's disk. So the nodes can compare their times.
   const onHeadRead = (log: string, read: Promise<unknown>): void =>
@@ -84,7 +85,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   const root = await untilAnswered({ ...options, onWaiting }, () => rootRegister(entry.service).get());
   if (root === undefined || root.secretHashes?.length === 0) options.admit(undefined);
   const [datastore, watch, present] = await open(
-    { ...options, ...entry, engine, onWaiting, onAwaitingRepair: onWaiting },
+    { ...options, ...entry, engine, isRunning, onWaiting, onAwaitingRepair: onWaiting },
     entry,
   );
   let [membership, peers]: [Membership?, ClusterPeers?] = [];

@@ -20,6 +20,7 @@ import {
 import { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits, stepsPerTurn } from "../common/limits.ts";
 import {
   gapWithoutPeers,
+  isForOperator,
   isTemporary,
   logTooShort,
   notInTime,
@@ -663,7 +664,7 @@ const tailRetryMs = 100;
 /**
  * Finds the tail of the log when a replica starts. All records below it are replayed before any client is served.
  *
- * Retries while the log has no quorum. Once the replica is stopped, rejects with the error of
+ * Retries while the log has no quorum, or its datastore refuses the login. Once the replica is stopped, rejects with the error of
  * `throwIfStopped`.
  */
 async function firstTail(
@@ -678,7 +679,7 @@ async function firstTail(
       return tail;
     } catch (error) {
       throwIfStopped();
-      if (!isTemporary(error)) throw error;
+      if (!isTemporary(error) && !isForOperator(error)) throw error;
     }
     await sleep(clock, tailRetryMs);
     throwIfStopped();
