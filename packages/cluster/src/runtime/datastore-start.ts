@@ -79,11 +79,6 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   const onHeadRead = (log: string, read: Promise<unknown>): void =>
     void (isMetadataLog(log) && entry.health.datastoreReads.time(read));
   const engine = { ...entry.engine, onRefusal: writes.onRefusal, onHeadRead };
-  const risk = await untilAnswered({ ...options, onWaiting }, async () => await entry.service.risk?.());
-  if (options.exposure !== undefined) options.exposure.datastoreRisk = risk;
-  // A node that a new cluster would refuse must neither found one, nor choose its secret.
-  const root = await untilAnswered({ ...options, onWaiting }, () => rootRegister(entry.service).get());
-  if (root === undefined || root.secretHashes?.length === 0) options.admit(undefined);
   const [datastore, watch, present] = await open(
     { ...options, ...entry, engine, isRunning, onWaiting, onAwaitingRepair: onWaiting },
     entry,
@@ -194,13 +189,24 @@ function archivingOf(
   };
 }
 
+type Admission = Pick<DatastoreStartOptions, "admit" | "exposure">;
+
+/** A node that a new cluster would refuse must neither found one, nor choose its secret. */
+async function admitToNewCluster({ admit, exposure }: Admission, { service }: DatastoreEntry): Promise<void> {
+  const risk = await service.risk?.();
+  if (exposure !== undefined) exposure.datastoreRisk = risk;
+  const root = await rootRegister(service).get();
+  if (root === undefined || root.secretHashes?.length === 0) admit(undefined);
+}
+
 async function open(
-  options: DatastoreOptions,
+  options: DatastoreOptions & Admission,
   entry: DatastoreEntry,
 ): Promise<readonly [Datastore, RootWatch, Identity]> {
   const { onFatal } = options;
   const cache = await openCacheDirectory(entry.disk, entry.store, onFatal);
   try {
+    await untilAnswered(options, () => admitToNewCluster(options, entry));
     const [root, present] = await untilAnswered(options, () => readyRoot(entry, options.random, cache.cluster));
     await cache.claim(root.cluster);
     const watch = new RootWatch(options, root);
