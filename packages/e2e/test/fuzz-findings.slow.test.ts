@@ -497,7 +497,7 @@ test("a transaction whose steps run out between two parts of a command is refuse
   const amounts = ["a", "e"].flatMap((tag) => ["ADD", `{${tag}}`.padEnd(40_000, "x"), "1"]);
   const hold = ["Q.HOLD", "a", "60000", ...amounts];
   await lastReply([hold]);
-  const burn = ["EVAL", "for i = 1, 1977000 do end", "1", "a"];
+  const burn = ["EVAL", "for i = 1, 1971000 do end", "1", "a"];
   expect(await lastReply([["MULTI"], burn, hold, ["INCR", "b"], ["EXEC"]])).toMatch(/^-ERR.*too many steps/);
   expect(await lastReply([["EXISTS", "b"]])).toBe("0");
 });
