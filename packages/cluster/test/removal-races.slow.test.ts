@@ -440,12 +440,8 @@ describe("the only relay of a node that the metadata group can do without", () =
 
   test("is needed too if the leader can reach that node, but another one cannot", async () => {
     const cluster = await started({ nodes: 5 });
-    const cuts = [
-      [1, 5],
-      [2, 5],
-      [2, 4],
-    ].map(String);
-    cluster.passes = (from, to) => !cuts.includes(String([from, to].sort()));
+    const cuts = [15, 25, 24];
+    cluster.passes = (from, to) => !cuts.includes(10 * from + to) && !cuts.includes(10 * to + from);
     await cluster.run(3_000);
     expect(await cluster.operate(1, { type: "remove", name: "n3" })).toMatch(/^INDOUBT.*can't reach each other/);
   });
