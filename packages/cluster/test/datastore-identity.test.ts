@@ -2,7 +2,7 @@
 import { DatastoreCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { confirmOriginal } from "../src/datastore/identity.ts";
-import { rootRegister } from "../src/datastore/root.ts";
+import { foundCluster, rootRegister } from "../src/datastore/root.ts";
 
 const inDoubt = /is a copy of cluster .*quipu datastore confirm.*quipu datastore adopt/;
 const site = { addresses: ["db:5432/shop"], serverProcess: "first start", secondFingerprint: "tables" };
@@ -59,4 +59,13 @@ test("a datastore that is moved under the running nodes stays the original", asy
   await cluster.run(11_000);
   await cluster.startEach(2);
   expect(cluster.registered(2)).toHaveLength(2);
+});
+
+test("a cluster without data accepts any address, because its first node may not have registered yet", async () => {
+  const cluster = new DatastoreCluster(1);
+  const service = cluster.datastore.connect();
+  await cluster.result(foundCluster(service, 71));
+  await cluster.result(rootRegister(service).change((root) => ({ ...root!, addresses: ["member-2:2379"] })));
+  await cluster.startEach(1);
+  expect(await cluster.count(1, "k")).toBe("1:1");
 });

@@ -39,7 +39,9 @@ export function requireSameData(service: ExternalService, root: Root, present: I
 export async function requireSameSite(datastore: Datastore, present: Identity, clock: Clock): Promise<void> {
   const { service, root } = datastore;
   const { addresses = [], serverProcess } = root;
+  // The first nodes of a cluster may start at once, with different addresses.
   const isKnown =
+    datastore.topology.map === undefined ||
     addresses.length === 0 ||
     addresses.some((each) => present.addresses.includes(each)) ||
     (serverProcess !== undefined && serverProcess === present.serverProcess);

@@ -94,11 +94,7 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
     const { name = null, labels } = cluster;
     const loadableBytes = (): number => loadableBytesOf(entry.memoryBytes());
     const process = { generation: 1 + random.below(generationMax), memoryBytes: loadableBytes() };
-    await datastore.untilAnswered(() => datastore.requireMetadata());
-    await datastore.untilAnswered(() => requireSameSite(datastore, present, clock));
-    entry.onOriginal?.();
-    const { listen, address, featureLevelMax } = await admitTo(datastore, options);
-    requireSecret(datastore, entry.secrets?.values);
+    const { listen, address, featureLevelMax } = await admitTo(datastore, present, options, entry);
     const request = { type: "enterNode", name, address, labels, ...process, featureLevelMax } as const;
     const self = await enterCluster(datastore, request, { clock, settings });
     // Only now is it certain that this version may change anything.
@@ -140,15 +136,24 @@ export async function enterDatastore(options: DatastoreStartOptions, entry: Data
   }
 }
 
-/** Returns the node's addresses, and the highest feature level that the cluster may have while the node runs. */
+/**
+ * Rejects if the node must not enter this datastore. Resolves to its addresses, and to the highest feature level that the
+ * cluster may have while it runs.
+ */
 async function admitTo(
   datastore: Datastore,
-  { admit, exposure, featureLevelMax = ownLevelMax }: DatastoreStartOptions,
+  present: Identity,
+  { clock, admit, exposure, featureLevelMax = ownLevelMax }: DatastoreStartOptions,
+  { secrets, onOriginal }: DatastoreEntry,
 ): Promise<ReturnType<DatastoreStartOptions["admit"]> & { readonly featureLevelMax: number }> {
   const { topology } = datastore;
+  await datastore.untilAnswered(() => datastore.requireMetadata());
+  await datastore.untilAnswered(() => requireSameSite(datastore, present, clock));
+  onOriginal?.();
   await datastore.untilAnswered(() => topology.sync());
   const known = topology.registry?.nodes.flatMap(({ address }) => address ?? []);
   const addresses = admit(topology.map === undefined ? undefined : topology.featureLevel, known);
+  requireSecret(datastore, secrets?.values);
   // The node that finishes an upgrade may have no link to this one, and sees only its entry in the registry.
   const holdsBack = exposure?.risk !== undefined && topology.featureLevel < featureLevelOfChoice;
   return { ...addresses, featureLevelMax: holdsBack ? featureLevelOfChoice - 1 : featureLevelMax };
