@@ -110,6 +110,9 @@ export class Batch {
   #readKeys: string[] | undefined = [];
   /** The older batches for which this one is held. Undefined if there are none. */
   #awaited: Set<Batch> | undefined = undefined;
+  /** The older batches with a call on one of its slots. Once it is abandoned, those of them that were still open. */
+  #earlier: Set<Batch> | undefined = undefined;
+  #isAbandoned = false;
   /** The lanes that hold a batch for this one. */
   #waitingLanes: Set<Lane> | undefined = undefined;
 
@@ -168,7 +171,9 @@ export class Batch {
 
   /** Keeps this batch behind `earlier`, which has a call on one of its slots. */
   follow(earlier: Batch): void {
-    if (earlier === this || !earlier.holdsUp(this.lane, this.sharers !== undefined)) return;
+    if (earlier === this) return;
+    (this.#earlier ??= new Set()).add(earlier);
+    if (!earlier.holdsUp(this.lane, this.sharers !== undefined)) return;
     (this.#awaited ??= new Set()).add(earlier);
     (earlier.#waitingLanes ??= new Set()).add(this.lane);
   }
@@ -179,9 +184,26 @@ export class Batch {
     for (const earlier of this.#awaited) {
       if (earlier.holdsUp(this.lane, this.sharers !== undefined)) return false;
       this.#awaited.delete(earlier);
+      if (earlier.#isAbandoned) for (const each of earlier.openBefore()) this.follow(each);
     }
     this.#awaited = undefined;
     return true;
+  }
+
+  /**
+   * Notes that the batch ends without an answer. Older ones may have a later deadline, so what follows it has to follow
+   * those instead.
+   */
+  abandon(): void {
+    this.#earlier = new Set(this.openBefore());
+    this.#isAbandoned = true;
+  }
+
+  /** Returns the open batches that it follows, also through abandoned ones. */
+  openBefore(): readonly Batch[] {
+    const all = new Set(this.#earlier);
+    for (const each of all) if (each.#isAbandoned) for (const older of each.#earlier ?? []) all.add(older);
+    return [...all].filter(({ isSettled }) => !isSettled);
   }
 
   /**
@@ -201,6 +223,8 @@ export class Batch {
   #end(): void {
     this.phase = { type: "settled" };
     this.#awaited = undefined;
+    if (this.#isAbandoned) this.body = undefined;
+    else this.#earlier = undefined;
     this.#waitingLanes?.forEach((lane) => lane.wake());
   }
 

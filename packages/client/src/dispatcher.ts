@@ -64,6 +64,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   readonly #options: ResolvedOptions;
   readonly #pool: Pool;
   readonly #open: OpenOperations;
+  readonly #onAbandon: (batch: Batch) => void;
   readonly #queue = new BatchQueue();
   readonly #sessions: SessionSource;
   readonly #backoff: Backoff;
@@ -96,7 +97,9 @@ export class Dispatcher implements AttemptOwner, Lane {
   #cancelOverdue: (() => void) | undefined = undefined;
   #closed = false;
 
-  constructor(options: ResolvedOptions, pool: Pool, open: OpenOperations) {
+  /** `onAbandon` is called with each batch that is about to end because its callers have left. */
+  constructor(options: ResolvedOptions, pool: Pool, open: OpenOperations, onAbandon: (batch: Batch) => void) {
+    this.#onAbandon = onAbandon;
     this.#options = options;
     this.#pool = pool;
     this.#open = open;
@@ -508,6 +511,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       return;
     }
     const { code, message, cause } = endingError(ending, batch.isUnknown ? "unknown" : "definite", this.trouble(batch));
+    this.#onAbandon(batch);
     this.#forget(batch);
     batch.fail(code, message, { cause });
   }
@@ -523,7 +527,10 @@ export class Dispatcher implements AttemptOwner, Lane {
       batch.remove(reject);
       this.#open.releaseOne();
     }
-    if (batch.callers === 0) this.#fail(batch, error.code, error.message);
+    if (batch.callers === 0) {
+      this.#onAbandon(batch);
+      this.#fail(batch, error.code, error.message);
+    }
     reject(error);
   }
 

@@ -264,7 +264,9 @@ function areTogether(keys: readonly string[]): boolean {
 }
 
 /** Returns the options of a request that goes on when its caller's own limit is reached. */
-export function patientTerms({ signal: _, timeoutMs = 0, ...terms }: ChangeOptions): ChangeOptions & Limit {
+export function patientTerms(options: ChangeOptions): ChangeOptions & Limit {
+  if (Object.keys(options).length === 0) return patiently;
+  const { signal: _, timeoutMs = 0, ...terms } = options;
   return { ...terms, ...patiently, ...(timeoutMs > patienceMs && { timeoutMs }) };
 }
 
@@ -276,12 +278,14 @@ function readHold(lanes: Lanes, id: string, limit: Limit): Promise<HoldInfo | nu
 export function settlementOf(holdId: string, amounts: Amounts | undefined, isPart: boolean): Unbooked {
   if (amounts === undefined) return { holdId, amounts: null, isPart };
   checkRecord(amounts, "the amounts");
-  const totals = Object.entries(amounts).map(([key, amount]) => [key, digitsOf(amount)] as const);
-  if (totals.length === 0) {
+  const totals: Record<string, string> = { ...(amounts as object) };
+  const keys = Object.keys(totals);
+  for (const key of keys) totals[key] = digitsOf(amounts[key] as bigint | number);
+  if (keys.length === 0) {
     const text = "the amounts are empty: name every counter of the hold, with 0 if nothing of it was used";
     throw new QuipuError("INVALID_ARGUMENT", text);
   }
-  return { holdId, amounts: Object.fromEntries(totals), isPart };
+  return { holdId, amounts: totals, isPart };
 }
 
 /** @throws QuipuError INVALID_ARGUMENT if the settlement omits a held counter, which the server would not charge. */
@@ -334,7 +338,7 @@ export async function openHold(lanes: Lanes, amounts: Amounts, terms: HoldOption
     throw error;
   };
   const held = await (given === undefined
-    ? lanes.unfinished.take((onDoubt) => send({ ...terms, onDoubt }), release)
+    ? lanes.unfinished.take((onDoubt) => send({ onDoubt, ...terms }), release)
     : send(terms).catch(releaseIfUnwanted));
   const totals = new Map<string, bigint>();
   keys.forEach((key, index) => totals.set(key, held[index] as bigint));

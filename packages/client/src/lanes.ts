@@ -55,6 +55,8 @@ export class Lanes {
   readonly #lastOfSlot: Float64Array;
   /** For a slot, the sequences of earlier shared batches that its last batch does not wait for. They may end after it. */
   readonly #passedOfSlot = new Map<number, number[]>();
+  /** For a slot whose last batch was abandoned, that batch: the next call follows those before it. */
+  readonly #abandonedOfSlot = new Map<number, Batch>();
   /** The number of nodes that lead shards, if the client follows them. */
   #leaders = 0;
   // These are separate, so that a hold on a shard that does not answer draws no transaction into its lane.
@@ -185,7 +187,16 @@ export class Lanes {
         this.#passedOfSlot.set(slot, passed);
       }
     }
+    if (this.#abandonedOfSlot.size > 0) this.#abandonedOfSlot.delete(slot);
     this.#lastOfSlot[slot] = batch.sequence;
+  }
+
+  #abandon(batch: Batch): void {
+    batch.abandon();
+    if (batch.openBefore().length === 0) return;
+    const last = this.#lastOfSlot;
+    for (let slot = last.indexOf(batch.sequence); slot >= 0; slot = last.indexOf(batch.sequence, slot + 1))
+      this.#abandonedOfSlot.set(slot, batch);
   }
 
   /** Gives each leader a lane. Slots without a leader stay where they are. */
@@ -205,7 +216,7 @@ export class Lanes {
   }
 
   #addLane(): Dispatcher {
-    const lane = new Dispatcher(this.#options, this.#pool, this.#open);
+    const lane = new Dispatcher(this.#options, this.#pool, this.#open, (batch) => this.#abandon(batch));
     this.#lanes.push(lane);
     return lane;
   }
@@ -220,7 +231,9 @@ export class Lanes {
     const { batches } = this.#open;
     const last = this.#lastOfSlot[slots] as number;
     const passed = isSharer || this.#passedOfSlot.size === 0 ? undefined : this.#passedOfSlot.get(slots);
-    if (passed !== undefined) return [...passed, last].flatMap((sequence) => batches.get(sequence) ?? []);
+    const inherited = this.#abandonedOfSlot.size === 0 ? undefined : this.#abandonedOfSlot.get(slots)?.openBefore();
+    if (passed !== undefined || inherited !== undefined)
+      return [...(inherited ?? []), ...[...(passed ?? []), last].flatMap((sequence) => batches.get(sequence) ?? [])];
     const batch = batches.get(last);
     return batch === undefined ? noBatches : [batch];
   }

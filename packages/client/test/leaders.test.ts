@@ -95,6 +95,24 @@ test("behind proxies, leaders are known by name, and the keys of one that is out
   expect(await receivers()).toEqual([0, 1, expect.toBeOneOf([0, 1]), 0]);
 });
 
+test.each(["before", "after"])("a call keeps its order if the one between times out %s it is made", async (when) => {
+  await open({ minHedgeDelayMs: 2_000 });
+  cluster.servers[1]?.hang();
+  const first = client.counter("c").add(1);
+  await clock.pass(1);
+  const between = client
+    .counter("c")
+    .add(10, { timeoutMs: 10 })
+    .catch(() => undefined);
+  if (when === "before") await clock.until(between);
+  // The open call on b draws the transaction to another leader than that of c.
+  void client.counter("b").add();
+  const last = client.transaction((t) => [t.add("b", 1), t.get("c")]);
+  await clock.pass(100);
+  expect(cluster.store.values.get("b")).toBe(1n);
+  expect([await clock.until(first), (await clock.until(last))[1]]).toEqual([1n, expect.toBeOneOf([1n, 11n])]);
+});
+
 test("a leader that hangs holds up only its own keys, and gets them back afterwards", async () => {
   await open();
   cluster.servers[1]?.hang();

@@ -81,7 +81,7 @@ export class ModelStore {
   once(id: string, [name = "", ...rest]: readonly string[]): OperationReply {
     const known = this.#once.get(id);
     if (known !== undefined) return known;
-    const [reply = null] = this.#apply([name === "INCRBY" ? "ADD" : name, ...rest]);
+    const [reply = null] = this.#apply([name, ...rest]);
     if (!(reply instanceof Error)) this.#once.set(id, reply);
     return reply;
   }
@@ -109,6 +109,7 @@ export class ModelStore {
   #operation(verb: string, key: string, word: () => string): OperationReply {
     const present = this.values.get(key);
     switch (verb) {
+      case "INCRBY":
       case "ADD": {
         const sum = (present ?? 0n) + BigInt(word());
         if (sum >= int64Limit || sum < -int64Limit) return new Error("ERR increment or decrement would overflow");
