@@ -11,7 +11,7 @@ import { add, printedBy, secondMs, WrittenCluster } from "@quipu/testkit/fixture
 import { locationOf } from "quipudb/backup/location";
 import { restoreInto } from "quipudb/backup/restore-into";
 import { usersIn } from "quipudb/users/users";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { skipOption } from "../src/commands/restore.ts";
 import { RestoreChoices } from "../src/commands/restore-choices.ts";
 import { runRemove, runVerify } from "../src/commands/run-backup.ts";
@@ -335,7 +335,8 @@ test("an archive that was turned on after the last backup is not called corrupt"
 async function restoredMachine(from: string, options: Options): Promise<CounterMachine> {
   const { data } = (await restore(from, options)) as { data: string };
   const [store, machine] = [new ThreadedStore(data), new CounterMachine()];
-  await loadMachine(store, 0, machine).finally(() => store.close());
+  onTestFinished(() => store.close());
+  await loadMachine(store, 0, machine);
   return machine;
 }
 

@@ -1,7 +1,7 @@
 /** S3-compatible stores that do not answer, cut downloads, are full, keep versions, or differ from Amazon's. */
 import { createHash } from "node:crypto";
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
-import { createServer, type RequestListener } from "node:http";
+import { createServer, type IncomingMessage, type RequestListener, type ServerResponse } from "node:http";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { text } from "node:stream/consumers";
@@ -112,7 +112,7 @@ async function versionedBucket(isLocked: boolean) {
     const next = `<NextKeyMarker>${page.at(-1)?.key}</NextKeyMarker><NextVersionIdMarker>${page.at(-1)?.id}</NextVersionIdMarker>`;
     return `<ListVersionsResult><IsTruncated>${from + 2 < all.length}</IsTruncated>${next}${entries.join("")}</ListVersionsResult>`;
   };
-  const store = await storeThat(async (request, answer) => {
+  const serve = async (request: IncomingMessage, answer: ServerResponse) => {
     const { pathname, searchParams: query } = new URL(request.url ?? "", "http://bucket");
     const key = pathname.slice("/shop/".length);
     const named = bucket.versions.find(({ id }) => String(id) === query.get("versionId"));
@@ -129,7 +129,8 @@ async function versionedBucket(isLocked: boolean) {
     }
     bucket.versions = bucket.versions.filter((each) => each !== named);
     return answer.writeHead(204).end();
-  });
+  };
+  const store = await storeThat((request, answer) => void serve(request, answer));
   return { bucket, store };
 }
 

@@ -88,7 +88,11 @@ async function makeDirectory(directory: string): Promise<void> {
     }
     // Whoever may write to the parent could have put a link in its place.
     const handle = await open(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
-    await shareLikeParent(handle, directory, 0o770).finally(() => handle.close());
+    try {
+      await shareLikeParent(handle, directory, 0o770);
+    } finally {
+      await handle.close();
+    }
   };
   try {
     await make();
