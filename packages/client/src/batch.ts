@@ -43,7 +43,7 @@ type Phase =
   /** It waits to be sent, for the first time or again. */
   | { readonly type: "queued" }
   | { readonly type: "sent" }
-  /** Its transactions are sent alone. `parts` are those that are not settled. */
+  /** Its calls are sent alone. `parts` are those that are not settled. */
   | { readonly type: "divided"; readonly parts: Set<Batch> }
   | { readonly type: "settled" };
 
@@ -249,6 +249,11 @@ export class Batch {
     return this.#rejects.filter((reject) => reject !== departed && this.limited?.has(reject) !== true);
   }
 
+  /** Returns the batch that has the call with this limit of its own: this one, or one of its parts. */
+  partOf(reject: Reject): Batch | undefined {
+    return [...this.parts].find(({ limited, isSettled }) => !isSettled && limited?.has(reject) === true);
+  }
+
   /** The number of calls that wait for an answer. */
   get callers(): number {
     return this.#rejects.length - this.#departures;
@@ -287,15 +292,24 @@ export class Batch {
     for (let at = index; at < this.#starts.length; at++) this.#starts[at] = (this.#starts[at] as number) - size;
   }
 
-  /** Gives each transaction a batch of its own. They take the place of this one, which ends with the last of them. */
+  /** Gives each call a batch of its own. They take the place of this one, which ends with the last of them. */
   divide(): void {
-    const { lane, sequence, deadlineMs, sharers = [] } = this;
+    const { lane, sequence, deadlineMs, body, operations } = this;
+    invariant(body !== undefined, "a batch is divided before it is sealed");
+    // Shared transactions have one name for all.
+    const head = this.sharers === undefined ? [] : [transaction.word];
     const rejects = this.#rejects.splice(0);
     const parts = this.#resolves.splice(0).map((resolve, at) => {
-      const { words, body } = sharers[at] as TransactionWords;
-      const part = new Batch(lane, sequence + at / sharers.length, deadlineMs);
-      part.push(transaction, "", 1 + words, resolve, rejects[at] as Reject);
-      part.body = Buffer.concat([transaction.word, body]);
+      const reject = rejects[at] as Reject;
+      const part = new Batch(lane, sequence + at / operations, deadlineMs);
+      part.push(this.#asked[at] as Operation, "", head.length + (this.#wordCounts[at] as number), resolve, reject);
+      part.body = Buffer.concat([...head, body.subarray(this.#starts[at], this.#starts[at + 1])]);
+      part.#starts[0] = 0;
+      part.#readKeys = undefined;
+      if (this.limited?.has(reject) === true) {
+        part.limited = new Set([reject]);
+        part.waitsForKeys = this.waitsForKeys;
+      }
       part.whole = this;
       part.lastRefusal = this.lastRefusal;
       return part;

@@ -168,14 +168,15 @@ export class Dispatcher implements AttemptOwner, Lane {
       caller.reject(error);
     };
     const watch = ({ timeoutMs, signal, isPatient, onDoubt }: Limit): void => {
-      if (isPatient === true) batch.waitsForKeys = true;
+      if (isPatient === true) for (const part of batch.parts) part.waitsForKeys = true;
       const usualMs = Math.max(this.#options.requestTimeoutMs || Infinity, isPatient === true ? patienceMs : 0);
       stop = watchLimit(this.#options.ports.clock, timeoutMs ?? usualMs, signal, (ending) => {
+        const part = batch.partOf(reject);
         // Its answer waits for its turn.
-        if (batch.isSettled) return;
-        if (onDoubt === undefined || !batch.isUnknown) return this.#giveUp(batch, reject, ending);
+        if (part === undefined) return;
+        if (onDoubt === undefined || !part.isUnknown) return this.#giveUp(part, reject, ending);
         watch(patiently);
-        onDoubt(endingError(ending, "unknown", this.trouble(batch)));
+        onDoubt(endingError(ending, "unknown", this.trouble(part)));
       });
     };
     batch.push(operation, key, words, resolve, reject);
@@ -263,6 +264,11 @@ export class Dispatcher implements AttemptOwner, Lane {
       if (batch.inDoubt || batch.pending > 0) this.#sharingLimit.failed();
       else this.#stopSharing(batch);
     }
+    // Usually only a few of its keys are reserved, and the other calls must not fail for them.
+    if (code === "ABORTED" && !isUndecided && batch.sending === "session" && batch.operations > 1) {
+      this.#divide(batch);
+      return;
+    }
     if (isPassing) {
       if (!batch.isOver) this.#queue.putBack(batch);
       if (!this.route.refused(attempt.link, this.#options.ports.clock.monotonicMs())) this.#pause();
@@ -308,7 +314,10 @@ export class Dispatcher implements AttemptOwner, Lane {
   /** Called when a batch of sharers was refused, and no attempt can be applied any more. Sends each of them alone. */
   #stopSharing(batch: Batch): void {
     this.#sharingLimit.failed();
-    if (!batch.isShared) return;
+    if (batch.isShared) this.#divide(batch);
+  }
+
+  #divide(batch: Batch): void {
     this.#closeNumber(batch);
     batch.divide();
     for (const part of batch.parts) this.#queue.putBack(part);
@@ -525,7 +534,7 @@ export class Dispatcher implements AttemptOwner, Lane {
       // A number must not be used for other bytes.
       this.#closeNumber(batch);
       batch.remove(reject);
-      this.#open.releaseOne();
+      if (batch.whole === undefined) this.#open.releaseOne();
     }
     if (batch.callers === 0) {
       this.#onAbandon(batch);

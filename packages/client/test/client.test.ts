@@ -228,6 +228,32 @@ describe("deadlines", () => {
     await watched;
   });
 
+  test("a reserved key fails only its own calls, and the others keep their deadlines", async () => {
+    const client = await open({ initialBackoffMs: 0 });
+    const aborter = new AbortController();
+    server.fault = () => {
+      const words = server.commands.at(-1) ?? [];
+      if (words.includes("stuck")) return "error:TRYAGAIN reserved";
+      if (!words.includes("slow")) return "none";
+      aborter.abort();
+      return "error:OVERLOADED not now";
+    };
+    const calls = [
+      client.counter("a").add(1),
+      client.counter("stuck").add(),
+      client.counter("a").add(2, { timeoutMs: 60_000 }),
+      client.counter("a").get(),
+      client.counter("slow").add(1, { signal: aborter.signal }),
+    ];
+    expect(await Promise.allSettled(calls)).toMatchObject([
+      { value: 1n },
+      { reason: { code: "ABORTED", outcome: "definite" } },
+      { value: 3n },
+      { value: 3n },
+      { reason: { code: "CANCELED" } },
+    ]);
+  });
+
   test("a settlement is retried while transactions have reserved its counters", async () => {
     const client = await open({ initialBackoffMs: 0 });
     const refusals = ["TRYAGAIN reserved", "TRYAGAIN reserved", "NOHOLD none"];
