@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { ClientPositions } from "../src/mod.ts";
 
 function positionsOn(cluster: DatastoreCluster, host: number, monitor?: ControllerMonitor, isBlind = false) {
-  const { datastore } = cluster.control(host).startMode.datastore!.member;
+  const { datastore } = cluster.control(host).startMode.datastore?.member ?? expect.fail("the node has not entered");
   return new ClientPositions({ datastore, monitor, node: () => (isBlind ? undefined : cluster.host(host).up) });
 }
 

@@ -65,7 +65,7 @@ test("a cluster without data accepts any address, because its first node may not
   const cluster = new DatastoreCluster(1);
   const service = cluster.datastore.connect();
   await cluster.result(foundCluster(service, 71));
-  await cluster.result(rootRegister(service).change((root) => ({ ...root!, addresses: ["member-2:2379"] })));
+  await cluster.result(rootRegister(service).change((root) => root && { ...root, addresses: ["member-2:2379"] }));
   await cluster.startEach(1);
   expect(await cluster.count(1, "k")).toBe("1:1");
 });
