@@ -210,8 +210,7 @@ class Cluster:
             return True
         try:
             positions.note(await io.ask(connection, "Q.POSITIONS", deadline=deadline))
-        except Exception as error:
-            # The write has its answer, whatever happens here.
+        except Exception as error:  # noqa: BLE001 (the write has its answer, whatever happens here)
             return isinstance(error, ErrorReply)
         return True
 

@@ -3,13 +3,13 @@
  * name those positions when they connect again. A client may lie, so its word causes a warning and nothing else.
  */
 import type { ControllerMonitor } from "@quipu/shard";
-import type { ClusterNode } from "../node/cluster-node.ts";
+import type { NodeShards } from "../shards/node-shards.ts";
 import type { Datastore } from "./datastore.ts";
 import { storedEnd } from "./stored-logs.ts";
 
 export interface ClientPositionsOptions {
   readonly datastore: Datastore;
-  readonly node: () => Pick<ClusterNode, "openShards"> | undefined;
+  readonly node: () => { readonly openShards: NodeShards | undefined } | undefined;
   readonly monitor?: ControllerMonitor | undefined;
 }
 

@@ -10,7 +10,6 @@ import { type DatastoreOptions, untilAnswered } from "./datastore.ts";
 import { identityOf, withIdentity } from "./identity.ts";
 import { MustRejoin } from "./membership.ts";
 import { refusalOf, refuse, type Root, rootRegister, wentBack } from "./root.ts";
-import { hashesOf } from "./secret.ts";
 
 const checkIntervalMs = 1_000;
 /** Most checks do not read the root, so that an idle node sends few statements. */
@@ -21,8 +20,8 @@ interface Watcher {
   /** While it returns true, the root is read often enough to come before an eviction. */
   readonly isUrgent: () => boolean;
   readonly isLeader: () => boolean;
-  /** Returns the secrets that the node uses now. */
-  readonly secrets: () => readonly string[];
+  /** Returns the hashes of the secrets that the node uses now. */
+  readonly secretHashes: () => readonly string[];
 }
 
 export class RootWatch {
@@ -36,13 +35,13 @@ export class RootWatch {
     this.#root = root;
   }
 
-  start({ isUrgent, isLeader, secrets }: Watcher): void {
+  start({ isUrgent, isLeader, secretHashes }: Watcher): void {
     let checks = 0;
     let recorded: string | undefined;
     const reconcile = async (): Promise<void> => {
       const isDue = ++checks % checksPerRead === 0;
       if (isDue || isUrgent()) await this.#read();
-      const own = isLeader() && !this.#isOver ? secrets() : undefined;
+      const own = isLeader() && !this.#isOver ? secretHashes() : undefined;
       if (own !== undefined && (isDue || own.join("\n") !== recorded)) await this.#record(own);
       recorded = own?.join("\n");
     };
@@ -101,10 +100,9 @@ export class RootWatch {
     if (refusal !== undefined) this.#end(refusal);
   }
 
-  async #record(secrets: readonly string[]): Promise<void> {
+  async #record(secretHashes: readonly string[]): Promise<void> {
     const { service } = this.#options;
     const present = await identityOf(service);
-    const secretHashes = hashesOf(this.#root, secrets);
     await rootRegister(service).change((found) =>
       found?.cluster === this.#root.cluster ? { ...withIdentity(found, present), secretHashes } : found,
     );

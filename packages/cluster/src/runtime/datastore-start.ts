@@ -17,7 +17,7 @@ import {
 } from "../datastore/membership.ts";
 import { RootWatch } from "../datastore/root-watch.ts";
 import { foundCluster, initCommand, completeRoot, openRoot, type Root, rootRegister } from "../datastore/root.ts";
-import { chooseSecret, forgetSavedSecret, requireSecret, secretsInUse } from "../datastore/secret.ts";
+import { chooseSecret, forgetSavedSecret, hashesOf, type NodeSecrets, requireSecret } from "../datastore/secret.ts";
 import { WriteWatch } from "../datastore/write-watch.ts";
 import type { HealthWatch } from "../health/health-watch.ts";
 import type { DatastoreArchiving, DatastoreMember } from "../node/cluster-node-options.ts";
@@ -27,11 +27,9 @@ import type { RegisteredNode } from "../topology/node-registry.ts";
 import { ClusterPeers, type ClusterPeersOptions } from "./cluster-peers.ts";
 
 /** What the owner of a node knows about its datastore. */
-export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engine"> {
+export interface DatastoreEntry extends Pick<DatastoreOptions, "service" | "engine">, NodeSecrets {
   readonly disk: Disk;
   readonly store: StateStore;
-  /** The secrets that the operator has given the node for its links. Without them, it uses the one in the datastore. */
-  readonly secrets?: { readonly values: readonly string[] } | undefined;
   /** Called once the datastore is known to be no copy. Marks of a copy's logs would later accuse the original. */
   readonly onOriginal?: (() => void) | undefined;
   /** True if the node founds a cluster in a datastore that has none. Otherwise it waits for one. */
@@ -144,16 +142,16 @@ async function admitTo(
   datastore: Datastore,
   present: Identity,
   { clock, admit, exposure, featureLevelMax = ownLevelMax }: DatastoreStartOptions,
-  { secrets, onOriginal }: DatastoreEntry,
+  entry: DatastoreEntry,
 ): Promise<ReturnType<DatastoreStartOptions["admit"]> & { readonly featureLevelMax: number }> {
   const { topology } = datastore;
   await datastore.untilAnswered(() => datastore.requireMetadata());
   await datastore.untilAnswered(() => requireSameSite(datastore, present, clock));
-  onOriginal?.();
+  entry.onOriginal?.();
   await datastore.untilAnswered(() => topology.sync());
   const known = topology.registry?.nodes.flatMap(({ address }) => address ?? []);
   const addresses = admit(topology.map === undefined ? undefined : topology.featureLevel, known);
-  requireSecret(datastore, secrets?.values);
+  requireSecret(datastore, entry);
   // The node that finishes an upgrade may have no link to this one, and sees only its entry in the registry.
   const holdsBack = exposure?.risk !== undefined && topology.featureLevel < featureLevelOfChoice;
   return { ...addresses, featureLevelMax: holdsBack ? featureLevelOfChoice - 1 : featureLevelMax };
@@ -164,7 +162,7 @@ function watchRoot(watch: RootWatch, { root, topology }: Datastore, self: Regist
     // A node that has noticed a rewind ends, and its shards must not go to this one.
     isUrgent: () => topology.registry?.nodes.some((each) => each.process?.isSuspected) === true,
     isLeader: () => topology.clusterLeader === memberOfNode(self),
-    secrets: () => secretsInUse(root, entry.secrets?.values),
+    secretHashes: () => hashesOf(root, entry),
   });
 }
 
@@ -232,7 +230,7 @@ async function open(
 
 /** Rejects with a temporary error while the datastore has no cluster. */
 async function readyRoot(
-  { service, secrets, mayFound = false }: DatastoreEntry,
+  { service, secrets, hash, mayFound = false }: DatastoreEntry,
   random: Random,
   cachedCluster: number | undefined,
 ): Promise<readonly [Root, Identity]> {
@@ -248,5 +246,5 @@ async function readyRoot(
   const present = await identityOf(service);
   requireSameData(service, found, present);
   const ready = found.phase === "ready" ? found : await completeRoot(service, found);
-  return [await chooseSecret(service, ready, secrets?.values, random), present];
+  return [await chooseSecret(service, ready, { secrets, hash }, random), present];
 }

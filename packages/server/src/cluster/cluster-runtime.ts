@@ -2,6 +2,7 @@
  * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
  * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
  */
+import { createHash } from "node:crypto";
 import { networkInterfaces } from "node:os";
 import { performance } from "node:perf_hooks";
 import { lineageOf, NodeBackupSource } from "@quipu/backup";
@@ -441,6 +442,7 @@ class ClusterRuntime implements NodeRuntime {
     };
     const own = {
       secrets: configuration.cluster?.secrets,
+      hash: (text: string) => createHash("sha256").update(text).digest("hex"),
       onOriginal: () => marks.startKeeping(),
       mayFound: configuration.init,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),

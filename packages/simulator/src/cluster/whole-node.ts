@@ -38,6 +38,7 @@ import {
 import type { CounterMachine } from "@quipu/state";
 import { claimChecker } from "@quipu/state/testing";
 import { keepRules } from "quipudb/rules/keep-rules";
+import { modelHash } from "../external/model-hash.ts";
 import type { ObservedGroup } from "./checker.ts";
 import { NodeCopies } from "./node-copies.ts";
 import type { AdminPort, GroupUnderTest, IncarnationOptions, NodeUnderTest } from "./node-under-test.ts";
@@ -184,7 +185,7 @@ export class WholeNode implements NodeUnderTest {
   #enter(): Promise<ClusterMember | DatastoreMember> {
     const { disk, store, swarm, service } = this.#options;
     if (service !== undefined) {
-      const own = { mayFound: true, memoryBytes: () => 2 ** 30, settings: membershipOf(swarm) };
+      const own = { mayFound: true, hash: modelHash, memoryBytes: () => 2 ** 30, settings: membershipOf(swarm) };
       return this.#control.enterDatastore({ ...service, disk, store, ...own });
     }
     const entering = this.#control.enter(disk, store);

@@ -2,6 +2,7 @@
 import { ControlPlane, type DatastoreEntry, type DatastoreMember } from "@quipu/cluster";
 import type { Clock, PeerLinks, Random } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
+import { modelHash } from "../external/model-hash.ts";
 import { addressOf } from "../cluster/peer-ports.ts";
 
 interface LonePorts extends Pick<DatastoreEntry, "service" | "disk" | "store"> {
@@ -27,5 +28,5 @@ export function enterAlone({ clock, random, onFatal, ...entry }: LonePorts): Pro
     ...{ clock, random, onFatal, log: silentLog, version: "simulated", shards: undefined },
     ...{ node: nothing, onWaiting: nothing, hasLostFiles: () => false },
   });
-  return control.enterDatastore({ ...entry, memoryBytes: () => 2 ** 30, settings });
+  return control.enterDatastore({ ...entry, hash: modelHash, memoryBytes: () => 2 ** 30, settings });
 }

@@ -6,6 +6,7 @@ import type { ClusterNodeOptions, ControlPlane, DatastoreMember } from "@quipu/c
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { type ExternalService, LogRewound, type MarkStore } from "@quipu/log";
+import { modelHash } from "../external/model-hash.ts";
 import { ModelEnsemble } from "../external/model-service.ts";
 import { OperatedCluster } from "./operated-cluster.ts";
 import type { TestHost } from "./test-cluster.ts";
@@ -85,7 +86,7 @@ export class DatastoreCluster extends OperatedCluster {
     const { mayFound, secrets: values } = this;
     const secrets = values && { values };
     if (secrets !== undefined) this.secretsByHost.set(number, secrets);
-    const own = { disk, store, memoryBytes, secrets, mayFound, settings: { checkpointRecords: 8 } };
+    const own = { disk, store, memoryBytes, secrets, hash: modelHash, mayFound, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
     return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage, marks } });
