@@ -266,8 +266,10 @@ function areTogether(keys: readonly string[]): boolean {
 /** Returns the options of a request that goes on when its caller's own limit is reached. */
 export function patientTerms(options: ChangeOptions): ChangeOptions & Limit {
   if (Object.keys(options).length === 0) return patiently;
-  const { signal: _, timeoutMs = 0, ...terms } = options;
-  return { ...terms, ...patiently, ...(timeoutMs > patienceMs && { timeoutMs }) };
+  const terms = { ...options, ...patiently };
+  delete terms.signal;
+  if ((terms.timeoutMs ?? 0) <= patienceMs) delete terms.timeoutMs;
+  return terms;
 }
 
 function readHold(lanes: Lanes, id: string, limit: Limit): Promise<HoldInfo | null> {
