@@ -15,7 +15,7 @@ const file = path.join(temporaryDirectory(), "input");
 const textOf = (bytes) => (bytes === undefined ? undefined : Buffer.from(bytes).toString());
 
 /** Returns the entries of a file, or its problems. */
-async function read(content, format = "csv", isVerbatim = false) {
+async function read(content, format = "csv", isVerbatim) {
   writeFileSync(file, content);
   return await InputFile.with(file, async (input) => {
     const report = new Report();
@@ -82,6 +82,7 @@ test.each([
   ["a,", "2: the value is missing"],
   [",47", "2: the key is missing"],
   ["a ,1", '2: the key "a " is padded'],
+  ["a,NULL", '2: the value "NULL"'],
   ["a,#N/A", '2: the value "#N/A"'],
   ["a,9223372036854775808", "2: the value"],
   ["a,1\nb,1\na,1", "4: a is already on line 2"],
@@ -114,6 +115,35 @@ test.each([
   await expect(read(`Title\nkey,value,${name}\na,1,2\n`)).rejects.toThrow(
     `line 2: the column "${name}" is unknown; call it ${meant}`,
   );
+});
+
+test.each([
+  ["a sorted file", "cap,3\nkey,value\nshirt,12\n", "1: it looks like a row, but the header is on line 2"],
+  ["a comma in a number", "key,value,max\ncap,1,200,\n", "2: it has 4 cells instead of 3"],
+  ["joined files in two orders", "key,value\ncap,3\nvalue,key\n12,shirt\n", "3: this header differs"],
+])("%s is not misread", async (_, text, problem) => {
+  expect(await read(text)).toEqual([expect.stringContaining(problem)]);
+});
+
+test.each([
+  ["'=a", "1"],
+  ["a", "'007"],
+  ["a", "'"],
+  ["a", " 12"],
+  ["a", "1.5"],
+  ["a", ""],
+  ["", "1"],
+  ["a ", "1"],
+  [" ", " "],
+])("key %j and value %j in an export of 1.0.0 need --verbatim", async (key, value) => {
+  const text = `${csvHeader}${key},${value},,,,,,\n`;
+  expect(await read(text)).toEqual([expect.stringContaining("--verbatim")]);
+  expect(await read(text, "csv", true)).toMatchObject([{ key, value }]);
+});
+
+test("a mark without quotes counts under another header, or on request", async () => {
+  expect(await read("key,value\n'=a,'007")).toMatchObject([{ key: "=a", value: "007" }]);
+  expect(await read(`${csvHeader}'=a,'007,,,,,,`, "csv", false)).toMatchObject([{ key: "=a", value: "007" }]);
 });
 
 test("a header that is missing or names a column twice is refused", async () => {

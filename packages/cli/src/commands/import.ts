@@ -25,6 +25,7 @@ export function importCommand(): Command {
     .option("--overwrite", "overwrite values that differ in Quipu")
     .option("--verify", "compare the source with Quipu without changing anything")
     .option("--verbatim", "CSV only: take each cell as it is, even 1,200 (as a string) or a leading apostrophe")
+    .option("--no-verbatim", "CSV only: remove the apostrophes that mark text, also if the file may be from 1.0.0")
     .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())

@@ -21,6 +21,8 @@ export function recountCommand(): Command {
       "delay before the second comparison (default: 5, or 60 to repair from a database)",
       parseSeconds,
     )
+    .option("--verbatim", "CSV only: take each key as it is, even with spaces around it or a leading apostrophe")
+    .option("--no-verbatim", "CSV only: remove the apostrophes that mark text, also if the file may be from 1.0.0")
     .addOption(new Option("--format <FORMAT>", "file format (default: from the file name)").choices(fileFormats))
     .addOption(endpointOption("server address, http://host:port or quipu://host:port"))
     .addOption(outputOption())

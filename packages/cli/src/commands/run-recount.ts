@@ -22,6 +22,7 @@ export interface RecountCommandOptions {
   readonly zeroMissing?: boolean;
   readonly fileIsCurrent?: boolean;
   readonly recheckSeconds?: number;
+  readonly verbatim?: boolean;
   readonly format?: FileFormat;
 }
 
@@ -48,7 +49,7 @@ export async function runRecount(source: string, options: RecountCommandOptions)
     throw new QuipuError("INVALID_CONFIGURATION", text);
   }
   await InputFile.with(source, async (input) => {
-    const truth = await truthOfFile({ input, format }, prefix, fileIsCurrent);
+    const truth = await truthOfFile({ input, format, isVerbatim: options.verbatim }, prefix, fileIsCurrent);
     await compare(truth, options.recheckSeconds ?? recheckSeconds, options);
   });
 }

@@ -7,9 +7,9 @@ import { formulaStart } from "quipudb/http/windows-csv";
 import { integerOf, shownText } from "./entry.ts";
 import { LineProblem } from "./file-record.ts";
 
-/** Matches `1,200`, `50.000`, `007`, `1.2E+11`, `(12)`, `$12`, `EUR 12`, `12 pcs`, a dash for zero, and `#N/A`. */
+/** Matches `1,200`, `50.000`, `007`, `1.2E+11`, `(12)`, `$12`, `EUR 12`, `12 pcs`, a dash for zero, `#N/A` and `NULL`. */
 const formattedNumber =
-  /^(?:[(+\-−\p{Sc}\s]*(?:[A-Z]{3}\s)?[.,]?\d[\d.,'’_\s]*(?:[eE][+-]?\d+|\p{L}{1,3}\.?)?[)%\-\p{Sc}]*|[-–—\p{Sc}\s]+|#[A-Z/0#]+[!?]?)$/u;
+  /^(?:[(+\-−\p{Sc}\s]*(?:[A-Z]{3}\s)?[.,]?\d[\d.,'’_\s]*(?:[eE][+-]?\d+|\p{L}{1,3}\.?)?[)%\-\p{Sc}]*|[-–—\p{Sc}\s]+|#[A-Z/0#]+[!?]?|NULL|NaN|N\/A|\\N)$/u;
 /** No number is written with more characters. The limit keeps the pattern quick. */
 const numberCharactersMax = 64;
 
@@ -28,24 +28,30 @@ function needsMark(text: string, isDoubtful: (text: string) => boolean): boolean
 }
 
 export function nameCell(name: string): string {
-  return quoted(needsMark(name, isDoubtfulName) ? `'${name}` : name);
+  return cellOf(name, isDoubtfulName);
 }
 
 export function valueCell(value: string): string {
-  return isInteger(value) ? value : quoted(needsMark(value, isDoubtfulValue) ? `'${value}` : value);
+  return isInteger(value) ? value : cellOf(value, isDoubtfulValue);
 }
 
-/** Some spreadsheets also split at semicolons and tabs. */
-function quoted(text: string): string {
-  return /[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text;
+/** Some spreadsheets also split at semicolons and tabs. Quotes tell a mark from an apostrophe in an export of 1.0.0. */
+function cellOf(text: string, isDoubtful: (text: string) => boolean): string {
+  if (needsMark(text, isDoubtful)) return quoted(`'${text}`);
+  return /[",;\t\r\n]/.test(text) ? quoted(text) : text;
 }
 
-const asText = "or put an apostrophe before it to keep it as it is";
+export function quoted(text: string): string {
+  return `"${text.replaceAll('"', '""')}"`;
+}
+
+export const orVerbatim = "--verbatim takes all cells as they are";
+const asText = `or put an apostrophe before it to keep it as text (${orVerbatim})`;
 
 /** Reads a key, a field or a member. */
 export function nameIn(cell: string, what: string): string {
   if (cell.startsWith("'") && needsMark(cell, isDoubtfulName)) return cell.slice(1);
-  if (cell === "") throw new LineProblem(`the ${what} is missing`);
+  if (cell === "") throw new LineProblem(`the ${what} is missing (${orVerbatim})`);
   if (!isDoubtfulName(cell)) return cell;
   throw new LineProblem(`the ${what} "${shownText(encodeUtf8(cell))}" is padded; remove the spaces, ${asText}`);
 }
@@ -54,7 +60,7 @@ export function valueIn(cell: string): string {
   const trimmed = cell.trim();
   if (isInteger(trimmed)) return trimmed;
   if (cell.startsWith("'") && needsMark(cell, isDoubtfulValue)) return cell.slice(1);
-  if (trimmed === "") throw new LineProblem("the value is missing");
+  if (trimmed === "") throw new LineProblem(`the value is missing (${orVerbatim})`);
   if (!isDoubtfulValue(cell)) return cell;
   throw new LineProblem(`the value "${trimmed}" is not a plain 64-bit integer; write one such as 1200, ${asText}`);
 }

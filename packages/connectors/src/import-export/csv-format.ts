@@ -1,10 +1,11 @@
 /** Reads and writes CSV (RFC 4180), also as spreadsheets save it. A header names the columns, in any order. */
 import { isUtf8 } from "node:buffer";
 import { QuipuError } from "@quipu/core";
-import { decodeUtf8 } from "@quipu/protocol";
+import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { CsvError, type Options, parse } from "csv-parse";
 import { parse as parseText } from "csv-parse/sync";
-import { nameCell, nameIn, valueCell, valueIn } from "./csv-cells.ts";
+import { nameCell, nameIn, orVerbatim, quoted, valueCell, valueIn } from "./csv-cells.ts";
+import { shownText } from "./entry.ts";
 import { attempt, entryFrom, type FieldName, fieldNames, type FileLine, LineProblem } from "./file-record.ts";
 import { type InputFile, lineBytesMax, lineEnd } from "./input-file.ts";
 import { plainName, refuseNearNames } from "./near-names.ts";
@@ -93,26 +94,28 @@ function checkNames({ line, names }: Header, file: string): void {
 
 /**
  * Reads the rows of a file that is known to be UTF-8. If `isVerbatim`, each cell is taken as it is: no value is doubtful,
- * and no apostrophe is a mark.
+ * and no apostrophe is a mark. If that is undefined, a cell that an export of 1.0.0 would mean differently is doubtful.
  * @throws QuipuError INVALID_CONFIGURATION if the header is missing or doubtful
  */
 export async function* readCsv(
   file: InputFile,
-  isVerbatim: boolean,
+  isVerbatim: boolean | undefined,
 ): AsyncGenerator<readonly FileLine[], void, undefined> {
   const { value: head = Buffer.alloc(0) } = await file.chunks().next();
   const header = findHeader(head, file.name);
   checkNames(header, file.name);
-  const read = rowReader(header.names, isVerbatim);
+  const isExport = head.toString("latin1", 0, csvHeader.length) === csvHeader;
+  const read = rowReader(header, isExport, isVerbatim);
   let line = header.line;
-  let rows: FileLine[] = [];
+  let rows: FileLine[] = rowsInTitle(head, header);
   // Rows are taken here, because a stream drops those that it has buffered when it fails.
-  const onRow = (cells: string[]): undefined => {
-    const isSkipped = cells.every((cell) => cell.trim() === "") || isHeader(cells, header.names);
-    if (!isSkipped) rows.push(attempt(line, () => read(cells)));
+  const onRow = ({ record: cells, raw }: Row): undefined => {
+    const isEmpty = cells.every((cell) => (isExport && cells.length > 1 ? cell : cell.trim()) === "");
+    if (!isEmpty && !isHeader(cells, header.names)) rows.push(attempt(line, () => read({ record: cells, raw })));
     line += 1 + (cells.join().match(lineEnd)?.length ?? 0);
   };
-  const parser = parse({ ...header.options, max_record_size: lineBytesMax, on_record: onRow });
+  // The library's types do not know the records of the option `raw`.
+  const parser = parse({ ...header.options, max_record_size: lineBytesMax, raw: true, on_record: onRow as never });
   // The callbacks report the error.
   parser.on("error", () => undefined);
   let error: Error | null | undefined;
@@ -125,6 +128,24 @@ export async function* readCsv(
   error ??= await new Promise<Error | null | undefined>((resolve) => parser.end(resolve));
   if (error) rows.push({ line, content: quoteProblem(error) });
   yield rows;
+}
+
+/** The cells of a row, and its text. */
+interface Row {
+  readonly record: readonly string[];
+  readonly raw: string;
+}
+
+/** Finds the lines above the header that have a key and a number, as in a file that was sorted with its header. */
+function rowsInTitle(head: Buffer, { line, names, options }: Header): FileLine[] {
+  const lines = head.toString().split(lineEnd, line - 1);
+  const content = new LineProblem(`it looks like a row, but the header is on line ${line}; move or remove it`);
+  return lines.flatMap((text, index) => {
+    const cells = firstRow(Buffer.from(text), options) ?? [];
+    const [key, value] = [cells[names.indexOf("key")] ?? "", cells[names.indexOf("value")] ?? ""];
+    // A label such as "Year:" belongs to the title.
+    return /[^:\s]\s*$/.test(key) && /^-?\d+$/.test(value.trim()) ? [{ line: index + 1, content }] : [];
+  });
 }
 
 /** Files that were joined repeat their header. */
@@ -143,26 +164,51 @@ function quoteProblem(error: Error): LineProblem {
   return new LineProblem(`${why}, so no later line was read`);
 }
 
-function rowReader(names: readonly string[], isVerbatim: boolean): (cells: readonly string[]) => BoundedEntry {
-  // Spreadsheets pad rows with empty cells.
-  const width = names.findLastIndex((name) => name !== "") + 1;
-  return (cells) => {
-    const count = Math.max(Math.min(cells.length, width), cells.findLastIndex((cell) => cell.trim() !== "") + 1);
-    if (count !== width) throw new LineProblem(`it has ${count} cells instead of ${width}`);
+function rowReader(header: Header, isExport: boolean, isVerbatim: boolean | undefined): (row: Row) => BoundedEntry {
+  const { names } = header;
+  return ({ record: cells, raw }) => {
+    checkWidth(cells, header);
     const cell = (name: FieldName): string => cells[names.indexOf(name)] ?? "";
-    const name = (column: FieldName): string => (isVerbatim ? cell(column) : nameIn(cell(column), column));
+    if (!isExport && knownNames.has(plainName(cell("key"))) && plainName(cell("value")) === "key")
+      throw new LineProblem("this header differs from the first one; import the files one at a time");
+    const text = (column: FieldName): string => {
+      if (isVerbatim === true) return cell(column);
+      const meant = column === "value" ? valueIn(cell(column)) : nameIn(cell(column), column);
+      const isChanged = meant !== cell(column);
+      if (isChanged && isExport && isVerbatim === undefined && !raw.includes(quoted(`'${meant}`)))
+        throw doubtOfVersion(column, cell(column));
+      return meant;
+    };
     const isMember = cell("member") !== "";
     if (cell("score") !== "" && !isMember && cell("value") === "")
       throw new LineProblem("it has a score but no member");
     return entryFrom({
-      key: name("key"),
-      value: isVerbatim || isMember ? cell("value") : valueIn(cell("value")),
+      key: text("key"),
+      value: isMember ? cell("value") : text("value"),
       expiresAtMs: cell("expiresAtMs").trim(),
       min: cell("min").trim(),
       max: cell("max").trim(),
-      field: cell("field") === "" ? undefined : name("field"),
-      member: isMember ? name("member") : undefined,
+      field: cell("field") === "" ? undefined : text("field"),
+      member: isMember ? text("member") : undefined,
       score: cell("score").trim().replace(/^'/, ""),
     });
   };
+}
+
+function doubtOfVersion(column: FieldName, cell: string): LineProblem {
+  const choice = `if Quipu 1.0.0 exported this file, ${orVerbatim}; otherwise add --no-verbatim`;
+  return new LineProblem(
+    `the ${column} "${shownText(encodeUtf8(cell))}" would lose an apostrophe or spaces: ${choice}`,
+  );
+}
+
+/** Spreadsheets pad rows with empty cells. But in `cap,1,200,` the extra cell may come from the comma of a number. */
+function checkWidth(cells: readonly string[], { names, options }: Header): void {
+  const width = names.findLastIndex((name) => name !== "") + 1;
+  const hasSplitNumber =
+    cells.length > names.length && options.delimiter === "," && /(?:^|,)-?\d{1,3},\d{3}(?:,|$)/.test(cells.join());
+  if (hasSplitNumber)
+    throw new LineProblem(`it has ${cells.length} cells instead of ${names.length}; write numbers without commas`);
+  const count = Math.max(Math.min(cells.length, width), cells.findLastIndex((cell) => cell.trim() !== "") + 1);
+  if (count !== width) throw new LineProblem(`it has ${count} cells instead of ${width}`);
 }

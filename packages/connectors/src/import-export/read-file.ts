@@ -14,11 +14,11 @@ import type { Report } from "./report.ts";
 export interface RecordFile {
   readonly input: InputFile;
   readonly format: FileFormat;
-  /** True if the cells of a CSV file are taken as they are. */
+  /** True if the cells of a CSV file are taken as they are. False if its apostrophes are marks, even in doubt. */
   readonly isVerbatim?: boolean | undefined;
 }
 
-function linesOf({ input, format, isVerbatim = false }: RecordFile): AsyncIterable<readonly FileLine[]> {
+function linesOf({ input, format, isVerbatim }: RecordFile): AsyncIterable<readonly FileLine[]> {
   return format === "csv" ? readCsv(input, isVerbatim) : readJsonLines(input);
 }
 
