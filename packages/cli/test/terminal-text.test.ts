@@ -1,6 +1,7 @@
 /** A key cannot control the terminal through a result or an error. */
 import { QuipuError } from "@quipu/core";
 import { describeError } from "@quipu/platform/process/exit";
+import { createLog } from "@quipu/platform/process/log";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { printResult } from "../src/commands/output.ts";
 
@@ -17,4 +18,11 @@ test("results and errors show control characters as codes, and JSON keeps its me
   expect(json).toMatch(/^[ -~\n]*$/);
   expect(JSON.parse(json)).toEqual({ key });
   expect(describeError(new QuipuError("INVALID_ARGUMENT", key))).toBe(`quipu: ${shown} [INVALID_ARGUMENT]`);
+});
+
+test("so does the log", () => {
+  const lines = [];
+  createLog("warn", { write: (line) => lines.push(line) }).warn({ key }, "refused");
+  expect(lines).toEqual([expect.stringMatching(/^[ -~]*\n$/)]);
+  expect(JSON.parse(lines[0])).toMatchObject({ key });
 });

@@ -70,6 +70,9 @@ test.each([
   "1.2E+11",
   "$12",
   "12 €",
+  "１２",
+  "n/a",
+  "inf",
 ])("the value %s is neither a number nor a string", async (value) => {
   const text = `Stock\nkey,value\n"a\r\nb",1\nc,"${value}"\n`;
   expect(await read(text)).toEqual([expect.stringContaining(`5: the value "${value}" is not a plain 64-bit integer`)]);
@@ -120,6 +123,7 @@ test.each([
 test.each([
   ["a sorted file", "cap,3\nkey,value\nshirt,12\n", "1: it looks like a row, but the header is on line 2"],
   ["a comma in a number", "key,value,max\ncap,1,200,\n", "2: it has 4 cells instead of 3"],
+  ["text with a bound", "key,value,min\ncap,about 12,0\n", '2: the value "about 12" has bounds'],
   ["joined files in two orders", "key,value\ncap,3\nvalue,key\n12,shirt\n", "3: this header differs"],
 ])("%s is not misread", async (_, text, problem) => {
   expect(await read(text)).toEqual([expect.stringContaining(problem)]);

@@ -7,18 +7,21 @@ import { formulaStart } from "quipudb/http/windows-csv";
 import { integerOf, shownText } from "./entry.ts";
 import { LineProblem } from "./file-record.ts";
 
-/** Matches `1,200`, `50.000`, `007`, `1.2E+11`, `(12)`, `$12`, `EUR 12`, `12 pcs`, a dash for zero, `#N/A` and `NULL`. */
+/** Matches `1,200`, `50.000`, `007`, `1.2E+11`, `(12)`, `$12`, `EUR 12`, `12 pcs`, a dash for zero, and `#N/A`. */
 const formattedNumber =
-  /^(?:[(+\-−\p{Sc}\s]*(?:[A-Z]{3}\s)?[.,]?\d[\d.,'’_\s]*(?:[eE][+-]?\d+|\p{L}{1,3}\.?)?[)%\-\p{Sc}]*|[-–—\p{Sc}\s]+|#[A-Z/0#]+[!?]?|NULL|NaN|N\/A|\\N)$/u;
+  /^(?:[(+\-−\p{Sc}\s]*(?:[A-Z]{3}\s)?[.,]?\p{Nd}[\p{Nd}.,'’_\s]*(?:[eE][+-]?\d+|\p{L}{1,3}\.?)?[)%\-\p{Sc}]*|[-–—\p{Sc}\s]+|#[A-Z/0#]+[!?]?)$/u;
+/** Matches what databases and data frames write for a number that they lack. */
+const missingNumber = /^(?:null|nan|n\/a|\\N|-?inf(?:inity)?)$/i;
 /** No number is written with more characters. The limit keeps the pattern quick. */
 const numberCharactersMax = 64;
 
-const isInteger = (text: string): boolean => integerOf(encodeUtf8(text)) !== undefined;
+export const isInteger = (text: string): boolean => integerOf(encodeUtf8(text)) !== undefined;
 const isDoubtfulName = (text: string): boolean => text === "" || text !== text.trim();
 
 function isDoubtfulValue(text: string): boolean {
   const trimmed = text.trim();
-  return trimmed === "" || (trimmed.length <= numberCharactersMax && formattedNumber.test(trimmed));
+  if (trimmed.length > numberCharactersMax) return false;
+  return trimmed === "" || formattedNumber.test(trimmed) || missingNumber.test(trimmed);
 }
 
 /** True if the text needs a mark. Apostrophes before such a text need one too, so that it can always be removed. */

@@ -4,7 +4,7 @@ import { QuipuError } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { CsvError, type Options, parse } from "csv-parse";
 import { parse as parseText } from "csv-parse/sync";
-import { nameCell, nameIn, orVerbatim, quoted, valueCell, valueIn } from "./csv-cells.ts";
+import { isInteger, nameCell, nameIn, orVerbatim, quoted, valueCell, valueIn } from "./csv-cells.ts";
 import { shownText } from "./entry.ts";
 import { attempt, entryFrom, type FieldName, fieldNames, type FileLine, LineProblem } from "./file-record.ts";
 import { type InputFile, lineBytesMax, lineEnd } from "./input-file.ts";
@@ -182,9 +182,12 @@ function rowReader(header: Header, isExport: boolean, isVerbatim: boolean | unde
     const isMember = cell("member") !== "";
     if (cell("score") !== "" && !isMember && cell("value") === "")
       throw new LineProblem("it has a score but no member");
+    const value = isMember ? cell("value") : text("value");
+    if (!isExport && !isMember && /\d/.test(cell("min") + cell("max")) && !isInteger(value))
+      throw new LineProblem(`the value "${shownText(encodeUtf8(value))}" has bounds, but is not a 64-bit integer`);
     return entryFrom({
       key: text("key"),
-      value: isMember ? cell("value") : text("value"),
+      value,
       expiresAtMs: cell("expiresAtMs").trim(),
       min: cell("min").trim(),
       max: cell("max").trim(),

@@ -1,6 +1,7 @@
 /** The server's log: JSON lines on standard error (pino). Standard output is for results. */
 import type { Logger } from "@quipu/core";
 import { pino } from "pino";
+import { inertText } from "../terminal/inert-text.ts";
 import { type LineOutput, standardLines } from "./line-output.ts";
 
 export const logLevels = ["fatal", "error", "warn", "info", "debug", "trace", "silent"] as const;
@@ -19,7 +20,7 @@ export interface Log extends Logger {
  * asynchronous one loses the last lines of a process.
  */
 export function createLog(level: LogLevel, output: LineOutput = standardLines(2)): Log {
-  const logger = pino({ level, base: null }, { write: (line: string) => output.write(line) });
+  const logger = pino({ level, base: null }, { write: (line: string) => output.write(inertText(line)) });
   // Report lost lines at a level that is always shown, so that a gap in the log is never silent.
   const warningLevel = level === "fatal" || level === "error" ? level : "warn";
   output.onRecovered = (lost) =>
