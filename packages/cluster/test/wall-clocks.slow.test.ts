@@ -121,6 +121,14 @@ describe("in a running cluster, for an hour", () => {
     expect(Math.abs(clocks.aheadMs)).toBeLessThan(secondMs);
   });
 
+  test("one of three nodes shares its wrong clock with the datastore: log time stays correct", () => {
+    const clocks = new Clocks(3);
+    clocks.wrongMs[0] = 2 * dayMs;
+    clocks.datastoreWrongMs = 2 * dayMs;
+    clocks.run(hourMs);
+    expect(Math.abs(clocks.aheadMs)).toBeLessThan(secondMs);
+  });
+
   test("the clocks of many learners are ahead: log time follows the voters and stays correct", () => {
     const clocks = new Clocks(5, { learners: 3 });
     clocks.wrongMs.fill(2 * dayMs, 2);

@@ -1,6 +1,7 @@
 /** Rules and periods that were set with older time zone data get the newer offsets, from their next window on. */
+import { QuipuError } from "@quipu/core";
 import { changeRules, readNow, submit } from "@quipu/shard";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { TestTime } from "../src/embedded/test-time.ts";
 import { renewZones } from "../src/rules/renew-zones.ts";
@@ -58,4 +59,12 @@ test("a node with older zone data changes nothing", async () => {
   await renew("2027a");
   await advance(17 * hourMs);
   expect(await ends(1)).toEqual(["06T16:00"]);
+});
+
+test("a standby leaves the work to its primary", async () => {
+  const { replica, renew } = await openShop();
+  const refusal = new QuipuError("READ_ONLY", "this cluster follows another");
+  const submitted = vi.spyOn(replica, "submit").mockImplementation((caller, tag) => caller.fail(tag, refusal));
+  await expect(renew("2027a")).resolves.toBeUndefined();
+  expect(submitted).toHaveBeenCalledOnce();
 });

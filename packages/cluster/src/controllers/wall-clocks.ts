@@ -95,13 +95,15 @@ export class WallClocks implements VotersClocks {
 
   agreeOn(ownOffsetMs: number): boolean {
     const { member } = this.#options.hub;
+    const agrees = (shownMs: number): boolean => Math.abs(shownMs - ownOffsetMs) <= clocksAgreeMsMax;
+    const shown = this.#voters.flatMap((voter) =>
+      voter === member ? ownOffsetMs : (this.#heard.get(voter)?.offsetMs ?? []),
+    );
+    const agreeing = shown.filter(agrees).length;
+    // The datastore may run on our machine, and so have the same wrong clock.
+    if (shown.length - agreeing > this.#voters.length / 2) return false;
     // After the loss of all nodes, most voters are dead, and only the datastore can tell how long that has lasted.
-    if (Math.abs((this.#options.datastoreOffsetMs?.() ?? Infinity) - ownOffsetMs) <= clocksAgreeMsMax) return true;
-    const agreeing = this.#voters.filter((voter) => {
-      const shownMs = voter === member ? ownOffsetMs : this.#heard.get(voter)?.offsetMs;
-      return shownMs !== undefined && Math.abs(shownMs - ownOffsetMs) <= clocksAgreeMsMax;
-    });
-    return agreeing.length > Math.max(1, this.#voters.length / 2);
+    return agrees(this.#options.datastoreOffsetMs?.() ?? Infinity) || agreeing > Math.max(1, this.#voters.length / 2);
   }
 
   #broadcast(): void {

@@ -4,7 +4,7 @@
  * with older data changes nothing. It is harmless if several nodes act.
  */
 import { SystemEntry } from "@quipu/cluster";
-import { sleep } from "@quipu/core";
+import { QuipuError, sleep } from "@quipu/core";
 import { changeRules, machinesOf, presentMsOf, type RulesPort, submit } from "@quipu/shard";
 import {
   type CounterMachine,
@@ -32,6 +32,15 @@ const newestData = new SystemEntry("zone data", z.object({ version: z.string() }
 
 /** Makes one pass. `version` names this node's zone data, such as 2026b. */
 export async function renewZones(port: RulesPort, version: string, isStopped: () => boolean): Promise<void> {
+  try {
+    await renewAll(port, version, isStopped);
+  } catch (error) {
+    // A standby gets the offsets from its primary.
+    if (!(error instanceof QuipuError && error.code === "READ_ONLY")) throw error;
+  }
+}
+
+async function renewAll(port: RulesPort, version: string, isStopped: () => boolean): Promise<void> {
   const machines = machinesOf(port.replica);
   const windows = (machines[0]?.rules.list.rules ?? []).flatMap(({ window }) => window ?? []);
   // Without a rule that has windows, periods have no effect.
