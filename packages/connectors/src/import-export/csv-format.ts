@@ -101,7 +101,8 @@ export async function* readCsv(
   file: InputFile,
   isVerbatim: boolean | undefined,
 ): AsyncGenerator<readonly FileLine[], void, undefined> {
-  const { value: head = Buffer.alloc(0) } = await file.chunks().next();
+  const first = await file.chunks().next();
+  const head = first.done === true ? Buffer.alloc(0) : first.value;
   const header = findHeader(head, file.name);
   checkNames(header, file.name);
   const isExport = head.toString("latin1", 0, csvHeader.length) === csvHeader;

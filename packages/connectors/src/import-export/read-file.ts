@@ -1,5 +1,7 @@
 /** Reads the records of a CSV or JSON lines file, and checks all of them before any is used. */
 import { hash } from "node:crypto";
+import { Readable } from "node:stream";
+import { finished } from "node:stream/promises";
 import { QuipuError } from "@quipu/core";
 import { readCsv } from "./csv-format.ts";
 import { nameText, shownName } from "./entry.ts";
@@ -28,7 +30,7 @@ function linesOf({ input, format, isVerbatim }: RecordFile): AsyncIterable<reado
  */
 export async function checkFile(file: RecordFile, report: Report): Promise<void> {
   // The CSV parser would replace invalid bytes.
-  if (file.format === "csv") for await (const _ of file.input.lines());
+  if (file.format === "csv") await finished(Readable.from(file.input.lines()).resume());
   // Names would not fit into memory, so only their hashes are kept.
   let hashes = new Float64Array(1024);
   let count = 0;
