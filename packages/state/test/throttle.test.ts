@@ -132,6 +132,15 @@ test("a bucket under bounds stays an integer", () => {
   expect(bench.get("user")).toBe("1142857142");
 });
 
+test.each([450e6, 7e9, 1e12 + 1])("a bucket under bounds also refills %d tokens a minute", (count) => {
+  const bench = new Bench();
+  bench.run(bound("user", 0, 2n ** 62n));
+  const rate = { maxBurst: 10 * count - 1, count, periodSeconds: 60 };
+  expect(numbers(bench.run(take(10 * count, rate)))).toEqual([0, 10 * count, 0, -1, 600]);
+  bench.tick(9 * 60_000);
+  expect(numbers(bench.run(take(0, rate)))).toEqual([0, 10 * count, 9 * count, -1, 60]);
+});
+
 test.each([
   ["all", 3, null],
   ["each", 3, "1"],

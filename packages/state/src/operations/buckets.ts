@@ -73,7 +73,7 @@ export function isThrottleRate(rate: ThrottleRate, featureLevel: number = versio
   return bucketOf(rate, featureLevel >= version2Level) !== undefined;
 }
 
-/** True if the key can take a text. One with bounds must stay an integer. */
+/** True if the key can take a text. One with bounds must stay an integer, and forgets less than a nanosecond in each call. */
 function mayHaveFraction({ counters }: State, { database, key }: KeyName): boolean {
   const { minimum, maximum } = counters.rules.find(database, key);
   return minimum === null && maximum === null;
@@ -95,17 +95,18 @@ export const throttle: WriteKind<Throttle> = {
   },
   apply(state, operation) {
     const knowsFractions = state.featureLevel >= version2Level;
-    const bucket = bucketOf(operation, knowsFractions && mayHaveFraction(state, operation));
+    const bucket = bucketOf(operation, knowsFractions);
     if (bucket === undefined) return failure("INVALID_ARGUMENT");
+    const hasFraction = bucket.ticksPerNs > 1n && mayHaveFraction(state, operation);
     const nowNs = BigInt(state.logTimeMs) * millisecondNs;
     let expiresAtMs = 0;
     const stepFrom = (current: Int64 | Uint8Array): Step => {
       const owedTicks =
-        typeof current === "object" && !knowsFractions ? undefined : ticksToFill(current, bucket, nowNs);
+        typeof current === "object" && !knowsFractions ? undefined : ticksToFill(current, bucket, hasFraction, nowNs);
       if (owedTicks === undefined) return stay(failure("NOT_AN_INTEGER"));
       const { nextTicks, outcome } = take(bucket, owedTicks, BigInt(operation.quantity));
       if (nextTicks === owedTicks) return stay(outcome);
-      const next = storedTime(nowNs * bucket.ticksPerNs + nextTicks, bucket);
+      const next = storedTime(nowNs * bucket.ticksPerNs + nextTicks, bucket, hasFraction);
       expiresAtMs = state.logTimeMs + Number(roundedUp(nextTicks, millisecondNs * bucket.ticksPerNs));
       return next === undefined ? stay(failure("OVERFLOW")) : { next, outcome };
     };
@@ -120,12 +121,17 @@ export const throttle: WriteKind<Throttle> = {
 };
 
 /** Returns the time until a stored bucket is full, or undefined if the value is no bucket. */
-function ticksToFill(stored: Int64 | Uint8Array, bucket: Bucket, nowNs: bigint): bigint | undefined {
+function ticksToFill(
+  stored: Int64 | Uint8Array,
+  bucket: Bucket,
+  hasFraction: boolean,
+  nowNs: bigint,
+): bigint | undefined {
   const { ticksPerNs, intervalTicks } = bucket;
   if (typeof stored !== "object") {
-    // Version 1.0 has rounded the time of a token down. The bucket keeps the number of tokens that it lacks.
+    // An integer in place of a fraction is of version 1.0, which rounded the time of a token down. It keeps its tokens.
     const [owedNs, intervalNs] = [later(BigInt(stored) - nowNs, 0n), intervalTicks / ticksPerNs];
-    return intervalNs === 0n ? owedNs * ticksPerNs : (owedNs * intervalTicks) / intervalNs;
+    return !hasFraction || intervalNs === 0n ? owedNs * ticksPerNs : (owedNs * intervalTicks) / intervalNs;
   }
   const parts = stored.length > fractionBytesMax ? null : fractionText.exec(stringOfBytes(stored));
   if (parts === null) return undefined;
@@ -134,9 +140,9 @@ function ticksToFill(stored: Int64 | Uint8Array, bucket: Bucket, nowNs: bigint):
 }
 
 /** Returns the value for a time, or undefined if it is too late. */
-function storedTime(ticks: bigint, { ticksPerNs }: Bucket): Int64 | Uint8Array | undefined {
+function storedTime(ticks: bigint, { ticksPerNs }: Bucket, hasFraction: boolean): Int64 | Uint8Array | undefined {
   const ns = int64FromBigInt(ticks / ticksPerNs);
-  if (ns === undefined || ticksPerNs === 1n) return ns;
+  if (ns === undefined || !hasFraction) return ns;
   // The text keeps its length, so that a user at its limit of bytes can still use the bucket.
   const numerator = String(ticks % ticksPerNs).padStart(String(ticksPerNs).length, "0");
   return textOutcome(`${ns}+${numerator}/${ticksPerNs}`).value;

@@ -26,8 +26,8 @@ export function throttle(
   const { minimum, maximum } = state.boundsOf(database, name);
   const periodNs = period * 10n ** 9n;
   // Times are fractions of nanoseconds with this denominator.
-  const isExact = state.isVersion2 && minimum === undefined && maximum === undefined;
-  const parts = isExact && periodNs % count !== 0n ? count : 1n;
+  const parts = state.isVersion2 && periodNs % count !== 0n ? count : 1n;
+  const isText = parts > 1n && minimum === undefined && maximum === undefined;
   const price = (periodNs * parts) / count;
   const credit = price * (burst + 1n);
   if (price === 0n || credit > centuryNs * parts || !fits(burst + 1n)) return error("INVALID_ARGUMENT");
@@ -40,7 +40,8 @@ export function throttle(
     const [ns, above, below] = (/^(\d+)\+(\d+)\/(\d+)$/.exec(present)?.slice(1) ?? []).map(BigInt);
     if (ns === undefined || above === undefined || below === undefined) return error("NOT_AN_INTEGER");
     debt = (ns - nowNs) * parts + (above * parts + below - 1n) / below;
-  } else debt = periodNs < count ? (present - nowNs) * parts : ((present - nowNs) * price) / (periodNs / count);
+  } else
+    debt = !isText || periodNs < count ? (present - nowNs) * parts : ((present - nowNs) * price) / (periodNs / count);
   if (debt < 0n) debt = 0n;
   const cost = price * BigInt(operation.quantity);
   const next = debt + cost < 0n ? 0n : debt + cost;
@@ -53,8 +54,7 @@ export function throttle(
 
   const fullNs = nowNs + next / parts;
   if (!fits(fullNs)) return error("OVERFLOW");
-  const value =
-    parts === 1n ? fullNs : `${fullNs}+${String(next % parts).padStart(String(parts).length, "0")}/${parts}`;
+  const value = isText ? `${fullNs}+${String(next % parts).padStart(String(parts).length, "0")}/${parts}` : fullNs;
   const refused = state.refusal(database, name, value);
   if (refused !== undefined) return refusedValue(state, refused, database, name, value);
   const ms = state.logTimeMs + Number((next + parts * 1_000_000n - 1n) / (parts * 1_000_000n));
