@@ -14,6 +14,7 @@ import { notedKeysMax } from "../src/operations/databases.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import type { Command } from "../src/record/command.ts";
 import { modelScripts } from "../src/testing/model-scripts.ts";
+import { scriptOf } from "../src/testing/scripts.ts";
 import { bytesOf, keyNames, tameCommand, tameOnce, tameSession, textOf } from "./support/arbitraries.ts";
 import { buildRecord, Feed, refusalRetentionMs, runs, schedule } from "./support/harness.ts";
 import { grant, growth, hold, partOf, settleWith, windowRule } from "./support/hold-commands.ts";
@@ -236,6 +237,26 @@ test("a late copy of a batch that the client gave up is not applied, though the 
     history.apply(position, record);
   }
   expect(history.value).toBe(1);
+});
+
+test("a batch that an operation in another slot has interrupted changes the key when it goes on", () => {
+  const limits = { requestStepsMax: 10_000 };
+  const feed = new Feed(new CounterMachine(limits));
+  // The history of "a" leaves the value of "b" out, so there this script costs nothing.
+  const costly = {
+    type: "runScript",
+    ...scriptOf("for i = 1, redis.call('GET', KEYS[1]) or 0 do end", ["b"]),
+  } as const;
+  const session = { type: "session", session: bytesOf("app"), expiresAtMs: 9_000, number: 1, lowestOpen: 1 } as const;
+  const batch = { ...session, operations: [costly, costly, steps.add("a", 1)] };
+  const log = [add("b", 6_000), batch, steps.set("a", "5"), batch].map((command) => logged(feed, [command], 10));
+  const name = { database: 0, key: bytesOf("a") };
+  const histories = [false, true].map(
+    (isWhole) => new KeyHistory(new CounterMachine(limits), { name, isWhole, take: () => undefined }),
+  );
+  for (const history of histories) for (const { position, record } of log) history.apply(position, record);
+  expect(feed.machine.read({ type: "get", ...name })).toEqual({ type: "integer", value: 6 });
+  expect(histories.find(({ isTied }) => !isTied)?.value).toBe(6);
 });
 
 test("a transaction that watches an absent key needs the whole shard, because removals in other slots give it its version", () => {

@@ -16,6 +16,7 @@ import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-lay
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
 import { holdOpen, holdSettled, type HoldState, type PastWindow } from "@quipu/tables/holds/hold";
+import { itemsOf, numberOf } from "../common/outcome-parts.ts";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -231,7 +232,9 @@ export class KeyHistory {
     if (this.#hasPrepared && !this.#options.isWhole && needsOf(command).everything) this.#isTied = true;
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
-    if (machine.applyNext() === commandWaits) this.#noteWaiting(command);
+    const waits = machine.applyNext() === commandWaits;
+    if (!waits && !this.#options.isWhole && mayStopElsewhere(this.#slot, command, machine)) this.#isTied = true;
+    if (waits) this.#noteWaiting(command);
     else if (command.type === "prepare" || command.type === "amend") this.#notePrepared(this.#causeOf(command));
     else if (command.type === "finish") {
       // An aborted transaction changes nothing, but the keys that it reserved may expire at this point.
@@ -599,6 +602,17 @@ function relationTo(slot: number, command: Command): Relation {
       const relation = relationOfAll(slot, operations, [...watches, ...conditions]);
       return relation === "none" ? "concerns" : relation;
   }
+}
+
+/**
+ * True if the command just applied is a batch that is unfinished or repeated. Its operations in other slots have other
+ * costs here, so it may have run out of steps at another one on the replicas.
+ */
+function mayStopElsewhere(slot: number, command: Command, machine: CounterMachine): boolean {
+  if (command.type !== "session") return false;
+  const { outcome } = machine;
+  const isContinued = outcome.type === "error" ? outcome.code === "INDOUBT" : numberOf(itemsOf(outcome)[1]) === 1;
+  return isContinued && command.operations.some((each) => each.type !== "add" && relationTo(slot, each) === "none");
 }
 
 function strongest(relations: readonly Relation[]): Relation {
