@@ -33,7 +33,11 @@ test("a clock that is more than 35 days ahead expires nothing until it is confir
   const keysAfter = async (days, options = {}) => {
     aheadDays = days;
     const quipu = await open({ data, ...options });
-    return await quipu.getMany(["week", "year"]).finally(() => quipu.close());
+    try {
+      return await quipu.getMany(["week", "year"]);
+    } finally {
+      await quipu.close();
+    }
   };
   const first = await open({ data });
   await first.counter("week").set(1n, { expiresAtMs: Date.now() + 7 * 86_400_000 });

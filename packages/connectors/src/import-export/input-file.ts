@@ -1,6 +1,6 @@
 /** A file of any size that is read several times: first to check all of it, and then to use it. */
-import { createReadStream, statSync } from "node:fs";
-import { type FileHandle, mkdtemp, open, rm } from "node:fs/promises";
+import { createReadStream, rmSync, statSync } from "node:fs";
+import { type FileHandle, mkdtemp, open } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
@@ -90,7 +90,9 @@ export const lineEnd: RegExp = /\r\n?|\n/g;
 async function openSeekable(file: string): Promise<FileHandle> {
   if (file !== "-" && statSync(file).isFile()) return await open(file);
   const directory = await mkdtemp(path.join(tmpdir(), "quipu-input-"));
-  const copy = await open(path.join(directory, "copy"), "w+", 0o600).finally(() => rm(directory, { recursive: true }));
+  const copy = await open(path.join(directory, "copy"), "w+", 0o600).finally(() =>
+    rmSync(directory, { recursive: true }),
+  );
   for await (const chunk of file === "-" ? process.stdin : createReadStream(file))
     await copy.appendFile(chunk as Buffer);
   return copy;
