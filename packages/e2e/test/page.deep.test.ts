@@ -2,8 +2,9 @@
  * The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site
  * that tries to change something.
  */
+import { once } from "node:events";
 import { createServer } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect, createServer as createTcpServer } from "node:net";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
@@ -518,6 +519,68 @@ test("credit goes to the counter that was chosen, once, whatever happens to the 
   await notice.getByRole("button", { name: "Dismiss" }).click();
   await notice.waitFor({ state: "detached" });
   expect(await admin("MGET", "agents:{a}", "credit:{a}")).toEqual(["3", "1000"]);
+});
+
+/** Passes connections on to a port. It closes the connection instead of replying to the first try of each change. */
+async function losingProxy(port: number): Promise<number> {
+  const tried = new Set<string>();
+  const proxy = createTcpServer((browserSide) => {
+    const nodeSide = connect(port, "127.0.0.1");
+    let isLost = false;
+    browserSide.on("data", (bytes) => {
+      const [change] = /^POST \S+/.exec(String(bytes)) ?? [];
+      if (change !== undefined && !tried.has(change)) isLost = Boolean(tried.add(change));
+      nodeSide.write(bytes);
+    });
+    nodeSide.on("data", (bytes) => (isLost ? browserSide.destroy() : browserSide.write(bytes)));
+    browserSide.on("error", () => {}).on("close", () => nodeSide.destroy());
+    nodeSide.on("error", () => {}).on("close", () => browserSide.destroy());
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  afterTest(() => void proxy.close());
+  return (proxy.address() as AddressInfo).port;
+}
+
+test("a change that the browser resends by itself reports what it did", async () => {
+  const server = await openSecured();
+  const admin = await server.client(adminSecret);
+  await admin("Q.GRANT", "credit:{a}", "first", "5");
+  await admin("Q.HOLD", "job", "600000", "ADD", "credit:{a}", "-1");
+  const page = await visit(`http://127.0.0.1:${await losingProxy(server.httpPort)}/#/customer/{a}`);
+  await page.getByLabel("Token").fill(adminSecret);
+  await page.keyboard.press("Enter");
+  const results: string[] = [];
+  for (const name of ["Grant credit", "Release job", "Revoke first"]) {
+    await page.getByRole("button", { name }).click();
+    if (name === "Grant credit") await page.getByLabel("Amount").fill("500");
+    await page.locator("dialog [type=submit]").click();
+    results.push(await page.locator("dialog :is([role=status], [role=alert])").innerText());
+    await page.keyboard.press("Escape");
+    await page.locator("dialog").waitFor({ state: "detached" });
+  }
+  expect(results).toEqual([
+    "Granted 500. The balance is 505.",
+    "Released the amount held on one counter.",
+    "Revoked 5. The balance is 500.",
+  ]);
+});
+
+test("a grant whose outcome is open can be repeated from another counter of the customer", async () => {
+  const commands = ["Q.GRANT credit:{a} first 5", "Q.GRANT bonus:{a} first 5"];
+  const { admin, page, dialog, button, open } = await signedIn(commands, "counter/credit:{a}");
+  await page.route(/:grant/, (route) => route.fetch().then(() => route.abort()), { times: 1 });
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  await dialog.getByLabel("Amount").fill("500");
+  await button("Grant 500").click();
+  await dialog.getByText("may or may not have been applied").waitFor();
+  await closeDialog(page);
+  await open("counter/bonus:{a}");
+  await page.getByRole("heading", { name: "bonus:{a}" }).waitFor();
+  await page.getByRole("button", { name: "Grant credit" }).click();
+  expect(await dialog.innerText()).toContain("Q.GRANT 'credit:{a}'");
+  await button("Grant 500").click();
+  await dialog.getByRole("status").getByText("probably by the earlier attempt").waitFor();
+  expect(await admin("MGET", "credit:{a}", "bonus:{a}")).toEqual(["505", "5"]);
 });
 
 test("a user with the keys of one customer sees it, its holds, and that there may be more", async () => {

@@ -7,7 +7,7 @@ import { clusterEngines } from "./engines.ts";
 import { quipuCommand, reachable, redisCommand } from "./format.ts";
 import type { NodeRow, OpenHold, Overview } from "./overview.ts";
 import { Name } from "./parts.tsx";
-import { ask, hasToken, RequestFailed } from "./server.ts";
+import { ask, hasToken, postOnce, RequestFailed } from "./server.ts";
 
 /** Returns a function that formats a `redis-cli` command line for the node that serves this page. */
 export function commandOf(
@@ -44,7 +44,7 @@ function ReleaseDialog({
 }: ReleaseHoldProps): JSX.Element {
   const release = async (): Promise<string> => {
     const path = `/v1/holds/${encodeURIComponent(id)}:release?database=${database}`;
-    const { counters } = await ask<{ readonly counters: number }>("POST", path);
+    const { counters } = await postOnce<{ readonly counters: number }>(path);
     if (counters === 0) return "The hold had already ended, so this request released nothing.";
     return counters === 1
       ? "Released the amount held on one counter."

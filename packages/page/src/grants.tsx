@@ -10,7 +10,7 @@ import type { Overview, UserSection } from "./overview.ts";
 import { Amount, Name, Section, Table } from "./parts.tsx";
 import { mayChange, noneText } from "./rights.tsx";
 import { isOpen, sentChanges, useSentChanges } from "./sent-changes.ts";
-import { ask } from "./server.ts";
+import { postOnce, randomHex } from "./server.ts";
 import { hashTagOf } from "./summary.ts";
 import { trimmed } from "./visible-text.ts";
 
@@ -124,12 +124,6 @@ function GrantCells({ grant }: { readonly grant: Grant }): JSX.Element {
 const pathOf = (database: number, key: string, verb: string): string =>
   `/v1/counters/${encodeURIComponent(key)}:${verb}?database=${database}`;
 
-/** `crypto.randomUUID` is missing on pages that came without TLS. */
-function newGrantId(): string {
-  const random = Array.from(crypto.getRandomValues(new Uint8Array(5)), (byte) => byte.toString(16).padStart(2, "0"));
-  return `support-${random.join("")}`;
-}
-
 /** The counters that a dialog proposes. With a tag, the user may also type another key that has it. */
 interface Choice {
   readonly keys: readonly string[];
@@ -208,16 +202,19 @@ function missingOf(choice: Choice, key: string, id: string): string | undefined 
   return id === "" ? "To continue, enter the ID." : undefined;
 }
 
-function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice): JSX.Element {
-  const [first = ""] = choice.keys;
-  const actionId = `grant ${database} ${hashTagOf(choice.tag ?? first) ?? first}`;
+function GrantDialog({ database, overview, onDone, ...offered }: Context & Choice): JSX.Element {
+  const [first = ""] = offered.keys;
+  const actionId = `grant ${database} ${hashTagOf(offered.tag ?? first) ?? first}`;
   useSentChanges();
   const sent = sentChanges.get(actionId);
+  // That grant may be for another counter of the same customer.
+  const sentKey = sent?.form?.["key"];
+  const choice = sentKey === undefined || isChoice(offered, sentKey) ? offered : { ...offered, keys: [sentKey] };
   // While the outcome of a grant is open, the form keeps its id, so another attempt cannot grant twice.
   const [form, bind] = useForm(() => ({
     key: choice.proposed ?? "",
     amount: "",
-    id: newGrantId(),
+    id: `support-${randomHex(5)}`,
     expires: "",
     ...sent?.form,
   }));
@@ -228,7 +225,7 @@ function GrantDialog({ database, overview, onDone, ...choice }: Context & Choice
   const words = ["Q.GRANT", key, id, amount, ...(expiresAtMs === undefined ? [] : ["EXPIRES", expiresAtMs])];
   const run = async (): Promise<string> => {
     type Granted = { readonly isNew: boolean; readonly value: string };
-    const { isNew, value } = await ask<Granted>("POST", pathOf(database, key, "grant"), { id, amount, expiresAtMs });
+    const { isNew, value } = await postOnce<Granted>(pathOf(database, key, "grant"), { id, amount, expiresAtMs });
     const by = isOpen(sent) ? ", probably by the earlier attempt" : "";
     const what = isNew ? `Granted ${integer(amount)}.` : `The ID ${id} was already used${by}, so nothing was added.`;
     return `${what} The balance is ${integer(value)}.`;
@@ -287,7 +284,7 @@ function RevokeDialog(props: Context & Choice & { readonly grant?: Grant }): JSX
   const [key, id] = grant === undefined ? [keyIn(choice, form.key), trimmed(form.id)] : [form.key, grant.id];
   const [chargeback, setChargeback] = useState(false);
   const run = async (): Promise<string> => {
-    const done = await ask<Revoked>("POST", pathOf(database, key, "revoke"), { id, chargeback });
+    const done = await postOnce<Revoked>(pathOf(database, key, "revoke"), { id, chargeback });
     return revokedText(id, done);
   };
   const missing = missingOf(choice, key, id);

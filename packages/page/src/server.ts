@@ -45,7 +45,13 @@ export function isPassing(error: unknown): boolean {
 }
 
 /** Sends a request. Rejects with RequestFailed, or a TypeError if the node cannot be reached. */
-export async function request(method: string, path: string, body?: unknown, signal?: AbortSignal): Promise<Response> {
+export async function request(
+  method: string,
+  path: string,
+  body?: unknown,
+  signal?: AbortSignal,
+  headers?: Readonly<Record<string, string>>,
+): Promise<Response> {
   const token = sessionStorage.getItem(tokenName);
   // Browsers cannot send other characters in a header, and no token has them.
   if (token !== null && !/^[\x21-\x7e]+$/.test(token)) {
@@ -54,6 +60,7 @@ export async function request(method: string, path: string, body?: unknown, sign
   const response = await fetch(path, {
     method,
     headers: {
+      ...headers,
       ...(token === null ? {} : { authorization: `Bearer ${token}` }),
       ...(body === undefined ? {} : { "content-type": "application/json" }),
     },
@@ -73,9 +80,28 @@ export async function request(method: string, path: string, body?: unknown, sign
 /** The timeout of a request. It is longer than the slowest one, which reads a history for up to a minute. */
 const answerMsMax = 90_000;
 
-export async function ask<Reply>(method: string, path: string, body?: unknown): Promise<Reply> {
+export async function ask<Reply>(
+  method: string,
+  path: string,
+  body?: unknown,
+  headers?: Readonly<Record<string, string>>,
+): Promise<Reply> {
   const signal = eitherOf(session.signal, AbortSignal.timeout(answerMsMax));
-  return (await (await request(method, path, body, signal)).json()) as Reply;
+  return (await (await request(method, path, body, signal, headers)).json()) as Reply;
+}
+
+/**
+ * Posts a change with an idempotency key. A browser silently resends a request whose connection closes before the reply,
+ * and without the key, the page would report that nothing was done.
+ */
+export function postOnce<Reply>(path: string, body?: unknown): Promise<Reply> {
+  return ask<Reply>("POST", path, body, { "idempotency-key": `dashboard-${randomHex(16)}` });
+}
+
+/** `crypto.randomUUID` is missing on pages that came without TLS. */
+export function randomHex(bytes: number): string {
+  const random = crypto.getRandomValues(new Uint8Array(bytes));
+  return Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
 /** Firefox has `AbortSignal.any` only from version 124. */
