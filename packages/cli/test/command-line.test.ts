@@ -43,6 +43,12 @@ describe("usage", () => {
     ["a public bind", ["start", "--data", "x", "--bind", "0.0.0.0"], /QUIPU_ADMIN_SECRET[\s\S]*PUBLIC_BIND_REFUSED/],
     ["a missing file", ["rules", "apply", "no-such-file"], /cannot read no-such-file/],
     ["an invalid endpoint", ["status", "--endpoint", "nonsense"], /not a valid address/],
+    ...["quipu://admin:hush@h:1", "https://admin:hush@127.0.0.1:1", "//admin:hu/sh@h"].map((url) => [
+      `the token in ${url}`,
+      ["status", "--endpoint", url],
+      /^(?!.*hu.?sh).*QUIPU_TOKEN/s,
+    ]),
+    ["a token in --standby-of", ["start", "--standby-of", "http://a:hush@127.0.0.1:1"], /^(?!.*hush).*QUIPU_TOKEN/s],
   ])("%s: a hint and exit code 2", async (_name, args, message) => {
     const result = await run(args);
     expect(result.stderr).toMatch(message);

@@ -6,7 +6,7 @@ import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
 import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, isLoopback, QuipuError } from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
 import { isNobodyThere, isUnresolved } from "quipudb-client/pipeline";
-import { tokensIn } from "../config/secret-text.ts";
+import { refuseLoginIn, tokensIn } from "../config/secret-text.ts";
 import { secureFetch, type TlsIdentity } from "./secure-fetch.ts";
 
 export const defaultEndpoint = "http://127.0.0.1:7380";
@@ -172,6 +172,7 @@ async function request(
 }
 
 function addressOf(endpoint: string, path: string): URL {
+  refuseLoginIn(endpoint, "--endpoint");
   let url: URL;
   try {
     url = new URL(path, endpoint);

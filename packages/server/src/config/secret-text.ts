@@ -58,6 +58,12 @@ export function tokensIn({ QUIPU_TOKEN: text }: { readonly QUIPU_TOKEN?: string 
   return tokens.toReversed();
 }
 
+/** Throws INVALID_CONFIGURATION if an HTTP address has a login, which messages and the status would show. */
+export function refuseLoginIn(address: string, where: string): void {
+  if (address.includes("@"))
+    throw refuse(`${where}: expected http(s)://host:port without a login; set QUIPU_TOKEN instead`);
+}
+
 function refuse(message: string, cause?: unknown): QuipuError {
   return new QuipuError("INVALID_CONFIGURATION", message, { cause });
 }

@@ -1,6 +1,7 @@
 /** The types of the values of settings. Each checks a value from a flag, a variable or the YAML file, and converts it. */
 import { QuipuError } from "@quipu/core";
 import type { z } from "zod";
+import { refuseLoginIn } from "./secret-text.ts";
 
 /**
  * Converts a value, or throws INVALID_CONFIGURATION. `where` is its source as the user wrote it: `--resp-port`,
@@ -92,6 +93,7 @@ function hostName(word: string, where: string): string {
 }
 
 export function httpAddress(address: string, where: string): string {
+  refuseLoginIn(address, where);
   if (/^https?:\/\/[^/]/.test(address) && URL.canParse(address)) return address;
   throw invalidConfiguration(
     `${where}: ${address} is not an HTTP address such as http://10.0.0.1:7380; use the node's HTTP port`,
