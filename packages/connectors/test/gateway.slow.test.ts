@@ -22,6 +22,8 @@ interface FakeNode {
   readonly resp: Server;
   isReady: boolean;
   featureLevel?: number;
+  /** Makes it a standby, with these members of its status. */
+  follows?: object;
   /** The token that the node requires; without one, it answers all clients. */
   token: string | undefined;
   onRequest: (request: IncomingMessage, response: ServerResponse) => void;
@@ -81,11 +83,14 @@ function statusOf(self: string, nodes: readonly FakeNode[]): object {
   const at = (port: number): object => ({ host: "127.0.0.1", port });
   return {
     endpoints: { resp: { host: "0.0.0.0", port: own.respPort }, http: { host: "0.0.0.0", port: own.httpPort } },
-    cluster: {
-      name: self,
-      featureLevel: own.featureLevel ?? 3,
-      nodes: nodes.map(({ name, respPort, httpPort }) => ({ name, resp: at(respPort), http: at(httpPort) })),
-    },
+    follows: own.follows,
+    cluster: own.follows
+      ? null
+      : {
+          name: self,
+          featureLevel: own.featureLevel ?? 3,
+          nodes: nodes.map(({ name, respPort, httpPort }) => ({ name, resp: at(respPort), http: at(httpPort) })),
+        },
   };
 }
 
@@ -379,6 +384,15 @@ describe("invalid starts", () => {
     await expect(open()).rejects.toThrow(/without TLS.*--insecure/);
     node.featureLevel = 2;
     await expect(open()).resolves.toBeDefined();
+    // A standby of version 1.0 tells no level.
+    for (const follows of [{ featureLevel: 2 }, {}]) {
+      node.follows = follows;
+      await expect(open()).resolves.toBeDefined();
+    }
+    for (const featureLevel of [3, null]) {
+      node.follows = { featureLevel };
+      await expect(open()).rejects.toThrow(/without TLS/);
+    }
   });
 
   test("the error for a port in use names its flag", async () => {

@@ -25,7 +25,7 @@ test("a node trusts its own authority and names, and shows its certificate", { t
   const { endpoint } = await openPod("primary", true);
   await expect(fetchStatus(endpoint, nodeLogin(undefined, filesOf("other")))).rejects.toThrow("for another name");
   const { node } = await openPod("standby", true, { standbyOf: [endpoint] });
-  expect(node.status()).toMatchObject({ ready: true, follows: { problem: null } });
+  expect(node.status()).toMatchObject({ ready: true, follows: { problem: null, featureLevel: expect.any(Number) } });
 });
 
 test("a command accepts the certificate of its endpoint at the address of a node", async () => {

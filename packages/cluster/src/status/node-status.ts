@@ -338,6 +338,10 @@ export const nodeStatusSchema = z
         lagMs: count.nullable().describe("How old the state may be; null if there is none yet"),
         problem: z.string().nullable().describe("Why the other cluster currently cannot be followed"),
         isPromoting: z.boolean().describe("The standby is being promoted and will accept writes shortly"),
+        featureLevel: count
+          .nullable()
+          .exactOptional()
+          .describe("That of the copy; null if there is none yet. Absent in version 1.0"),
       })
       .exactOptional()
       .describe("The server follows another cluster and does not accept writes"),

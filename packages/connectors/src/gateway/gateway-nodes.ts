@@ -3,6 +3,7 @@
  * chooses one with a {@link Balancer}. A node that refuses a connection is not used again until it reports that it is
  * ready.
  */
+import { featureLevelOfChoice, type NodeStatus } from "@quipu/cluster";
 import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type Random } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
@@ -145,7 +146,7 @@ export class GatewayNodes {
         // A node that waits for a cluster does not even know its name.
         if (status.cluster?.id === null) continue;
         if (status.follows !== undefined && this.#waitsForPromotion(endpoint)) continue;
-        this.featureLevel = status.cluster?.featureLevel ?? this.featureLevel;
+        this.featureLevel = featureLevelOf(status) ?? this.featureLevel;
         for (const addresses of nodesIn(status, endpoint)) await this.#add(addresses, isFirst);
         // The first time, ask all configured endpoints: each node knows best under which address this process reaches
         // it.
@@ -225,6 +226,12 @@ export class GatewayNodes {
     if (isReady) this.#options.log.info({ node: node.name }, "a node is ready");
     else this.#options.log.warn({ node: node.name, why }, "a node is not ready and receives no requests");
   }
+}
+
+function featureLevelOf({ cluster, follows }: NodeStatus): number | null | undefined {
+  if (follows === undefined) return cluster?.featureLevel;
+  // A standby that tells no level is too old for a later one.
+  return follows.featureLevel === undefined ? featureLevelOfChoice - 1 : follows.featureLevel;
 }
 
 /** Returns undefined if the node is ready, otherwise the reason. */

@@ -239,6 +239,7 @@ class StandbyRuntime implements NodeRuntime {
         lagMs: follower === undefined ? null : Math.round(follower.lagMs),
         problem: problem ?? null,
         isPromoting: isBecomingPrimary,
+        featureLevel: shards[0]?.machine.featureLevel ?? null,
       },
     };
   }
