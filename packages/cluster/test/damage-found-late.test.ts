@@ -32,7 +32,7 @@ async function write(cluster: TestCluster, host: TestHost, content: GroupWrite):
 }
 
 test.each([
-  ["state", { hardState: Uint8Array.of(255, 1, 2, 3) }],
+  ["state", { hardState: Uint8Array.of(1, 255, 2, 3) }],
   ["entry", { records: [Uint8Array.of(255, 255)] }],
 ] as const)(
   "a log whose %s does not decode is set aside, and its node rejoins as another member",
@@ -73,7 +73,7 @@ test("a store with an undecodable log start is replaced from another node", asyn
   const host = cluster.host(3);
   const { member } = host.up;
   cluster.crash(3);
-  const logStart = { member, isOwn: false, bytes: Uint8Array.of(255, 255) };
+  const logStart = { member, isOwn: false, bytes: Uint8Array.of(2, 255) };
   await host.store.update(0, (present) => ({ ...(present as Manifest), logStart }));
   void cluster.start(3);
   await cluster.until(() => host.up.isServing);

@@ -7,10 +7,10 @@ import { readStoredRuns, replayRun, writeStoredRuns } from "./fuzz/stored-logs.t
 const runs = readStoredRuns();
 
 /**
- * The opcodes that the generated test does not get into a log: the delivery of warnings, the end of a user's sessions, and
- * reads that only a node without a replica logs.
+ * The opcodes that the generated test does not get into a log: the delivery of warnings, the end of a user's sessions, the
+ * renewal of a zone, which needs other zone data, and reads that only a node without a replica logs.
  */
-const neverLogged = [35, 36, 69, 70, 71, 72, 73, 74, 75, 76, 86, 92, 95, 120];
+const neverLogged = [35, 36, 39, 69, 70, 71, 72, 73, 74, 75, 76, 86, 92, 95, 120];
 
 test.each(runs)("the commands of $name mean what they meant", (run) => {
   replayRun(run, ({ machine, position }) => expect(machine.check.checkedUpTo).toBe(position));

@@ -140,7 +140,7 @@ test("bytes that are not of this engine are refused with LOG_CORRUPT", async () 
   const opened = (group: number): Promise<unknown> =>
     cluster.until(engines.raft.open(encodeGroupParameters({ group, members: cluster.initialMembers })));
   const good = wal.hardState(1) as Uint8Array;
-  await written(3, { hardState: Uint8Array.of(9, 9, 9) });
+  await written(3, { hardState: Uint8Array.of(1, 9, 9) });
   await expect(opened(3)).rejects.toMatchObject(corrupt);
   await written(4, { hardState: good, records: [Uint8Array.of(77)] });
   await expect(opened(4)).rejects.toMatchObject(corrupt);

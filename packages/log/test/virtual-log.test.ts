@@ -481,7 +481,7 @@ describe("replication", () => {
     const told = { engine: "other", parameters: last?.parameters ?? "", engineData: Uint8Array.of(7) };
     await log.replication?.()?.installed(encodeSegmentStart(told));
     expect(replicated.asked).toEqual(["installed 7"]);
-    await expect(log.replication?.()?.installed(Uint8Array.of(7))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+    await expect(log.replication?.()?.installed(Uint8Array.of(2))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
     // A state whose segment was dropped: the next segment needs no information.
     await log.replication?.()?.installed(encodeSegmentStart({ ...told, parameters: "nine" }));
     expect(replicated.asked).toEqual(["installed 7"]);

@@ -106,6 +106,10 @@ export class RecordHistory {
     return this.reference.logTimeMs;
   }
 
+  get featureLevel(): number {
+    return this.reference.featureLevel;
+  }
+
   /** The state hash after every record up to `lsn`. */
   hashAt(lsn: number): string {
     if (lsn === this.#firstLsn) return this.#firstHash;

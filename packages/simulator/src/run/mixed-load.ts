@@ -2,7 +2,7 @@
  * Clients that mix the workloads of ../workloads: for each turn, a client draws one of those that the run has. Backups,
  * a standby cluster and readers of events run beside them.
  */
-import type { CounterMachine } from "@quipu/state";
+import type { CounterMachine, version2Level } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
 import type { WorkloadName } from "../cluster/swarm.ts";
 import { Restores } from "../copies/restores.ts";
@@ -54,11 +54,11 @@ const workloadOf: Readonly<Record<WorkloadName, (options: WorkloadOptions, load:
       ...(swarm.workloads.includes("budgets") ? budgetRules : []),
       ...(swarm.workloads.includes("books") ? bookRules(change) : []),
     ]),
-  books: (options, { histories, swarm }) =>
+  books: (options, { histories }) =>
     new BookWorkload(
       options,
       () => histories.filter((each) => each.lastLsn > 0 && !each.isMerged).map(({ logTimeMs }) => logTimeMs),
-      !swarm.upgrades,
+      () => histories.some(({ featureLevel }) => featureLevel >= version2Level),
     ),
   budgets: (options, { histories }) =>
     new BudgetWorkload(options, () => Math.max(...histories.map(({ logTimeMs }) => logTimeMs))),

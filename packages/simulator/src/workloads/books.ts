@@ -76,12 +76,12 @@ type Settle = Extract<Operation, { readonly type: "settle" }>;
 export class BookWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #logTimesMs: () => readonly number[];
-  readonly #renewsZones: boolean;
+  readonly #renewsZones: () => boolean;
   readonly #customers: Customer[] = [];
   readonly #erased: Usage[] = [];
 
-  /** `logTimesMs` returns the log time of each shard. An older version cannot renew zones. */
-  constructor(options: WorkloadOptions, logTimesMs: () => readonly number[], renewsZones: boolean) {
+  /** `logTimesMs` returns the log time of each shard. `renewsZones` is false until all nodes can do that. */
+  constructor(options: WorkloadOptions, logTimesMs: () => readonly number[], renewsZones: () => boolean) {
     this.#renewsZones = renewsZones;
     this.#options = options;
     this.#logTimesMs = logTimesMs;
@@ -237,7 +237,7 @@ export class BookWorkload implements MixedWorkload {
     const { asker, random, effects } = this.#options;
     const period = millisecondPeriod(150 + random.below(300), random.below(150));
     if (random.chance(2, 3)) await asker.insist({ type: "setPeriod", ...named(name), period });
-    if (this.#renewsZones && numberOf(await asker.insist({ type: "renewZone", ...named(name), period })) === 1)
+    if (this.#renewsZones() && numberOf(await asker.insist({ type: "renewZone", ...named(name), period })) === 1)
       effects.count("zone renewed");
     if (random.chance(1, 3)) return;
     const renewal = { type: "newPeriod", ...named(name), id: bytesOf("upgrade") } as const;
