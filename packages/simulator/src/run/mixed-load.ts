@@ -2,7 +2,7 @@
  * Clients that mix the workloads of ../workloads: for each turn, a client draws one of those that the run has. Backups,
  * a standby cluster and readers of events run beside them.
  */
-import type { CounterMachine, version2Level } from "@quipu/state";
+import { type CounterMachine, version2Level } from "@quipu/state";
 import type { Load, LoadOptions } from "../cluster/load.ts";
 import type { WorkloadName } from "../cluster/swarm.ts";
 import { Restores } from "../copies/restores.ts";
