@@ -2,9 +2,8 @@
  * The page of a node in a real browser: each view, each action, a dead node, a wrong token, and a page of another site
  * that tries to change something.
  */
-import { once } from "node:events";
 import { createServer } from "node:http";
-import { type AddressInfo, connect, createServer as createTcpServer } from "node:net";
+import type { AddressInfo } from "node:net";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { afterTest } from "@quipu/testkit/fixtures/resp-server";
 import { runCli } from "@quipu/testkit/fixtures/run-cli";
@@ -14,6 +13,7 @@ import { RawConnection } from "@quipu/testkit/raw-connection";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { adminSecret, openSecured } from "@quipu/testkit/fixtures/secured-server";
+import { losingProxy } from "./losing-proxy.ts";
 
 /** Long enough for a busy machine. */
 const timeoutMs = 60_000;
@@ -521,26 +521,6 @@ test("credit goes to the counter that was chosen, once, whatever happens to the 
   expect(await admin("MGET", "agents:{a}", "credit:{a}")).toEqual(["3", "1000"]);
 });
 
-/** Passes connections on to a port. It closes the connection instead of replying to the first try of each change. */
-async function losingProxy(port: number): Promise<number> {
-  const tried = new Set<string>();
-  const proxy = createTcpServer((browserSide) => {
-    const nodeSide = connect(port, "127.0.0.1");
-    let isLost = false;
-    browserSide.on("data", (bytes) => {
-      const [change] = /^POST \S+/.exec(String(bytes)) ?? [];
-      if (change !== undefined && !tried.has(change)) isLost = Boolean(tried.add(change));
-      nodeSide.write(bytes);
-    });
-    nodeSide.on("data", (bytes) => (isLost ? browserSide.destroy() : browserSide.write(bytes)));
-    browserSide.on("error", () => {}).on("close", () => nodeSide.destroy());
-    nodeSide.on("error", () => {}).on("close", () => browserSide.destroy());
-  });
-  await once(proxy.listen(0, "127.0.0.1"), "listening");
-  afterTest(() => void proxy.close());
-  return (proxy.address() as AddressInfo).port;
-}
-
 test("a change that the browser resends by itself reports what it did", async () => {
   const server = await openSecured();
   const admin = await server.client(adminSecret);
@@ -565,7 +545,7 @@ test("a change that the browser resends by itself reports what it did", async ()
   ]);
 });
 
-test("a grant whose outcome is open can be repeated from another counter of the customer", async () => {
+test("a grant whose outcome is open can be repeated after its notice is gone, and from another counter", async () => {
   const commands = ["Q.GRANT credit:{a} first 5", "Q.GRANT bonus:{a} first 5"];
   const { admin, page, dialog, button, open } = await signedIn(commands, "counter/credit:{a}");
   await page.route(/:grant/, (route) => route.fetch().then(() => route.abort()), { times: 1 });
@@ -574,6 +554,8 @@ test("a grant whose outcome is open can be repeated from another counter of the 
   await button("Grant 500").click();
   await dialog.getByText("may or may not have been applied").waitFor();
   await closeDialog(page);
+  await page.getByRole("button", { name: "Dismiss" }).click();
+  await page.locator(".notice").waitFor({ state: "detached" });
   await open("counter/bonus:{a}");
   await page.getByRole("heading", { name: "bonus:{a}" }).waitFor();
   await page.getByRole("button", { name: "Grant credit" }).click();

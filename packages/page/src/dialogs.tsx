@@ -4,7 +4,7 @@
  */
 import { type ComponentChildren, createContext, type JSX } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { noteChange, sentChanges, useSentChanges } from "./sent-changes.ts";
+import { dismissChange, sentChanges, useSentChanges } from "./sent-changes.ts";
 import { visibleText } from "./visible-text.ts";
 
 interface Shown {
@@ -51,9 +51,10 @@ export function Dialogs({ children }: { readonly children: ComponentChildren }):
 /** The changes whose dialog was closed before their outcome was known. */
 function Notices(): JSX.Element {
   useSentChanges();
+  const noticed = [...sentChanges].filter(([, { isDismissed }]) => isDismissed !== true);
   return (
     <div class="notices" aria-live="polite">
-      {[...sentChanges].map(([id, { title, command, state, text }]) => (
+      {noticed.map(([id, { title, command, state, text }]) => (
         <div key={id} class={`notice ${state}`} role="group" aria-label={`Outcome of ${title}`}>
           <p>
             <b>{visibleText(title)}:</b> {state === "running" ? "The outcome is still open." : visibleText(text)}
@@ -61,7 +62,7 @@ function Notices(): JSX.Element {
           </p>
           <code>{command}</code>{" "}
           {state !== "running" && (
-            <button type="button" class="action" onClick={() => noteChange(id, undefined)}>
+            <button type="button" class="action" onClick={() => dismissChange(id)}>
               Dismiss
             </button>
           )}

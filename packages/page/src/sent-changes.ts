@@ -12,6 +12,8 @@ export interface SentChange {
   readonly text: string;
   /** The fields of its form, so that another attempt is the same change. */
   readonly form?: Readonly<Record<string, string>> | undefined;
+  /** True if it has no notice, and only its dialog still knows of it. */
+  readonly isDismissed?: boolean;
 }
 
 export const lostText = "The node did not respond, so the change may or may not have been applied.";
@@ -36,6 +38,12 @@ export function noteChange(id: string, change: SentChange | undefined): void {
   else changes.set(id, change);
   sessionStorage.setItem(storageName, JSON.stringify([...changes]));
   for (const listener of listeners) listener();
+}
+
+/** Removes the notice of a change. A form whose outcome is open is kept, or the next attempt would be another change. */
+export function dismissChange(id: string): void {
+  const change = changes.get(id);
+  noteChange(id, isOpen(change) && change?.form !== undefined ? { ...change, isDismissed: true } : undefined);
 }
 
 export function forgetChanges(): void {
