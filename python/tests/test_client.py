@@ -266,6 +266,7 @@ class Retries(unittest.TestCase):
     def test_a_key_has_the_time_of_the_cluster(self) -> None:
         proxy = Proxy(self, b"INCRBY", LOST, NOPERM)
         with Quipu(proxy.address) as quipu, patch("time.time", return_value=0), patch("time.time_ns", return_value=0):
+            self.assertEqual(quipu.run("INCR", "t:undated"), 1)
             with self.assertRaises(OutcomeUnknown) as caught:
                 quipu.add("t:dated")
             key = caught.exception.idempotency_key or ""
@@ -277,8 +278,17 @@ class Retries(unittest.TestCase):
         self.assertEqual(int(key[:8] + key[9:13], 16), int(first[0]))
         self.assertAlmostEqual(int(first[0]) / 1000, time.time(), delta=60)
 
+    def test_a_key_is_not_ahead_of_this_machine(self) -> None:
+        ahead = b"*2\r\n:%d\r\n:0\r\n" % (time.time() + 600)
+        proxy = Proxy(self, b"TIME", instead(ahead))
+        with Quipu(proxy.address) as quipu:
+            quipu.add("t:ahead")
+        [at] = re.findall(rb"AT\r\n\S+\r\n(\d+)", b"".join(proxy.requests))
+        self.assertAlmostEqual(int(at) / 1000, time.time(), delta=60)
+
     def test_a_suspended_client_asks_for_the_time_again(self) -> None:
-        with Quipu(Proxy(self, b"TIME", instead(b"*2\r\n:1\r\n:0\r\n")).address) as quipu:
+        long_ago = instead(b"*2\r\n:1\r\n:0\r\n")
+        with Quipu(Proxy(self, b"TIME", long_ago, long_ago).address) as quipu:
             # This leaves it with a time that is long past, as a suspension would.
             self.assertRaisesRegex(QuipuError, "IDEMPOTENCYEXPIRED", quipu.add, "t:suspended")
             self.assertEqual(quipu.add("t:suspended"), 1)

@@ -39,7 +39,7 @@ import {
 import type { AttemptResult, Pool } from "./pool.ts";
 import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
 import { Route } from "./route.ts";
-import { SessionSource } from "./session.ts";
+import { type Session, SessionSource } from "./session.ts";
 import { SharingLimit } from "./sharing.ts";
 
 /**
@@ -95,6 +95,8 @@ export class Dispatcher implements AttemptOwner, Lane {
   #moveDue = false;
   #cancelDeadline: (() => void) | undefined = undefined;
   #cancelOverdue: (() => void) | undefined = undefined;
+  /** False once a new idempotency key was refused as too old. */
+  #trustsDate = true;
   #closed = false;
 
   /** `onAbandon` is called with each batch that is about to end because its callers have left. */
@@ -281,11 +283,13 @@ export class Dispatcher implements AttemptOwner, Lane {
     // An earlier attempt may still return the actual result.
     if (batch.pending > 0 || batch.isOver) return;
     const { form } = batch;
-    // A key is too old at its first attempt if this machine was suspended. The next session brings the right time.
+    // A key is too old at its first attempt if this machine's date is behind, or if it was suspended. The next session
+    // brings the right time.
     const isKeyTooOld = code === "IDEMPOTENCY_EXPIRED" && form?.type === "once";
     if (isKeyTooOld || (code === "SESSION_EXPIRED" && form?.type === "numbered")) {
       this.#sessions.expired(form.session);
       if (!batch.inDoubt) {
+        if (isKeyTooOld) this.#trustsDate = false;
         // Every attempt was refused, so the batch was never applied and may be sent in another session.
         this.#closeNumber(batch);
         this.#queue.putBack(batch);
@@ -417,13 +421,21 @@ export class Dispatcher implements AttemptOwner, Lane {
     if (readKeys !== undefined && this.#numbered === 0) return { type: "reads", keys: readKeys };
     const session = this.#sessions.usable();
     if (session === undefined) return undefined;
-    if (typeof sending === "object") {
-      const atMs = Math.max(0, Math.floor(this.#options.ports.clock.monotonicMs() + session.clockOffsetMs));
-      return { type: "once", session, key: sending.idempotencyKey, atMs };
-    }
+    if (typeof sending === "object")
+      return { type: "once", session, key: sending.idempotencyKey, atMs: this.#keyTimeMs(session) };
     this.#numbered++;
     const number = session.open();
     return { type: "numbered", session, number, lowestOpen: session.lowestOpen };
+  }
+
+  /**
+   * Returns the time for a new idempotency key: the cluster's, or this machine's if that is earlier. A cluster whose time
+   * is ahead stops correcting all keys once it has seen one with its own time.
+   */
+  #keyTimeMs({ clockOffsetMs }: Session): number {
+    const { clock } = this.#options.ports;
+    const ownMs = this.#trustsDate ? clock.wallMs() : Infinity;
+    return Math.max(0, Math.floor(Math.min(clock.monotonicMs() + clockOffsetMs, ownMs)));
   }
 
   /** Returns false for a repetition while the retry budget is used up: it must wait for a pause. */

@@ -281,6 +281,18 @@ describe("an idempotency key", () => {
     expect(Math.abs(atMs - clock.wallMs())).toBeLessThan(1_000);
   });
 
+  test("leaves the UUIDv7 keys of others usable if the cluster's first clock was ahead", async () => {
+    const { clock, client, other } = await setUp();
+    const wallMs = clock.wallMs.bind(clock);
+    clock.wallMs = () => wallMs() - 3 * dayMs;
+    const freshKey = (last: number) =>
+      `${clock.wallMs().toString(16).padStart(12, "0").replace(/.{8}/, "$&-")}-7000-8000-00000000000${last}`;
+    await clock.pass(minuteMs);
+    expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(1) }))).toBe(1n);
+    expect(await clock.until(client.counter("a").add(1, { idempotencyKey: "k" }))).toBe(2n);
+    expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(2) }))).toBe(3n);
+  });
+
   test("keeps the time of a UUIDv7", async () => {
     const { clock, client } = await setUp();
     const added = client.counter("a").add(1, { idempotencyKey: "00000000-0001-7000-8000-000000000001" });

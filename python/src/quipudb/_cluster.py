@@ -159,6 +159,8 @@ class Cluster:
         self._nodes_with_positions: set[str] = set()
         self._clock = (-math.inf, 0)
         """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
+        self._trusts_date = True
+        """False once a new idempotency key was refused as too old."""
 
     def leave(self, node: str) -> None:
         """Moves on to the next node, unless another call has done so."""
@@ -173,15 +175,12 @@ class Cluster:
         connection, cluster_id = await self._take(io, pool, node, deadline)
         idle = pool.idle[cluster_id, node]
         was_in_doubt, is_sent = request.is_in_doubt, False
-        has_old_time = request.needs_time
+        has_old_time, trusts_date = request.needs_time, request.needs_time and self._trusts_date
         try:
             if request.needs_time and time.monotonic() - self._clock[0] > CLOCK_AGE_MAX_SECONDS:
                 seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
                 self._clock, has_old_time = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000), False
-            read_at, read_ms = self._clock
-            words = request.next_attempt(
-                read_ms + int((time.monotonic() - read_at) * 1000) if request.needs_time else 0
-            )
+            words = request.next_attempt(self._key_time_ms(trusts_date) if request.needs_time else 0)
             request.is_in_doubt, is_sent = not request.is_read, True
             reply = await io.ask(connection, *words, deadline=deadline)
         except ErrorReply as refusal:
@@ -189,9 +188,9 @@ class Cluster:
             error = error_of(str(refusal))
             if error.code != "INDOUBT":
                 request.is_in_doubt = was_in_doubt
-            if error.code == "IDEMPOTENCYEXPIRED" and has_old_time:
-                # The monotonic clock has stood still while this machine was suspended.
-                self._clock = (-math.inf, 0)
+            if error.code == "IDEMPOTENCYEXPIRED" and (has_old_time or trusts_date):
+                # This machine's date is behind, or its monotonic clock has stood still while it was suspended.
+                self._clock, self._trusts_date = (-math.inf, 0), False
                 raise QuipuError("TRYAGAIN", error.message) from None
             raise error from None
         except Exception as cause:
@@ -202,6 +201,15 @@ class Cluster:
         if request.is_read or await self._track(io, node, connection, deadline):
             idle.append(connection)
         return reply
+
+    def _key_time_ms(self, trusts_date: bool) -> int:
+        """Returns the time for a new idempotency key: the cluster's, or this machine's if that is earlier.
+
+        A cluster whose time is ahead stops correcting all keys once it has seen one with its own time.
+        """
+        read_at, read_ms = self._clock
+        cluster_ms = read_ms + int((time.monotonic() - read_at) * 1000)
+        return min(cluster_ms, int(time.time() * 1000)) if trusts_date else cluster_ms
 
     async def _track(self, io: Io, node: str, connection: Any, deadline: float) -> bool:
         """Asks a node in a datastore how far a write has brought the logs. False if that has closed the connection."""
