@@ -131,3 +131,27 @@ test.each([
   }
   expect(watch.report).toMatchObject({ delaysMs: { disk: 100 }, lagMs });
 });
+
+test.each([
+  [true, "process"],
+  [false, undefined],
+])("a starved node reports it until it has loaded (in a datastore: %s)", (isInDatastore, part) => {
+  let [nowMs, timer] = [0, { dueMs: 0, callback: (): void => undefined }];
+  const setTimer = (delayMs: number, callback: () => void): void => void (timer = { dueMs: nowMs + delayMs, callback });
+  const node = { isServing: false, topology: { isInDatastore } };
+  const options = { clock: { monotonicMs: () => nowMs, setTimer }, machine: { cpuMs: () => nowMs / 20 } };
+  const watch = new HealthWatch({ ...options, node: () => node } as unknown as HealthWatchOptions);
+  const runUntil = (endMs: number, latenessMs: number): void => {
+    while (nowMs < endMs) {
+      watch.check({ peers: [], othersNow: [{} as NodeReport] });
+      nowMs = timer.dueMs + latenessMs;
+      timer.callback();
+    }
+  };
+  runUntil(10_000, 90);
+  runUntil(30_000, 0);
+  expect([watch.report.sickness?.part, watch.startsSlowly]).toEqual([part, isInDatastore]);
+  node.isServing = true;
+  runUntil(31_000, 0);
+  expect([watch.report.sickness, watch.startsSlowly]).toEqual([undefined, false]);
+});
