@@ -370,6 +370,18 @@ test.each<[string, NodeStatus, boolean, RegExp]>([
   ["a cluster of one node", growing(["local"], clusterOf([node("n1")])), true, /^The server is healthy/],
   ["two nodes in a datastore", inDatastore({}), true, /^The cluster is healthy: both nodes are ready\.$/],
   ["a suspected node", inDatastore(suspected), true, /^The cluster is accepting writes, but n2 is suspected [^.]*\.$/],
+  [
+    "a suspected node that loads",
+    inDatastore({ ...suspected, state: "joining" }),
+    true,
+    /but n2 is starting but not responding: down, or short of CPU\.$/,
+  ],
+  [
+    "a node that loads with little CPU",
+    inDatastore({ isReady: false, state: "joining", sickness: { part: "process", text: "gets 6% of a core" } }),
+    true,
+    /but n2 is starting: the process of n2 gets 6% of a core\. .*CPU/,
+  ],
   ["a node without a link", inDatastore(away), true, /but n2 is unreachable from n1: check the network/],
   ["a node that stops", inDatastore({ ...away, state: "stopping" }), true, /but n2 is stopping\.$/],
   [
