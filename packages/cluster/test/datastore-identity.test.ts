@@ -5,7 +5,7 @@ import { confirmOriginal } from "../src/datastore/identity.ts";
 import { foundCluster, rootRegister } from "../src/datastore/root.ts";
 
 const inDoubt = /is a copy of cluster .*quipu datastore confirm.*quipu datastore adopt/;
-const site = { addresses: ["db:5432/shop"], serverProcess: "first start", secondFingerprint: "tables" };
+const site = { addresses: ["db:5432/shop"], serverProcess: "first start", secondFingerprint: "tables", loadId: "1" };
 
 async function started(): Promise<DatastoreCluster> {
   const cluster = new DatastoreCluster(4);
@@ -32,6 +32,7 @@ test.each([
 
 test.each([
   ["a dump", "loaded", { secondFingerprint: "loaded" }],
+  ["rows that were restored into the same tables", "original", { loadId: "2" }],
   ["a snapshot at another address", "original", { addresses: ["drill:5432/shop"], serverProcess: "drill" }],
 ])("no node starts on %s, until the operator calls it the original", async (_, fingerprint, change) => {
   const cluster = await started();
@@ -45,7 +46,7 @@ test.each([
 
 test("a running node vouches for an unknown address, which is known from then on", async () => {
   const cluster = await started();
-  const other = { addresses: ["member-2:2379"] };
+  const other = { addresses: ["member-2:2379"], loadId: site.loadId };
   cluster.wrap = (service) => Object.assign(service, { site: () => Promise.resolve(other) });
   await cluster.startEach(2);
   cluster.lose(1, 2);

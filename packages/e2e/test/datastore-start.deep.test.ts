@@ -211,7 +211,7 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
       execFileSync("psql", ["--quiet", "-v", "ON_ERROR_STOP=1", urlOf(database)], { input });
     psql("postgres", "CREATE DATABASE original; CREATE DATABASE moved");
     expect(await count(start(flagsOf("original")))).toBe(1);
-    psql("original", "REFRESH MATERIALIZED VIEW quipu.fingerprint; VACUUM FULL");
+    psql("original", "REFRESH MATERIALIZED VIEW quipu.fingerprint; VACUUM (FULL, FREEZE)");
     expect(await count(start(flagsOf("original")), "SIGKILL")).toBe(2);
 
     await sql("CREATE DATABASE clone TEMPLATE original");
@@ -226,6 +226,12 @@ describe.skipIf(postgresMissing() !== undefined)("quipu start --datastore", { ti
     await untilSaid(waiting, /quipu datastore confirm/);
     expect(await runCli(["datastore", "confirm", "--datastore", urlOf("moved")])).toMatchObject({ code: 0 });
     expect(await count(waiting)).toBe(4);
+
+    // A restore into the same tables keeps both fingerprints.
+    const rows = execFileSync("pg_dump", ["--data-only", "--exclude-table", "quipu.fingerprint", urlOf("original")]);
+    psql("original", "TRUNCATE quipu.batches, quipu.blobs, quipu.format, quipu.logs, quipu.registers");
+    psql("original", rows);
+    await expectRefusal(start(["--datastore", urlOf("original")]), /was loaded from a dump/);
   });
 
   test("goes on from a backup if its cluster was deleted", async () => {

@@ -25,10 +25,12 @@ export async function identityOf(service: ExternalService): Promise<Identity> {
   return { ...site, addresses, fingerprint };
 }
 
-/** Throws INVALID_CONFIGURATION if the data was loaded from another datastore. Maintenance changes only one fingerprint. */
+/** Throws INVALID_CONFIGURATION if the data was loaded from a dump or another datastore. Maintenance changes only one fingerprint. */
 export function requireSameData(service: ExternalService, root: Root, present: Identity): void {
-  if (root.fingerprint === present.fingerprint) return;
-  if (root.secondFingerprint !== undefined && root.secondFingerprint === present.secondFingerprint) return;
+  const isSamePlace =
+    root.fingerprint === present.fingerprint ||
+    (root.secondFingerprint !== undefined && root.secondFingerprint === present.secondFingerprint);
+  if (isSamePlace && (root.loadId === undefined || root.loadId === present.loadId)) return;
   throw inDoubt(service, root, "its data was loaded from a dump or from another server");
 }
 
@@ -53,11 +55,12 @@ export async function requireSameSite(datastore: Datastore, present: Identity, c
 }
 
 /** Returns the root of a datastore that is known to be the original. */
-export function withIdentity(root: Root, { fingerprint, secondFingerprint, serverProcess, addresses }: Identity): Root {
+export function withIdentity(root: Root, present: Identity): Root {
+  const { fingerprint, secondFingerprint, loadId, serverProcess, addresses } = present;
   const known = root.addresses ?? [];
   const added = addresses.filter((each) => !known.includes(each));
   const all = [...added, ...known].slice(0, addressesMax);
-  return { ...root, fingerprint, secondFingerprint, serverProcess, addresses: all };
+  return { ...root, fingerprint, secondFingerprint, loadId, serverProcess, addresses: all };
 }
 
 /**

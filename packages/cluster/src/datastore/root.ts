@@ -20,9 +20,10 @@ export interface Root {
   readonly secret?: string | undefined;
   /** See secret.ts. Empty until the first node has chosen the secret, and absent in a root of version 1. */
   readonly secretHashes?: readonly string[] | undefined;
-  /** This field and the next three are the last known identity of the original datastore (identity.ts). */
+  /** This field and the next four are the last known identity of the original datastore (identity.ts). */
   readonly fingerprint: string;
   readonly secondFingerprint?: string | undefined;
+  readonly loadId?: string | undefined;
   readonly serverProcess?: string | undefined;
   /** All that nodes have used, newest first. Absent or empty until a node has recorded its own. */
   readonly addresses?: readonly string[] | undefined;
@@ -48,6 +49,7 @@ const rootSchema: z.ZodType<Root> = formatSchema.extend({
   secretHashes: z.array(z.string()).optional(),
   fingerprint: z.string(),
   secondFingerprint: z.string().optional(),
+  loadId: z.string().optional(),
   serverProcess: z.string().optional(),
   addresses: z.array(z.string()).optional(),
   phase: z.enum(["creating", "importing", "ready"]),

@@ -82,6 +82,8 @@ export interface ServiceSite {
   readonly serverProcess?: string | undefined;
   /** Differs in a logical copy too. It outlasts the maintenance that changes the first fingerprint, and vice versa. */
   readonly secondFingerprint?: string | undefined;
+  /** Changes if the data is loaded again in place, which keeps both fingerprints. Two datastores may have the same. */
+  readonly loadId?: string | undefined;
 }
 
 /** The state of a log at one moment. */
