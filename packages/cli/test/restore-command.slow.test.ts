@@ -75,9 +75,6 @@ test("the report names a field of a hash, and a counter that its maximum has sto
     skipped: [{ database: 0, key: "seats", field: "hall", from: "7", to: "50", target: "107" }],
     notes: expect.arrayContaining([expect.stringContaining("seats hall at 50 instead of 107")]) as unknown,
   });
-  expect(await restoreText(from, {})).toContain("an ONLYUP counter that isn't listed starts at 0");
-  cluster.featureLevel = featureLevelMax;
-  await cluster.archive(2, add("a", 1));
   expect(await restoreText(from, {})).toContain("An ONLYUP counter that doesn't exist yet starts above");
 });
 
@@ -362,6 +359,19 @@ test("with ONLYUP rules, the operator states each jump, and counters that the ba
   recoveryWriter(machine).write(keys.map((key) => add(key, 1)));
   const values = keys.map((key) => machine.read({ type: "get", database: 0, key: Buffer.from(key) }));
   expect(values).toMatchObject([508, 501, 8, 1].map((value) => ({ value })));
+});
+
+test("a jump finishes the upgrade of data from version 1.0, unless repeated numbers are accepted", async () => {
+  const from = path.join(root, "version 1.0");
+  const cluster = new WrittenCluster(from);
+  cluster.apply(0, ...onlyUp("invoice:"));
+  await cluster.backUp();
+  const machine = await restoredMachine(from, {});
+  recoveryWriter(machine).write([add("invoice:1", 1)]);
+  expect(machine.read({ type: "get", database: 0, key: Buffer.from("invoice:1") })).toMatchObject({ value: 101 });
+  expect(await restoreText(from, {})).toContain("version 1.0 can't run it");
+  for (const options of [{ skip: 0 }, { acceptRepeatedNumbers: true }])
+    expect((await restoredMachine(from, options)).featureLevel).toBe(cluster.featureLevel);
 });
 
 test("users can log in after a restore only if the operator says so", async () => {

@@ -109,9 +109,13 @@ test("a floor outlasts other changes of the rules, and ends with its rule", () =
 });
 
 test("a state that version 1.0 must be able to load gets no floor", () => {
-  const bench = Object.assign(new ShardBench(), { level: 2 });
-  setRules(bench, "n:");
-  expect(jumped(bench, 500).machine).toMatchObject({ featureLevel: 2, rules: { floors: [] } });
+  const atLevel2 = (): ShardBench => {
+    const bench = Object.assign(new ShardBench(), { level: 2 });
+    setRules(bench, "n:");
+    return bench;
+  };
+  expect(jumped(atLevel2(), 500).machine).toMatchObject({ featureLevel: 2, rules: { floors: [] } });
+  expect(jumped(atLevel2(), 500, { mayRaiseLevel: true }).run(add("n:1", 1))).toBe("501");
 });
 
 test("each ONLYUP rule needs an amount, and each prefix a rule", () => {

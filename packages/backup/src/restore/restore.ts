@@ -20,7 +20,7 @@ import {
 export interface RestoreBackupOptions
   extends
     NewClusterPorts,
-    Pick<RestoredMachinesOptions, "skip" | "prepareSystem">,
+    Pick<RestoredMachinesOptions, "skip" | "mayRaiseLevel" | "prepareSystem">,
     Pick<RestoredMachinesOptions, "isComplete" | "keepsLocks" | "onReplayed" | "acceptsDivergence" | "warn"> {
   readonly backup: StoredBackup;
   readonly clock: Clock;
@@ -39,8 +39,8 @@ export interface RestoreReport {
   readonly shards: number;
   readonly keys: number;
   readonly skipped: readonly Skipped[];
-  /** True if the restored cluster has an ONLYUP rule. */
-  readonly hasOnlyUp: boolean;
+  /** True if the restored cluster has a higher feature level than the backup. */
+  readonly isUpgraded: boolean;
   /** True if ONLYUP counters that it lacks start above 0. */
   readonly hasFloors: boolean;
   /** For each shard that has one, the first restored change that its writer's clock dates after the cut. */
@@ -121,8 +121,8 @@ async function restoreIn(
   const lateByClock = restored.flatMap((each) => each.lateByClock ?? []);
   const featureLevel = Math.max(...[...states.values()].map((state) => state.featureLevel));
   const hasFloors = restored.some((each) => each.hasFloors);
-  const hasOnlyUp = restored.some((each) => each.hasOnlyUp);
-  const report = { cutMs, shards: map.shards.length, keys, skipped, hasOnlyUp, hasFloors, lateByClock };
+  const isUpgraded = restored.some((each) => each.isUpgraded);
+  const report = { cutMs, shards: map.shards.length, keys, skipped, isUpgraded, hasFloors, lateByClock };
   return { store, map, states, featureLevel, report };
 }
 

@@ -58,6 +58,8 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly ageMs: number;
   /** How far counters with an ONLYUP rule jump ahead, unless the backup is complete. */
   readonly skip: Skip;
+  /** True if the new cluster may get the feature level that floors need, so that ONLYUP counters that it lacks jump too. */
+  readonly mayRaiseLevel?: boolean | undefined;
   /**
    * Gets the first shard, which has the system database, and the prefixes that have had an ONLYUP rule since the cut. It
    * resolves to changes for that shard, or rejects to end the restore.
@@ -92,8 +94,8 @@ export interface RestoredMachine {
   /** Writes further changes to `machine`. */
   readonly writer: RestoreWriter;
   readonly skipped: readonly Skipped[];
-  /** True if an ONLYUP rule applies, so that counters of which nothing is known may have issued numbers. */
-  readonly hasOnlyUp: boolean;
+  /** True if the jump has raised the feature level. */
+  readonly isUpgraded: boolean;
   /** True if ONLYUP counters of which nothing is known start above 0. */
   readonly hasFloors: boolean;
   readonly claim: SlotClaim;
@@ -107,7 +109,7 @@ export interface RestoredMachine {
  * belong together.
  */
 export async function* restoreMachines(options: RestoredMachinesOptions): AsyncGenerator<RestoredMachine, void> {
-  const { backup, initialMember, ageMs, nowMs = 0 } = options;
+  const { backup, initialMember, ageMs, mayRaiseLevel, nowMs = 0 } = options;
   const skip = options.isComplete === true ? 0 : options.skip;
   const { cutMs, shards } = backup.description;
   // Doing this first, where the need is known, keeps the shard from being in memory twice.
@@ -144,18 +146,11 @@ export async function* restoreMachines(options: RestoredMachinesOptions): AsyncG
     for (const counter of options.later?.unrelatedNumbers.values() ?? []) {
       if (hasOnlyUpRule(machine, counter)) noteNumber(given, counter);
     }
-    const skipped = skipAhead(machine, writer, skip, { given, laterRules, slots: claim.slots, nowMs });
-    const hasOnlyUp = machine.rules.list.rules.some(({ onlyUp }) => onlyUp === true);
-    yield {
-      shard,
-      machine,
-      writer,
-      skipped,
-      hasOnlyUp,
-      hasFloors: machine.rules.floors.length > 0,
-      claim,
-      lateByClock,
-    };
+    const { featureLevel } = machine;
+    const skipped = skipAhead(machine, writer, skip, { given, laterRules, mayRaiseLevel, slots: claim.slots, nowMs });
+    const isUpgraded = machine.featureLevel > featureLevel;
+    const hasFloors = machine.rules.floors.length > 0;
+    yield { shard, machine, writer, skipped, isUpgraded, hasFloors, claim, lateByClock };
   }
   await checkBeyondCut(unchecked, options);
 }

@@ -1,12 +1,13 @@
 /** `quipu datastore`: flags and help. */
 import { Command } from "commander";
 import { outputOption } from "./output.ts";
-import { datastoreOptions, divergenceOption, skipOption, usersOption } from "./restore.ts";
+import { datastoreOptions, divergenceOption, repeatedNumbersOption, skipOption, usersOption } from "./restore.ts";
 
 export function datastoreCommand(): Command {
   const adopt = new Command("adopt").description("create a new cluster from a copied or rolled-back datastore");
   datastoreOptions(adopt, "datastore URL")
     .addOption(skipOption())
+    .addOption(repeatedNumbersOption())
     .addOption(usersOption())
     .addOption(divergenceOption())
     .addOption(outputOption())

@@ -11,6 +11,7 @@ export type UsersChoice = "keep" | "disable";
 export interface ChoiceFlags {
   readonly skip?: Skip;
   readonly users?: UsersChoice;
+  readonly acceptRepeatedNumbers?: boolean;
 }
 
 interface Terminal {
@@ -23,21 +24,24 @@ export class RestoreChoices {
   users: readonly UserAccess[] = [];
   usersChoice: UsersChoice | undefined;
   readonly skip: Skip;
+  readonly #mayRaiseLevel: boolean;
   readonly #terminal: Terminal;
 
   constructor(
-    { skip = {}, users }: ChoiceFlags,
+    { skip = {}, users, acceptRepeatedNumbers = false }: ChoiceFlags,
     terminal: Terminal = { input: process.stdin, output: process.stderr },
   ) {
     this.skip = skip;
     this.usersChoice = users;
+    this.#mayRaiseLevel = !acceptRepeatedNumbers;
     this.#terminal = terminal;
   }
 
   /** The options of a restore with these choices. It rejects with INVALID_CONFIGURATION if one is needed and missing. */
-  get options(): Required<Pick<RestoreBackupOptions, "skip" | "prepareSystem">> {
+  get options(): Required<Pick<RestoreBackupOptions, "skip" | "mayRaiseLevel" | "prepareSystem">> {
     return {
       skip: this.skip,
+      mayRaiseLevel: this.#mayRaiseLevel,
       prepareSystem: async (machine, onlyUp) => {
         this.users = usersIn(machine);
         const ofSkip = problemOfSkip(this.skip, onlyUp);

@@ -27,6 +27,11 @@ export function usersOption(): Option {
   return new Option("--users <CHOICE>", help).choices(["keep", "disable"]);
 }
 
+export function repeatedNumbersOption(): Option {
+  const help = "keep data of version 1.0 usable by 1.0, although ONLYUP counters that it lacks then start at 0";
+  return new Option("--accept-repeated-numbers", help);
+}
+
 export function divergenceOption(): Option {
   return new Option("--accept-divergence", "continue even if this build replays the log with different results");
 }
@@ -55,6 +60,7 @@ export function restoreCommand(): Command {
     .option("--backup <ID>", "restore this backup without the archive; with --at, start from it")
     .option("--shards <N>", "number of shards (default and minimum: the old cluster's)", parseCount)
     .addOption(skipOption())
+    .addOption(repeatedNumbersOption())
     .addOption(usersOption())
     .option("--ignore-cluster <ID...>", "unrelated clusters in the same location")
     .option("--accept-unencrypted", "with --key-file, use archived changes that anyone may have written")

@@ -11,7 +11,7 @@ import {
 } from "@quipu/backup";
 import { clusterText, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
-import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase, type Skip } from "@quipu/state";
+import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "@quipu/state";
 import { withConnection } from "quipudb/backup/datastore-connection";
 import { openLocation } from "quipudb/backup/location";
 import { type UserAccess, usersIn } from "quipudb/users/users";
@@ -69,10 +69,11 @@ export async function runRestore(options: RestoreOptions): Promise<void> {
     ...target.place,
     keys: report.keys,
     shards: report.shards,
+    isUpgraded: report.isUpgraded,
     skipped,
     notes: [...notes, ...missingRuleNotes(skipped), ...cappedNotes(skipped)],
   };
-  printResult(output, result, () => textOf(result, floorLines(report, choices.skip), options));
+  printResult(output, result, () => textOf(result, floorLines(report), options));
 }
 
 async function restoreChosen(
@@ -179,15 +180,14 @@ function missingRuleNotes(skipped: readonly SkippedTexts[]): readonly string[] {
   ];
 }
 
-function floorLines({ hasOnlyUp, hasFloors }: Omit<RestoreReport, "cluster">, skip: Skip): readonly string[] {
+function floorLines({ hasFloors, isUpgraded }: Omit<RestoreReport, "cluster">): readonly string[] {
+  if (!hasFloors) return [];
   const above =
     "An ONLYUP counter that doesn't exist yet starts above the skipped numbers too, until its window ends or its rule is deleted.";
-  if (hasFloors) return ["", above];
-  const jumps = typeof skip === "number" ? skip > 0 : Object.values(skip).some((amount) => amount > 0);
-  const atZero =
-    "This data has the feature level of version 1.0, so an ONLYUP counter that isn't listed starts at 0. If one issued its " +
-    "first number, or its first since a reset, in the lost changes, advance it with INCRBY before clients connect.";
-  return hasOnlyUp && jumps ? ["", atZero] : [];
+  const upgraded =
+    "That needs version 2.0, so the new cluster's upgrade is finished: version 1.0 can't run it, and remote access " +
+    "needs TLS or --insecure. For version 1.0, restore again with --accept-repeated-numbers.";
+  return isUpgraded ? ["", above, upgraded] : ["", above];
 }
 
 function textOf(result: Result, floors: readonly string[], flags: DatastoreFlags): string {
@@ -241,7 +241,7 @@ export async function runAdopt(
       }),
     ),
   );
-  const { keys, shards } = report;
+  const { keys, shards, isUpgraded } = report;
   const [cluster, adopted] = [report.cluster, report.adopted].map(clusterText);
   const [datastore, moment] = [access.datastore.text, new Date(report.cutMs).toISOString()];
   const skipped = report.skipped.map(textsOf);
@@ -250,11 +250,11 @@ export async function runAdopt(
     `Adopted ${datastore} as the new cluster ${cluster}, with ${countOf(keys, "key")} in ${countOf(shards, "shard")} from cluster ${adopted}, as of ${moment}.`,
     ...notes,
     ...skippedLines(skipped),
-    ...floorLines(report, choices.skip),
+    ...floorLines(report),
     "",
     `Next: start the nodes without their old data directories: ${startCommandOf({ datastore }, options)}`,
   ];
-  const result = { cluster, adopted, moment, datastore, keys, shards, skipped, notes };
+  const result = { cluster, adopted, moment, datastore, keys, shards, isUpgraded, skipped, notes };
   printResult(options.output, result, () => lines.join("\n"));
 }
 

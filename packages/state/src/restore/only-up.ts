@@ -63,6 +63,8 @@ interface SkipOptions {
   /** The numbers that were issued after the cut. */
   readonly given: GivenNumbers;
   readonly laterRules?: LaterRules | undefined;
+  /** True in a new cluster that no earlier version has to run. It then gets the feature level that floors need. */
+  readonly mayRaiseLevel?: boolean | undefined;
   readonly slots: SlotSet;
   /** The current time in ms since the Unix epoch. */
   readonly nowMs: number;
@@ -79,7 +81,7 @@ export function skipAhead(
   machine: CounterMachine,
   writer: RestoreWriter,
   skip: Skip,
-  { given, laterRules = noLaterRules, slots, nowMs, onLeap }: SkipOptions,
+  { given, laterRules = noLaterRules, mayRaiseLevel = false, slots, nowMs, onLeap }: SkipOptions,
 ): readonly Skipped[] {
   const stated = statedIn(skip);
   if (stated.every(({ amount }) => amount === 0)) return [];
@@ -114,6 +116,7 @@ export function skipAhead(
     return { database, key, from: value, target, ...jumpOf(state, counter, target) };
   });
   const floors = floorsAfterJump(state, before, stated, nowMs);
+  if (floors.length > 0 && mayRaiseLevel) writer.raiseLevel(version2Level);
   state.counters.rules.setFloors([]);
   // A jump that waits for a transaction may find a higher value. It then stops at the limit instead of failing.
   writer.write(

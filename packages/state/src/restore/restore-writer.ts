@@ -43,13 +43,18 @@ export class RestoreWriter {
     this.jumpTo(this.#machine.appliedLsn + 1);
   }
 
-  #apply(position: number, commands: readonly Command[]): void {
+  /** Raises the feature level of the state, with an empty record. */
+  raiseLevel(level: number): void {
+    this.#apply(this.#machine.appliedLsn + 1, [], level);
+  }
+
+  #apply(position: number, commands: readonly Command[], level?: number): void {
     const [machine, builder] = [this.#machine, new RecordBuilder()];
     for (const command of commands) builder.command(command);
     const origin = { ...this.#writer, number: ++this.#number, epoch: machine.epoch };
     const usual = { ...machine.limits };
     Object.assign(machine.limits, { waitingMsMax });
-    const admission = machine.apply(lsn(position), builder.finish(origin, this.#stampMs));
+    const admission = machine.apply(lsn(position), builder.finish(origin, this.#stampMs, level));
     Object.assign(machine.limits, usual);
     invariant(admission === "apply", `B4: the restore's own record at ${position} is ${admission}`);
   }
