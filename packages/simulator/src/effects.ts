@@ -28,6 +28,7 @@ export type Effect =
   | "ended hold found on disk"
   | "damaged file repaired"
   | "backup restored"
+  | "missing counter began at a floor"
   | "dump adopted"
   | "archive complete"
   | "whole archive restored"

@@ -56,6 +56,8 @@ export type CheckName =
   | "messages"
   | "scan"
   | "history"
+  /** An ONLYUP counter of a restored cluster has not jumped. */
+  | "number-repeated"
   /** A final window has changed, or the parts of a grant do not add up. */
   | "books"
   /** A sick node holds up the others, although they can do without it. */

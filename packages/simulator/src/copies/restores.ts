@@ -26,6 +26,7 @@ import type { ClusterService } from "../cluster/service.ts";
 import type { ModelEnsemble } from "../external/model-service.ts";
 import type { Asker } from "../workloads/asker.ts";
 import type { BankWorkload } from "../workloads/bank.ts";
+import { invoiceSkip } from "../workloads/invoices.ts";
 import type { MixedWorkload } from "../workloads/workload.ts";
 import { SpareMachine, type SpareNode } from "./spare-machine.ts";
 
@@ -243,7 +244,7 @@ export class Restores {
     let restored: StoredBackup | undefined;
     try {
       ({ cutMs } = await choice.use(({ backup, later }) =>
-        machine.restore({ backup: (restored = backup), later, skip: 0 }),
+        machine.restore({ backup: (restored = backup), later, skip: invoiceSkip, mayRaiseLevel: true }),
       ));
     } catch (error) {
       if (!mayRefuse || !(error instanceof QuipuError)) throw error;

@@ -29,6 +29,7 @@ import type { ProcessIncarnation } from "../scheduler.ts";
 import { WatchedStore } from "../state-store.ts";
 import { outcomeText } from "../text.ts";
 import { type Answer, CallbackCaller, isRetriable } from "../workloads/asker.ts";
+import { invoiceSkip } from "../workloads/invoices.ts";
 import { itemsOf, named, numberOf } from "../workloads/workload.ts";
 import { enterAlone } from "./lone-node.ts";
 
@@ -107,7 +108,9 @@ export class SpareMachine {
   }
 
   /** Empties the data directory, and restores a backup into it, or into the datastore. That may be repeated. */
-  async restore(what: Pick<RestoreBackupOptions, "backup" | "skip" | "later" | "isComplete">): Promise<RestoreReport> {
+  async restore(
+    what: Pick<RestoreBackupOptions, "backup" | "skip" | "mayRaiseLevel" | "later" | "isComplete">,
+  ): Promise<RestoreReport> {
     this.disks.wipe();
     const { clock, random, disks } = this;
     const ports = { disk: disks.disk, store: new WatchedStore(disks.disk, { random }), clock, random };
@@ -130,7 +133,8 @@ export class SpareMachine {
     const attempt = async (): Promise<unknown> => {
       this.disks.wipe();
       const store = new WatchedStore(this.disks.disk, { random: this.random });
-      const report = await adoptCluster({ ...this.#connect(datastore), store, skip: 0, keepsLocks: true });
+      const choices = { skip: invoiceSkip, mayRaiseLevel: true, keepsLocks: true };
+      const report = await adoptCluster({ ...this.#connect(datastore), store, ...choices });
       await store.close();
       return report;
     };

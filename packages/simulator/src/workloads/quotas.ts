@@ -1,7 +1,7 @@
 /**
  * Clients add to counters on all shards whose maximum comes from a rule, and an operator raises that maximum now and
  * then. No counter may pass the highest maximum so far, and no addition may be refused below the one that every shard
- * has. A maximum below a counter must be refused.
+ * has. A maximum below a counter must be refused. The rules also cover {@link Invoices}.
  */
 import type { QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
@@ -9,8 +9,17 @@ import { changeRules } from "@quipu/shard";
 import type { Rule } from "@quipu/state";
 import { check } from "../failure.ts";
 import { bytesOf, outcomeText } from "../text.ts";
+import { invoiceRule, Invoices } from "./invoices.ts";
 import { Tally } from "./tallies.ts";
-import { type MixedWorkload, named, numberOf, type ReadState, transaction, type WorkloadOptions } from "./workload.ts";
+import {
+  type AskCopy,
+  type MixedWorkload,
+  named,
+  numberOf,
+  type ReadState,
+  transaction,
+  type WorkloadOptions,
+} from "./workload.ts";
 
 const prefix = "quota ";
 const quotasCount = 3;
@@ -19,6 +28,7 @@ export class QuotaWorkload implements MixedWorkload {
   readonly #options: WorkloadOptions;
   readonly #otherRules: (change: number) => readonly Rule[];
   readonly #quotas = Array.from({ length: quotasCount }, (_, number) => new Tally(`${prefix}${number}`));
+  readonly #invoices: Invoices;
   /** Counters that exist before the rule that gives them a window. */
   readonly #olderKeys: readonly string[];
   /** The highest maximum that was asked for; `#adoptedMaximum` is on every shard. */
@@ -30,6 +40,7 @@ export class QuotaWorkload implements MixedWorkload {
   constructor(options: WorkloadOptions, otherRules: (change: number) => readonly Rule[]) {
     this.#otherRules = otherRules;
     this.#options = options;
+    this.#invoices = new Invoices(options);
     this.#olderKeys = otherRules(0)
       .filter(({ window }) => window !== undefined)
       .flatMap((rule) => [0, 1, 2].map((number) => `${decodeUtf8(rule.prefix)}older ${number}`));
@@ -44,6 +55,7 @@ export class QuotaWorkload implements MixedWorkload {
   step(): Promise<void> {
     const { random } = this.#options;
     if (random.chance(1, 6)) return this.#lower();
+    if (random.chance(1, 6)) return this.#invoices.issue();
     const mayRaise = this.#sentMaximum === this.#adoptedMaximum;
     return mayRaise && random.chance(1, 4) ? this.#raise() : this.#add();
   }
@@ -74,7 +86,7 @@ export class QuotaWorkload implements MixedWorkload {
   }
 
   #rulesWith(maximum: number): readonly Rule[] {
-    return [{ database: 0, prefix: bytesOf(prefix), maximum }, ...this.#otherRules(maximum)];
+    return [{ database: 0, prefix: bytesOf(prefix), maximum }, invoiceRule, ...this.#otherRules(maximum)];
   }
 
   /** Tries a change at one node after another, until it is complete. Returns the error if counters would break it. */
@@ -115,6 +127,10 @@ export class QuotaWorkload implements MixedWorkload {
     );
     for (const quota of quotas) quota.begun -= 1;
     effects.count("addition refused by a rule");
+  }
+
+  async checkCopy(ask: AskCopy, copy: "restore" | "standby"): Promise<void> {
+    if (copy === "restore") await this.#invoices.checkRestored(ask);
   }
 
   checkState(read: ReadState): void {

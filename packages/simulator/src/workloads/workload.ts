@@ -19,8 +19,8 @@ export interface WorkloadOptions {
 /** Reads one key from the state of the shard that has it. */
 export type ReadState = (operation: ReadOperation & { readonly key: Uint8Array }) => OutcomeValue;
 
-/** Reads from a node that was started on a copy of the cluster. */
-export type AskCopy = (operation: ReadOperation) => Promise<OutcomeValue>;
+/** Asks a node that was started on a copy of the cluster. */
+export type AskCopy = (operation: Operation) => Promise<OutcomeValue>;
 
 /** One workload of a mixed run. It has its own keys, and checks the replies to its requests. */
 export interface MixedWorkload {
