@@ -84,6 +84,20 @@ test("a floor holds for the current window only, and stops at the maximum", () =
   expect(jumped(bench, 5).run(add("u2", 1))).toBe("6");
 });
 
+test("a hold on a missing counter can still be settled if the jump reaches the maximum", () => {
+  const bench = new ShardBench();
+  const rules = [{ database: 0, prefix: bytes("n:"), onlyUp: true, maximum: 100 }];
+  bench.run({ type: "adoptRules", database: null, list: { version: 1, rules } });
+  bench.run(hold("h", 60_000, { "n:1": 5 }));
+  expect(jumped(bench, 500).run(settle("h"))).toEqual(["SETTLED", "100"]);
+});
+
+test("Q.INFO of an unused quota shows its floor, so that the value and the room add up", () => {
+  const bench = jumped(withUsage({ onlyUp: true }), 10);
+  const info = bench.run({ type: "info", database: 0, key: bytes("u1") });
+  expect([info[0], info.at(-3)]).toEqual(["10", "90"]);
+});
+
 test("counters that measure usage gain nothing, whether they exist or not", () => {
   const bench = withRules("n:", "usage:");
   for (const key of ["n:1", "n:calls:1", "usage:1"]) bench.run(add(key, 7));

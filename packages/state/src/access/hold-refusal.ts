@@ -7,6 +7,7 @@ import { type ErrorDetail, failure, type OutcomeValue, refusedName } from "@quip
 import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { amountLeft, amountReserved, balanceOf, balanceOfMissing } from "./amount-left.ts";
+import { firstValueOf } from "./first-value.ts";
 
 type Addition = KeyName & { readonly delta: Int64 };
 
@@ -24,7 +25,9 @@ export function detailOfRefusal(state: State, id: number, addition: Addition): E
   const [minimum, maximum] = [balance.minimum ?? int64Min, balance.maximum ?? int64Max];
   // The first value of a counter may be too low although it is above 0.
   const isTooLow =
-    isPresent && state.counters.isInteger(id) ? delta < 0 : BigInt(delta) + BigInt(balance.down) < minimum;
+    isPresent && state.counters.isInteger(id)
+      ? delta < 0
+      : BigInt(balance.value) + BigInt(delta) + BigInt(balance.down) < minimum;
   const end = isTooLow ? minimumEnd : maximumEnd;
   return {
     type: "counter",
@@ -49,7 +52,7 @@ export function refusalOfValue(
   if (code !== "OUT_OF_BOUNDS" || typeof next === "object") return failure(code);
   const { counters } = state;
   const id = counters.lookup(database, key, 0, key.length);
-  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : 0;
+  const value = id >= 0 && counters.isPresent(id) ? counters.value(id) : firstValueOf(state, { database, key });
   const delta = typeof value === "object" ? next : BigInt(next) - BigInt(value);
   return refusalOfAmount(state, id, { database, key, delta }, code);
 }

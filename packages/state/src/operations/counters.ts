@@ -365,7 +365,7 @@ export interface Info extends KeyName {
 
 /**
  * Q.INFO: the result `info` of `resultFields`. The amounts are nil for a byte string. A quota that does not exist has the
- * value 0 and no version; any other missing key is nil.
+ * value 0, or its floor, and no version; any other missing key is nil.
  */
 export const info: ReadKind<Info> = {
   opcode: 91,
@@ -391,7 +391,9 @@ export const info: ReadKind<Info> = {
     if (id >= 0) return array(resultItems("info", { ...descriptionOf(state, id), ...amounts }));
     const bounds = { min: integerOrNil(balance.minimum), max: integerOrNil(balance.maximum) };
     const expiresAtMs = integer(balance.windowEndMs > 0 ? balance.windowEndMs : -1);
-    return array(resultItems("info", { value: zero, version: nil, expiresAtMs, ...bounds, ...amounts }));
+    return array(
+      resultItems("info", { value: integer(balance.value), version: nil, expiresAtMs, ...bounds, ...amounts }),
+    );
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
 };

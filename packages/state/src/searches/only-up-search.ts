@@ -1,5 +1,6 @@
 /** Finds the counters that may only grow, in slices. A restore moves them ahead (docs/design/backup.md#backups). */
 import type { Int64 } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import { clientDatabaseOf, isWindowDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -33,8 +34,8 @@ export class OnlyUpSearch {
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
-      if (!state.owns(id)) continue;
-      if (isWindowDatabase(counters.database(id))) this.#noteWindows(state, id);
+      if (!state.owns(id)) this.#noteHeldName(state, id);
+      else if (isWindowDatabase(counters.database(id))) this.#noteWindows(state, id);
       else if (counters.ruleOf(id).onlyUp) this.#noteCounter(state, id);
     }
     return this.#id < counters.idLimit;
@@ -47,6 +48,16 @@ export class OnlyUpSearch {
     const endMs = expiresAt(state, hash < 0 ? id : hash);
     const [value, maximum] = [endMs >= 0 && endMs <= this.#nowMs ? 0 : stored, counters.bound(id, maximumEnd)];
     this.#found.push({ database: counters.database(id), key: counters.key(id), value, maximum });
+  }
+
+  /** A missing counter with open holds has to jump like one that exists, because a floor would leave them no room. */
+  #noteHeldName(state: State, id: number): void {
+    const { counters } = state;
+    const { heldNames } = counters;
+    if (heldNames.keys === 0 || heldNames.hasLost(id) || heldNames.amounts.holds(id) === 0) return;
+    const [database, key] = [counters.database(id), counters.key(id)];
+    const { onlyUp, maximum } = counters.rules.find(database, key);
+    if (onlyUp && !state.isImporting(keySlot(key))) this.#found.push({ database, key, value: 0, maximum });
   }
 
   #noteWindows({ counters }: State, id: number): void {

@@ -76,7 +76,7 @@ function gone(code: "GONE" | "HOLD_ENDED", id: string, key: string): Expected {
 
 /** Returns the refusal that INCRBY would get, if any. */
 function refusalOfAdd(state: ModelState, database: number, key: string, delta: bigint): Expected | undefined {
-  const value = state.get(database, key)?.value ?? 0n;
+  const value = state.valueOrFirst(database, key);
   if (state.get(database, key)?.type !== undefined) return error("WRONG_TYPE");
   if (typeof value === "string") return error("NOT_AN_INTEGER");
   const refused = state.refusalOfAdd(database, key, value + delta);
@@ -152,7 +152,7 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
     const name = textOf(key);
     const delta = operation.upTo ? atMost(state, database, name, BigInt(wanted)) : BigInt(wanted);
     const refused = delta === 0n ? error("OUT_OF_BOUNDS") : refusalOfAdd(state, database, name, delta);
-    const value = state.get(database, name)?.value ?? 0n;
+    const value = state.valueOrFirst(database, name);
     const next = typeof value === "string" ? value : value + BigInt(wanted);
     if (refused?.type === "error") refusals.set(name, refusedValue(state, refused.code, database, name, next));
     taken.push({ key: name, delta });
@@ -186,7 +186,9 @@ export function hold(state: ModelState, operation: Variant<"hold">): Expected {
 function reserve(state: ModelState, database: number, key: string, delta: bigint): ModelPortion {
   const hasWindows = state.windowEndMs(database, key) !== undefined;
   const isMissing = state.get(database, key) === undefined;
-  if (hasWindows && isMissing && !isOutside(0n, state.boundsOf(database, key))) state.put(database, key, 0n, undefined);
+  const first = state.firstValue(database, key);
+  if (hasWindows && isMissing && !isOutside(first, state.boundsOf(database, key)))
+    state.put(database, key, first, undefined);
   const { born = null, expiresAtMs } = state.get(database, key) ?? {};
   return { delta, born, serial: state.nextSerial(), windowEndMs: hasWindows ? expiresAtMs : undefined };
 }
@@ -194,7 +196,7 @@ function reserve(state: ModelState, database: number, key: string, delta: bigint
 function atMost(state: ModelState, database: number, key: string, wanted: bigint): bigint {
   const counter = state.get(database, key);
   const { minimum, maximum } = state.boundsOf(database, key);
-  const value = counter?.value ?? 0n;
+  const value = state.valueOrFirst(database, key);
   if (typeof value === "string") return wanted;
   const { down, up } = heldOf(state, counter ?? { database, key });
   const lowest = (minimum ?? int64Min) - down - value;
@@ -304,7 +306,10 @@ function bookTotals(state: ModelState, known: ModelHold, totals: readonly Total[
   const amounts = known.amounts.map((own) => bookings.get(own.key)?.rest ?? own);
   state.holds.set(name, isPart ? { ...known, amounts } : closed(known, "settled", state));
   return {
-    values: totals.map(({ key }) => integer(integerAfterEnds(state, state.get(known.database, key)))),
+    values: totals.map(({ key }) => {
+      const counter = state.get(known.database, key);
+      return integer(counter === undefined ? state.firstValue(known.database, key) : integerAfterEnds(state, counter));
+    }),
     past: [...bookings].sort(([left], [right]) => (left < right ? -1 : 1)).flatMap(([, { past }]) => past),
   };
 }
@@ -355,7 +360,8 @@ function planBooking(
   const change = (): void => {
     for (const each of past) bookInWindow(state, database, key, each);
     if (delta === 0n) return;
-    state.put(database, key, (typeof counter?.value === "bigint" ? counter.value : 0n) + delta, counter?.expiresAtMs);
+    const value = typeof counter?.value === "bigint" ? counter.value : state.firstValue(database, key);
+    state.put(database, key, value + delta, counter?.expiresAtMs);
     if (delta < 0n) state.setGrants(database, key, spent(counter?.grants ?? [], -delta, spending));
   };
   const left = portions.map((each, at) => ({ ...each, delta: each.delta - (taken[at]?.delta ?? 0n) }));
@@ -379,7 +385,7 @@ export function book(state: ModelState, { database, key: name, delta: amount }: 
   const refused = refusalOfAdd(state, database, key, delta);
   if (refused !== undefined && !mayOverdraw(state, database, key, delta, refused)) return refused;
   const counter = state.get(database, key);
-  const next = ((counter?.value ?? 0n) as bigint) + delta;
+  const next = (state.valueOrFirst(database, key) as bigint) + delta;
   if (delta !== 0n) state.put(database, key, next, counter?.expiresAtMs);
   return integer(next);
 }
@@ -390,7 +396,7 @@ function mayOverdraw(state: ModelState, database: number, key: string, delta: bi
   if (ruled(state.rules, database, key, "overdraft") !== true) return false;
   const counter = state.get(database, key);
   const { down, up } = heldOf(state, counter ?? { database, key });
-  return fits(((counter?.value ?? 0n) as bigint) + delta + (delta > 0n ? up : down));
+  return fits((state.valueOrFirst(database, key) as bigint) + delta + (delta > 0n ? up : down));
 }
 
 /** A user who may not change all keys may only change holds whose counters it may change. */
@@ -534,7 +540,10 @@ export function available(state: ModelState, { database, keys }: Variant<"availa
   return array(
     ...keys.map((key) => {
       const name = { database, key: textOf(key) };
-      return availableOf(state, state.get(database, name.key) ?? { ...name, value: 0n });
+      return availableOf(
+        state,
+        state.get(database, name.key) ?? { ...name, value: state.firstValue(database, name.key) },
+      );
     }),
   );
 }
@@ -575,7 +584,7 @@ export function info(state: ModelState, { database, key }: Variant<"info">): Exp
   const name = { database, key: textOf(key) };
   const unused = {
     ...name,
-    value: 0n,
+    value: state.firstValue(database, name.key),
     expiresAtMs: state.windowEndMs(database, name.key),
     version: null,
     grants: [],

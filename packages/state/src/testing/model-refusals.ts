@@ -13,7 +13,7 @@ export function refusedValue(state: ModelState, code: ErrorCode, database: numbe
   const { minimum = int64Min, maximum = int64Max } = state.boundsOf(database, key);
   const { down, up } = heldOf(state, counter ?? { database, key });
   const ends = openHoldsOn(state, counter ?? { database, key }).map(({ expiresAtMs }) => expiresAtMs);
-  const value = typeof counter?.value === "bigint" ? counter.value : 0n;
+  const value = typeof counter?.value === "bigint" ? counter.value : state.firstValue(database, key);
   const isTooLow = typeof counter?.value === "bigint" ? next < value : next + down < minimum;
   const windowEndMs = state.windowEndMs(database, key);
   return error(code, {

@@ -178,6 +178,8 @@ export class ModelState {
   outOfRange: object | undefined;
   /** All lists of rules so far. */
   adopted: readonly { readonly list: RuleList; readonly sinceMs: number }[] = [];
+  /** The last jump of a restore, with the rules and periods of that time. */
+  #lastJump: { readonly amountOf: (key: string) => bigint; readonly before: ModelState } | undefined;
   keyLagMs: number = Infinity;
   /** `lsn-index` of the operation being applied. */
   position = "0-0";
@@ -301,6 +303,47 @@ export class ModelState {
     this.books.set(`${database}/${key}`, { ...this.booksOf(database, key), windows });
   }
 
+  /** Notes the jump of a restore, after which missing counters under ONLYUP prefixes start higher. */
+  jump(amountOf: (key: string) => bigint): void {
+    const before = new ModelState();
+    before.take(this, () => false);
+    for (const [name, period] of this.periods) before.periods.set(name, period);
+    this.#lastJump = { amountOf, before };
+  }
+
+  /** Returns the value from which the key counts if it is missing: its floor, up to its maximum. */
+  firstValue(database: number, key: string): bigint {
+    if (ruled(this.rules, database, key, "onlyUp") !== true) return 0n;
+    const name = database < 32 ? { database, key } : hashOf(database, key);
+    const floor = this.#floorNow(name.database, name.key);
+    const { maximum = floor } = this.boundsOf(database, key);
+    return floor <= maximum ? floor : maximum > 0n ? maximum : 0n;
+  }
+
+  /** A floor doesn't count in a window that has begun after its jump. */
+  #floorNow(database: number, key: string): bigint {
+    const { value, atMs } = this.#floor(database, key);
+    return value > 0n && (this.timesOf(database, key)?.at(this.logTimeMs).startMs ?? 0) <= atMs ? value : 0n;
+  }
+
+  #floor(database: number, key: string): { readonly value: bigint; readonly atMs: number } {
+    if (this.#lastJump === undefined) return { value: 0n, atMs: 0 };
+    const { amountOf, before } = this.#lastJump;
+    const lists = [before.rules, ...this.adopted.slice(before.adopted.length).map(({ list }) => list)];
+    const onlyUp = lists.map((list) => ruled(list, database, key, "onlyUp") === true);
+    if (onlyUp.some((isOn, at) => !isOn && onlyUp[at - 1] === true)) return { value: 0n, atMs: 0 };
+    const isUnderRule = before.rules.rules.some(
+      (rule) => rule.onlyUp === true && rule.database === database && key.startsWith(textOf(rule.prefix)),
+    );
+    if (!isUnderRule || amountOf(key) === 0n) return before.#floor(database, key);
+    return { value: before.#floorNow(database, key) + amountOf(key), atMs: before.logTimeMs };
+  }
+
+  /** Returns the value to which an addition adds. */
+  valueOrFirst(database: number, key: string): Value {
+    return this.get(database, key)?.value ?? this.firstValue(database, key);
+  }
+
   /** Returns the bounds in force for a key, whether it exists or not. */
   boundsOf(database: number, key: string): Bounds {
     return boundsOf(this.rules, database, key, this.keyRule(database, key));
@@ -323,7 +366,8 @@ export class ModelState {
     if (typeof next === "string" && hasGrants(counter)) return "NOT_AN_INTEGER";
     if (ruled(this.rules, database, key, "onlyUp") === true) {
       if (typeof next === "string") return "NOT_AN_INTEGER";
-      if (typeof counter?.value !== "string" && next < (counter?.value ?? 0n)) return "ONLY_UP";
+      if (typeof counter?.value !== "string" && next < (counter?.value ?? this.firstValue(database, key)))
+        return "ONLY_UP";
     }
     if (minimum === undefined && maximum === undefined && down === 0n && up === 0n) return undefined;
     if (typeof next === "string") return "NOT_AN_INTEGER";
@@ -477,6 +521,7 @@ export class ModelState {
       position,
     });
     this.#born = from.#born;
+    this.#lastJump = from.#lastJump;
     for (const [bucket, version] of from.removals) this.removals.set(bucket, version);
     for (const [name, hold] of [...from.holds]) {
       const entries = isIn(hold, leaves) || isIn(hold, (slot) => !leaves(slot)) ? [hold] : partsOf(hold);

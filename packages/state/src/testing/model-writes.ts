@@ -233,7 +233,7 @@ function refusalOfExpiry(state: ModelState, change: ExpiryChange, old: Counter |
 function add(state: ModelState, { database, key, delta }: Variant<"add">): Expected {
   const name = textOf(key);
   const old = state.get(database, name);
-  const value = old?.value ?? 0n;
+  const value = state.valueOrFirst(database, name);
   if (typeof value === "string")
     return error("NOT_AN_INTEGER", database < 32 ? undefined : { type: "collection", problem: "integer" });
   const next = value + BigInt(delta);
@@ -252,7 +252,7 @@ function decimals(...texts: (Value | Uint8Array)[]): ModelDecimal[] | DecimalErr
 function addDecimal(state: ModelState, { database, key, increment }: Variant<"addDecimal">): Expected {
   const name = textOf(key);
   const old = state.get(database, name);
-  const parsed = decimals(old?.value ?? 0n, increment);
+  const parsed = decimals(state.valueOrFirst(database, name), increment);
   if (typeof parsed === "string") return error(parsed);
   const sum = addDecimals(...(parsed as [ModelDecimal, ModelDecimal]));
   if (typeof sum === "string") return error(sum);
@@ -293,7 +293,7 @@ function addWithinInteger(
   operation: Variant<"addWithin">,
   by: Extract<Variant<"addWithin">["by"], { readonly type: "integer" }>,
 ): Expected {
-  const old = state.get(operation.database, textOf(operation.key))?.value ?? 0n;
+  const old = state.valueOrFirst(operation.database, textOf(operation.key));
   if (typeof old === "string") return error("NOT_AN_INTEGER");
   const lower = by.lower === null ? int64Min : BigInt(by.lower);
   const upper = by.upper === null ? int64Max : BigInt(by.upper);
@@ -311,7 +311,7 @@ function addWithinDecimal(
   operation: Variant<"addWithin">,
   by: Extract<Variant<"addWithin">["by"], { readonly type: "decimal" }>,
 ): Expected {
-  const old = state.get(operation.database, textOf(operation.key))?.value ?? 0n;
+  const old = state.valueOrFirst(operation.database, textOf(operation.key));
   const parsed = decimals(old, by.increment, by.lower ?? 0n, by.upper ?? 0n);
   if (typeof parsed === "string") return error(parsed);
   const [before, increment, lower, upper] = parsed as [ModelDecimal, ModelDecimal, ModelDecimal, ModelDecimal];
