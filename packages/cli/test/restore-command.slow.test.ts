@@ -371,7 +371,7 @@ test("a jump finishes the upgrade of data from version 1.0, unless repeated numb
   expect(machine.read({ type: "get", database: 0, key: Buffer.from("invoice:1") })).toMatchObject({ value: 101 });
   expect(await restoreText(from, {})).toContain("version 1.0 can't run it");
   for (const options of [{ skip: 0 }, { acceptRepeatedNumbers: true }])
-    expect((await restoredMachine(from, options)).featureLevel).toBe(cluster.featureLevel);
+    expect((await restoredMachine(from, options)).featureLevel).toBe(1);
 });
 
 test("users can log in after a restore only if the operator says so", async () => {

@@ -73,7 +73,9 @@ describe.skipIf(missing !== undefined)("a cluster in ZooKeeper", () => {
     expect((await init(plain)).stderr).toContain("can lose acknowledged changes");
     // This address is not loopback, but leads to the same servers.
     const remote = accepted.replaceAll("127.0.0.1", "0.0.0.0");
-    expect((await init(remote)).stderr).toContain("add a user and a password, or accept the risk with --insecure");
+    expect((await init(remote)).stderr).toContain(
+      "add a user and a password with all nodes stopped, or accept the risk with --insecure",
+    );
     expect((await init(remote, "--insecure")).stdout).toContain("was created");
     const ports = ["--resp-port", "0", "--http-port", "0"];
     const { code, stderr } = await runCli(["start", ...ports, ...(await datastoreFlags(plain))]);

@@ -1,5 +1,5 @@
 /** A server with --archive ensures that there is a base backup of its own cluster. */
-import { rmSync, writeFileSync } from "node:fs";
+import { renameSync, rmSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import { BackupFiles, RestoreChoice, StandbyFiles } from "@quipu/backup";
 import { takeDataDirectory, restoreBegun } from "@quipu/platform/data-directory/data-directory";
@@ -306,4 +306,20 @@ test("a server remembers its archive, and doesn't turn on an unencrypted one bes
   await expect(openNodeIn(path.join(root, "only a key"), { archiveKeyFile: keyFile })).rejects.toThrow(
     "requires --archive",
   );
+});
+
+test("a copy of a server's directory doesn't write to its archive, but the renamed directory does", async () => {
+  const [location, data, copy, renamed] = ["not of copies", "copied", "its copy", "renamed"].map((name) =>
+    path.join(root, name),
+  );
+  await (await openNodeIn(data, { archive: { location, keyFile: undefined } })).close();
+  copyWithoutLock(data, copy);
+  renameSync(data, renamed);
+  const archives = [];
+  for (const directory of [copy, renamed]) {
+    const node = await openNodeIn(directory);
+    archives.push(node.status().settings?.values["archive"]);
+    await node.close();
+  }
+  expect(archives).toEqual([undefined, location]);
 });

@@ -32,7 +32,10 @@ test.each([
   [{ datastore: "postgres://quipu@localhost/shop", tls, bind: "0.0.0.0" }, /no cluster secret/],
   [{ ...secret, tls, datastore: "etcd://10.0.0.7" }, /data in etcd. Either set --datastore-tls DIR, or/],
   [{ ...secret, tls, datastore: "zookeeper://q:pw@10.0.0.7" }, /Either set --datastore-tls DIR, or/],
-  [{ ...secret, tls, datastore: "zookeeper://10.0.0.7", "datastore-tls": tls }, /Either add a user and a password/],
+  [
+    { ...secret, tls, datastore: "zookeeper://10.0.0.7", "datastore-tls": tls },
+    /Either add a user and a password with all nodes stopped/,
+  ],
 ])("case %# needs --insecure, except in an unfinished upgrade", (flags, reason) => {
   for (const level of [undefined, 3]) expect(() => exposureOf(flags).admit(level)).toThrow(reason);
   const old = exposureOf(flags);

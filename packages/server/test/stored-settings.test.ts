@@ -1,7 +1,6 @@
 /** Tests the settings that a cluster has after the start of a node, and the nodes that it refuses. */
 import path from "node:path";
 import { writeFileSync } from "node:fs";
-import type { Lineage } from "@quipu/core";
 import { testCertificates } from "@quipu/testkit/fixtures/certificates";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { expect, test } from "vitest";
@@ -127,11 +126,11 @@ test("a restored cluster keeps login and limits, but writes to no archive or web
   expect(after(full, everything, "8")).toMatchObject({ values: full.values, dropped: {} });
 });
 
-const original = { id: "7", complete: [], partial: [], isReplaced: false };
-const successor = { ...original, id: "8", partial: ["7"] };
+const original = "the original";
+const successor = "a copy";
 
-function afterSingle(stored: StoredSettings, flags: Flags, lineage: Lineage | undefined): StoredSettings {
-  const next = settingsAfterStart(stored, { own: own(flags), owner: null, isInitialMember: false, lineage });
+function afterSingle(stored: StoredSettings, flags: Flags, writer: string | undefined): StoredSettings {
+  const next = settingsAfterStart(stored, { own: own(flags), owner: null, isInitialMember: false, writer });
   return storedSettingsSchema.parse(JSON.parse(JSON.stringify(next)));
 }
 
@@ -153,10 +152,10 @@ test("a single server needs the key of the archive that it remembers", () => {
   expect(refusalOf(values, own(key))).toBeUndefined();
 });
 
-test.each(["2.0", "1.0"])("the archive of a single server of version %s is not that of its copies", (version) => {
-  const written = afterSingle(noSettings, { archive: "/backups" }, original);
-  const stored = version === "1.0" ? { ...written, archivedBy: undefined } : written;
-  expect(afterSingle(stored, {}, original).values.archive).toBeDefined();
+test("the archive of a single server is not that of its copies", () => {
+  const stored = afterSingle(noSettings, { archive: "/backups" }, original);
+  // Version 1.0 has left no sign that tells its directory from a copy.
+  expect(afterSingle({ ...stored, archivedBy: undefined }, {}, original).values.archive).toBeUndefined();
   for (const copy of [successor, undefined]) {
     expect(warningsOf(afterSingle(stored, {}, copy), own({}))).toMatchObject([
       { text: expect.stringContaining("archive used to be /backups") },

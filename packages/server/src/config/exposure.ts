@@ -81,7 +81,7 @@ export function linkRiskOf(service: ServiceSettings): string | undefined {
   const remedies = [
     ...(tls === undefined ? ["set --datastore-tls DIR"] : []),
     // Without a user, ZooKeeper gives every client all rights on the nodes that Quipu creates.
-    ...(engine === "zookeeper" && login === undefined ? ["add a user and a password"] : []),
+    ...(engine === "zookeeper" && login === undefined ? ["add a user and a password with all nodes stopped"] : []),
   ];
   if (remedies.length === 0) return undefined;
   const what = `others on the network can read and change the data in ${engine}`;

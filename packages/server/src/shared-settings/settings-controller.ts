@@ -3,6 +3,7 @@
  * the node stores the changes that its flags ask for, or refuses to start. From then on it follows the changes that
  * other nodes make.
  */
+import { statSync } from "node:fs";
 import { BackupFiles } from "@quipu/backup";
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
 import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
@@ -191,12 +192,14 @@ export class SettingsController implements RuntimeSettings {
   async #store(runtime: NodeRuntime, mayRefuse: boolean): Promise<void> {
     const { follows, stoppedReplicas, cluster, incarnation } = runtime.status();
     const { cluster: flags } = this.#configuration;
+    const id = runtime.lineage?.id;
+    const directory = identityOfDirectory(this.#configuration.dataDirectory);
     const node: StartingNode = {
       own: this.own,
       owner: flags === undefined || follows !== undefined ? null : (cluster?.id ?? null),
       isInitialMember: incarnation === 1 && (flags?.peers.size ?? 0) > 1,
       // Until a promoted standby serves, it reports the lineage of the cluster that it followed.
-      lineage: runtime.lineage?.id === runtime.backup?.clusterId ? runtime.lineage : undefined,
+      writer: id === undefined || id !== runtime.backup?.clusterId ? undefined : `${id} ${directory}`,
     };
     const refusalFor = ({ values }: StoredSettings): string | undefined =>
       mayRefuse ? refusalOf(values, this.own) : undefined;
@@ -303,4 +306,10 @@ function knownTo({ handler }: NodeRuntime): StoredSettings | undefined {
 /** True for a transient error: the log has no leader, is full, or does not answer. */
 function isPassing(error: unknown): error is QuipuError {
   return error instanceof QuipuError && error.code !== "INVALID_CONFIGURATION" && error.code !== "STORE_CORRUPT";
+}
+
+/** Returns a text that outlasts a renaming of the directory, and differs for a copy, even on another machine. */
+function identityOfDirectory(directory: string): string {
+  const stats = statSync(directory, { bigint: true, throwIfNoEntry: false });
+  return `${stats?.ino} ${stats?.birthtimeNs}`;
 }

@@ -4,7 +4,7 @@
  */
 import { createHash } from "node:crypto";
 import path from "node:path";
-import type { Frozen, Lineage } from "@quipu/core";
+import type { Frozen } from "@quipu/core";
 import { z } from "zod";
 import { isAddress, readKey } from "../backup/location.ts";
 import { textOfHashes } from "../config/fingerprints.ts";
@@ -139,7 +139,7 @@ export const storedSettingsSchema = z.object({
   version: z.number().int(),
   /** The id of the cluster that owns the settings. Null for a single server that no node can join. */
   owner: z.string().nullable(),
-  /** The id of the cluster of a single server with an archive. Version 1.0 doesn't store it. */
+  /** The {@link StartingNode.writer} of a single server with an archive. Version 1.0 doesn't store it. */
   archivedBy: z.string().optional(),
   /** True if an operator has changed the settings, which means that the bootstrap is over. */
   wasChanged: z.boolean(),
@@ -168,22 +168,25 @@ export interface StartingNode {
    * not matter.
    */
   readonly isInitialMember: boolean;
-  /** The node's cluster. Undefined on a standby, whose state is that of another cluster. */
-  readonly lineage?: Lineage | undefined;
+  /**
+   * Identifies the node's cluster and data directory, so that neither a restored cluster nor a copy of the directory
+   * inherits the archive. Undefined on a standby, whose state is that of another cluster.
+   */
+  readonly writer?: string | undefined;
 }
 
 /** Merges the settings of a starting node into the stored ones. Returns `stored` itself if nothing changes. */
 export function settingsAfterStart(
   stored: StoredSettings,
-  { own, owner, isInitialMember, lineage }: StartingNode,
+  { own, owner, isInitialMember, writer }: StartingNode,
 ): StoredSettings {
   const isOurs = owner !== null && stored.owner === owner;
   const sourceOf = (name: SharedName): SharedValues => {
     if (own.changes.includes(name)) return own.values;
     if (isOurs)
       return isInitialMember && !stored.wasChanged && stored.values[name] === undefined ? own.values : stored.values;
-    // Omitting a flag never turns off the login requirement, or the archive that this cluster has written.
-    const isKept = name === "login" || (name === "archive" && isArchiveOf(lineage, stored));
+    // Omitting a flag never turns off the login requirement, or the archive that this server has written.
+    const isKept = name === "login" || (name === "archive" && writer !== undefined && stored.archivedBy === writer);
     const isInherited = isKept || (owner !== null && !notInherited.includes(name));
     return isInherited && own.values[name] === undefined ? stored.values : own.values;
   };
@@ -192,18 +195,11 @@ export function settingsAfterStart(
     if (!notInherited.includes(name) || values[name] !== undefined || own.changes.includes(name)) return {};
     return stored.values[name] === undefined ? stored.dropped : stored.values;
   });
-  const archivedBy = owner === null && values.archive !== undefined ? lineage?.id : undefined;
+  const archivedBy = owner === null && values.archive !== undefined ? writer : undefined;
   const hasSameOwner = stored.owner === owner && stored.archivedBy === archivedBy;
   const isSame = hasSameOwner && areEqual(values, stored.values) && areEqual(dropped, stored.dropped);
   const wasChanged = isOurs && (stored.wasChanged || own.changes.length > 0);
   return isSame ? stored : { version: stored.version + 1, owner, archivedBy, wasChanged, values, dropped };
-}
-
-/** True if the stored archive is that of this cluster, and not that of a cluster from which it was made. */
-function isArchiveOf(lineage: Lineage | undefined, { owner, archivedBy }: StoredSettings): boolean {
-  if (lineage === undefined) return false;
-  const writer = owner ?? archivedBy;
-  return writer === undefined ? lineage.complete.length + lineage.partial.length === 0 : writer === lineage.id;
 }
 
 /**
