@@ -1,11 +1,12 @@
 /** A command costs what it works on: not the history of its key, nor what other customers have. */
 import { keySlot } from "@quipu/routing";
 import { ByteReader } from "@quipu/core";
+import { SlotLists } from "@quipu/tables/storage/slot-lists";
 import { expect, test, vi } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import { scriptOf } from "../src/testing/scripts.ts";
-import { type Bench, bytes } from "./bench.ts";
+import { type Bench, bytes, type Plain } from "./bench.ts";
 import { erase, newPeriod, setPeriod, windowsOf, withUsage } from "./support/book-bench.ts";
 import { periodOf } from "./support/book-operations.ts";
 import { grant, hold, partOf, release, settle, windowRule } from "./support/hold-commands.ts";
@@ -95,6 +96,49 @@ test.each([
     return steps;
   });
   expect(costs[1]).toEqual(costs[0]);
+});
+
+test.each([
+  ["another customer in its slot", (at: number) => `u{${number}}:${at}`],
+  ["its hash tag under another prefix", (at: number) => `seen:${at}:{a}`],
+])("erasing in pages does not walk the keys of %s", (_, keyOf) => {
+  const [few, many] = [600, 20_000].map((count) => {
+    const bench = new ShardBench();
+    for (let at = 0; at < count; at++) bench.builder.command(add(keyOf(at), 1));
+    for (let at = 0; at < 30; at++) bench.builder.command(add(`u{a}${at}`, 1));
+    bench.applyAll();
+    using collect = vi.spyOn(SlotLists.prototype, "collect");
+    const steps: number[] = [];
+    let reply: Plain = ["0", "0"];
+    while (Array.isArray(reply)) {
+      const step = { cursor: Number(reply[0]), erased: Number(reply[1]), count: 10 };
+      reply = bench.run({ type: "erase", database: 0, key: bytes("u{a}"), step });
+      steps.push(bench.machine["state"].budget.left);
+    }
+    expect([reply, steps.length, bench.machine.statistics.keys]).toEqual(["30", 6, count]);
+    // The larger slot has over 300 lists, and a leaf of the index has as many keys as 8 of them.
+    expect(collect.mock.calls.length).toBeLessThan(10 * steps.length);
+    return steps;
+  });
+  expect(many).toEqual(few);
+});
+
+test("the holds in a closed window are named without a look at the holds of others", () => {
+  const read = { type: "customer", database: 0, key: bytes("u{a}"), range: allWindows } as const;
+  const [alone, crowded] = [0, 600].map((count) => {
+    const bench = withUsage();
+    // Together they are more than a read decodes.
+    const others = Object.fromEntries(Array.from({ length: 40 }, (_, at) => [`${"x".repeat(100)}{b}${at}`, 1]));
+    for (let at = 0; at < count; at++) bench.run(hold(`other${at}`, 9_000, others));
+    for (const id of ["a", "b", "c"]) bench.run(hold(id, 9_000, { "u{a}": 10 }));
+    bench.tick(1_000);
+    for (const each of [partOf("a", { "u{a}": 3 }), release("b"), hold("later", 9_000, { "u{a}": 1 })]) bench.run(each);
+    for (const each of [bench, bench.restored()])
+      expect(windowsOf(each, "u{a}")).toEqual(["1000-2000 3 closed a c", "2000-3000 0 open"]);
+    using visit = vi.spyOn(bench.machine["state"].holds, "isOpen");
+    return { ...costOf(bench, read), visited: visit.mock.calls.length };
+  });
+  expect(crowded).toEqual(alone);
 });
 
 test("a customer is erased however much another one in its slot holds", () => {

@@ -1,9 +1,12 @@
 /** The index of customers finds the same keys as a search of the whole slot. */
-import { ByteWriter, SeededRandom } from "@quipu/core";
+import { Budget, ByteWriter, SeededRandom } from "@quipu/core";
+import { keySlot } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { HashSum } from "../src/common/hash.ts";
 import { KeyStore } from "../src/counters/key-store.ts";
+import { pageOf } from "../src/counters/key-page.ts";
 import { isOfCustomer } from "../src/rules/period.ts";
+import { positionEnd } from "../src/storage/slot-lists.ts";
 
 const bytesOfString = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -26,6 +29,13 @@ test("finds the keys of each customer while keys come and go", () => {
       const found = counters.slotLists(0)?.ofCustomer(name, expected.length);
       expect(found?.toSorted((left, right) => left - right).join()).toBe(expected.join());
       if (expected.length > 0) expect(counters.slotLists(0)?.ofCustomer(name, expected.length - 1)).toBeUndefined();
+      const lists = counters.slotLists(0)!;
+      const room = { keys: 1 + random.below(300), bytes: Infinity, isEmpty: true };
+      const start = random.below(positionEnd);
+      const page = pageOf({ counters, budget: new Budget(1e6) }, lists.forPageOf(name), keySlot(name), start, room);
+      const ahead = expected.filter((id) => lists.positionOf(id) >= start);
+      expect(new Set(page.ids)).toEqual(new Set(ahead.filter((id) => lists.positionOf(id) < page.end)));
+      expect(page.ids).toHaveLength(Math.min(room.keys, ahead.length));
     }
   }
 });

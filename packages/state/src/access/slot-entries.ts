@@ -11,7 +11,7 @@ interface SlotEntry {
 
 /**
  * Returns the entries from position `start` on, in an order that differs between replicas, and the position after them.
- * `room` is for each database. Throws OutOfSteps.
+ * `room` is for each database. With a `customer`, the entries of others are left out, and take no room. Throws OutOfSteps.
  */
 export function entriesFrom(
   state: State,
@@ -19,12 +19,14 @@ export function entriesFrom(
   slot: number,
   start: number,
   room: Omit<Room, "isEmpty">,
+  customer?: Uint8Array,
 ): { readonly entries: readonly SlotEntry[]; readonly end: number } {
   const { counters, budget } = state;
   const pages = databases.flatMap((each) => {
     const lists = counters.slotLists(each);
     if (lists === undefined || state.keysInSlot(each, slot) === 0) return [];
-    return { lists, ...pageOf(state, lists, slot, start, { ...room, isEmpty: true }) };
+    const paged = customer === undefined ? lists : lists.forPageOf(customer);
+    return { lists, ...pageOf(state, paged, slot, start, { ...room, isEmpty: true }) };
   });
   const end = Math.min(positionEnd, ...pages.map((page) => page.end));
   const entries: SlotEntry[] = [];

@@ -1,5 +1,6 @@
 /** Lists the windows of keys under KEEP: the closed ones, and the one that is open (docs/design/books.md#closed-windows). */
 import { type Codec, codec, resultItems, stringOfBytes, tableWalkSteps } from "@quipu/core";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { type KeyName, type Position, positionText } from "@quipu/tables/common/keys";
 import { array, bytes, integer, nil, type OutcomeValue, textOutcome } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -89,31 +90,19 @@ const namedHoldsMax = 10;
 /** The most bytes of holds that a read decodes to find them: those of some ten thousand jobs. */
 const searchedBytesMax = 2 * 1024 * 1024;
 
-/**
- * Finds the holds that keep closed windows from becoming final. Finds none if the shard has too many holds of that age.
- * Throws OutOfSteps.
- */
+const awaitsHolds = ({ state, holds }: ListedWindow): boolean => state === "closed" && holds > 0;
+
+/** Finds the holds that keep closed windows from becoming final. Finds none if they are too many. Throws OutOfSteps. */
 export function holdsInClosed(state: State, keys: readonly KeyWindows[]): HoldIds {
   const { holds } = state;
+  const held = keys
+    .map((each) => ({ ...each, windows: each.windows.filter(awaitsHolds) }))
+    .filter(({ windows }) => windows.length > 0);
   const found = new Map<string, Uint8Array[]>();
-  let [untilMs, filters] = [-1, [] as ((id: number) => boolean)[]];
-  for (const { key, windows } of keys) {
-    const held = windows.filter((window) => window.state === "closed" && window.holds > 0);
-    if (held.length > 0) filters.push(holds.summaries.filter(key, null));
-    for (const { mark, endMs } of held) {
-      found.set(textOfWindow(key, mark as Position), []);
-      untilMs = Math.max(untilMs, endMs);
-    }
-  }
+  for (const { key, windows } of held)
+    for (const { mark } of windows) found.set(textOfWindow(key, mark as Position), []);
   if (found.size === 0) return found;
-  // Together, the filters of many keys let nearly every hold pass.
-  if (filters.length > 4) filters = [() => true];
-  spendOnOthers(state, tableWalkSteps + (holds.size >> 2));
-  const candidates: number[] = [];
-  for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
-    if (holds.openedAtMs(id) > untilMs || !holds.isOpen(id) || holds.database(id) !== keys[0]?.database) continue;
-    if (filters.some((passes) => passes(id))) candidates.push(id);
-  }
+  const candidates = state.featureLevel < version2Level ? searchHolds(state, held) : lookUpHolds(state, held);
   const size = candidates.reduce((sum, id) => sum + holds.contentBytes(id), 0);
   if (size > searchedBytesMax) return found;
   spendOnOthers(state, size >> 3);
@@ -126,6 +115,34 @@ export function holdsInClosed(state: State, keys: readonly KeyWindows[]): HoldId
   }
   for (const ids of found.values()) ids.sort(compareBytes).splice(namedHoldsMax);
   return found;
+}
+
+/** Returns the open holds in these windows, and rarely others. Throws OutOfSteps. */
+function lookUpHolds(state: State, keys: readonly KeyWindows[]): readonly number[] {
+  const { holds } = state;
+  const ids = new Set<number>();
+  for (const { database, key, windows } of keys) {
+    for (const { mark } of windows)
+      for (const id of holds.byMark.of(key, mark as Position))
+        if (holds.isOpen(id) && holds.database(id) === database) ids.add(id);
+  }
+  spendOnOthers(state, ids.size);
+  return [...ids];
+}
+
+/** Returns all open holds of the shard that may be in these windows. The replies and steps of version 1.0 depend on them. */
+function searchHolds(state: State, keys: readonly KeyWindows[]): readonly number[] {
+  const { holds } = state;
+  const untilMs = keys.flatMap(({ windows }) => windows).reduce((latest, { endMs }) => Math.max(latest, endMs), -1);
+  // Together, the filters of many keys let nearly every hold pass.
+  const filters = keys.length > 4 ? [() => true] : keys.map(({ key }) => holds.summaries.filter(key, null));
+  spendOnOthers(state, tableWalkSteps + (holds.size >> 2));
+  const candidates: number[] = [];
+  for (let id = 0, { idLimit } = holds; id < idLimit; id++) {
+    if (holds.openedAtMs(id) > untilMs || !holds.isOpen(id) || holds.database(id) !== keys[0]?.database) continue;
+    if (filters.some((passes) => passes(id))) candidates.push(id);
+  }
+  return candidates;
 }
 
 /** Returns the fields `keyWindows` of `resultFields`. */

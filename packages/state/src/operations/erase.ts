@@ -16,7 +16,7 @@ import { spendOnOthers } from "../access/steps.ts";
 import { changeSteps, fewEntriesOf, isBusy, isKnown, isValid, keysOf, ofCustomer, refusal } from "./customer-keys.ts";
 import type { WriteKind } from "./kind.ts";
 
-/** Says where erasing goes on. Each command handles one page of the customer's slot. */
+/** Says where erasing goes on. Each command handles one page of the customer's keys. */
 export interface EraseStep {
   /**
    * A position in the slot, plus {@link positionEnd} for each pass that is done. The first pass checks the keys, the second
@@ -25,7 +25,7 @@ export interface EraseStep {
   readonly cursor: number;
   /** The number of keys that the earlier steps have erased. */
   readonly erased: number;
-  /** About how many keys of the slot to look at. */
+  /** About how many keys to look at. Below feature level 3, those of others in the slot count too. */
   readonly count: number;
 }
 
@@ -98,7 +98,7 @@ function goOnAt(cursor: number, erased: number): OutcomeValue {
   return array(resultItems("eraseStep", { cursor, erased }).map(integer));
 }
 
-/** Returns the customer's entries in one page of its slot, or all if they are few, and the position after that. Throws OutOfSteps. */
+/** Returns one page of the customer's entries, or all if they are few, and the position after that. Throws OutOfSteps. */
 function pageOf(
   state: State,
   { key: name, step = firstEraseStep }: Erase,
@@ -106,7 +106,8 @@ function pageOf(
   start: number,
 ): { readonly ids: readonly number[]; readonly end: number } {
   const room = { keys: Math.max(1, step.count), bytes: pageBytesMax };
-  if (start === 0 && state.featureLevel >= version2Level) {
+  const usesIndex = state.featureLevel >= version2Level;
+  if (start === 0 && usesIndex) {
     const own = databases.map((database) => fewEntriesOf(state, name, database, room.keys));
     if (own.every((ids) => ids !== undefined)) {
       const ids = own.flat();
@@ -114,7 +115,7 @@ function pageOf(
       return { ids, end: positionEnd };
     }
   }
-  const { entries, end } = entriesFrom(state, databases, keySlot(name), start, room);
+  const { entries, end } = entriesFrom(state, databases, keySlot(name), start, room, usesIndex ? name : undefined);
   const ids = entries.filter(({ key }) => isOfCustomer(name, key)).map(({ id }) => id);
   state.budget.spend(2 * changeSteps * ids.length);
   return { ids, end };

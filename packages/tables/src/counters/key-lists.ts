@@ -13,7 +13,8 @@ import { fromSlab } from "../storage/byte-column.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
 import { Int32Column } from "../storage/columns.ts";
 import { fieldNextOfSlot, fieldPreviousOfSlot } from "../storage/counter-fields.ts";
-import { listKeysMax, SlotLists } from "../storage/slot-lists.ts";
+import { listKeysMax, positionEnd, SlotLists } from "../storage/slot-lists.ts";
+import type { PagedLists } from "./key-page.ts";
 
 /** A larger slot gets its index before anybody searches it, because building one takes a few milliseconds at this size. */
 const unindexedKeysMax = 8_192;
@@ -70,9 +71,37 @@ export class KeyLists extends SlotLists {
   ofCustomer(name: Uint8Array, countMax: number): readonly number[] | undefined {
     const found: number[] = [];
     for (const id of this.#candidates(name)) {
-      if (isOfCustomer(name, this.#table.viewKey(id, fromSlab)) && found.push(id) > countMax) return undefined;
+      if (this.#isOf(name, id) && found.push(id) > countMax) return undefined;
     }
     return found;
+  }
+
+  /**
+   * Returns the lists with only the customer's keys, for one page. The slot has an order but also the keys of others, and
+   * the index has neither. So both are walked at the same pace, until the page is full or the index is exhausted.
+   */
+  forPageOf(name: Uint8Array): PagedLists {
+    const candidates = this.#candidates(name)[Symbol.iterator]();
+    const indexed: number[] = [];
+    const collect = (slot: number, position: number, found: number[]): number => {
+      const listed: number[] = [];
+      const end = this.collect(slot, position, listed);
+      for (const id of listed) if (this.#isOf(name, id)) found.push(id);
+      for (let turn = 0; turn <= listed.length; turn++) {
+        const next = candidates.next();
+        if (next.done === true) {
+          for (const id of indexed) if (this.positionOf(id) >= end && this.#isOf(name, id)) found.push(id);
+          return positionEnd;
+        }
+        indexed.push(next.value);
+      }
+      return end;
+    };
+    return { collect, sizeOf: (slot) => this.sizeOf(slot), positionOf: (id) => this.positionOf(id) };
+  }
+
+  #isOf(name: Uint8Array, id: number): boolean {
+    return isOfCustomer(name, this.#table.viewKey(id, fromSlab));
   }
 
   #candidates(name: Uint8Array): Iterable<number> {

@@ -25,11 +25,13 @@ export interface Page {
   readonly end: number;
 }
 
+export type PagedLists = Pick<SlotLists, "sizeOf" | "collect" | "positionOf">;
+
 /** Steps to find the end of a page in a large slot. */
 export const pageEndSteps = 15_000;
 
 /** Returns the keys of a slot from position `start` on, as many as fit in `room`. Throws OutOfSteps. */
-export function pageOf({ counters, budget }: Keys, lists: SlotLists, slot: number, start: number, room: Room): Page {
+export function pageOf({ counters, budget }: Keys, lists: PagedLists, slot: number, start: number, room: Room): Page {
   if (lists.sizeOf(slot) > listKeysMax) budget.spend(pageEndSteps);
   const ids: number[] = [];
   let keyBytes = 0;

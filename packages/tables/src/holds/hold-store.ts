@@ -2,8 +2,8 @@
  * Open holds, by database and id. Each is one entry under the slot of its id. One that is settled, released or
  * expired moves to closed-holds.ts after its command, when no undo journal can take that back.
  *
- * An open hold costs its id, its content and about 90 bytes. Its amounts are also in two sums at each counter
- * (held-counters.ts), so commands on counters never read holds.
+ * An open hold costs its id, its content and about 90 bytes, and 20 to 80 for each counter (holds-by-mark.ts). Its amounts
+ * are also in two sums at each counter (held-counters.ts), so commands on counters never read holds.
  */
 import { ByteReader, type ByteWriter, DecodeError, type Int64, int64Add, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -41,6 +41,7 @@ import {
   withoutNames,
 } from "./hold.ts";
 import { HoldSummaries } from "./hold-summaries.ts";
+import { HoldsByMark } from "./holds-by-mark.ts";
 import { LostNames } from "./lost-names.ts";
 import { mergeHolds, splitHolds } from "./moved-holds.ts";
 import { type Receipt, receiptCodec } from "./receipt.ts";
@@ -95,6 +96,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #users = new ByteColumn();
   readonly #receipts = new ByteColumn();
   readonly summaries: HoldSummaries = new HoldSummaries();
+  readonly byMark: HoldsByMark = new HoldsByMark();
   readonly lostNames: LostNames = new LostNames(this);
   readonly #writer: ByteWriter;
   readonly #reader = new ByteReader();
@@ -348,6 +350,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
   #setContent(id: number, bytes: Uint8Array, content: HoldContent): void {
     this.#contents.set(id, bytes);
     this.lostNames.add(id, content);
+    this.byMark.add(id, content);
     this.#storedBytes += bytes.length;
   }
 
@@ -358,6 +361,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
         this.#counters.lookup(this.database(id), key, 0, key.length);
     }
     this.lostNames.delete(id);
+    this.byMark.delete(id);
     this.#storedBytes -= this.#contents.lengthOf(id);
     this.#contents.delete(id);
   }

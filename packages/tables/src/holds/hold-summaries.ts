@@ -3,7 +3,7 @@ import { Int32Column } from "../storage/columns.ts";
 import type { HoldContent } from "./hold.ts";
 
 /** FNV-1a. */
-function hashOf(bytes: Uint8Array): number {
+export function hashOf(bytes: Uint8Array): number {
   let hash = 0x811c9dc5 | 0;
   for (let at = 0; at < bytes.length; at++) hash = Math.imul(hash ^ (bytes[at] as number), 0x01000193);
   return hash;

@@ -58,7 +58,7 @@ const showCustomer: ShowOutcome = (reply, outcome) => {
 };
 
 /** They name no keys, so no transaction over shards can have them. `no_multi` makes one shard refuse the same. */
-const ofCustomer = { since: "1.0.0", complexity: "O(N) where N is the number of keys in the customer's hash slot" };
+const ofCustomer = { since: "1.0.0", complexity: "O(N) where N is the number of the customer's keys" };
 
 export const customerCommands: readonly OperationCommand[] = operationRows("quipu", [
   {
