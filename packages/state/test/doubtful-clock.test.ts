@@ -1,11 +1,12 @@
 /** Tests records whose writer's clock is ahead of log time and not trusted yet: lifetimes count from that clock. */
-import { beforeEach, describe, expect, test } from "vitest";
+import { ByteReader } from "@quipu/core";
+import { beforeEach, describe, expect, test, vi } from "vitest";
 import { firstFeatureLevel } from "@quipu/tables/common/feature-level";
 import { readRecordId, recordHeaderBytes, withoutCommands } from "@quipu/tables/common/record-header";
 import type { Command } from "../src/record/command.ts";
 import { HoldSearch } from "../src/searches/hold-search.ts";
 import { bytes, type Plain } from "./bench.ts";
-import { hold, release, settle, windowRule } from "./support/hold-commands.ts";
+import { grant, hold, release, settle, windowRule } from "./support/hold-commands.ts";
 import { awaitLock, lock } from "./support/lock-commands.ts";
 import { ShardBench } from "./transactions/shard-bench.ts";
 
@@ -218,4 +219,25 @@ test("KEEP does not change while a window has ended by the clock only", () => {
   const inDoubt = bench.run(change);
   believe();
   expect([inDoubt, bench.run(change)]).toEqual(["OVERLOADED", "1"]);
+});
+
+test("commands on a counter with grants in doubt do not each decode them", () => {
+  const addTo = (delta: number): Plain => bench.run({ type: "add", database: 0, key, delta });
+  bench.clockMs = 0;
+  bench.run(grant("k", "spent", 5, bench.timeMs + dayMs));
+  for (let at = 0; at < 100; at++) bench.run(grant("k", `g${at}`, 10, bench.timeMs + 4 * dayMs));
+  addTo(-5);
+  bench.clockMs = bench.timeMs + 3 * dayMs;
+  expect(addTo(-1)).toBe("999");
+  using decode = vi.spyOn(ByteReader.prototype, "varint");
+  pass(1);
+  expect(addTo(-1)).toBe("998");
+  expect(decode.mock.calls.length).toBeLessThan(100);
+  bench.clockMs += 2 * dayMs;
+  expect(addTo(-1)).toBe("OVERLOADED");
+  decode.mockClear();
+  expect(addTo(-1)).toBe("OVERLOADED");
+  expect(decode.mock.calls.length).toBeLessThan(100);
+  bench.clockMs -= 2 * dayMs;
+  expect(addTo(-1)).toBe("997");
 });

@@ -7,7 +7,6 @@ import { type ExpiryChange, systemDatabase } from "@quipu/tables/common/codec-fi
 import { firstFieldDatabase, hashNameOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { OutcomeValue } from "@quipu/tables/common/outcome";
-import { isClosed, listGrants } from "@quipu/tables/counters/grant-list";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 
@@ -37,10 +36,7 @@ export function isKeyInDoubt(state: State, name: KeyName): boolean {
   const id = counters.lookup(database, key, 0, key.length);
   if (id >= 0 && counters.isPresent(id)) {
     if (counters.held.nextEndMs(id) <= doubtedMs || isEndInDoubt(state, expiresAt(state, id))) return true;
-    // The time at which a counter is due may belong to a spent grant, and may differ between replicas.
-    const grants = counters.grants.isDue(id, doubtedMs) ? listGrants(counters.grants.get(id)) : [];
-    if (grants.some((each) => each.left > 0 && !isClosed(each) && (each.startsAtMs || each.expiresAtMs) <= doubtedMs))
-      return true;
+    if (counters.grants.changesBy(id, doubtedMs)) return true;
     // An expired key that is still in the table would be created again, in the current window.
     if (counters.expiresAt(id) > logTimeMs) return false;
   } else if (id >= 0 && counters.heldNames.amounts.nextEndMs(id) <= doubtedMs) return true;

@@ -46,6 +46,25 @@ export interface GrantSummary {
   readonly hasWaiting: boolean;
 }
 
+/** What a list says about all times in `[fromMs, toMs)`, in which none of its grants starts or ends. */
+interface Outlook {
+  readonly fromMs: number;
+  readonly toMs: number;
+  /** The sum of the spendable grants that end later. These are spent last. -1 if a waiting grant has started by then. */
+  readonly lasting: number;
+}
+
+function outlookOf(grants: readonly Grant[], atMs: number): Outlook {
+  const live = grants.filter((grant) => grant.left > 0 && !isClosed(grant));
+  const times = live.map((grant) => grant.startsAtMs || grant.expiresAtMs);
+  const hasStart = live.some((grant) => isWaiting(grant) && grant.startsAtMs <= atMs);
+  return {
+    fromMs: Math.max(...times.filter((timeMs) => timeMs <= atMs)),
+    toMs: Math.min(...times.filter((timeMs) => timeMs > atMs)),
+    lasting: hasStart ? -1 : sumLeft(live, (grant) => isSpendable(grant) && grant.expiresAtMs > atMs),
+  };
+}
+
 /** The parts of the counter table that this module uses. */
 interface Counters {
   readonly held: HeldTotals;
@@ -92,6 +111,8 @@ export class CounterGrants {
   readonly #fields = new Float64Column(3);
   /** By counter and {@link HeldAmount.afterGrant}: the sum of the holds that came too late for an ended grant. */
   readonly #lateHolds = new IdMap<Map<number, bigint>>();
+  /** Kept until the list changes, because no request pays for {@link CounterGrants.changesBy}. */
+  readonly #outlooks = new IdMap<Outlook>();
 
   constructor(counters: Counters, order: KeyOrder, shard: { readonly featureLevel: number }) {
     this.#shard = shard;
@@ -141,6 +162,7 @@ export class CounterGrants {
     // A rollback usually brings back the very list that is stored.
     if (stored !== null && this.get(id)?.list === stored.list)
       return this.#fields.set(id, stored.spendable, fieldSpendable);
+    this.#outlooks.delete(id);
     if (this.bytesOf(id) > 0) this.#lists.delete(id);
     if (stored !== null) this.#lists.set(id, stored.list);
     const grants = stored === null || summary !== undefined ? [] : decodeGrants(stored.list);
@@ -216,6 +238,18 @@ export class CounterGrants {
   isDue(id: number, untilMs: number): boolean {
     const dueMs = this.expiry.timeOf(id);
     return dueMs >= 0 && dueMs <= untilMs;
+  }
+
+  /** True if a grant of which something is left starts or ends up to `untilMs`. It is the same on all replicas. */
+  changesBy(id: number, untilMs: number): boolean {
+    // The time at which a counter is due may belong to a spent grant, and may differ between replicas.
+    if (!this.isDue(id, untilMs) || this.bytesOf(id) === 0) return false;
+    let outlook = this.#outlooks.get(id);
+    if (outlook === undefined || untilMs < outlook.fromMs || untilMs >= outlook.toMs) {
+      outlook = outlookOf(decodeGrants(this.#lists.get(id, fromSlab)), untilMs);
+      this.#outlooks.set(id, outlook);
+    }
+    return this.#fields.get(id, fieldSpendable) > outlook.lasting;
   }
 
   /** Returns the {@link Grant.closedAt} of a grant that is closed next, at about `atMs`. */
