@@ -4,6 +4,7 @@ import { keySlot } from "@quipu/routing";
 import { expect, test } from "vitest";
 import { HashSum } from "../src/common/hash.ts";
 import { KeyStore } from "../src/counters/key-store.ts";
+import type { KeyLists } from "../src/counters/key-lists.ts";
 import { pageOf } from "../src/counters/key-page.ts";
 import { isOfCustomer } from "../src/rules/period.ts";
 import { positionEnd } from "../src/storage/slot-lists.ts";
@@ -29,7 +30,7 @@ test("finds the keys of each customer while keys come and go", () => {
       const found = counters.slotLists(0)?.ofCustomer(name, expected.length);
       expect(found?.toSorted((left, right) => left - right).join()).toBe(expected.join());
       if (expected.length > 0) expect(counters.slotLists(0)?.ofCustomer(name, expected.length - 1)).toBeUndefined();
-      const lists = counters.slotLists(0)!;
+      const lists = counters.slotLists(0) as KeyLists;
       const room = { keys: 1 + random.below(300), bytes: Infinity, isEmpty: true };
       const start = random.below(positionEnd);
       const page = pageOf({ counters, budget: new Budget(1e6) }, lists.forPageOf(name), keySlot(name), start, room);
