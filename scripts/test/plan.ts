@@ -9,7 +9,7 @@ import { importsOf } from "../tidy-layers.ts";
 /** The files that CI runs at full effort. Keep `.ci/run` within 20 minutes. */
 export const core: readonly RegExp[] = [
   // The main guarantees, on real processes.
-  /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|libraries|python|release-data|systemd)\.deep/,
+  /e2e\/test\/(?:backup|cluster-chaos|cluster-shards|cli|datastore-lost|exactly-once|libraries|page|python|release-data|systemd)\.deep/,
   /server\/test\/redis-scripts\.deep/,
   // The generated commands, the simulator, and the failpoints that prove that it finds bugs.
   /e2e\/test\/fuzz\.(?:slow\.)?test|simulator\/test\/(?:clusters|determinism|cluster-failpoints-\d+)\.deep/,

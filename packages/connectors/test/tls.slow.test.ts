@@ -118,7 +118,9 @@ test("the SDK reports problems with the server's certificate or the address", as
   const { endpoints } = await open();
   const address = `127.0.0.1:${endpoints.resp.port}`;
   const wrong = "INVALID_CONFIGURATION";
-  await expect(connect(`quipus://${address}`)).rejects.toMatchObject({ code: wrong, message: /tls\.ca/ });
+  // Without a `ca`, the client would share the trust of the node, which runs in this process.
+  const distrustful = connect(`quipus://${address}`, { tls: { ca: strangers.read("client", "ca.crt") } });
+  await expect(distrustful).rejects.toMatchObject({ code: wrong, message: expect.stringContaining("tls.ca") });
   const ca = certificates.read("node", "ca.crt");
   const otherName = { ca, serverName: "other.example" };
   await expect(connect(`quipus://${address}`, { tls: otherName })).rejects.toMatchObject({

@@ -61,7 +61,7 @@ test("after a planned switchover, nobody reads or watches the old cluster", slow
   const streams = await Promise.all([old, other].map((node) => fetch(`${httpOf(node)}/v1/events?key=a`)));
   expect(streams.map(({ status }) => status)).toEqual([200, 200]);
 
-  await askCluster(httpOf(next), { type: "promoteStandby", force: true }, {});
+  await askCluster(httpOf(next), { type: "promoteStandby", isPrimaryStopped: true, force: true }, {});
   expect(await reader.counter("a").get()).toBe(100n);
   expect(await writer.counter("a").add(-10)).toBe(90n);
   for (const node of [old, other]) {
@@ -96,7 +96,7 @@ test("after a failover, only a client that accepts a loss keeps using the standb
   const careful = await clientOf(urlOf(next), { requestTimeoutMs: 2_000 });
   const willing = await clientOf(`${urlOf(old, next)}?acceptDataLoss=true`);
   await old.close();
-  await askCluster(httpOf(next), { type: "promoteStandby", force: true }, {});
+  await askCluster(httpOf(next), { type: "promoteStandby", isPrimaryStopped: true, force: true }, {});
   expect(await willing.counter("a").add()).toBe(1n);
   await expect(careful.counter("a").add()).rejects.toThrow("may be missing writes");
 });

@@ -26,16 +26,7 @@ test("every two features meet in some seed", () => {
     const others = effects.slice(at + 1).filter(([, also]) => !drawn.some((swarm) => allows(swarm) && also(swarm)));
     return others.map(([other]) => `${name} / ${other}`);
   });
-  // These need feature level 3 from the start, which a run with an upgrade lacks.
-  const ofLevel3 = [
-    "hold settled past a gone counter",
-    "zone renewed",
-    "transaction refused by a bucket",
-    "batch continued",
-  ];
-  expect(apart).toEqual(
-    ["node rolled back", "upgrade finished"].flatMap((name) => ofLevel3.map((other) => `${name} / ${other}`)),
-  );
+  expect(apart).toEqual([]);
 });
 
 test("some datastores lose batches, and nothing else does", () => {

@@ -365,7 +365,7 @@ function replication(withLog: WithLog): void {
       await reader.until(tail - 1);
       const start = replicated.startAt(lsn(tail - 1)) ?? new Uint8Array(0);
       await replicated.installed(start);
-      await expect(replicated.installed(Uint8Array.of(0xff, 1, 2))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
+      await expect(replicated.installed(Uint8Array.of(1, 0xff, 2))).rejects.toMatchObject({ code: "LOG_CORRUPT" });
       const { first } = await log.append([record("after")]);
       await reader.until(first);
       expect(reader.texts).toEqual(["0", "1", "2", "3", "4", "after"]);
