@@ -8,6 +8,7 @@ import { RecordingCaller } from "@quipu/shard/testing";
 import type { ModelEnsemble } from "@quipu/simulator/testing";
 import type { Command } from "@quipu/state";
 import { describe, expect, test } from "vitest";
+import { adoptCluster } from "../src/mod.ts";
 import { bytes, dyingAfter, Site } from "./datastores.ts";
 import { backUp, during } from "./memory-backup.ts";
 
@@ -159,6 +160,25 @@ describe("an adoption", () => {
     for (const host of [1, 2]) await site.stop(host);
     await site.adopt();
     await expect(site.startEach(1)).rejects.toThrow("start the node with an empty data directory");
+    site.lose(1);
+    await expectShop(site, 1);
+  });
+
+  test("that lacks a choice of the operator leaves the cluster as it is", async () => {
+    const site = await shop();
+    await site.stop(1);
+    const before = await rootOf(site.datastore);
+    const adopt = (isChosen: boolean) => {
+      const prepareSystem = (_: unknown, onlyUp: readonly unknown[]) =>
+        isChosen ? Promise.resolve([]) : Promise.reject(new Error(`${onlyUp.length} prefix lacks its skip`));
+      return during(site, adoptCluster({ ...site.connect(), skip: 1_000, prepareSystem }));
+    };
+    await expect(adopt(false)).rejects.toThrow("1 prefix lacks its skip");
+    expect(await rootOf(site.datastore)).toEqual(before);
+    await site.startEach(1);
+    expect(await site.ask(1, order)).toBe("-3");
+    await site.stop(1);
+    await adopt(true);
     site.lose(1);
     await expectShop(site, 1);
   });

@@ -13,8 +13,16 @@ import {
 import { type Clock, clusterText, lsn, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { SnapshotReceiver, VoidedCommands } from "@quipu/shard";
-import { CounterMachine, readRecordId } from "@quipu/state";
-import { type Checkpoint, checkpointOf, filesOf, type Pins, type StateStore, writeCheckpoint } from "@quipu/store";
+import { CounterMachine, onlyUpPrefixes, readRecordId } from "@quipu/state";
+import {
+  type Checkpoint,
+  checkpointOf,
+  filesOf,
+  type Pins,
+  type StateStore,
+  Workspace,
+  writeCheckpoint,
+} from "@quipu/store";
 import {
   type BackupShard,
   ChunkBuilder,
@@ -23,7 +31,13 @@ import {
   stateName,
   type StoredBackup,
 } from "../format/backup.ts";
-import { type RestoreReport, restoreStates, type RestoreStatesOptions } from "../restore/restore.ts";
+import {
+  type RestoredStates,
+  type RestoreReport,
+  restoreStates,
+  type RestoreStatesOptions,
+} from "../restore/restore.ts";
+import { lastSystemState } from "../restore/restored-machine.ts";
 
 export type AdoptOptions = ImportOptions & Omit<RestoreStatesOptions, "backup" | "stoppedMs" | "isComplete" | "later">;
 
@@ -37,8 +51,8 @@ export interface AdoptionReport extends RestoreReport {
  * {@link replaceCluster} does, and with LOG_CORRUPT if the datastore lacks a part of a shard.
  */
 export async function adoptCluster(options: AdoptOptions): Promise<AdoptionReport> {
-  const { store, clock } = options;
-  const { cluster, adopted, report } = await replaceCluster(options, (old) =>
+  const { store, clock, prepareSystem } = options;
+  const restore = (old: Datastore): Promise<RestoredStates> =>
     old.untilAnswered(async () => {
       const pins = store.pin();
       try {
@@ -49,9 +63,24 @@ export async function adoptCluster(options: AdoptOptions): Promise<AdoptionRepor
       } finally {
         pins.release();
       }
-    }),
-  );
+    });
+  const check = prepareSystem && ((old: Datastore) => rehearse(old, options));
+  const { cluster, adopted, report } = await replaceCluster(options, restore, check);
   return { ...report, cluster, adopted };
+}
+
+/** Lets `prepareSystem` ask its questions, or reject, while the old cluster is untouched. Only the first shard is read. */
+async function rehearse(old: Datastore, options: AdoptOptions): Promise<void> {
+  const { store, clock } = options;
+  const [pins, workspace] = [store.pin(), new Workspace(store, clock)];
+  try {
+    const backup = await asBackup(old, { store, pins, clock }, [0]);
+    const machine = await lastSystemState(backup, { ...options, workspace });
+    await options.prepareSystem?.(machine, onlyUpPrefixes(machine));
+  } finally {
+    await workspace.close();
+    pins.release();
+  }
 }
 
 interface Ports {
@@ -62,7 +91,7 @@ interface Ports {
 }
 
 /** A dump shows one moment, as a crash of all nodes does. So there is no cut, and every log counts to its end. */
-async function asBackup(old: Datastore, ports: Ports): Promise<StoredBackup> {
+async function asBackup(old: Datastore, ports: Ports, only?: readonly number[]): Promise<StoredBackup> {
   const { state } = old.topology;
   const publishedOf = (shard: number) => state.datastore?.publishedOf(shard);
   const stored = state.map as ShardMap;
@@ -70,7 +99,7 @@ async function asBackup(old: Datastore, ports: Ports): Promise<StoredBackup> {
   const free = stored.splits.filter(({ child }) => publishedOf(child)?.parent === undefined);
   const map = free.reduce((before, { child }) => before.divide(child), stored).with({ splits: [] });
   const shards: BackupShard[] = [];
-  for (const shard of map.shards) {
+  for (const shard of only ?? map.shards) {
     const { checkpoints = [], parent } = publishedOf(shard) ?? {};
     if (parent === undefined) shards.push({ shard, ...(await fetchNewest(old, shard, checkpoints, ports)) });
   }

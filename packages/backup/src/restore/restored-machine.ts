@@ -62,7 +62,7 @@ export interface RestoredMachinesOptions extends ReplayOptions {
   readonly mayRaiseLevel?: boolean | undefined;
   /**
    * Gets the first shard, which has the system database, and the prefixes that have had an ONLYUP rule since the cut. It
-   * resolves to changes for that shard, or rejects to end the restore.
+   * resolves to changes for that shard, or rejects to end the restore. An adoption calls it twice.
    */
   readonly prepareSystem?:
     | ((machine: CounterMachine, onlyUp: LaterRules["prefixes"]) => Promise<readonly Command[]>)

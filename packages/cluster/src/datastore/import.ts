@@ -108,10 +108,12 @@ export async function importCluster(options: ImportOptions, states: ShardStates)
 /**
  * Replaces the cluster in a datastore by a new one, which begins with the states that `restore` makes of the old one's
  * checkpoints and logs. Rejects with INVALID_CONFIGURATION if there is no cluster, or if one of its nodes is running.
+ * `check` may read the old cluster, and reject, before anything is changed.
  */
 export async function replaceCluster<States extends ShardStates>(
   options: ImportOptions,
   restore: (old: Datastore) => Promise<States>,
+  check?: (old: Datastore) => Promise<void>,
 ): Promise<States & { readonly cluster: number; readonly adopted: number }> {
   const { service } = options;
   const found = await findRoot(service);
@@ -123,6 +125,11 @@ export async function replaceCluster<States extends ShardStates>(
   // Damage in the old cluster's logs ends only this part, so their removal comes later.
   const [root, states] = await withDatastore(options, { ...found, imported: undefined, ...adopts }, async (old) => {
     await old.untilAnswered(() => requireAdoptable(old, options));
+    if (check !== undefined) {
+      await old.untilAnswered(() => check(old));
+      // The check may have waited for the operator, and a node may have started meanwhile.
+      await old.untilAnswered(() => requireAdoptable(old, options));
+    }
     const { state } = old.topology;
     const sizes = liveShards(state).map((shard) => publishedOf(state, shard).checkpoints.at(-1)?.bytes ?? 0);
     const bytes = sizes.reduce((sum, each) => sum + each, 0);
