@@ -15,6 +15,24 @@ async function started(): Promise<DatastoreCluster> {
   return cluster;
 }
 
+test("a cluster is founded and starts although a proxy sends each write of a register twice", async () => {
+  const cluster = new DatastoreCluster(1);
+  const answers: boolean[] = [];
+  cluster.wrap = (service) => {
+    const write = service.registers.compareAndSet.bind(service.registers);
+    service.registers.compareAndSet = async (...change) => {
+      answers.push(await write(...change));
+      return await write(...change);
+    };
+    return service;
+  };
+  expect(await cluster.result(foundCluster(cluster.wrap(cluster.datastore.connect()), 77))).toBe(77);
+  await cluster.startEach(1);
+  expect(await cluster.count(1, "k")).toBe("1:1");
+  expect(answers.filter(Boolean).length).toBeGreaterThan(2);
+  cluster.allFine();
+});
+
 test.each([
   ["refreshed views", "refreshed", {}],
   ["pg_upgrade", "original", { secondFingerprint: "upgraded", serverProcess: "second start" }],

@@ -274,6 +274,7 @@ export interface MetadataStore {
   /**
    * Sets `key` if its version is `expectedVersion` (0 = absent); the new version is one higher. Durable when it
    * resolves to true. Resolves to false if another writer was first, or the store refuses the value; then nothing changed.
+   * In a datastore, that writer may be this very request, if a proxy has sent it twice: read again before acting on false.
    */
   compareAndSet(key: string, expectedVersion: number, value: Uint8Array): Promise<boolean>;
   /**
