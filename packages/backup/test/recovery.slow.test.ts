@@ -13,7 +13,7 @@ import { type SimulatedDisk, storeOn } from "@quipu/simulator";
 import { TestCluster } from "@quipu/simulator/testing";
 import type { Command, KeyName } from "@quipu/state";
 import { describe, expect, test, vi } from "vitest";
-import { planRecovery } from "../src/mod.ts";
+import { planRecovery, recoverInto } from "../src/mod.ts";
 import { backUp, during, restoreInto } from "./memory-backup.ts";
 import {
   emptyDisk,
@@ -433,6 +433,26 @@ describe("what the old cluster has given out", () => {
     expect.soft(await ask(world, { type: "add", ...invoice, delta: 1 })).toBe("1008");
     expect.soft(Number(/\d+/.exec(await ask(world, lock))?.[0])).toBeGreaterThan(token + 1_000_000_000_000);
     expect.soft(await ask(world, { ...batch, number: 2 })).toBe("!SESSION_EXPIRED");
+  });
+
+  test.each([
+    { mayRaiseLevel: true, level: 3, first: "1001" },
+    { mayRaiseLevel: false, level: 2, first: "1" },
+  ])("from before the upgrade, a missing counter starts at $first at level $level", async (expected) => {
+    const cluster = new TestCluster(3, { featureLevelMax: 2 });
+    await cluster.startAll();
+    const list = { version: 1, rules: [{ database: 0, prefix: invoice.key, onlyUp: true }] };
+    await ask(cluster, { type: "adoptRules", database: null, list });
+    await cluster.run(100);
+    for (const { number } of cluster.hosts) cluster.crash(number);
+    const [plan, disk] = [await planOf(cluster, cluster.host(3)), emptyDisk()];
+    const ports = { disk, store: storeOn(disk), random: new SeededRandom(77) };
+    const jumps = { skip: 1_000, nowMs: cluster.clock.wallMs(), mayRaiseLevel: expected.mayRaiseLevel };
+    const id = await during(cluster, recoverInto(plan, ports, jumps));
+    const world = new TestCluster(3, { featureLevelMax: expected.level });
+    await startRecovered(world, { disk, plan, node: 3, id });
+    expect(await ask(world, { type: "add", ...invoice, delta: 1 })).toBe(expected.first);
+    expect(world.host(3).up.status.identity.featureLevel).toBe(expected.level);
   });
 
   test("needs no jump if every replica is there", async () => {

@@ -22,6 +22,7 @@ import {
   type StoredBackup,
 } from "../src/mod.ts";
 import { Replay } from "../src/replay/replay.ts";
+import { PrimaryCluster } from "../src/standby/primary-cluster.ts";
 import type { StandbyOptions } from "../src/standby/standby.ts";
 import { backUp, during, type MemoryBackup, restoreInto, sourceOf } from "./memory-backup.ts";
 
@@ -360,6 +361,30 @@ describe("a standby cluster", () => {
     await cluster.add(1, "b");
     await cluster.run(2_000);
     expect(machine().stateHash()).toBe(cluster.host(2).up.shard.machine.stateHash());
+    await during(cluster, standby.close());
+  });
+
+  test("fails over before the upgrade is finished only if repeated numbers are accepted", async () => {
+    const cluster = new PlacedCluster(3, { shards: 1, featureLevelMax: 2 });
+    await cluster.startAll();
+    const list = { version: 1, rules: [{ database: 0, prefix: bytes("invoice"), onlyUp: true }] };
+    await cluster.result(submit(cluster.host(1).up.handler, { type: "adoptRules", database: null, list }));
+    const [source, ignore] = [sourceOf(cluster, 2), (): void => undefined];
+    const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+    const standby = new Standby({
+      directory: { location, exists: () => false, scratchStore: () => undefined },
+      link: Object.assign(source, { endpoints: [], ofCluster: () => source }),
+      ...{ log: { info: ignore, warn: ignore }, serve: ignore, onFatal: expect.unreachable },
+    } as unknown as StandbyOptions);
+    standby.open();
+    await cluster.until(() => standby.follower !== undefined);
+    const serves = vi.spyOn(PrimaryCluster.prototype, "serves").mockResolvedValue(false);
+    onTestFinished(() => serves.mockRestore());
+    // Without the word that the primary is stopped, each attempt lists what it lacks and changes nothing.
+    const refusalOf = (choices: object) => during(cluster, standby.promote({ force: false, ...choices }).catch(String));
+    expect(await refusalOf({ skip: 1_000 })).toContain("--accept-repeated-numbers");
+    for (const choices of [{ skip: 1_000, acceptRepeatedNumbers: true }, { skip: { "": 1_000, invoice: 0 } }])
+      expect(await refusalOf(choices)).toMatch(/--primary-is-stopped\.\nNothing was changed$/);
     await during(cluster, standby.close());
   });
 

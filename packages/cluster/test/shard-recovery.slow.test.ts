@@ -222,6 +222,32 @@ test("tokens, ONLYUP counters and versions jump, and sessions and locks end", as
   expect(await ask({ type: "add", ...reserved, delta: 1 }, 1)).toBe("1009");
 });
 
+test.each([
+  { name: "needs the operator's consent", isFinished: false, first: 1 },
+  { name: "gets floors once the cluster's upgrade is finished", isFinished: true, first: 1_001 },
+])("a copy without floors $name", async ({ isFinished, first }) => {
+  const cluster = new OperatedCluster(5);
+  onTestFinished(() => cluster.allFine());
+  for (const host of [1, 2, 3, 4, 5]) cluster.featureLevelsByHost.set(host, 2);
+  await placeShard(cluster);
+  for (const host of [3, 2, 1]) {
+    await cluster.stop(host);
+    cluster.featureLevelsByHost.delete(host);
+    await cluster.result(cluster.start(host));
+    await cluster.run(2_000);
+  }
+  const list = { version: 1, rules: [{ database: 0, prefix: bytesOf(""), onlyUp: true }] };
+  for (const shard of [0, 1]) await write(cluster, 4, shard, { type: "adoptRules", database: null, list });
+  await cluster.run(100);
+  await lose(cluster, 4, 5);
+  const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptDataLoss: true } as const;
+  expect(await cluster.operate(2, request)).toContain("--accept-repeated-numbers");
+  if (isFinished) await cluster.result(cluster.host(1).up.topology?.change({ type: "raiseFeatureLevel", level: 3 }));
+  expect(await cluster.operate(2, { ...request, acceptRepeatedNumbers: !isFinished })).toContain("was recovered");
+  await cluster.until(() => cluster.serving(1).includes(3));
+  expect(await cluster.count(3, cluster.keyOf(1))).toBe(`1:${first}`);
+});
+
 test("the latest copy is chosen, and another one if its node is lost too", async () => {
   const cluster = await fiveNodes();
   await cluster.result(cluster.start(6));

@@ -5,7 +5,7 @@
 import { CallTimes, type ClusterRequest } from "@quipu/cluster";
 import { type ErrorCode, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
-import { ApplyFailure, clientKeyOf, onlyUpPrefixes, problemOfSkip, type Skip } from "@quipu/state";
+import { ApplyFailure, clientKeyOf, onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip } from "@quipu/state";
 import type { ArchiveSink } from "../archive/archiver.ts";
 import { type BackupLog, timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
@@ -335,16 +335,17 @@ export class Standby {
   }
 
   /** Refuses a failover unless the operator has said what the standby cannot find out. */
-  #requireConsent(follower: StandbyFollower, { isPrimaryStopped, skip = {} }: PromotionRequest): void {
+  #requireConsent(follower: StandbyFollower, request: PromotionRequest): void {
+    const { isPrimaryStopped, skip = {}, acceptRepeatedNumbers } = request;
+    const onlyUp = follower.shards.flatMap(({ machine }) => onlyUpPrefixes(machine));
+    const featureLevel = Math.min(...follower.shards.map(({ machine }) => machine.featureLevel));
     const risk = `${this.#primary.name} is not responding, but it may still accept writes, and two clusters can't be merged`;
     const problems = [
       isPrimaryStopped === true
         ? undefined
         : `${risk}. Stop its nodes or cut them off from all clients, and confirm that with --primary-is-stopped`,
-      problemOfSkip(
-        skip,
-        follower.shards.flatMap(({ machine }) => onlyUpPrefixes(machine)),
-      ),
+      problemOfSkip(skip, onlyUp),
+      acceptRepeatedNumbers === true ? undefined : problemOfFloors(skip, onlyUp, featureLevel),
     ].filter((each) => each !== undefined);
     if (problems.length > 0) throw new QuipuError("ABORTED", `${problems.join(".\n")}.\nNothing was changed`);
   }

@@ -13,7 +13,7 @@ import {
 } from "./output.ts";
 import { autoscaleCommand, plannerCommand, replicasCommand } from "./planning.ts";
 import type { DatastoreFlags } from "./restore-target.ts";
-import { datastoreOptions, skipOption } from "./restore.ts";
+import { datastoreOptions, repeatedNumbersOption, skipOption } from "./restore.ts";
 import type { RecoverOptions } from "./run-recover.ts";
 
 const clusterHelp = `
@@ -127,7 +127,7 @@ function upgradeCommand(): Command {
 }
 
 function promoteStandbyCommand(): Command {
-  return withRequest<[], { force?: true; primaryIsStopped?: true; skip?: Skip }>(
+  return withRequest<[], { force?: true; primaryIsStopped?: true; skip?: Skip; acceptRepeatedNumbers?: true }>(
     new Command("promote-standby")
       .description("promote a standby cluster so that it accepts writes")
       .option("--force", "switch over without loss while the primary responds; the primary then stops accepting writes")
@@ -135,12 +135,14 @@ function promoteStandbyCommand(): Command {
         "--primary-is-stopped",
         "fail over, confirming that no client can write to the primary; its last changes are lost",
       )
-      .addOption(skipOption()),
-    (_, { force = false, primaryIsStopped, skip }) => ({
+      .addOption(skipOption())
+      .addOption(repeatedNumbersOption()),
+    (_, { force = false, primaryIsStopped, skip, acceptRepeatedNumbers }) => ({
       type: "promoteStandby",
       force,
       isPrimaryStopped: primaryIsStopped,
       skip,
+      acceptRepeatedNumbers,
     }),
     "HTTP address of the standby",
   );
@@ -157,6 +159,7 @@ function recoverCommand(): Command {
     .option("--accept-divergence", "continue even if this build replays the log with different results")
     .option("--accept-log-loss", "use the last checkpoint of a node whose log is damaged, losing all later changes")
     .addOption(skipOption())
+    .addOption(repeatedNumbersOption())
     .addOption(outputOption())
     .action(async (options: RecoverOptions & { readonly output: OutputForm }) => {
       // Loaded only when needed, as in `quipu start`.

@@ -6,7 +6,7 @@ import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { lockDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
-import { onlyUpPrefixes, problemOfSkip, type Skip } from "@quipu/state";
+import { needsFloors, onlyUpPrefixes, problemOfSkip, type Skip, version2Level } from "@quipu/state";
 import { fillDirectory } from "quipudb/backup/restore-into";
 import { emptiedOnFailure, requireEmpty } from "./new-directory.ts";
 import path from "node:path";
@@ -17,6 +17,7 @@ export interface RecoverOptions {
   readonly skip?: Skip;
   readonly acceptDivergence?: boolean;
   readonly acceptLogLoss?: boolean;
+  readonly acceptRepeatedNumbers?: boolean;
 }
 
 export interface ShardAnswer {
@@ -71,10 +72,13 @@ export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswe
     if (plan.isMajority && !acceptsDivergence) warnings.push(startInstead);
     const onlyUp = plan.shards.flatMap(({ machine }) => onlyUpPrefixes(machine));
     const problem = plan.isComplete ? undefined : problemOfSkip(options.skip ?? {}, onlyUp);
+    const mayRaiseLevel = options.acceptRepeatedNumbers !== true;
+    const lacksFloors = plan.shards.every(({ machine }) => machine.featureLevel < version2Level);
+    if (mayRaiseLevel && lacksFloors && !plan.isComplete && needsFloors(skip, onlyUp)) warnings.push(finishesUpgrade);
     if (target === undefined)
       return answerOf(plan, skip, problem === undefined ? warnings : [...warnings, `${problem}.`], undefined);
     if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
-    const jumps = { skip, nowMs: Date.now() };
+    const jumps = { skip, mayRaiseLevel, nowMs: Date.now() };
     const cluster = await emptiedOnFailure(target, () =>
       fillDirectory(target, (ports) => recoverInto(plan, ports, jumps)),
     );
@@ -86,6 +90,11 @@ export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswe
 
 const startInstead =
   "These nodes are a majority of the voters. Start them instead: you lose nothing unless a shard has lost most of its replicas.";
+
+const finishesUpgrade =
+  "ONLYUP counters that the data lacks start above the skipped numbers too. That needs version 2.0, so the recovery " +
+  "finishes the upgrade in the new cluster: version 1.0 can't run or join it, and remote access needs TLS or --insecure. " +
+  "For version 1.0, recover with --accept-repeated-numbers.";
 
 /** Resolves the symbolic links in a path whose end need not exist. */
 function realPathOf(file: string): string {

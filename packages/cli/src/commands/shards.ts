@@ -19,7 +19,7 @@ import {
   printResult,
   withRequest,
 } from "./output.ts";
-import { skipOption } from "./restore.ts";
+import { repeatedNumbersOption, skipOption } from "./restore.ts";
 
 export function shardsCommand(): Command {
   const command = new Command("shards")
@@ -91,6 +91,7 @@ function recoverCommand(): Command {
     .argument("<SHARD>", "shard number, other than 0", parseShard)
     .option("--accept-data-loss", "recover, losing changes that only the lost nodes had")
     .addOption(skipOption())
+    .addOption(repeatedNumbersOption())
     .addHelpText(
       "after",
       `
@@ -98,9 +99,15 @@ Without --accept-data-loss, this only reports what may be lost or partly
 applied. If you can restart the lost nodes with their data, do that instead. If
 the whole cluster has no majority, use quipu cluster recover.`,
     );
-  return withRequest<[number], { acceptDataLoss?: true; skip?: Skip }>(
+  return withRequest<[number], { acceptDataLoss?: true; skip?: Skip; acceptRepeatedNumbers?: true }>(
     command,
-    ([shard], { acceptDataLoss = false, skip }) => ({ type: "recoverShard", shard, skip, acceptDataLoss }),
+    ([shard], { acceptDataLoss = false, skip, acceptRepeatedNumbers }) => ({
+      type: "recoverShard",
+      shard,
+      skip,
+      acceptDataLoss,
+      acceptRepeatedNumbers,
+    }),
   );
 }
 

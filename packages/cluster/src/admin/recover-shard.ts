@@ -4,7 +4,7 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
-import { onlyUpPrefixes, problemOfSkip, type Skip, version2Level } from "@quipu/state";
+import { onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip, version2Level } from "@quipu/state";
 import { z } from "zod";
 import { runningMembers } from "../controllers/node-controller.ts";
 import { lacksMergeText } from "../controllers/recovered-state.ts";
@@ -21,11 +21,18 @@ export interface RecoverShardRequest {
   /** How far ONLYUP counters jump ahead. It is required if there are such rules. */
   readonly skip?: Skip | undefined;
   readonly acceptDataLoss: boolean;
+  /** True to go on although missing ONLYUP counters start at 0, as they do until the upgrade from 1.0 is finished. */
+  readonly acceptRepeatedNumbers?: boolean | undefined;
 }
 
 export const recoverShard: AdminOperation<RecoverShardRequest> = {
   type: "recoverShard",
-  fields: { shard: shardField, skip: skipSchema.optional(), acceptDataLoss: z.boolean() },
+  fields: {
+    shard: shardField,
+    skip: skipSchema.optional(),
+    acceptDataLoss: z.boolean(),
+    acceptRepeatedNumbers: z.boolean().optional(),
+  },
   runsOn: ["cluster", "datastore", "single"],
   isResumable: true,
   async run(request, admin) {
@@ -181,10 +188,13 @@ function absentNames(admin: AdminContext, shard: number): string {
 }
 
 /** Returns what is wrong with the jump of ONLYUP counters. The first shard has the rules of all. */
-function problemOfRequest({ node, topology }: AdminContext, { skip }: RecoverShardRequest): string | undefined {
+function problemOfRequest({ node, topology }: AdminContext, request: RecoverShardRequest): string | undefined {
+  const [{ skip, acceptRepeatedNumbers }, onlyUp] = [request, onlyUpPrefixes(node.machine)];
   if (typeof skip === "object" && topology.featureLevel < version2Level)
     return "--skip takes no prefix until the upgrade is finished (quipu cluster upgrade --finish). Pass one number";
-  return problemOfSkip(skip ?? {}, onlyUpPrefixes(node.machine));
+  const ofFloors =
+    acceptRepeatedNumbers === true ? undefined : problemOfFloors(skip ?? {}, onlyUp, topology.featureLevel);
+  return problemOfSkip(skip ?? {}, onlyUp) ?? ofFloors;
 }
 
 /** Tells the operator what the recovery would do. */

@@ -20,11 +20,18 @@ export interface PromoteStandbyRequest {
   readonly isPrimaryStopped?: boolean | undefined;
   /** How far ONLYUP counters jump ahead if changes may be lost. It is then required if there are such rules. */
   readonly skip?: Skip | undefined;
+  /** True to go on although missing ONLYUP counters start at 0, as they do until the upgrade from 1.0 is finished. */
+  readonly acceptRepeatedNumbers?: boolean | undefined;
 }
 
 export const promoteStandby: AdminOperation<PromoteStandbyRequest> = {
   type: "promoteStandby",
-  fields: { force: z.boolean(), isPrimaryStopped: z.boolean().optional(), skip: skipSchema.optional() },
+  fields: {
+    force: z.boolean(),
+    isPrimaryStopped: z.boolean().optional(),
+    skip: skipSchema.optional(),
+    acceptRepeatedNumbers: z.boolean().optional(),
+  },
   runsOn: ["cluster", "datastore", "single"],
   run: refuseAsPrimary,
 };

@@ -5,7 +5,14 @@
 import { invariant, lsn, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap, ShardSplit } from "@quipu/routing";
 import { splitState, type VotersClocks } from "@quipu/shard";
-import { ApplyFailure, CounterMachine, jumpOverLostChanges, type MachineOptions, recoveryWriter } from "@quipu/state";
+import {
+  ApplyFailure,
+  CounterMachine,
+  jumpOverLostChanges,
+  type MachineOptions,
+  recoveryWriter,
+  version2Level,
+} from "@quipu/state";
 import { loadMachine, pausesOf, type StateStore, writeCheckpoint } from "@quipu/store";
 import { readOpenChain } from "../logs/surviving-log.ts";
 import type { RecoveryRequest } from "../topology/placement.ts";
@@ -163,7 +170,9 @@ class RecoveredState {
     // The jumps may move log time, which one wrong clock must not do.
     const [wallMs, baseMs] = [clock.wallMs(), clock.monotonicMs()];
     const offsetMs = votersClocks?.medianOffsetMs(machine.logTimeMs - baseMs, wallMs - baseMs) ?? wallMs - baseMs;
-    const jumps = { ...this.#request, nowMs: Math.floor(baseMs + offsetMs) };
+    // The upgrade may have been finished after the copy's last record.
+    const mayRaiseLevel = this.#options.topology.featureLevel >= version2Level;
+    const jumps = { ...this.#request, mayRaiseLevel, nowMs: Math.floor(baseMs + offsetMs) };
     const work = jumpOverLostChanges(machine, this.#map.slotsOf(this.#shard), jumps);
     while (work.next().done !== true) await this.#pause();
   }

@@ -166,7 +166,7 @@ export class Standbys {
   /** Repeats the operator's request until the standby has accepted it. */
   async #promote(server: StandbyServer): Promise<SpareNode> {
     const { clock } = server.machine;
-    const failover = { force: false, isPrimaryStopped: true, skip: 1_000 };
+    const failover = { force: false, isPrimaryStopped: true, skip: 1_000, acceptRepeatedNumbers: true };
     while (!server.isPromoted && !(await this.#succeeds(server.standby?.promote(failover)))) await sleep(clock, pollMs);
     return await served(server);
   }

@@ -23,6 +23,8 @@ export interface Jumps {
   /** A position above all that the lost changes can have had. */
   readonly jumpsTo: number;
   readonly skip: Skip;
+  /** True if no earlier version has to run the state. It then gets the feature level that floors need. */
+  readonly mayRaiseLevel?: boolean | undefined;
   /** The current time in ms since the Unix epoch. Counters jump in its window, and fencing tokens by its amount. */
   readonly nowMs: number;
 }
@@ -34,7 +36,7 @@ export interface Jumps {
 export function* jumpOverLostChanges(
   machine: CounterMachine,
   slots: SlotSet,
-  { jumpsTo, skip, nowMs }: Jumps,
+  { jumpsTo, skip, mayRaiseLevel, nowMs }: Jumps,
 ): Generator<void, void> {
   const writer = recoveryWriter(machine);
   for (; machine.hasBacklog; yield) machine.workOffBacklog(sliceEntries);
@@ -45,7 +47,7 @@ export function* jumpOverLostChanges(
   machine.forgetLocks(0, nowMs);
   // `nowMs` may be wrong, and must not end an idempotency key or a hold.
   const onLeap = (byMs: number): void => machine.postponeEnds(byMs);
-  skipAhead(machine, writer, skip, { given: new Map(), slots, nowMs, onLeap });
+  skipAhead(machine, writer, skip, { given: new Map(), mayRaiseLevel, slots, nowMs, onLeap });
 }
 
 /**

@@ -1,5 +1,6 @@
 /** The amounts by which ONLYUP counters jump over lost changes. Only the operator knows them. */
 import { QuipuError } from "@quipu/core";
+import { version2Level } from "@quipu/tables/common/feature-level";
 import { beginsWith } from "@quipu/tables/common/store-key";
 import type { FloorPrefix } from "@quipu/tables/rules/floors";
 import type { CounterMachine } from "../machine/machine.ts";
@@ -49,6 +50,25 @@ export function problemOfSkip(skip: Skip, onlyUp: readonly FloorPrefix[]): strin
     `ONLYUP counters under ${listOf(open)} may have issued numbers in changes that are lost. State how far they jump ` +
     "ahead, with --skip N for all or --skip PREFIX=N for each prefix. N must be above the count of numbers that one " +
     "counter can have issued since then. For counters that measure usage, use 0"
+  );
+}
+
+/** True if `skip` moves a counter under one of these prefixes, so that missing counters need a floor. */
+export function needsFloors(skip: Skip, onlyUp: readonly FloorPrefix[]): boolean {
+  const stated = statedIn(skip);
+  return onlyUp.some(
+    ({ prefix }) =>
+      (amountFor(stated, prefix) ?? 0) > 0 || stated.some((each) => each.amount > 0 && beginsWith(each.prefix, prefix)),
+  );
+}
+
+/** Returns the risk of a jump that needs floors, in a cluster that stays at a feature level without them. */
+export function problemOfFloors(skip: Skip, onlyUp: readonly FloorPrefix[], featureLevel: number): string | undefined {
+  if (featureLevel >= version2Level || !needsFloors(skip, onlyUp)) return undefined;
+  return (
+    "The upgrade from version 1.0 is not finished, so ONLYUP counters that were created or reset in the lost changes " +
+    "would start at 0 and repeat numbers. To go on, add --accept-repeated-numbers, and advance those counters yourself " +
+    "before clients use them"
   );
 }
 
