@@ -1,8 +1,10 @@
 /** A command costs what it works on: not the history of its key, nor what other customers have. */
 import { keySlot } from "@quipu/routing";
 import { ByteReader } from "@quipu/core";
+import { ByteTable } from "@quipu/tables/storage/byte-table";
+import { KeyIntents } from "@quipu/tables/storage/intents";
 import { SlotLists } from "@quipu/tables/storage/slot-lists";
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { allWindows } from "../src/access/window-history.ts";
 import type { Operation } from "../src/operations/operations.ts";
 import { scriptOf } from "../src/testing/scripts.ts";
@@ -146,6 +148,44 @@ test("a customer is erased however much another one in its slot holds", () => {
   for (let at = 0; at < 600; at++) bench.builder.command(hold(`job${at}`, 9_000, { [`x{${number}}:${at}`]: 1 }));
   bench.run(add("u{a}", 1));
   expect(bench.run(erase("u{a}"))).toBe("1");
+});
+
+describe.each([
+  ["another customer in its slot", (at: number) => `u{${number}}:${at}`],
+  ["its hash tag under another prefix", (at: number) => `seen:${at}:{a}`],
+])("beside %s", (_, keyOf) => {
+  const others = Array.from({ length: 600 }, (_, at) => keyOf(at));
+
+  test.each(["missing", "gone"])("erasing does not list the holds on its %s counters", (kind) => {
+    const bench = new ShardBench();
+    for (const [at, key] of [...others, "u{a}:held"].entries()) {
+      if (kind === "gone") bench.builder.command(set(key, "5", 10));
+      bench.builder.command(hold(`job${at}`, 9_000, { [key]: 1 }));
+    }
+    bench.applyAll();
+    for (let record = 0; record < 4; record++) bench.tick(10);
+    // The first search builds the index.
+    expect(bench.run(erase("u{a}"))).toBe("HELD");
+    bench.run(release("job600"));
+    using read = vi.spyOn(ByteTable.prototype, "key");
+    expect(costOf(bench, erase("u{a}")).steps).toBeGreaterThan(20 * others.length);
+    expect(read.mock.calls.length).toBeLessThan(10);
+  });
+
+  test("the commands on a customer do not list the intents of its transactions", () => {
+    const bench = withUsage();
+    bench.run(add("u{a}", 1));
+    bench.step(
+      prepare(
+        1,
+        others.map((key) => add(key, 1)),
+      ),
+    );
+    using visit = vi.spyOn(KeyIntents.prototype, "isOwned", "get");
+    for (const operation of [setPeriod("u{a}", periodOf(1_000, 300)), newPeriod("u{a}", "paid"), erase("u{a}")])
+      expect(costOf(bench, operation).steps).toBeGreaterThan(3 * others.length);
+    expect(visit.mock.calls.length).toBeLessThan(10);
+  });
 });
 
 test("a rollback brings back grants without decoding them", () => {

@@ -2,11 +2,11 @@
 import { Budget, ByteWriter, SeededRandom } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { expect, test } from "vitest";
+import { isOfCustomer } from "../src/common/customer-name.ts";
 import { HashSum } from "../src/common/hash.ts";
 import { KeyStore } from "../src/counters/key-store.ts";
 import type { KeyLists } from "../src/counters/key-lists.ts";
 import { pageOf } from "../src/counters/key-page.ts";
-import { isOfCustomer } from "../src/rules/period.ts";
 import { positionEnd } from "../src/storage/slot-lists.ts";
 
 const bytesOfString = (text: string): Uint8Array => new TextEncoder().encode(text);

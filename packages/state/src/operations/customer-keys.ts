@@ -5,11 +5,12 @@
 import { stringOfBytes } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
+import { isCustomerName } from "@quipu/tables/common/customer-name";
 import { version2Level } from "@quipu/tables/common/feature-level";
 import { periodDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { type CustomerProblem, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
-import { isCustomerName, isOfCustomer, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
+import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import { type Span, WindowTimes } from "@quipu/tables/rules/window";
 import type { State } from "@quipu/tables/state";
 import { listKeysMax } from "@quipu/tables/storage/slot-lists";
@@ -24,7 +25,7 @@ interface OfCustomer {
   readonly stepsMax: number;
   dependsOnTime(): boolean;
   readonly keys: typeof oneKey;
-  covers(customer: KeyName, name: KeyName): boolean;
+  readonly covers: "customer";
 }
 
 export const ofCustomer: OfCustomer = {
@@ -33,8 +34,7 @@ export const ofCustomer: OfCustomer = {
   stepsMax: Infinity,
   dependsOnTime: () => true,
   keys: oneKey,
-  covers: (name, { database, key }) =>
-    database === name.database && isCustomerName(name.key) && isOfCustomer(name.key, key),
+  covers: "customer",
 };
 
 export const isValid = ({ database, key }: KeyName): boolean => database < systemDatabase && isCustomerName(key);
@@ -89,11 +89,9 @@ export function namesWithPeriod(state: State, { database, key }: KeyName): reado
 /** True if a transaction over shards is in the way. The command has waited for those that were there when it came. */
 export function isBusy(state: State, name: KeyName, admitsAdditions: boolean): boolean {
   const { intents } = state;
-  if (intents.size === 0) return false;
-  const owned = [...intents.all()].filter(({ isOwned }) => isOwned);
-  if (owned.length === 0) return false;
-  spendOnOthers(state, checkSteps * owned.length);
-  return owned.some((intent) => ofCustomer.covers(name, intent) && !(admitsAdditions && intent.admits("add")));
+  if (intents.ownedCount === 0) return false;
+  spendOnOthers(state, checkSteps * intents.ownedCount);
+  return intents.ofCustomer(name).some((intent) => intent.isOwned && !(admitsAdditions && intent.admits("add")));
 }
 
 /** Returns the sorted keys of the entries that are no periods. */

@@ -2,12 +2,12 @@
 import { codec, resultItems } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { keyFields } from "@quipu/tables/common/codec-fields";
+import { isOfCustomer } from "@quipu/tables/common/customer-name";
 import { version2Level } from "@quipu/tables/common/feature-level";
 import { periodDatabaseOf, ruleDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { array, failure, integer, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import { isOfCustomer } from "@quipu/tables/rules/period";
 import type { State } from "@quipu/tables/state";
 import { positionEnd } from "@quipu/tables/storage/slot-lists";
 import { findForRead } from "../access/overdue.ts";
@@ -139,24 +139,20 @@ function refusalOfErasing(state: State, operation: Erase, keys: readonly Uint8Ar
 }
 
 /** Names the first key with open holds, among `keys` and those that no page has, because their counters are missing. */
-function refusalOfHolds(
-  state: State,
-  { database, key: name }: KeyName,
-  keys: readonly Uint8Array[],
-): OutcomeValue | undefined {
+function refusalOfHolds(state: State, customer: KeyName, keys: readonly Uint8Array[]): OutcomeValue | undefined {
   const { counters } = state;
   const holdsOn = (key: Uint8Array): number => {
-    const id = counters.lookup(database, key, 0, key.length);
+    const id = counters.lookup(customer.database, key, 0, key.length);
     return id < 0 ? 0 : counters.held.holds(id);
   };
-  const outliving = counters.outlivingIn(database, keySlot(name));
-  const named = counters.heldNames.idsIn(database, keySlot(name)).map((id) => counters.key(id));
-  const missing = [...named, ...outliving.map(({ key }) => key)];
+  const outliving = counters.outlivingOf(customer);
+  const sizes = [counters.heldNames.sizeOfSlot(customer), counters.outliving.sizeOfSlot(customer)];
   spendOnOthers(
     state,
-    missing.reduce((sum, key) => sum + changeSteps + (key.length >> 5), 0),
+    sizes.reduce((sum, size) => sum + changeSteps * size.keys + size.keyBlocks, 0),
   );
-  const held = [...missing.filter((key) => isOfCustomer(name, key)), ...keys.filter((key) => holdsOn(key) > 0)];
+  const missing = [...counters.heldNames.ofCustomer(customer), ...outliving.map(({ key }) => key)];
+  const held = [...missing, ...keys.filter((key) => holdsOn(key) > 0)];
   if (held.length === 0) return undefined;
   const first = held.reduce((least, key) => (compareBytes(key, least) < 0 ? key : least));
   const own = outliving.filter(({ key }) => compareBytes(key, first) === 0);

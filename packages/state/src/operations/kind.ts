@@ -46,10 +46,10 @@ interface Kind<Operation extends { readonly type: string }> {
   /** Calls `take` with each key of the operation. Null if it covers a whole database. */
   readonly keys: ((operation: Operation, take: TakeKey) => void) | null;
   /**
-   * Set if the operation uses all keys of a customer, which it does not name. True for each of them. No transaction can claim
+   * Set if the operation uses all keys of a customer, which it does not name. No transaction can claim
    * those keys, so the operation is allowed only where a final one is.
    */
-  covers?(operation: Operation, name: KeyName): boolean;
+  readonly covers?: "customer";
   /** The bytes after the opcode: a codec for each field, in the order of the bytes. Byte strings are read as views. */
   readonly encoding: codec.Body<Operation, "type">;
 }

@@ -149,9 +149,8 @@ export function isOnCustomer(operation: Operation): boolean {
 
 /** Returns the intents on those keys of a customer that the operation uses without naming them. */
 export function coveredIntents({ intents }: State, operation: Operation): readonly KeyIntents[] {
-  const kind = kindOf(operation);
-  if (kind.covers === undefined) return [];
-  const covered = [...intents.all()].filter((intent) => intent.isClaimed && kind.covers?.(operation, intent));
+  if (!isOnCustomer(operation)) return [];
+  const covered = intents.ofCustomer(operation as KeyName).filter(({ isClaimed }) => isClaimed);
   // A waiting command is stored with these keys, and the order of the table differs between replicas.
   return covered.sort((left, right) => compareBytes(left.key, right.key));
 }

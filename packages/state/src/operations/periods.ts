@@ -2,6 +2,7 @@
 import { codec, resultItems } from "@quipu/core";
 import { keyFields, userNameCodec } from "@quipu/tables/common/codec-fields";
 import { collectionValue, companionContent } from "@quipu/tables/common/counter-entry";
+import { prefixOfCustomer, tagOf } from "@quipu/tables/common/customer-name";
 import { version2Level } from "@quipu/tables/common/feature-level";
 import { periodDatabaseOf, windowDatabaseOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
@@ -11,15 +12,7 @@ import { ownerPrefix } from "@quipu/tables/common/owners";
 import { beginsWith, compareBytes } from "@quipu/tables/common/store-key";
 import { keptCountOf } from "@quipu/tables/counters/closed-windows";
 import { emptyReceipt, receiptEndMs, receiptName } from "@quipu/tables/holds/receipt";
-import {
-  encodePeriod,
-  type Period,
-  periodCodec,
-  prefixOfCustomer,
-  type StoredPeriod,
-  tagOf,
-  windowOfPeriod,
-} from "@quipu/tables/rules/period";
+import { encodePeriod, type Period, periodCodec, type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import type { EffectiveRule } from "@quipu/tables/rules/rule-set";
 import {
   anchorAt,

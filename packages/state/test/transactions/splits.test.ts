@@ -182,5 +182,5 @@ test("a hold on a counter that is gone prevents erasing in the shard that gets i
   shard.tick(10);
   const child = split(shard, "{b}");
   expect([shard.run(erase("{a}")), child.run(erase("{b}"))]).toEqual(["HELD", "HELD"]);
-  expect(shard.machine["state"].counters.outlivingIn(0, slotOf("{b}"))).toEqual([]);
+  expect(shard.machine["state"].counters.outlivingOf({ database: 0, key: bytes("{b}") })).toEqual([]);
 });

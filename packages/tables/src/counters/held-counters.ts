@@ -16,6 +16,7 @@ import { type BoundEnd, maximumEnd, minimumEnd } from "../common/counter-entry.t
 import type { KeyName, Position } from "../common/keys.ts";
 import { ByteTable, ownerField } from "../storage/byte-table.ts";
 import { Float64Column, Int32Column } from "../storage/columns.ts";
+import { type GroupSize, KeyGroups } from "../storage/key-groups.ts";
 
 // Fields of a counter that has a mark.
 const fieldMarkLsn = 0;
@@ -186,6 +187,9 @@ export interface HeldKey {
   readonly holds: number;
 }
 
+/** Returns the group of a key among {@link KeyGroups}: its database and slot. */
+const groupOf = ({ database, key }: KeyName): number => database * slotCount + keySlot(key);
+
 /**
  * Counts the open holds on counters that are gone, by key and mark. A closed window is final once it has none.
  *
@@ -194,8 +198,7 @@ export interface HeldKey {
 export class OutlivingHolds {
   readonly #table: ByteTable;
   readonly #name = new ByteWriter(64);
-  /** The ids of the entries, by database and slot. */
-  readonly #bySlot = new Map<number, Set<number>>();
+  readonly #bySlot = new KeyGroups((id) => this.#keyOf(id));
 
   constructor(seed: number) {
     this.#table = new ByteTable(seed, 2, 6);
@@ -210,26 +213,29 @@ export class OutlivingHolds {
     const [table, found] = [this.#table, this.#find(name, mark)];
     const count = by + (found < 0 ? 0 : table.entries.word(found, ownerField));
     const id = found < 0 ? table.insert(name.database, this.#name.buffer, 0, this.#name.length) : found;
-    if (count === 0) table.remove(id);
-    else table.entries.setWord(id, ownerField, count);
-    if (found >= 0 && count !== 0) return;
-    const place = name.database * slotCount + keySlot(name.key);
-    const ids = this.#bySlot.get(place) ?? new Set();
-    if (count === 0) ids.delete(id);
-    else ids.add(id);
-    if (ids.size === 0) this.#bySlot.delete(place);
-    else this.#bySlot.set(place, ids);
+    if (found < 0) this.#bySlot.change(groupOf(name), id, name.key.length, 1);
+    if (count !== 0) return table.entries.setWord(id, ownerField, count);
+    this.#bySlot.change(groupOf(name), id, name.key.length, -1);
+    table.remove(id);
   }
 
-  /** Returns the counts of a slot, in an order that differs between replicas. A key has one for each mark. */
-  inSlot(database: number, slot: number): readonly HeldKey[] {
+  /** Returns the size of the counts in the slot of a name. A key has one for each mark. */
+  sizeOfSlot(name: KeyName): GroupSize {
+    return this.#bySlot.sizeOf(groupOf(name));
+  }
+
+  /** Returns the counts of the customer with this valid name, in an order that differs between replicas. */
+  ofCustomer(name: KeyName): readonly HeldKey[] {
+    const ids = this.#bySlot.ofCustomer(groupOf(name), name.key);
+    return ids.map((id) => ({ key: this.#keyOf(id), holds: this.#table.entries.word(id, ownerField) }));
+  }
+
+  #keyOf(id: number): Uint8Array {
+    const name = this.#table.key(id);
     const reader = new ByteReader();
-    return [...(this.#bySlot.get(database * slotCount + slot) ?? [])].map((id) => {
-      const name = this.#table.key(id);
-      reader.reset(name);
-      positionCodec.read(reader);
-      return { key: name.subarray(reader.position), holds: this.#table.entries.word(id, ownerField) };
-    });
+    reader.reset(name);
+    positionCodec.read(reader);
+    return name.subarray(reader.position);
   }
 
   #find({ database, key }: KeyName, mark: Position): number {
@@ -269,10 +275,7 @@ export class HeldNames {
   readonly #databases = Array.from({ length: databaseCount }, () => ({ keys: 0, bytes: 0, flushes: 0 }));
   /** By id: the number of flushes that its database had when its amounts were reserved. */
   readonly #flushes = new Int32Column();
-  /** By database and slot: the first id of a doubly linked list of the held names. Links are ids plus one. */
-  readonly #firsts = Array.from({ length: databaseCount }, () => new Map<number, number>());
-  readonly #next = new Int32Column();
-  readonly #previous = new Int32Column();
+  readonly #bySlot = new KeyGroups((id) => this.#counters.key(id));
 
   constructor(counters: CounterEntries) {
     this.#counters = counters;
@@ -287,7 +290,8 @@ export class HeldNames {
     if (sign === 1) this.#counters.reserve(database, key, delta, 1);
     const id = this.#counters.lookup(database, key, 0, key.length);
     this.amounts.change(id, delta, sign, expiresAtMs);
-    if (this.amounts.holds(id) === (sign === 1 ? 1 : 0)) this.#link(database, id, sign);
+    if (this.amounts.holds(id) === (sign === 1 ? 1 : 0))
+      this.#bySlot.change(groupOf({ database, key }), id, key.length, sign);
     this.#flushes.ensure(id);
     this.#flushes.set(id, share.flushes);
     this.keys += sign;
@@ -295,24 +299,14 @@ export class HeldNames {
     if (sign === -1) this.#counters.reserve(database, key, delta, -1);
   }
 
-  #link(database: number, id: number, sign: 1 | -1): void {
-    const [firsts, slot] = [this.#firsts[database] as Map<number, number>, keySlot(this.#counters.key(id))];
-    const [previous, next] = sign === 1 ? [0, firsts.get(slot) ?? 0] : [this.#previous.get(id), this.#next.get(id)];
-    this.#next.ensure(id);
-    this.#next.set(id, next);
-    this.#previous.ensure(id);
-    this.#previous.set(id, previous);
-    if (next > 0) this.#previous.set(next - 1, sign === 1 ? id + 1 : previous);
-    if (previous > 0) this.#next.set(previous - 1, next);
-    else firsts.set(slot, sign === 1 ? id + 1 : next);
+  /** Returns the size of the held names in the slot of a name. */
+  sizeOfSlot(name: KeyName): GroupSize {
+    return this.#bySlot.sizeOf(groupOf(name));
   }
 
-  /** Returns the ids of the keys in a slot under whose names something is held, in an order that differs between replicas. */
-  idsIn(database: number, slot: number): readonly number[] {
-    const ids: number[] = [];
-    for (let link = this.#firsts[database]?.get(slot) ?? 0; link > 0; link = this.#next.get(link - 1))
-      ids.push(link - 1);
-    return ids;
+  /** Returns the held names of the customer with this valid name, in an order that differs between replicas. */
+  ofCustomer(name: KeyName): readonly Uint8Array[] {
+    return this.#bySlot.ofCustomer(groupOf(name), name.key).map((id) => this.#counters.key(id));
   }
 
   #shareOf(database: number): { keys: number; bytes: number; flushes: number } {
@@ -322,7 +316,7 @@ export class HeldNames {
   /** Ends all amounts held under the names of this database. */
   flush(database: number): void {
     const share = this.#shareOf(database);
-    this.#firsts[database]?.clear();
+    this.#bySlot.clear(database * slotCount, (database + 1) * slotCount);
     this.lost += share.keys;
     this.keys -= share.keys;
     this.bytes -= share.bytes;

@@ -29,7 +29,7 @@ import {
   isRuleDatabase,
 } from "../common/field-name.ts";
 import { ContentHash, digestedBytesMin, digestOf, type HashSum } from "../common/hash.ts";
-import type { Position } from "../common/keys.ts";
+import type { KeyName, Position } from "../common/keys.ts";
 import type { EntryCursor } from "../common/store-entry.ts";
 import { makeStoreKey, storeKeyHeadBytes } from "../common/store-key.ts";
 import { Collections } from "../collections/collections.ts";
@@ -568,13 +568,13 @@ export class KeyStore implements EndingTable, TrackedEntries, LargeTable {
     this.#changeReserved(id, delta, sign);
   }
 
-  /** Returns the open holds on the counters of a slot that are gone. They are the same on all replicas, except for their order. */
-  outlivingIn(database: number, slot: number): readonly HeldKey[] {
+  /** Returns the open holds on the customer's counters that are gone. They are the same on all replicas, except for their order. */
+  outlivingOf(customer: KeyName): readonly HeldKey[] {
     // Each replica removes flushed counters at its own pace, and their holds are counted only then.
     if (this.#mayHaveFlushedHolds && this.departed?.flushed !== undefined)
       for (let id = 0; id < this.idLimit; id++) if (this.#held.holds(id) > 0) this.#tidy(id);
     this.#mayHaveFlushedHolds = false;
-    return this.outliving.inSlot(database, slot);
+    return this.outliving.ofCustomer(customer);
   }
 
   /** Drops the held amounts of a counter that is being removed. Reservations of transactions stay. */

@@ -4,10 +4,11 @@
  * and may differ between replicas.
  */
 import type { Collection } from "../common/counter-entry.ts";
+import { prefixOfCustomer, tagOf } from "../common/customer-name.ts";
 import { clientDatabaseOf, periodDatabaseOf } from "../common/field-name.ts";
 import { bookLimits } from "../common/limits.ts";
 import type { ByteTable } from "../storage/byte-table.ts";
-import { decodePeriod, prefixOfCustomer, type StoredPeriod, tagOf, windowOfPeriod } from "./period.ts";
+import { decodePeriod, type StoredPeriod, windowOfPeriod } from "./period.ts";
 import type { EffectiveRule } from "./rule-set.ts";
 import { lengthMsOf, WindowTimes } from "./window.ts";
 

@@ -7,9 +7,11 @@
  * fit do not wait for one another.
  */
 import type { Int64, Lsn } from "@quipu/core";
+import { isCustomerName } from "../common/customer-name.ts";
 import type { Database, KeyName } from "../common/keys.ts";
 import { type Age, oldestOf, type TransactionId } from "../common/transaction-id.ts";
 import { ByteTable, tableKeyBytesMax } from "./byte-table.ts";
+import { KeyGroups } from "./key-groups.ts";
 
 /**
  * The mode of an intent. Transactions can share a key if their intents have the same mode, unless that is `write`.
@@ -184,8 +186,11 @@ export class IntentTable {
   readonly #seed: number;
   #table: ByteTable | undefined;
   readonly #intents: (KeyIntents | undefined)[] = [];
+  readonly #byDatabase = new KeyGroups((id) => (this.#intents[id] as KeyIntents).key);
   /** The number of keys with intents or waiting commands. */
   size = 0;
+  /** The number of keys with intents. Whoever adds or releases an owner keeps it. */
+  ownedCount = 0;
   /** The wait queue of commands on whole databases; later commands wait behind them. It has no owner. */
   readonly everything: KeyIntents = new KeyIntents(-1, 0, new Uint8Array(0));
 
@@ -223,15 +228,23 @@ export class IntentTable {
     const id = this.#table.insert(database, key, 0, key.length);
     const intent = new KeyIntents(id, database, key.slice());
     this.#intents[id] = intent;
+    this.#byDatabase.change(database, id, key.length, 1);
     this.size++;
     return intent;
   }
 
   dropIfIdle(intent: KeyIntents): void {
     if (intent.isOwned || intent.first !== undefined || intent.id < 0) return;
+    this.#byDatabase.change(intent.database, intent.id, intent.key.length, -1);
     (this.#table as ByteTable).remove(intent.id);
     this.#intents[intent.id] = undefined;
     this.size--;
+  }
+
+  /** Returns the entries of a customer's keys, in no defined order. An invalid name has none. */
+  ofCustomer({ database, key }: KeyName): readonly KeyIntents[] {
+    if (!isCustomerName(key)) return [];
+    return this.#byDatabase.ofCustomer(database, key).map((id) => this.#intents[id] as KeyIntents);
   }
 
   /** Yields the entries of all keys, in no defined order. */

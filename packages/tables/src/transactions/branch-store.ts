@@ -99,6 +99,7 @@ export class BranchStore implements EndingTable {
     const intent = this.#intents.ensure(database, key);
     invariant(intent.admits(mode), "C4: reserved what another transaction claims");
     intent.mode = mode;
+    if (!intent.isOwned) this.#intents.ownedCount++;
     intent.addOwner(branch);
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, 1);
     this.reservedKeys += room.keys;
@@ -113,6 +114,7 @@ export class BranchStore implements EndingTable {
     const { database, key, room, mode } = reservation;
     const intent = this.#intents.ensure(database, key);
     invariant(intent.release(branch), "C4: released what was not reserved");
+    if (!intent.isOwned) this.#intents.ownedCount--;
     if (mode === "add") this.#counters.reserve(database, key, reservation.delta, -1);
     this.reservedKeys -= room.keys;
     this.reservedBytes -= room.bytes;
