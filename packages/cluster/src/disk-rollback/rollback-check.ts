@@ -198,7 +198,7 @@ export class RollbackCheck {
       this.#onRollback({ text: textOf(from, own, seen), isOnlyCopy: seen.alone });
       return;
     }
-    if (trustsDisk || seen.tag === own.tag) this.#confirmed.add(from);
+    if (seen.tag === own.tag) this.#confirmed.add(from);
     else if (this.#follows.get(from) !== seen.tag) {
       this.#follows.set(from, seen.tag);
       this.#sendWatermark(from);

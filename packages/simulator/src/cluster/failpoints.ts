@@ -92,7 +92,19 @@ const external: Readonly<Record<ExternalFailpoint, Trap>> = {
     { ...onService, ...calm, goes: 1_500, thinkUs: 100_000, pipelineMax: 1 },
   ],
   "lost-batches-accepted": ["record-changed", { ...onService, ...losingSwarm, losesBatches: true }],
-  "seal-ignored-in-append-condition": ["log-order", { ...onService, switches: 3_000 }],
+  "seal-ignored-in-append-condition": [
+    "log-order",
+    {
+      ...onService,
+      ...calm,
+      serviceFaultPercent: 0,
+      goes: 200,
+      clients: 10,
+      thinkUs: 2_000,
+      switches: 10_000,
+      chaosEveryUs: 10_000,
+    },
+  ],
 };
 
 /** Shards move without faults, so that many moves are completed. */
