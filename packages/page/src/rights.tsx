@@ -1,4 +1,4 @@
-/** What a user may see and change. The node enforces it; the page must not pass a part off as the whole. */
+/** Checks a user's rights. The node enforces them; the page must not pass a part off as the whole. */
 import type { JSX } from "preact";
 import type { UserSection } from "./overview.ts";
 import { Name } from "./parts.tsx";
