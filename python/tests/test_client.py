@@ -286,9 +286,14 @@ class Retries(unittest.TestCase):
         [at] = re.findall(rb"AT\r\n\S+\r\n(\d+)", b"".join(proxy.requests))
         self.assertAlmostEqual(int(at) / 1000, time.time(), delta=60)
 
+    def test_a_wrong_date_and_a_lost_reply_count_once(self) -> None:
+        proxy = Proxy(self, b"Q.ONCE", LOST)
+        with patch("time.time", return_value=time.time() - 3 * 86400), Quipu(proxy.address) as quipu:
+            self.assertEqual(quipu.add("t:behind"), 1)
+
     def test_a_suspended_client_asks_for_the_time_again(self) -> None:
         long_ago = instead(b"*2\r\n:1\r\n:0\r\n")
-        with Quipu(Proxy(self, b"TIME", long_ago, long_ago).address) as quipu:
+        with Quipu(Proxy(self, b"TIME", long_ago).address) as quipu:
             # This leaves it with a time that is long past, as a suspension would.
             self.assertRaisesRegex(QuipuError, "IDEMPOTENCYEXPIRED", quipu.add, "t:suspended")
             self.assertEqual(quipu.add("t:suspended"), 1)

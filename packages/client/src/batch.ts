@@ -52,7 +52,15 @@ export type Form =
   /** One complete command, as it is and without a session: see `commands.ts`. */
   | { readonly type: "command" }
   /** One command under an idempotency key, with the time of its first attempt by the clock of `session`. */
-  | { readonly type: "once"; readonly session: Session; readonly key: string; readonly atMs: number }
+  | {
+      readonly type: "once";
+      readonly session: Session;
+      readonly key: string;
+      /** The time that is sent with the key. */
+      readonly atMs: number;
+      /** The cluster's time at the first attempt. */
+      readonly clusterAtMs: number;
+    }
   /** Plain GETs, without a session. */
   | { readonly type: "reads"; readonly keys: readonly string[] }
   | { readonly type: "numbered"; readonly session: Session; readonly number: number; readonly lowestOpen: number };

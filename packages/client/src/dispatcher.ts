@@ -286,6 +286,14 @@ export class Dispatcher implements AttemptOwner, Lane {
     // A key is too old at its first attempt if this machine's date is behind, or if it was suspended. The next session
     // brings the right time.
     const isKeyTooOld = code === "IDEMPOTENCY_EXPIRED" && form?.type === "once";
+    if (isKeyTooOld && batch.inDoubt && form.atMs < form.clusterAtMs) {
+      // If an attempt was applied, the server knows its key for as long as it accepts the cluster's time of the first.
+      this.#trustsDate = false;
+      batch.form = { ...form, atMs: form.clusterAtMs };
+      this.#queue.putBack(batch);
+      this.wake();
+      return;
+    }
     if (isKeyTooOld || (code === "SESSION_EXPIRED" && form?.type === "numbered")) {
       this.#sessions.expired(form.session);
       if (!batch.inDoubt) {
@@ -422,7 +430,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     const session = this.#sessions.usable();
     if (session === undefined) return undefined;
     if (typeof sending === "object")
-      return { type: "once", session, key: sending.idempotencyKey, atMs: this.#keyTimeMs(session) };
+      return { type: "once", session, key: sending.idempotencyKey, ...this.#keyTimes(session) };
     this.#numbered++;
     const number = session.open();
     return { type: "numbered", session, number, lowestOpen: session.lowestOpen };
@@ -432,10 +440,11 @@ export class Dispatcher implements AttemptOwner, Lane {
    * Returns the time for a new idempotency key: the cluster's, or this machine's if that is earlier. A cluster whose time
    * is ahead stops correcting all keys once it has seen one with its own time.
    */
-  #keyTimeMs({ clockOffsetMs }: Session): number {
+  #keyTimes({ clockOffsetMs }: Session): { readonly atMs: number; readonly clusterAtMs: number } {
     const { clock } = this.#options.ports;
-    const ownMs = this.#trustsDate ? clock.wallMs() : Infinity;
-    return Math.max(0, Math.floor(Math.min(clock.monotonicMs() + clockOffsetMs, ownMs)));
+    const clusterAtMs = Math.max(0, Math.floor(clock.monotonicMs() + clockOffsetMs));
+    const ownMs = this.#trustsDate ? Math.max(0, Math.floor(clock.wallMs())) : Infinity;
+    return { atMs: Math.min(clusterAtMs, ownMs), clusterAtMs };
   }
 
   /** Returns false for a repetition while the retry budget is used up: it must wait for a pause. */

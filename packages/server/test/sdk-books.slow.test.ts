@@ -181,6 +181,8 @@ describe("on five shards", () => {
     const { client, proxy, port } = await withLostReplies();
     const other = await connected(`quipu://127.0.0.1:${port}`);
     const hold = await client.hold({ "use:a": 100, "use:b": 100 }, { forMs: hourMs });
+    // From this reply, the client learns that its date is behind the server's.
+    await client.counter("first").add(1, { idempotencyKey: "first" });
     proxy.faults = { chance: 1, of: 1 };
     const part = hold.settlePart({ "use:a": 60 });
     await expect.poll(() => other.counter("use:a").get(), { timeout: 10_000 }).toBe(60n);

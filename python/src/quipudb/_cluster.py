@@ -175,12 +175,12 @@ class Cluster:
         connection, cluster_id = await self._take(io, pool, node, deadline)
         idle = pool.idle[cluster_id, node]
         was_in_doubt, is_sent = request.is_in_doubt, False
-        has_old_time, trusts_date = request.needs_time, request.needs_time and self._trusts_date
+        has_old_time = request.needs_time
         try:
             if request.needs_time and time.monotonic() - self._clock[0] > CLOCK_AGE_MAX_SECONDS:
                 seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
                 self._clock, has_old_time = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000), False
-            words = request.next_attempt(self._key_time_ms(trusts_date) if request.needs_time else 0)
+            words = request.next_attempt(*(self._key_times_ms() if request.needs_time else (0, 0)))
             request.is_in_doubt, is_sent = not request.is_read, True
             reply = await io.ask(connection, *words, deadline=deadline)
         except ErrorReply as refusal:
@@ -188,7 +188,7 @@ class Cluster:
             error = error_of(str(refusal))
             if error.code != "INDOUBT":
                 request.is_in_doubt = was_in_doubt
-            if error.code == "IDEMPOTENCYEXPIRED" and (has_old_time or trusts_date):
+            if error.code == "IDEMPOTENCYEXPIRED" and (request.take_cluster_time() or has_old_time):
                 # This machine's date is behind, or its monotonic clock has stood still while it was suspended.
                 self._clock, self._trusts_date = (-math.inf, 0), False
                 raise QuipuError("TRYAGAIN", error.message) from None
@@ -202,14 +202,14 @@ class Cluster:
             idle.append(connection)
         return reply
 
-    def _key_time_ms(self, trusts_date: bool) -> int:
-        """Returns the time for a new idempotency key: the cluster's, or this machine's if that is earlier.
+    def _key_times_ms(self) -> tuple[int, int]:
+        """Returns the time for a new idempotency key, and the cluster's. The first is this machine's if that is earlier.
 
         A cluster whose time is ahead stops correcting all keys once it has seen one with its own time.
         """
         read_at, read_ms = self._clock
         cluster_ms = read_ms + int((time.monotonic() - read_at) * 1000)
-        return min(cluster_ms, int(time.time() * 1000)) if trusts_date else cluster_ms
+        return min(cluster_ms, int(time.time() * 1000)) if self._trusts_date else cluster_ms, cluster_ms
 
     async def _track(self, io: Io, node: str, connection: Any, deadline: float) -> bool:
         """Asks a node in a datastore how far a write has brought the logs. False if that has closed the connection."""

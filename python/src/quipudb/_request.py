@@ -29,8 +29,12 @@ class Request:
         """True if the next attempt takes the time of the cluster."""
         return False
 
-    def next_attempt(self, cluster_ms: int) -> Sequence[bytes]:
+    def next_attempt(self, key_ms: int, cluster_ms: int) -> Sequence[bytes]:
         return self.words
+
+    def take_cluster_time(self) -> bool:
+        """Replaces this machine's time in the request by the cluster's. False if the request doesn't have it."""
+        return False
 
     def result(self, reply: Any) -> Any:
         try:
@@ -57,17 +61,26 @@ class Once(Request):
         super().__init__(*words, read=read)
         self.idempotency_key = self._given = key
         self._head = [] if key is None else [b"Q.ONCE", encoded(key)]
+        self._cluster_ms: int | None = None
         self._has_own_time = key is not None and UUID7.fullmatch(str(key)) is not None
 
     @property
     def needs_time(self) -> bool:
         return not self.is_in_doubt and not self._has_own_time
 
-    def next_attempt(self, cluster_ms: int) -> Sequence[bytes]:
+    def next_attempt(self, key_ms: int, cluster_ms: int) -> Sequence[bytes]:
         if self.needs_time:
-            self.idempotency_key = uuid7(cluster_ms) if self._given is None else self._given
-            self._head = [b"Q.ONCE", encoded(self.idempotency_key), b"AT", encoded(cluster_ms)]
+            self.idempotency_key = uuid7(key_ms) if self._given is None else self._given
+            self._head = [b"Q.ONCE", encoded(self.idempotency_key), b"AT", encoded(key_ms)]
+            self._cluster_ms = cluster_ms if key_ms < cluster_ms else None
         return [*self._head, *self.words]
+
+    def take_cluster_time(self) -> bool:
+        # If an attempt was applied, the server knows its key for as long as it accepts the cluster's time of the first.
+        if self._cluster_ms is None:
+            return False
+        self._head[-1], self._cluster_ms = encoded(self._cluster_ms), None
+        return True
 
 
 def uuid7(time_ms: int) -> str:
