@@ -64,6 +64,16 @@ test("small appends pass at once beside large ones", async () => {
   expect(nowMs() - startMs).toBeLessThan(500);
 });
 
+test("small appends pass beside large ones even after a long time at the full rate", async () => {
+  const { open, nowMs } = await withRoom(0);
+  const [large, small] = [await open("a"), await open("b")];
+  for (let count = 0; count < 512; count++) await small.append([new Uint8Array(8 * kibibyte)]);
+  await large.append([new Uint8Array(900 * kibibyte)]);
+  const startMs = nowMs();
+  await small.append([new Uint8Array(100)]);
+  expect(nowMs() - startMs).toBeLessThan(200);
+});
+
 test("small appends alone keep to the rate too", async () => {
   const { open, nowMs } = await withRoom(0);
   const log = await open("a");

@@ -43,7 +43,8 @@ export class Throttle {
   /** Counts a batch that is sent, right after `waitMs` returned 0 for this size. */
   count(bytes: number): void {
     this.#all.count(bytes);
-    if (bytes <= smallBytesMax) this.#small.count(bytes);
+    // What passes beyond the share is no debt, or a long run of small batches would close their lane for as long again.
+    if (bytes <= smallBytesMax && this.#small.isOpen) this.#small.count(bytes);
   }
 }
 
@@ -53,6 +54,8 @@ class Pace {
   #bytesPerMs = Infinity;
   /** The time at which that rate catches up with the appends so far. */
   #caughtUpMs = 0;
+  /** True if the last call of `waitMs` returned 0. */
+  isOpen = true;
 
   waitMs(nowMs: number, bytesPerMs: number): number {
     let aheadMs = Math.max(0, this.#caughtUpMs - nowMs);
@@ -60,7 +63,9 @@ class Pace {
     if (bytesPerMs > this.#bytesPerMs) aheadMs *= this.#bytesPerMs / bytesPerMs;
     this.#bytesPerMs = bytesPerMs;
     this.#caughtUpMs = nowMs + aheadMs;
-    return Math.max(0, Math.floor(aheadMs - burstMs));
+    const waitMs = Math.max(0, Math.floor(aheadMs - burstMs));
+    this.isOpen = waitMs === 0;
+    return waitMs;
   }
 
   count(bytes: number): void {
