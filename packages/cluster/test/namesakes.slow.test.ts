@@ -1,7 +1,7 @@
 /** A new machine takes the place of a node. The cluster refuses that only while the node really runs. */
 import { OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { count, isMember, stallLog, started } from "./operators.ts";
+import { count, isMember, move, stallLog, started } from "./operators.ts";
 
 /** Hosts 1 to 3 are the initial members. The others start with `--name` set to `newName`. */
 class Namesakes extends OperatedCluster {
@@ -119,6 +119,19 @@ describe("a node whose disk hangs, but whose process runs,", () => {
     expect(await cluster.operate(1, { type: "replace", name: "n3", force: false })).toContain("n3 is alive");
   });
 
+  test("keeps the only copy of a shard until it has stopped, even with --force", async () => {
+    const cluster = await threeNodes(1);
+    await move(cluster, [3]);
+    await cluster.untilMoved(1, [3]);
+    cluster.host(3).complete = () => undefined;
+    await cluster.count(1, cluster.keyOf(0));
+    await cluster.until(() => cluster.control(1).peers?.reports.get("n3")?.sickness !== undefined);
+    const replace = () => cluster.operate(1, { type: "replace", name: "n3", force: true });
+    expect(await replace()).toContain("shard 1 needs n3 for its majority or its only copy");
+    cluster.crash(3);
+    expect(await replace()).toContain("start n3 with an empty data directory");
+  });
+
   test("keeps its address until it has stopped, because its links would undo the change", async () => {
     const cluster = await withSickNode();
     const replace = () => cluster.operate(1, { type: "replace", name: "n3", address, force: true });
@@ -148,4 +161,18 @@ describe("a forced replacement of a node that does not answer requests", () => {
     const cluster = await withSilentNode();
     expect(await cluster.operate(2, { type: "replace", name: "n3", force: true })).toContain("start n3");
   });
+});
+
+test("a replacement that has begun is not reported as refused when a process of that name appears", async () => {
+  const cluster = await started({ nodes: 3 });
+  const held = await stallLog(cluster);
+  cluster.crash(3);
+  const replace = () => cluster.operate(1, { type: "replace", name: "n3", force: false });
+  expect(await replace()).toMatch(/^INDOUBT: n3 is being replaced/);
+  void cluster.start(3);
+  await cluster.run(3_000);
+  const answer = cluster.request(1, { type: "replace", name: "n3", force: false });
+  await cluster.run(1_000);
+  held.release();
+  expect(await cluster.result(answer)).toContain("start n3 with an empty data directory");
 });

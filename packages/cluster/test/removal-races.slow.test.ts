@@ -457,3 +457,14 @@ test("a removed node stays out, even if its name and address are added again", a
   await cluster.run(10_000);
   expect(cluster.members("metadata").all).toEqual([1, 2, 3]);
 });
+
+test("a drained node does not count as a relay, because it may be shut down at any moment", async () => {
+  const cluster = await started({ nodes: 5, joined: 3 });
+  cluster.passes = (from, to) => (from !== 8 && to !== 8) || Math.min(from, to) >= 6;
+  await cluster.run(3_000);
+  const drain = (name: string, isCancelled = false) => cluster.operate(1, { type: "drain", name, isCancelled });
+  expect(await drain("n6")).toContain("You can shut it down");
+  expect(await drain("n7")).toMatch(/^INDOUBT.*can't reach each other without it/);
+  await drain("n6", true);
+  expect(await drain("n7")).toContain("You can shut it down");
+});

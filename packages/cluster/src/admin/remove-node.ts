@@ -54,7 +54,11 @@ export const drainNode: AdminOperation<DrainRequest> = {
     await admin.waitFor(untilMs, `${name} is being drained`, () => {
       if (!topology.draining.includes(node)) throw refuse(`the drain of ${name} was canceled`);
       const { view } = admin.requireLeader();
-      return whyNeeded(admin, registered) ?? whyInCharge(admin, registered) ?? whyRelays(view, registered, admin.node);
+      return (
+        whyNeeded(admin, registered) ??
+        whyInCharge(admin, registered) ??
+        whyRelays(view, registered, admin.node, topology.draining)
+      );
     });
     const how = `quipu cluster remove ${name}`;
     const text = hasVote(admin, node)
@@ -100,20 +104,11 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const untilMs = admin.deadlineMs();
     const registered = await current(admin, name);
     const { node, address: former, replacements = 0 } = registered;
-    if (nodeOf(admin.requireLeader().view.member) === node)
-      throw refuse(`${name} is the leader, so it is alive and does not need to be replaced`);
     const replacedAt = address ?? former;
-    const isAlive = (await livenessOf(admin, node)) !== "down";
-    // The leader stores the address of every node that is connected, which would undo the replacement.
-    if (isAlive && !isSameAddress(replacedAt, former) && !isDeparting(registered)) {
-      const advice = "Stop it first. If you can't, drain and remove it, and give the new machine another name";
-      throw refuse(`${name} is still running at ${formatAddress(former)}. ${advice}`);
-    }
-    if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
-    const { running: all } = admin.nodes;
-    const running = all.includes(node) || !force ? all : undefined;
-    const change = { type: "decommissionNode", node, replacedAt, replacements, from: former, running } as const;
-    await decommission(admin, change, untilMs);
+    // A replacement that is stored goes on, whatever runs under that name by now. So it cannot be refused any more.
+    if (registered.replacedAt !== undefined && isSameAddress(registered.replacedAt, replacedAt))
+      await waitForDeparture(admin, registered, untilMs);
+    else await decommission(admin, await replacementOf(admin, registered, replacedAt, force), untilMs);
     const after = nodeNumbered(admin.topology.registry, node);
     if (after === undefined || (after.replacements ?? 0) <= replacements || !isSameAddress(after.address, replacedAt))
       throw refuse(`the replacement of ${name} was canceled`);
@@ -121,6 +116,27 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     return { text: `start ${name}${where} with an empty data directory; it will replace the old node automatically` };
   },
 };
+
+/** Returns the change that begins a replacement. Throws INVALID_ARGUMENT if the node's process stands in its way. */
+async function replacementOf(
+  admin: AdminContext,
+  { name, node, address: from, replacements = 0 }: RegisteredNode,
+  replacedAt: PeerAddress,
+  force: boolean,
+): Promise<DecommissionNode> {
+  if (nodeOf(admin.requireLeader().view.member) === node)
+    throw refuse(`${name} is the leader, so it is alive and does not need to be replaced`);
+  const isAlive = (await livenessOf(admin, node)) !== "down";
+  // The leader stores the address of every node that is connected, which would undo the replacement.
+  if (isAlive && !isSameAddress(replacedAt, from)) {
+    const advice = "Stop it first. If you can't, drain and remove it, and give the new machine another name";
+    throw refuse(`${name} is still running at ${formatAddress(from)}. ${advice}`);
+  }
+  if (isAlive && !force) throw refuse(`${name} is alive; stop it first, or add --force`);
+  // For a process that runs, however sick, --force only says that it may go. It does not declare its data lost.
+  const running = isAlive ? [...admin.nodes.running, node] : force ? undefined : admin.nodes.running;
+  return { type: "decommissionNode", node, replacedAt, replacements, from, running };
+}
 
 /** Returns a node's entry. Whoever hears that the name is unknown switches the machine off, so a stale copy won't do. */
 async function current(admin: AdminContext, name: string): Promise<RegisteredNode> {
@@ -146,7 +162,7 @@ function waitForDeparture(admin: AdminContext, who: Omit<DecommissionNode, "type
     const departing = nodeNumbered(admin.topology.registry, node);
     if (departing === undefined || !isDeparting(departing)) return undefined;
     return (
-      whyVotersNeed(admin.requireLeader().view, departing, admin.node) ??
+      whyVotersNeed(admin.requireLeader().view, departing, admin.node, admin.topology.draining) ??
       whyNeeded(admin, departing) ??
       "its vote is being removed"
     );

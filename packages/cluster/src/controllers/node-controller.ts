@@ -76,7 +76,7 @@ export class NodeController {
     if (step === undefined || departing === undefined) return;
     if (
       step.type !== "finishLeaving" &&
-      (step.node === nodeOf(view.member) || whyVotersNeed(view, departing, this.#options))
+      (step.node === nodeOf(view.member) || whyVotersNeed(view, departing, this.#options, topology.draining))
     )
       return;
     if (step.type !== "removeMembers") return void (await topology.change(step));
@@ -102,34 +102,49 @@ export function lackOfVoters(view: CoreView, node: number, health: Health): stri
   return `only ${running.length} of the ${voters.length} remaining voters would be running and healthy. Start the others first, or follow the advice in quipu status`;
 }
 
-const onlyRelay = "other nodes can't reach each other without it. Repair the network between them, or add another node";
+const onlyRelay =
+  "other nodes can't reach each other without it. Repair the network between them, add another node, or cancel the drain of one that reaches them";
 
 /**
  * Describes why a departure must wait: the metadata group would lose its majority with the node's vote, or others need
  * the messages that it relays. Only the first is a reason to refuse a request, because link reports lag after a restart.
  */
-export function whyVotersNeed(view: CoreView, departing: RegisteredNode, peers: Health & Routes): string | undefined {
+export function whyVotersNeed(
+  view: CoreView,
+  departing: RegisteredNode,
+  peers: Health & Routes,
+  draining: readonly number[],
+): string | undefined {
   const stays = staysAsHop(view, departing, peers);
   // A voter that only this node can reach is as little help as a sick one.
   const isCutOff = (member: MemberId): boolean => peers.isSick(member) || !peers.nextHops(member).some(stays);
-  if (lackOfVoters(view, departing.node, { isSick: isCutOff }) === undefined) return whyRelays(view, departing, peers);
+  if (lackOfVoters(view, departing.node, { isSick: isCutOff }) === undefined)
+    return whyRelays(view, departing, peers, draining);
   return lackOfVoters(view, departing.node, peers) ?? onlyRelay;
 }
 
 /**
  * Describes that two other members have no route but through the node. Any two may share a shard, or forward requests to
- * each other. The leader can relay between all that it reaches directly, so only the others need a closer look.
+ * each other. The leader can relay between all that it reaches directly, so only the others need a closer look. A
+ * `draining` node is no substitute, because its operator is told that it can be shut down.
  */
-export function whyRelays(view: CoreView, leaving: RegisteredNode, peers: Health & Routes): string | undefined {
+export function whyRelays(
+  view: CoreView,
+  leaving: RegisteredNode,
+  peers: Health & Routes,
+  draining: readonly number[],
+): string | undefined {
   const stays = staysAsHop(view, leaving, peers);
   const others = membersOf(view.configuration).filter((member) => member !== view.member && stays(member));
-  const dependsOnIt = (hops: readonly MemberId[]): boolean =>
-    hops.some((hop) => nodeOf(hop) === leaving.node) && !hops.some(stays);
+  const mayRelay = (hop: MemberId): boolean => stays(hop) && !draining.includes(nodeOf(hop));
   const isNeeded = others.some((member) => {
     const hops = peers.nextHops(member);
-    const sharedWith = (other: MemberId): readonly MemberId[] =>
-      peers.nextHops(other).filter((hop) => hops.includes(hop));
-    return !hops.includes(member) && others.some((other) => dependsOnIt(sharedWith(other)));
+    const dependsOnIt = (other: MemberId): boolean => {
+      const shared = peers.nextHops(other).filter((hop) => hops.includes(hop));
+      // If `other` is one of these hops, the two have a direct link.
+      return shared.some((hop) => nodeOf(hop) === leaving.node) && !shared.includes(other) && !shared.some(mayRelay);
+    };
+    return !hops.includes(member) && others.some(dependsOnIt);
   });
   return isNeeded ? onlyRelay : undefined;
 }

@@ -215,7 +215,9 @@ function requireCopies(state: TopologyState, { node, name }: RegisteredNode, run
     return isAlive ? phase !== "placed" || 2 * others.length <= nodes.length : others.length === 0;
   });
   if (shard === undefined) return;
-  const advice = isAlive ? "drain it first" : "start it, or add --force if its data is permanently lost";
+  const advice = isAlive
+    ? "drain it first, or stop it if its data is permanently lost"
+    : "start it, or add --force if its data is permanently lost";
   throw refuse(`shard ${shard} needs ${name} for its majority or its only copy; ${advice}`);
 }
 
