@@ -8,18 +8,24 @@ import { groupSettings } from "../src/engines/group/settings.ts";
 const [voter, member] = [memberOf(1, 0), memberOf(2, 0)];
 
 test.each([
-  { who: "a member without a configuration", learners: undefined, leader: undefined, requests: 4 },
-  { who: "an initial learner that was removed before it opened the group", learners: [member], requests: 4 },
-  { who: "a learner that hears its leader", learners: [member], leader: voter, requests: 0 },
-])("$who asks $requests times before its first regular check", ({ learners, leader, requests }) => {
+  { who: "a member without a configuration", requests: 5 },
+  { who: "a learner that hears no leader", voters: [voter], learners: [member], requests: 5 },
+  { who: "a voter that hears no leader", voters: [voter, member], requests: 5 },
+  { who: "a member that was removed", voters: [voter], leader: voter, requests: 5 },
+  { who: "a learner that hears its leader", voters: [voter], learners: [member], leader: voter, requests: 0 },
+  { who: "a voter in an election outside of a move", voters: [voter, member], isMoving: false, requests: 0 },
+])("$who asks $requests times before its first regular check", (row) => {
+  const { voters = [], learners = [], leader, isMoving = true, requests } = row;
+  const configuration = { ...emptyConfiguration, voters, learners };
   const sent: unknown[] = [];
   const host = {
     group: 1,
     member,
     nowTicks: 1,
-    settings: { ...groupSettings, placementOf: () => ({ stays: () => true }) },
+    settings: { ...groupSettings, placementOf: () => ({ isMoving, stays: () => true }) },
     leadership: { role: "follower", leader },
-    configuration: { ...emptyConfiguration, ...(learners && { voters: [voter], learners }) },
+    configuration,
+    inspect: () => ({ member, configuration, configurationIndex: 0, committed: 0 }),
     hub: { peers: () => [voter], send: (_: unknown, message: unknown) => sent.push(message) },
   };
   const change = () => Promise.resolve();

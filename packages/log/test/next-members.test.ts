@@ -59,6 +59,7 @@ test("every move ends with the wanted voters, with as many that have all data at
         voters: wanted.length,
         stays: (member: MemberId) => wanted.includes(member),
         mayGo: (member: MemberId) => !wanted.includes(member),
+        isMoving: true,
         hasState: () => true,
       };
       const least = Math.min(before.length, wanted.length);
@@ -87,7 +88,7 @@ test("every move ends with the wanted voters, with as many that have all data at
 test("a voter that is down never gets a vote that the others need", () => {
   const [first, second, third, fourth] = members as [MemberId, MemberId, MemberId, MemberId];
   const configuration = bootstrapConfiguration([first, second, third]);
-  const placement = { voters: 1, stays: (member: MemberId) => member === first, hasState: () => true };
+  const placement = { voters: 1, isMoving: true, stays: (member: MemberId) => member === first, hasState: () => true };
   const next = (mayGo: readonly MemberId[], behind: readonly MemberId[]): unknown =>
     nextMembers(viewOf(first, configuration, behind), { ...placement, mayGo: (each) => mayGo.includes(each) }, lagMax);
   // The second voter is down but not yet known to be gone. Without the third, every majority would need it.
@@ -103,6 +104,7 @@ test("nobody goes before another one has all data in its place", () => {
     voters: 3,
     stays: (member: MemberId) => member !== third,
     mayGo: (member: MemberId) => member === third,
+    isMoving: true,
     hasState: () => true,
   };
   const next = (behind: readonly MemberId[], hasState = true): unknown =>

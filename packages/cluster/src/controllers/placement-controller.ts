@@ -35,6 +35,7 @@ const steadyMs = 1_000;
 export class PlacementController {
   readonly #options: PlacementControllerOptions;
   readonly #loop: Controller;
+  readonly #watch: { close(): void };
   /**
    * The time at which this node became the leader of each shard. A new leader may not have heard from a live member
    * yet.
@@ -53,11 +54,22 @@ export class PlacementController {
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });
+    this.#watch = options.topology.watch(() => this.#hastenRenewals());
   }
 
   /** Stops the controller. It does not wait for a pass in progress, which ends when the logs are closed. */
   close(): void {
+    this.#watch.close();
     void this.#loop.close();
+  }
+
+  /** A node that has renounced the current group of a log cannot even ask to join until the log has a new one. */
+  #hastenRenewals(): void {
+    const { logs, topology } = this.#options;
+    for (const [shard, { group }] of logs) {
+      if (group?.leadership.role === "leader" && group.group <= topology.placementOf(shard).highestUnusableGroup)
+        return this.#loop.hasten();
+    }
   }
 
   async #reconcile(): Promise<void> {

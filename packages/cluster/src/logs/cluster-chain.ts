@@ -461,7 +461,9 @@ class ClusterChain {
       serves: (member) => chain.serves(member),
       areFixed: engine === "multi-paxos",
     });
-    return { group, members: voters, ...(learners.length > 0 && { learners }) };
+    // A node that has renounced the current group is waiting for this one.
+    const campaigns = (chain.view?.group?.group ?? Infinity) <= topology.placementOf(shard).highestUnusableGroup;
+    return { group, members: voters, campaigns, ...(learners.length > 0 && { learners }) };
   }
 
   /** True if this node may create a group that a peer's message names: it must be in a chain, or still to come. */

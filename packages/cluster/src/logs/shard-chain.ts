@@ -31,7 +31,7 @@ import {
 import { type IdentityRegister, startOf } from "../metadata/identity.ts";
 import { chainKey } from "../metadata/register-names.ts";
 import type { TransactionalStore } from "../metadata/transaction.ts";
-import { awaitsReplicas, hasReplicaOn, type Placement } from "../topology/placement.ts";
+import { awaitsReplicas, hasReplicaOn, isMoving, type Placement } from "../topology/placement.ts";
 import type { Topology } from "../topology/topology.ts";
 import { LogView } from "./log-view.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
@@ -185,6 +185,7 @@ export class ShardChain implements ShardLog, ShardGroups {
     if (phase === "everywhere") return undefined;
     return {
       voters: nodes.length,
+      isMoving: isMoving(this.#placement),
       stays: (member) =>
         nodes.includes(nodeOf(member)) && !(this.isRemovingReplica && member === this.#options.link.member),
       mayGo: (member) => !nodes.includes(nodeOf(member)) && !leaving.includes(nodeOf(member)),

@@ -45,6 +45,7 @@ export class Controller {
   readonly #options: ControllerOptions;
   readonly #health: ControllerHealth | undefined;
   #isClosed = false;
+  /** Undefined during a pass. */
   #cancelTimer: (() => void) | undefined;
   #running: Promise<void> = Promise.resolve();
 
@@ -95,6 +96,13 @@ export class Controller {
     this.#health?.failed(text, 0, true, isCured);
   }
 
+  /** Starts the next pass without waiting for its time. Does nothing while a pass is in progress. */
+  hasten(): void {
+    if (this.#isClosed || this.#cancelTimer === undefined) return;
+    this.#cancelTimer();
+    this.#cancelTimer = this.#context.clock.setTimer(0, () => this.#run());
+  }
+
   /** Starts no further pass. Resolves when the one in progress has ended. */
   async close(): Promise<void> {
     this.#isClosed = true;
@@ -131,6 +139,7 @@ export class Controller {
   }
 
   #run(): void {
+    this.#cancelTimer = undefined;
     this.#running = this.attempt(this.#options.reconcile).then(() => this.#schedule());
   }
 }

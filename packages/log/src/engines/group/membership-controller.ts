@@ -58,8 +58,8 @@ export class MembershipController {
     else if (isLeader && settings.promoteLearners && hasLearners) this.#promote();
     if (isLeader && isCheckDue) this.#demote();
     if (!isCheckDue) {
-      // Ask more often for a group with a placement: a shard that is being moved waits for this member to join.
-      if (nowTicks % settings.announceTicks === 0 && this.#isAwaited) this.#askToJoin();
+      // Ask from the first tick on, and more often: a shard that is being moved waits for this member to join.
+      if ((nowTicks - 1) % settings.announceTicks === 0 && this.#isAwaited) this.#askToJoin();
       return;
     }
     if (isLeader) this.#expel();
@@ -87,13 +87,12 @@ export class MembershipController {
     return isWanted || members.some((other) => nodeOf(other) === nodeOf(member));
   }
 
-  /** True if a move may wait for this member. An initial learner that hears no leader may have been removed meanwhile. */
+  /** True if the shard waits for this member to join. What its log says may be from an earlier place in the group. */
   get #isAwaited(): boolean {
-    const { configuration, leadership, member } = this.#host;
-    if (membersOf(configuration).length === 0) return this.#placement !== undefined;
-    return (
-      leadership.leader === undefined && isLearner(configuration, member) && this.#placement?.stays(member) === true
-    );
+    const placement = this.#placement;
+    if (placement === undefined) return false;
+    if (membersOf(this.#host.configuration).length === 0) return true;
+    return placement.isMoving && this.#mayNotBeIn(this.#host.inspect());
   }
 
   get #placement(): GroupPlacement | undefined {

@@ -9,6 +9,8 @@ import { type Configuration, type CoreView, isJoint, type MemberId } from "@quip
 export interface GroupPlacement {
   /** The wanted number of voters. */
   readonly voters: number;
+  /** True while a move waits for the members that stay. */
+  readonly isMoving: boolean;
   readonly stays: (member: MemberId) => boolean;
   /**
    * True if no client depends on this replica any more, so it can be removed as soon as enough others have the data.

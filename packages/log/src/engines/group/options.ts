@@ -52,4 +52,6 @@ export interface NewGroup {
   readonly members: readonly MemberId[];
   /** The initial learners. A Raft group lets others join later. */
   readonly learners?: readonly MemberId[];
+  /** True if this node stands for election as soon as it can win. Otherwise the election timeouts spread the leaders. */
+  readonly campaigns?: boolean;
 }

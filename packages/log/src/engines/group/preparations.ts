@@ -18,6 +18,8 @@ interface Preparation {
   readonly engine: GroupEngine;
   readonly parameters: GroupParameters;
   readonly deadlineTicks: number;
+  /** The other voters that have made the group. Undefined unless this node is still to stand for election. */
+  electorate: Set<MemberId> | undefined;
   readonly resolve: () => void;
   readonly reject: (error: QuipuError) => void;
 }
@@ -44,7 +46,7 @@ export class Preparations {
     this.#settings = settings;
     this.#groups = groups;
     options.hub.handle("groupMade", (from, message) => this.#onMade(from, message));
-    options.hub.handle("groupMadeReply", (_from, message) => this.#onMadeReply(message));
+    options.hub.handle("groupMadeReply", (from, message) => this.#onMadeReply(from, message));
     options.hub.handle("groupDropped", (_from, message) => this.#onDropped(message));
   }
 
@@ -53,7 +55,7 @@ export class Preparations {
    * `plan` or the disk.
    */
   async prepare(engine: GroupEngine, request?: string): Promise<string> {
-    const { group, members, learners = [] } = await this.#options.plan(engine, request);
+    const { group, members, learners = [], campaigns = false } = await this.#options.plan(engine, request);
     const ascending = (unsorted: readonly MemberId[]): readonly MemberId[] => unsorted.toSorted((a, b) => a - b);
     const parameters: GroupParameters = {
       group,
@@ -66,7 +68,7 @@ export class Preparations {
     invariant(isFree && !this.#inProgress.has(group), `G1: group ${group} is planned, but its number was already used`);
     try {
       if (members.includes(hub.member)) await this.#groups.make(engine, parameters);
-      await this.#untilReady(engine, parameters);
+      await this.#untilReady(engine, parameters, campaigns);
     } catch (error) {
       await this.#drop(parameters).catch(() => undefined);
       throw error;
@@ -111,11 +113,12 @@ export class Preparations {
     this.#inProgress.clear();
   }
 
-  #untilReady(engine: GroupEngine, parameters: GroupParameters): Promise<void> {
+  #untilReady(engine: GroupEngine, parameters: GroupParameters, campaigns: boolean): Promise<void> {
     if (this.#isClosed) return Promise.reject(closedError());
     return new Promise((resolve, reject) => {
       const deadlineTicks = this.#nowTicks + this.#settings.prepareDeadlineTicks;
-      const preparation = { engine, parameters, deadlineTicks, resolve, reject };
+      const electorate = campaigns ? new Set<MemberId>() : undefined;
+      const preparation = { engine, parameters, deadlineTicks, electorate, resolve, reject };
       this.#inProgress.set(parameters.group, preparation);
       this.#announce(preparation);
     });
@@ -195,9 +198,22 @@ export class Preparations {
    * An initial voter uses the read barrier of its own replica; a node without a replica relies on the answer of an
    * initial member.
    */
-  #onMadeReply({ group, ready }: GroupMadeReply): void {
-    const members = this.#inProgress.get(group)?.parameters.members;
-    if (ready && members !== undefined && !members.includes(this.#options.hub.member)) this.#ready(group);
+  #onMadeReply(from: MemberId, { group, ready }: GroupMadeReply): void {
+    const preparation = this.#inProgress.get(group);
+    if (preparation === undefined) return;
+    if (preparation.parameters.members.includes(this.#options.hub.member)) this.#campaign(preparation, from);
+    else if (ready) this.#ready(group);
+  }
+
+  /** Stands for election once, when `voter` completes a majority. A node without the group would drop the request. */
+  #campaign(preparation: Preparation, voter: MemberId): void {
+    const { electorate, parameters } = preparation;
+    if (electorate === undefined) return;
+    electorate.add(voter);
+    if (2 * (electorate.size + 1) <= parameters.members.length) return;
+    preparation.electorate = undefined;
+    const driven = this.#groups.get(parameters.group);
+    if (driven?.leadership.leader === undefined) driven?.transferLeadership(driven.member);
   }
 
   #onDropped({ group }: GroupDropped): void {
