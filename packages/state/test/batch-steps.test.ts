@@ -43,6 +43,16 @@ test("a batch that is repeated until it is finished has the replies of single re
   expect(unfinished).toBeGreaterThan(0);
 });
 
+test("a batch puts off only the slot that lacks steps, and versions elsewhere do not depend on that", () => {
+  const versions = [1, 6_000].map((loops) => {
+    const bench = new ShardBench(options);
+    bench.run(batchOf([counting("a", loops), counting("a", loops), add("a", 10), add("b", 10)]));
+    expect([bench.get("a"), bench.get("b")]).toEqual([loops === 1 ? "12" : "1", "10"]);
+    return bench.machine.lastChangeOf({ database: 0, key: bytes("b") }).position;
+  });
+  expect(versions[1]).toEqual(versions[0]);
+});
+
 test("an unfinished batch does not go on with other operations", () => {
   const bench = new ShardBench(options);
   expect(bench.run(batchOf([counting("a", 6_000), counting("a", 6_000)]))).toBe("INDOUBT");

@@ -239,24 +239,59 @@ test("a late copy of a batch that the client gave up is not applied, though the 
   expect(history.value).toBe(1);
 });
 
-test("a batch that an operation in another slot has interrupted changes the key when it goes on", () => {
-  const limits = { requestStepsMax: 10_000 };
-  const feed = new Feed(new CounterMachine(limits));
-  // The history of "a" leaves the value of "b" out, so there this script costs nothing.
-  const costly = {
-    type: "runScript",
-    ...scriptOf("for i = 1, redis.call('GET', KEYS[1]) or 0 do end", ["b"]),
-  } as const;
-  const session = { type: "session", session: bytesOf("app"), expiresAtMs: 9_000, number: 1, lowestOpen: 1 } as const;
-  const batch = { ...session, operations: [costly, costly, steps.add("a", 1)] };
-  const log = [add("b", 6_000), batch, steps.set("a", "5"), batch].map((command) => logged(feed, [command], 10));
+const script = (source: string, key: string) => ({ type: "runScript", ...scriptOf(source, [key]) }) as const;
+// The history of "a" leaves the value of "b" out, so there this script costs nothing.
+const costly = script("for i = 1, redis.call('GET', KEYS[1]) or 0 do end", "b");
+const increment = script("return redis.call('INCR', KEYS[1])", "a");
+const batchOf = (operations: readonly Operation[]): Command => ({
+  type: "session",
+  session: bytesOf("app"),
+  expiresAtMs: 9_000,
+  number: 1,
+  lowestOpen: 1,
+  operations,
+});
+
+/** Checks that the history of "a" has the value of a replica after each command. Returns true if one slot sufficed. */
+function followsReplica(commands: readonly Command[], level: number): boolean {
+  const limits = { requestStepsMax: 10_000, outcomeBytesMax: 5_000 };
+  const replica = new CounterMachine(limits);
   const name = { database: 0, key: bytesOf("a") };
-  const histories = [false, true].map(
-    (isWhole) => new KeyHistory(new CounterMachine(limits), { name, isWhole, take: () => undefined }),
+  const part = new KeyHistory(new CounterMachine(limits), { name, isWhole: false, take: () => undefined });
+  const before = [add("a", 1), add("b", 6_000), steps.set("long", "x".repeat(4_985))];
+  for (const [at, command] of [...before, ...commands].entries()) {
+    const { record } = buildRecord([command], { number: at + 1, stampMs: 10 });
+    record[2] = level;
+    for (const each of [replica, part]) each.apply(lsn(at + 1), record);
+    if (part.isTied) return false;
+    expect(replica.read({ type: "get", ...name })).toEqual({ type: "integer", value: part.value });
+  }
+  return true;
+}
+
+test.each([2, 3])("level %i: an addition in a batch does not depend on the steps of other slots", (level) => {
+  expect(followsReplica([batchOf([costly, costly, steps.add("a", 1), steps.get("a")])], level)).toBe(true);
+});
+
+test.each([2, 3])("level %i: a call that needs steps or room in a batch with other slots needs them all", (level) => {
+  expect(followsReplica([batchOf([costly, costly, increment])], level)).toBe(false);
+  expect(followsReplica([batchOf([steps.get("long"), hold("{a}h", 1_000, { a: 1 })])], level)).toBe(false);
+  expect(followsReplica([batchOf([steps.add("b", 1), hold("{a}h", 1_000, { a: 1 })])], level)).toBe(true);
+  expect(followsReplica([batchOf([increment, increment])], level)).toBe(true);
+});
+
+test("batches that are resent or abandoned give the values of a replica", () => {
+  const heavy = script("for i = 1, 6000 do end return redis.call('INCR', KEYS[1])", "a");
+  const call = fc.constantFrom<Operation>(costly, heavy, steps.add("a", 1), steps.add("b", 1), steps.get("long"));
+  let followed = 0;
+  fc.assert(
+    fc.property(fc.array(call, { maxLength: 5 }), fc.nat(2), fc.constantFrom(2, 3), (calls, resends, level) => {
+      const attempts = Array.from({ length: 1 + resends }, () => [batchOf(calls), add("a", 100)]);
+      if (followsReplica(attempts.flat(), level)) followed++;
+    }),
+    runs(100),
   );
-  for (const history of histories) for (const { position, record } of log) history.apply(position, record);
-  expect(feed.machine.read({ type: "get", ...name })).toEqual({ type: "integer", value: 6 });
-  expect(histories.find(({ isTied }) => !isTied)?.value).toBe(6);
+  expect(followed).toBeGreaterThan(0);
 });
 
 test("a transaction that watches an absent key needs the whole shard, because removals in other slots give it its version", () => {

@@ -116,6 +116,8 @@ export class State implements EndContext, Meta {
   appliedMerge: ShardMerge | undefined = undefined;
   /** Set if the machine replays only this slot, for the history of a key. */
   onlySlot: number | undefined = undefined;
+  /** Set once an outcome in `onlySlot` has depended on what the other slots of a batch have used. */
+  needsOtherSlots = false;
   /** For the history of a key: called with each settlement, which may still be rolled back. */
   onSettle: ((hold: KeyName, past: readonly PastWindow[]) => void) | undefined = undefined;
   checker: AccessChecker | undefined = undefined;

@@ -1,8 +1,9 @@
 /**
  * Q.BATCH: one numbered batch of a session, applied at most once (RIFL).
  *
- * Its operations are unrelated calls, so none may fail because the others have used the steps. The batch then stops before
- * that operation, and its next repetition goes on there.
+ * Its operations are unrelated calls, so none may fail because the others have used the steps. That operation and the later
+ * ones of its slot are put off until the batch is repeated. Other slots go on, so an operation that needs no steps depends
+ * only on its own slot.
  */
 import { ByteReader, ByteWriter, type ErrorCode } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
@@ -21,15 +22,34 @@ import {
 } from "@quipu/tables/sessions/batch-reply";
 import { revoked } from "@quipu/tables/sessions/session-store";
 import type { State } from "@quipu/tables/state";
-import { applyOperation, eachKey, opcodeOf, type Operation } from "../operations/operations.ts";
+import { applyOperation, eachKey, isRead, opcodeOf, type Operation, returnsValues } from "../operations/operations.ts";
 import { type SessionCommand, stepsToStore } from "../record/command.ts";
 import { hasShareOfSessionReplies, hasShareOfSessions } from "../users/shares.ts";
 
 export function applySession(state: State, command: SessionCommand): OutcomeValue {
   const before = state.index;
+  if (state.onlySlot !== undefined) assumeWorstOfOtherSlots(state, command);
   const outcome = admit(state, command);
   state.index = before + command.operations.length; // The next index does not depend on the outcome.
   return outcome;
+}
+
+/** A replay of one slot cannot know what the operations in other slots have used, so it leaves nothing that they might. */
+function assumeWorstOfOtherSlots(state: State, { operations, session, expiresAtMs, number }: SessionCommand): void {
+  const others = operations.filter((each) => slotOf(each) !== state.onlySlot);
+  if (others.length > 0) state.budget.take(Infinity);
+  if (!others.some((each) => isRead(each) || returnsValues(each) || each.type === "runScript")) return;
+  state.context.outcomeBytesLeft = 0;
+  // A batch may be repeated because long replies had filled its session.
+  const found = state.sessions.find(session, expiresAtMs);
+  if (found >= 0 && state.sessions.reply(found, number) !== undefined) state.needsOtherSlots = true;
+}
+
+/** Notes if that assumption may have decided the outcome of an operation that matters to the replay. */
+function noteAssumed(state: State, operation: Operation, outcome: OutcomeValue): void {
+  const isOwn = [state.onlySlot, noSlot].includes(slotOf(operation));
+  const lacksRoom = outcome.type === "error" && outcome.code === "VALUE_TOO_LARGE" && !isRead(operation);
+  if (isOwn && (lacksSteps(outcome) || lacksRoom)) state.needsOtherSlots = true;
 }
 
 function admit(state: State, command: SessionCommand): OutcomeValue {
@@ -83,7 +103,7 @@ function refusalOfSession(state: State, command: SessionCommand): ErrorCode | nu
 function execute(state: State, command: SessionCommand, session: number): OutcomeValue {
   const position = textOutcome(positionText(state.lsn, state.index + 1));
   const outcomes = applyWhileStepsLast(state, command.operations);
-  const isFinished = outcomes.length === command.operations.length;
+  const isFinished = hasAll(outcomes);
   state.sessions.acknowledge(session, command.lowestOpen);
   const reply = encodeReply(isFinished ? position.value : noPosition, command.operations, outcomes);
   state.sessions.addReply(session, command.number, reply);
@@ -93,19 +113,28 @@ function execute(state: State, command: SessionCommand, session: number): Outcom
 
 const unfinished = failure("INDOUBT", { type: "unfinishedBatch" });
 
-/** Returns the outcomes of the operations before the first that might succeed with all steps of a request. */
-function applyWhileStepsLast(state: State, operations: readonly Operation[]): readonly OutcomeValue[] {
+/** Returns the outcome of each operation, or undefined if it is put off. */
+function applyWhileStepsLast(state: State, operations: readonly Operation[]): readonly (OutcomeValue | undefined)[] {
   const { budget } = state;
-  const outcomes: OutcomeValue[] = [];
-  for (const operation of operations) {
+  let stoppedSlots: Set<number> | undefined;
+  return operations.map((operation) => {
+    if (stoppedSlots?.has(slotOf(operation)) === true) {
+      state.index++; // The versions of keys in other slots do not depend on what is put off.
+      return undefined;
+    }
     const hasAllSteps = budget.left === budget.stepsMax;
     const outcome = applyOperation(state, inBatch(operation));
-    const lacksSteps = outcome.type === "error" && outcome.code === "TOO_MANY_STEPS";
-    if (lacksSteps && !hasAllSteps && state.featureLevel >= version2Level) break;
-    outcomes.push(outcome);
-  }
-  return outcomes;
+    if (state.onlySlot !== undefined) noteAssumed(state, operation, outcome);
+    if (!lacksSteps(outcome) || hasAllSteps || state.featureLevel < version2Level) return outcome;
+    (stoppedSlots ??= new Set()).add(slotOf(operation));
+    return undefined;
+  });
 }
+
+const lacksSteps = (outcome: OutcomeValue): boolean => outcome.type === "error" && outcome.code === "TOO_MANY_STEPS";
+
+const hasAll = (outcomes: readonly (OutcomeValue | undefined)[]): outcomes is readonly OutcomeValue[] =>
+  !outcomes.includes(undefined);
 
 function inBatch(operation: Operation): Operation {
   const { type } = operation;
@@ -130,12 +159,13 @@ function slotOf(operation: Operation): number {
 function encodeReply(
   position: Uint8Array,
   operations: readonly Operation[],
-  outcomes: readonly OutcomeValue[],
+  outcomes: readonly (OutcomeValue | undefined)[],
 ): Uint8Array {
   writer.reset();
   writer.bytesWithLength(position);
-  writer.varint(outcomes.length);
+  writer.varint(outcomes.reduce((count, outcome) => (outcome === undefined ? count : count + 1), 0));
   for (const [at, outcome] of outcomes.entries()) {
+    if (outcome === undefined) continue;
     const operation = operations[at] as Operation;
     writer.u16(slotOf(operation));
     writer.u8(opcodeOf(operation));
@@ -192,17 +222,22 @@ function repeatBySlot(state: State, command: SessionCommand, session: number, re
   if (!wasFinished) context.outcomeBytesLeft = Math.max(0, context.outcomeBytesLeft - reply.length);
   // The stored position may be of the other log. This one is later than both.
   const position = textOutcome(positionText(state.lsn, state.index + 1));
-  const added = applyWhileStepsLast(state, missing).map((outcome, at) => {
+  const applied = applyWhileStepsLast(state, missing).map((outcome, at) => {
     const operation = missing[at] as Operation;
-    return { slot: slotOf(operation), opcode: opcodeOf(operation), outcome };
+    return outcome && { slot: slotOf(operation), opcode: opcodeOf(operation), outcome };
   });
+  const added = applied.filter((each) => each !== undefined);
   const isFinished = added.length === missing.length;
+  let next = 0;
+  const own = stored.map((each) => each ?? applied[next++]).filter((each) => each !== undefined);
   // After a merge, the other share may be the unfinished one.
   const kept = !isFinished ? noPosition : wasFinished || merge.progress.hasImported ? before.position : position.value;
-  const after = { position: kept, outcomes: [...before.outcomes, ...added] };
-  if (added.length > 0 || kept !== before.position) state.sessions.addReply(session, command.number, writeReply(after));
+  // `repeatReply` needs the outcomes in the order of the operations. Only those of another share are left in `bySlot`.
+  const outcomes = wasFinished
+    ? [...before.outcomes, ...added]
+    : [...before.outcomes.filter(({ slot }) => bySlot.get(slot)?.length !== 0), ...own];
+  if (added.length > 0 || kept !== before.position)
+    state.sessions.addReply(session, command.number, writeReply({ position: kept, outcomes }));
   if (!isFinished) return unfinished;
-  let next = 0;
-  const outcomes = stored.map((each) => (each ?? added[next++])?.outcome as OutcomeValue);
-  return array([position, missing.length < operations.length ? one : zero, array(outcomes)]);
+  return array([position, missing.length < operations.length ? one : zero, array(own.map(({ outcome }) => outcome))]);
 }

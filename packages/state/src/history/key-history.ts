@@ -16,7 +16,6 @@ import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-lay
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
 import { holdOpen, holdSettled, type HoldState, type PastWindow } from "@quipu/tables/holds/hold";
-import { itemsOf, numberOf } from "../common/outcome-parts.ts";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -85,6 +84,7 @@ export class KeyHistory {
 
   /** Goes on with the machine of a split child. */
   continueOn(machine: CounterMachine): void {
+    this.#isTied = this.isTied;
     this.#machine = machine;
     if (!this.#options.isWhole) machine.keepOnly(this.#slot);
     machine.listenToSettlements(({ database, key: id }, past) => {
@@ -107,7 +107,7 @@ export class KeyHistory {
 
   /** True if keys in other slots affect this history, or its check. The caller must start again with `isWhole`. */
   get isTied(): boolean {
-    return this.#isTied;
+    return this.#isTied || this.#machine.needsOtherSlots;
   }
 
   get value(): Int64 | Uint8Array | null {
@@ -148,7 +148,7 @@ export class KeyHistory {
 
   /** Applies a record. Does nothing once the history is tied. */
   apply(position: Lsn, record: Uint8Array): void {
-    if (this.#isTied) return;
+    if (this.isTied) return;
     const machine = this.#machine;
     this.#position = position;
     const { openHolds } = machine;
@@ -233,7 +233,6 @@ export class KeyHistory {
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
     const waits = machine.applyNext() === commandWaits;
-    if (!waits && !this.#options.isWhole && mayStopElsewhere(this.#slot, command, machine)) this.#isTied = true;
     if (waits) this.#noteWaiting(command);
     else if (command.type === "prepare" || command.type === "amend") this.#notePrepared(this.#causeOf(command));
     else if (command.type === "finish") {
@@ -403,7 +402,7 @@ export class KeyHistory {
   }
 
   #flush(): void {
-    if (this.#open !== undefined && !this.#isTied) this.#options.take(this.#open);
+    if (this.#open !== undefined && !this.isTied) this.#options.take(this.#open);
     this.#open = undefined;
   }
 
@@ -602,17 +601,6 @@ function relationTo(slot: number, command: Command): Relation {
       const relation = relationOfAll(slot, operations, [...watches, ...conditions]);
       return relation === "none" ? "concerns" : relation;
   }
-}
-
-/**
- * True if the command just applied is a batch that is unfinished or repeated. Its operations in other slots have other
- * costs here, so it may have run out of steps at another one on the replicas.
- */
-function mayStopElsewhere(slot: number, command: Command, machine: CounterMachine): boolean {
-  if (command.type !== "session") return false;
-  const { outcome } = machine;
-  const isContinued = outcome.type === "error" ? outcome.code === "INDOUBT" : numberOf(itemsOf(outcome)[1]) === 1;
-  return isContinued && command.operations.some((each) => each.type !== "add" && relationTo(slot, each) === "none");
 }
 
 function strongest(relations: readonly Relation[]): Relation {

@@ -266,6 +266,11 @@ export abstract class MachineView {
     return this.state.holds.ownSize;
   }
 
+  /** See {@link State.needsOtherSlots}. */
+  get needsOtherSlots(): boolean {
+    return this.state.needsOtherSlots;
+  }
+
   /** True if a counter has had a grant since this state was loaded. */
   get hasHadGrants(): boolean {
     return this.state.counters.grants.wasUsed;
