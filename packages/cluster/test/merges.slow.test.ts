@@ -411,7 +411,7 @@ test("the operator is told why a merge was cancelled, and the advice helps", asy
   for (const { up } of cluster.hosts) {
     const machine = up.openShards?.of(1).machine;
     if (machine === undefined) throw new Error("no source");
-    vi.spyOn(machine, "statistics", "get").mockReturnValue({ ...machine.statistics, openHolds: 200_001 });
+    vi.spyOn(machine, "statistics", "get").mockReturnValue({ ...machine.statistics, holdEntries: 200_001 });
   }
   await expect(askForMerge(cluster, 1, 0)).rejects.toThrow(
     "the merge was canceled, and nothing was changed: shard 1 has more than 200000 open holds and locks; try again when it has fewer",

@@ -136,7 +136,7 @@ describe("a hundred thousand holds that end at once", () => {
   });
 
   test.each([
-    ["openHolds", (name: string) => hold(name, 1, { stock: 1 })],
+    ["holdEntries", (name: string) => hold(name, 1, { stock: 1 })],
     ["keys", (name: string) => set(name, "1", 1)],
   ] as const)("%s end as fast as large records create them", (figure, create) => {
     const bench = new Bench({ expiriesPerRecordMax: 1 });
@@ -152,7 +152,7 @@ describe("a hundred thousand holds that end at once", () => {
     for (let number = 0; number < 405; number++) bench.run(hold(`cart${number}`, 5_000, { stock: 1 }));
     const open = [5_000, 0, 0].map((afterMs) => {
       bench.tick(afterMs);
-      return bench.machine.statistics.openHolds;
+      return bench.machine.statistics.holdEntries;
     });
     expect(open).toEqual([401, 397, 396]);
   });

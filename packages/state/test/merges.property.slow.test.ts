@@ -5,6 +5,7 @@ import { keySlot, type ShardMerge, type Slots, SlotSet, slotCount } from "@quipu
 import { replyText } from "@quipu/state/testing";
 import { fieldName } from "@quipu/tables/common/field-name";
 import type { MergeStep } from "@quipu/tables/common/merge-command";
+import { partName } from "@quipu/tables/holds/hold";
 import { expect, test } from "vitest";
 import type { MergeExport } from "../src/merge/merge-export.ts";
 import { type Command, operationsOf } from "../src/record/command.ts";
@@ -13,6 +14,7 @@ import { OldestHoldsSearch } from "../src/searches/oldest-holds.ts";
 import { bytesOf, epochMs, keyNames, tameCommand, tameFlush, tameHashes, tameOnce } from "./support/arbitraries.ts";
 import { bookReads, bookSchedule } from "./support/book-operations.ts";
 import { everyRead, Feed, readsOfKeys, runs, schedule, type Step } from "./support/harness.ts";
+import { hold } from "./support/hold-commands.ts";
 import { budgetOperation, holdOperation } from "./support/hold-operations.ts";
 import { restoreFrom } from "./support/memory-store.ts";
 import { isOn, withoutPositions } from "./support/views.ts";
@@ -123,9 +125,10 @@ function needsPositions(command: Command): boolean {
 
 /** Returns the open holds as searches and statistics show them. */
 function holdsOf({ machine }: Feed): unknown {
-  const searches = [new OldestHoldsSearch(9), new HoldSearch([bytesOf("")], Infinity)];
+  const searches = [new OldestHoldsSearch(9), new HoldSearch([bytesOf("")], Infinity)] as const;
   for (const search of searches) while (machine.search(search));
-  return [machine.statistics.openHolds, ...searches.map(({ found }) => found.length)];
+  expect(machine.openHolds).toBe(searches[0].count);
+  return [machine.statistics.holdEntries, ...searches.map(({ found }) => found.length)];
 }
 
 const plan = fc.record({
@@ -253,6 +256,23 @@ test("open holds travel before the freeze, and end in the target only after the 
   expect([shards.isDone, target.machine.openHolds, target.machine.heldOf(stock)]).toEqual([true, 50, 50n]);
   target.apply([], shards.nowMs);
   expect([target.machine.openHolds, target.machine.heldOf(stock)]).toEqual([0, 0n]);
+});
+
+test("the part of a hold is not counted as a hold, during a merge and after a restart", () => {
+  const shards = new Merging(SlotSet.of([[1, slotCount - 1]]));
+  const spread = { type: "part", primary: bytesOf("h"), request: { low: 0, high: 0 } } as const;
+  const part = hold("h", 9_000, { stock: 1 }, { key: partName(keySlot(stock.key), bytesOf("h"), "1"), spread });
+  shards.apply({ afterMs: 0, commands: [{ type: "add", ...stock, delta: 9 }, holdOf("whole", 9_000), part] });
+  shards.copy(1_000_000);
+  const counts = ({ machine }: Feed): unknown =>
+    [machine, restoreFrom(machine.snapshot())].map((each) => `${each.openHolds} of ${each.holdEntries}`);
+  expect([counts(shards.source), counts(shards.target)]).toEqual([
+    ["1 of 2", "1 of 2"],
+    ["0 of 0", "0 of 0"],
+  ]);
+  shards.freeze();
+  shards.copy(1_000_000);
+  expect(counts(shards.target)).toEqual(["1 of 2", "1 of 2"]);
 });
 
 test("a hold that was sent takes nothing from a later counter of the same name", () => {

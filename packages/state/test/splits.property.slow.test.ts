@@ -431,7 +431,8 @@ test.each(["x", "cart"])(
       );
       const child = split(feed, slotOf(key), 3_601_200, 9);
       const [ofCounter, ofPrimary] = key === "x" ? [child, feed] : [feed, child];
-      expect([ofCounter, ofPrimary].map(({ machine }) => machine.statistics.openHolds)).toEqual([1, 1]);
+      expect([ofCounter, ofPrimary].map(({ machine }) => machine.statistics.holdEntries)).toEqual([1, 1]);
+      expect([ofCounter, ofPrimary].map(({ machine }) => machine.openHolds)).toEqual([0, 1]);
       const info = { type: "info", database: 0, key: bytesOf("x") } as const;
       expect(ofCounter.machine.read(info)).toEqual(restoreFrom(ofCounter.machine.snapshot()).read(info));
     }

@@ -114,8 +114,8 @@ export class MergeAttempt {
   }
 
   #refuseIfTooLarge(): void {
-    const { openHolds, lockContenders } = this.#machine.statistics;
-    if (openHolds + lockContenders <= holdsAndLocksMax || this.#isCertain) return;
+    const { holdEntries, lockContenders } = this.#machine.statistics;
+    if (holdEntries + lockContenders <= holdsAndLocksMax || this.#isCertain) return;
     const what = `shard ${this.#options.merge.source} has more than ${holdsAndLocksMax} open holds and locks`;
     throw new MergeRefused(`${what}; try again when it has fewer`);
   }

@@ -24,7 +24,7 @@ export function shardStatus(
   { shard = 0, machine, log, replica, checkpointer, failures }: ShardParts,
   isHashed: boolean,
 ): ShardStatus {
-  const { keys, keysWithExpiry, sessions, idempotencyEntries, expiredKeys, openHolds, locks } = machine.statistics;
+  const { keys, keysWithExpiry, sessions, idempotencyEntries, expiredKeys, locks } = machine.statistics;
   const replicas = replica?.statistics;
   const checkpoints = checkpointer?.statistics;
   const isHashable = machine.failure === undefined && !machine.hasBacklog && !machine.isSplitting;
@@ -43,7 +43,7 @@ export function shardStatus(
     sessions,
     idempotencyEntries,
     expiredKeys,
-    openHolds,
+    openHolds: machine.openHolds,
     locks,
     stateHash: !isHashed || !isHashable ? null : machine.stateHash(),
     dirtyEntries: machine.dirtyCount,

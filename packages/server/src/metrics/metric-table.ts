@@ -233,7 +233,7 @@ const counters: Families = ofShards({
   quipu_keys_expired_total: ["Counters removed by expiry.", (s) => s.expiredKeys],
   quipu_sessions: ["Live SDK sessions.", (s) => s.sessions],
   quipu_idempotency_keys: ["Idempotency keys whose replies are kept for retries.", (s) => s.idempotencyEntries],
-  quipu_open_holds: ["Open holds.", (s) => s.openHolds],
+  quipu_open_holds: ["Open holds. One over several shards counts on the shard of its ID.", (s) => s.openHolds],
   quipu_locks: ["Locks held or awaited.", (s) => s.locks],
 });
 

@@ -68,7 +68,7 @@ function unitsLeft({ replica }: RulesPort, { roomOf }: PoolLimits, resource: Sta
 const pools: Readonly<Record<ByPrefix, { total: keyof MachineStatistics; max: keyof ShardLimits }>> = {
   keys: { total: "takenKeys", max: "keysMax" },
   bytes: { total: "takenBytes", max: "storedBytesMax" },
-  holds: { total: "openHolds", max: "holdsMax" },
+  holds: { total: "holdEntries", max: "holdsMax" },
   locks: { total: "lockContenders", max: "lockContendersMax" },
 };
 

@@ -57,7 +57,7 @@ export const emptyTotals: ShardTotals = {
     expiredKeys: 0,
     sessions: 0,
     idempotencyEntries: 0,
-    openHolds: 0,
+    holdEntries: 0,
     takenKeys: 0,
     takenBytes: 0,
     lockContenders: 0,

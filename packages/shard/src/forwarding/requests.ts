@@ -178,7 +178,7 @@ const figures = codec.struct<ShardTotals>({
     expiredKeys: varint,
     sessions: varint,
     idempotencyEntries: varint,
-    openHolds: varint,
+    holdEntries: varint,
     locks: varint,
     lockContenders: varint,
     writers: varint,

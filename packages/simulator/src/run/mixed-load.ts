@@ -198,7 +198,7 @@ export class MixedLoad implements Load {
   checkRecovered(): void {}
 
   isQuiet(machines: readonly CounterMachine[]): boolean {
-    return machines.every((machine) => [...machine.transactions].length === 0 && machine.statistics.openHolds === 0);
+    return machines.every((machine) => [...machine.transactions].length === 0 && machine.statistics.holdEntries === 0);
   }
 
   checkStates(machines: readonly (CounterMachine | undefined)[]): void {

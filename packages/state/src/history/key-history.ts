@@ -151,7 +151,7 @@ export class KeyHistory {
     if (this.isTied) return;
     const machine = this.#machine;
     this.#position = position;
-    const { openHolds } = machine;
+    const { holdEntries } = machine;
     // Transactions on other slots delay a freeze, and may end differently here. So only a single try is certain.
     if (machine.isFrozen && !this.#options.isWhole && mergeIn(record)?.step.type === "freeze") this.#isTied = true;
     if (machine.beginRecord(position, record) !== "apply") return;
@@ -162,7 +162,7 @@ export class KeyHistory {
     this.#users = undefined;
     // Among many other holds, one may have ended some records later than here, and kept its amount until then.
     const mayBeLate = this.#passedHoldBytes > (machine.hasMoreToEnd ? 0 : holdBytesAtOnce);
-    if (mayBeLate && machine.openHolds < openHolds) this.#isTied = true;
+    if (mayBeLate && machine.holdEntries < holdEntries) this.#isTied = true;
     this.#compare(ofTime);
     let isReadable = true;
     while (machine.remainingCommands > 0) {

@@ -262,7 +262,13 @@ export abstract class MachineView {
     return this.state.limits;
   }
 
+  /** A hold over shards counts only where its id is, so the sum over all shards has each hold once. */
   get openHolds(): number {
+    return this.state.holds.ownSize - this.state.holds.ownParts;
+  }
+
+  /** See {@link MachineStatistics.holdEntries}. */
+  get holdEntries(): number {
     return this.state.holds.ownSize;
   }
 
@@ -518,7 +524,8 @@ export interface MachineStatistics {
   readonly expiredKeys: number;
   readonly sessions: number;
   readonly idempotencyEntries: number;
-  readonly openHolds: number;
+  /** Open holds, and the parts of holds over shards. */
+  readonly holdEntries: number;
   /** Locks with holders or waiters. */
   readonly locks: number;
   /** The holders and waiters of all locks. */
@@ -553,7 +560,7 @@ function statisticsOf(state: State): MachineStatistics {
     expiredKeys,
     sessions: sessions.size,
     idempotencyEntries: idempotency.sizeOf(),
-    openHolds: holds.ownSize,
+    holdEntries: holds.ownSize,
     locks: locks.size,
     lockContenders: locks.contenders,
     writers: writers.size,

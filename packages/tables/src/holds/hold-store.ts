@@ -37,6 +37,7 @@ import {
   type HoldState,
   holdStateOf,
   type Portion,
+  partMark,
   portionsOf,
   withoutNames,
 } from "./hold.ts";
@@ -112,6 +113,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   readonly #justClosed: number[] = [];
   #size = 0;
   #importedCount = 0;
+  #partCount = 0;
+  #importedPartCount = 0;
   #storedBytes = 0;
 
   /** `retentionMs` is the time for which an ended hold is remembered. */
@@ -139,6 +142,21 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#size - this.#importedCount;
   }
 
+  /** The parts of cross-shard holds in {@link HoldStore.ownSize}. */
+  get ownParts(): number {
+    return this.#partCount - this.#importedPartCount;
+  }
+
+  /** Counts an entry that is added or removed. */
+  #count(id: number, sign: 1 | -1): void {
+    const parts = this.briefName(id)[0] === partMark ? sign : 0;
+    this.#size += sign;
+    this.#partCount += parts;
+    if (!this.isImported(id)) return;
+    this.#importedCount += sign;
+    this.#importedPartCount += parts;
+  }
+
   /** True if the hold is a copy for a merge. No client may see it yet, and only its source may end it. */
   isImported(id: number): boolean {
     return this.#shard.merge.imported?.sourceSlots.has(keySlot(this.name(id))) === true;
@@ -146,7 +164,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Lets the imported holds count and end, because the shard has got their slots. */
   takeOver(): void {
-    this.#importedCount = 0;
+    this.#importedCount = this.#importedPartCount = 0;
     this.expiry.putBack(this.idLimit);
   }
 
@@ -341,8 +359,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#words.setDouble(id, fieldOpenedAtMs, openedAtMs);
     this.#words.setWord(id, fieldState, state);
     if (user.length > 0) this.#users.set(id, user);
-    this.#size++;
-    if (this.isImported(id)) this.#importedCount++;
+    this.#count(id, 1);
     this.#storedBytes += name.length;
     return id;
   }
@@ -592,8 +609,7 @@ export class HoldStore implements EndingTable, TrackedEntries {
     this.#overdueParts.delete(id);
     this.#ends.remove(id);
     if (this.#users.lengthOf(id) > 0) this.#users.delete(id);
-    this.#size--;
-    if (this.isImported(id)) this.#importedCount--;
+    this.#count(id, -1);
     this.#storedBytes -= this.#table.keyLength(id);
     this.tracker.afterRemoval(id);
   }
@@ -718,11 +734,13 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Rebuilds the sums at the counters, which are not stored. */
   finishLoad(): void {
-    this.#importedCount = 0;
+    this.#importedCount = this.#importedPartCount = 0;
     for (let id = 0; id < this.idLimit; id++) {
       if (!this.isOpen(id)) continue;
       this.take(id, this.content(id).amounts);
-      if (this.isImported(id)) this.#importedCount++;
+      if (!this.isImported(id)) continue;
+      this.#importedCount++;
+      if (this.isPart(id)) this.#importedPartCount++;
     }
   }
 
