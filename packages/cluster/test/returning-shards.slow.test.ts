@@ -35,6 +35,8 @@ test("a node that is deleting its replica does not return to the group whose vot
 describe("a node joins a move as quickly as a new one", () => {
   /** Enough for the writes that create a group, or for one repeated request, but not for an election timeout. */
   const joinMsMax = 300;
+  /** Enough for a snapshot and the leader's next check too, but not for a wait for a checkpoint. */
+  const copyMsMax = 600;
 
   /** Moves a shard from nodes 1 and 2 to these and `node`. It must join in time, and have the shard's data. */
   async function expectQuickJoin(cluster: OperatedCluster, shard: number, node: number): Promise<void> {
@@ -44,6 +46,8 @@ describe("a node joins a move as quickly as a new one", () => {
     await cluster.place(shard, [1, 2, node]);
     await cluster.until(() => cluster.members(shard).all.includes(node));
     expect(cluster.clock.monotonicMs() - startMs).toBeLessThan(joinMsMax);
+    await cluster.until(() => cluster.placement(shard).phase !== "copying");
+    expect(cluster.clock.monotonicMs() - startMs).toBeLessThan(copyMsMax);
     await cluster.untilMoved(shard, [1, 2, node]);
     expect(await cluster.count(node, key)).toBe("1:2");
   }
@@ -72,7 +76,7 @@ describe("a node joins a move as quickly as a new one", () => {
   });
 
   // The pauses meet the leader's periodic checks at different moments.
-  test.each([0, 70, 140])("if it renounced the group %i ms ago, and it joins a new group", async (pauseMs) => {
+  test.each([0, 130, 260, 390])("if it renounced the group %i ms ago, and it joins a new group", async (pauseMs) => {
     const cluster = await started({ nodes: 3 });
     await move(cluster, [1, 2]);
     await cluster.untilMoved(1, [1, 2]);

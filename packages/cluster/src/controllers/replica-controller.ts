@@ -112,7 +112,7 @@ export class ReplicaController {
     if (blockedBy > placement.highestUnusableGroup)
       await topology.change({ type: "retireGroups", shard, upTo: blockedBy });
     if (awaitsReplicas(placement)) {
-      if (chain.groups !== undefined) await this.#checkpointSegments(shard, chain);
+      if (chain.groups !== undefined) await this.#checkpointSegments(shard);
       chain.report();
     }
     const stays = staysOn(placement, this.#node);
@@ -173,9 +173,12 @@ export class ReplicaController {
    * Writes a checkpoint if the stored state still needs earlier segments of the log. These block a move until all
    * replicas have stored a later state, so do not wait for the regular checkpoint.
    */
-  async #checkpointSegments(shard: number, chain: ShardLog): Promise<void> {
-    const replica = this.#options.shards.find(shard);
-    if (replica?.isServing === true && storedUpTo(replica) < chain.base - 1) await replica.checkpoint();
+  async #checkpointSegments(shard: number): Promise<void> {
+    const { shards, topology } = this.#options;
+    const replica = shards.find(shard);
+    // A switch starts this step before the open log has adopted the new chain.
+    const base = topology.state.chainOf(shard)?.segments.at(-1)?.base ?? 1;
+    if (replica?.isServing === true && storedUpTo(replica) < base - 1) await replica.checkpoint();
   }
 
   async #addReplica(shard: number, chain: ShardLog): Promise<void> {
