@@ -1,12 +1,15 @@
 /** Renders the Helm chart with the real Helm, and checks that Quipu accepts what its pods would be given. */
-import { spawnSync } from "node:child_process";
+import { execFile, spawnSync } from "node:child_process";
+import { once } from "node:events";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
 import path from "node:path";
+import { promisify } from "node:util";
 import { version } from "@quipu/core";
 import { silentLog } from "@quipu/platform/process/log";
 import { toolPath, toolsMissing } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test } from "vitest";
 import { parseAllDocuments } from "yaml";
 import { Exposure } from "../src/config/exposure.ts";
 import { loadConfiguration } from "../src/config/load.ts";
@@ -50,6 +53,63 @@ function render(values: object, ...flags: readonly string[]): readonly Resource[
   const { stdout, stderr } = helm(["template", "shop", ...flags], values);
   expect(stderr).toBe("");
   return parseAllDocuments(stdout).map((each) => each.toJS() as Resource);
+}
+
+/** Starts a Kubernetes API server that knows only `running`. Returns its address. */
+async function apiServerWith(running: readonly Resource[]): Promise<string> {
+  const pluralOf = (kind: string): string => `${kind.toLowerCase()}s`;
+  const listOf = (groupVersion: string, ...kinds: readonly string[]) => ({
+    groupVersion,
+    resources: kinds.map((kind) => ({ kind, name: pluralOf(kind), namespaced: true, verbs: ["get"] })),
+  });
+  const groups = ["apps", "policy"].map((name) => ({
+    name,
+    versions: [{ groupVersion: `${name}/v1`, version: "v1" }],
+  }));
+  const documents = new Map<string, object>([
+    ["/version", { major: "1", minor: "33", gitVersion: "v1.33.0" }],
+    ["/api", { versions: ["v1"] }],
+    ["/api/v1", listOf("v1", "Service")],
+    ["/apis", { groups }],
+    ["/apis/apps/v1", listOf("apps/v1", "Deployment", "StatefulSet")],
+    ["/apis/policy/v1", listOf("policy/v1", "PodDisruptionBudget")],
+    ...running.map(
+      (each) => [`/apis/apps/v1/namespaces/prod/${pluralOf(each.kind)}/${each.metadata.name}`, each] as const,
+    ),
+  ]);
+  const server = createServer((request, response) => {
+    const document = documents.get(new URL(request.url, "http://api").pathname);
+    if (document === undefined) response.writeHead(404).end();
+    else response.writeHead(200, { "content-type": "application/json" }).end(JSON.stringify(document));
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => void server.close());
+  return `http://127.0.0.1:${server.address().port}`;
+}
+
+/** Renders an upgrade, in which `lookup` finds the resources of the running release. */
+async function renderOver(running: readonly Resource[], values: object): Promise<readonly Resource[]> {
+  const home = temporaryDirectory();
+  const kubeconfig = {
+    clusters: [{ name: "mock", cluster: { server: await apiServerWith(running) } }],
+    contexts: [{ name: "mock", context: { cluster: "mock", namespace: "prod" } }],
+    "current-context": "mock",
+  };
+  const env = { HOME: home, KUBECONFIG: path.join(home, "kubeconfig") };
+  writeFileSync(env.KUBECONFIG, JSON.stringify(kubeconfig));
+  const words = [
+    "template",
+    "shop",
+    chart,
+    "--is-upgrade",
+    "--dry-run=server",
+    "--disable-openapi-validation",
+    "--values",
+    "-",
+  ];
+  const rendering = promisify(execFile)(toolPath("helm"), words, { env });
+  rendering.child.stdin?.end(JSON.stringify({ ...required, ...values }));
+  return parseAllDocuments((await rendering).stdout).map((each) => each.toJS() as Resource);
 }
 
 const namesOf = (all: readonly Resource[]): string[] => all.map((each) => `${each.kind} ${each.metadata.name}`).sort();
@@ -172,6 +232,27 @@ describe.skipIf(toolsMissing("helm"))("the Helm chart", () => {
     expect(podOf(insecure).containers[0].env).toContainEqual({ name: "QUIPU_INSECURE", value: "true" });
     for (const other of [render(values, "--is-upgrade"), render({ datastore: { ...datastore, init: false } })])
       expect(namesOf(other)).not.toContain("Job shop-init");
+  });
+
+  test.each([true, false])("an upgrade keeps the choice of an own cluster secret, which was %s", async (hadOwn) => {
+    const hasOwn = (all) => podOf(all).containers[0].env.some(({ name }) => name === "QUIPU_CLUSTER_SECRET_FILE");
+    // Like a release of 1.0.0, an insecure one has the secret in its datastore.
+    const running = render({ datastore, insecure: !hadOwn });
+    expect(hasOwn(running)).toBe(hadOwn);
+    expect(hasOwn(await renderOver(running, { datastore, insecure: hadOwn }))).toBe(hadOwn);
+  });
+
+  test("an upgrade cannot switch between an own log and a datastore", async () => {
+    await expect(renderOver(render({}), { datastore })).rejects.toThrow("cannot switch");
+    await expect(renderOver(render({ datastore }), {})).rejects.toThrow("cannot switch");
+  });
+
+  test("an upgrade keeps the number of pods only if an autoscaler has chosen it", async () => {
+    const running = render({ replicas: 7 });
+    expect(specOf(await renderOver(running, { autoscaling: { mode: "external" } }), "StatefulSet")).toMatchObject({
+      replicas: 7,
+    });
+    expect(specOf(await renderOver(running, {}), "StatefulSet")).toMatchObject({ replicas: 3 });
   });
 
   test("KEDA reads only this release's metric, and takes a missing one for an error", () => {
