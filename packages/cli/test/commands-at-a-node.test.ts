@@ -2,6 +2,7 @@
 import { ControllerMonitor } from "@quipu/shard";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import path from "node:path";
+import { csvHeader } from "@quipu/connectors/import-export/csv-format";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { QuipuError } from "@quipu/core";
 import { openNodeIn } from "@quipu/testkit/fixtures/opened-node";
@@ -12,6 +13,8 @@ import type { QuipuServer } from "quipudb/node/node";
 import { ServerArchive } from "quipudb/node/outlets";
 import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { exportCommand } from "../src/commands/export.ts";
+import { importCommand } from "../src/commands/import.ts";
+import { recountCommand } from "../src/commands/recount.ts";
 import { statusCommand } from "../src/commands/status.ts";
 
 const root = temporaryDirectory();
@@ -75,6 +78,27 @@ test("export --windows saves the windows of a key, a customer or a prefix, and n
   vi.spyOn(globalThis, "fetch").mockResolvedValue(new Response(whole.replace(/.*\n$/, "")));
   await expect(run("--windows")).rejects.toThrow("was cut off before its last row");
   expect(readFileSync(file, "utf8")).toBe(whole);
+});
+
+test.each([
+  ["recount", recountCommand, ["--repair", "--file-is-current", "--recheck-seconds", "0"]],
+  ["import", importCommand, []],
+])("%s reads an apostrophe that may be from 1.0.0 only as it is told to", async (name, command, words) => {
+  const file = path.join(root, `${name}.csv`);
+  writeFileSync(file, `${csvHeader}'=${name},5,,,,,,\n`);
+  vi.spyOn(process.stderr, "write").mockReturnValue(true);
+  const run = (...flags) =>
+    printedBy(() => command().parseAsync([file, ...endpoint, ...words, ...flags], { from: "user" }));
+  const existing = async () => {
+    const keys = [`'=${name}`, `=${name}`];
+    return await Promise.all(keys.map((key) => RawConnection.askOnce(node.endpoints.resp.port, "EXISTS", key)));
+  };
+  await expect(run()).rejects.toThrow(name === "recount" ? "--verbatim" : undefined);
+  expect(await existing()).toEqual([0, 0]);
+  await run("--verbatim");
+  expect(await existing()).toEqual([1, 0]);
+  await run("--no-verbatim");
+  expect(await existing()).toEqual([1, 1]);
 });
 
 test("status names a lag of the archive of more than a minute", async () => {

@@ -89,6 +89,31 @@ test("while the server is looking through its counters, it does not say that the
   expect(text).toContain("\nTransaction 1203-2-7-4711 is stuck: quipu transactions\n");
 });
 
+test("it says that no holds are open only when it has looked everywhere", () => {
+  const textOf = (isWhole) => topText({ ...overview, holds: { open: 0, isWhole, oldest: [] } }, begin, screen);
+  expect(textOf(false)).toContain("\nno open holds found so far\n");
+  expect(textOf(true)).toContain("\nno open holds\n");
+});
+
+test("a node that lacks some shards says how many it shows", () => {
+  const textOf = (...placement) => {
+    const shards = placement.map((replicas, shard) => ({ shard, replicas }));
+    return topText({ ...overview, cluster: { ...overview.cluster, shards } }, begin, screen);
+  };
+  expect(textOf(["n1", "n2"], ["n2", "n3"], ["n3", "n1"])).toContain("Counters and holds are those of 2 of 3 shards.");
+  expect(textOf(["n1", "n2"], ["n3", "n1"])).not.toContain("shards");
+});
+
+test.each([
+  ["draining", { isDrained: true, drainWaitsFor: "shard 3" }],
+  ["drained", { isDrained: true }],
+  ["suspected", { isDrained: true, drainWaitsFor: "shard 3", isSuspected: true }],
+])("a node is shown as %s", (remark, changes) => {
+  const nodes = [{ ...overview.cluster.nodes[0], ...changes }];
+  const text = topText({ ...overview, cluster: { ...overview.cluster, nodes } }, begin, screen);
+  expect(text).toMatch(new RegExp(`^n1 +leader, ${remark} +1,200`, "m"));
+});
+
 test("keys sort, choose, open and close", () => {
   expect(press("s")).toMatch(/> {2}visits +1,234,567 +90\.0%/);
   expect(press("s", down, down, down)).toMatch(/> {2}mug/);

@@ -16,7 +16,7 @@ import {
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
 import { RawConnection } from "@quipu/testkit/raw-connection";
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 
 const timeoutMs = 60_000;
 const quipu = path.resolve(import.meta.dirname, "../../server/bin/quipu");
@@ -160,23 +160,16 @@ describe("stopping", () => {
   });
 
   test("quipu dev stops its nodes when it stops, and names a port that is in use", { timeout: 180_000 }, async () => {
-    const ports = { resp: await freePort(), http: await freePort(), peer: await freePort() };
-    const words = [
-      "dev",
-      "--nodes",
-      "3",
-      "--resp-port",
-      `${ports.resp}`,
-      "--http-port",
-      `${ports.http}`,
-      "--peer-port",
-      `${ports.peer}`,
-    ];
+    const respPort = await freePort();
+    const words = ["dev", "--nodes", "3", "--resp-port", `${respPort}`];
     const start = () => spawn(quipu, words, { stdio: ["ignore", "pipe", "pipe"] });
     const dev = start();
+    onTestFinished(() => void dev.kill("SIGINT"));
     let output = "";
     for (const stream of [dev.stdout, dev.stderr]) stream.on("data", (chunk: Buffer) => (output += chunk.toString()));
     await until("three nodes", () => Promise.resolve(output.includes("3 nodes are ready") ? true : undefined));
+    // The other ports follow the Redis port.
+    expect((await fetch(`http://127.0.0.1:${respPort + 1}/readyz`)).status).toBe(200);
     const second = start();
     let complaint = "";
     second.stderr.on("data", (chunk: Buffer) => (complaint += chunk.toString()));
@@ -187,7 +180,7 @@ describe("stopping", () => {
     const [code] = (await once(dev, "close")) as [number];
     expect(code).toBe(0);
     for (let index = 0; index < 3; index++) {
-      await expect(RawConnection.open(ports.resp + index * 10)).rejects.toThrow("ECONNREFUSED");
+      await expect(RawConnection.open(respPort + index * 10)).rejects.toThrow("ECONNREFUSED");
     }
   });
 });

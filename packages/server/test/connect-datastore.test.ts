@@ -31,6 +31,25 @@ test("the user and the password in the URL are sent to its etcd", async () => {
   expect(JSON.parse(received[0] ?? "")).toEqual({ name: "quipu", password: "hidden" });
 });
 
+test("an etcd that can lose data is a risk unless its URL accepts that", async () => {
+  const header = { cluster_id: "1", member_id: "1", revision: "1", raft_term: "1" };
+  const server = createServer((_, response) => response.end(JSON.stringify({ header, etcdserver: "3.5.5" })));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => void server.close());
+  const riskWith = async (query) => {
+    const url = parseDatastoreUrl(`etcd://127.0.0.1:${server.address().port}${query}`, "--datastore");
+    const service = await connectDatastore({
+      settings: datastoreSettings(url),
+      clock: new NodeClock(),
+      log: silentLog,
+    });
+    onTestFinished(() => service.close());
+    return await service.risk();
+  };
+  expect(await riskWith("")).toMatch(/^etcd 3\.5\.5 .*\?allow-data-loss=true/);
+  expect(await riskWith("?allow-data-loss=true")).toBeUndefined();
+});
+
 test("if no server answers, the error has its address, and not the password", async () => {
   const error = await readFrom("etcd://quipu:hidden@127.0.0.1:1").catch((cause: unknown) => cause);
   expect(error).toMatchObject({ code: "NOQUORUM", message: expect.stringContaining("127.0.0.1:1") as unknown });

@@ -4,6 +4,7 @@ import { changeRules, readNow, submit } from "@quipu/shard";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
 import { TestTime } from "../src/embedded/test-time.ts";
+import { keepRules } from "../src/rules/keep-rules.ts";
 import { renewZones } from "../src/rules/renew-zones.ts";
 
 const hourMs = 3_600_000;
@@ -32,7 +33,7 @@ async function openShop() {
     return [...new Set(keys.map((name) => new Date(replica.machine.expiresAtMsOf(name)).toISOString().slice(8, 16)))];
   };
   const renew = (version) => renewZones(port, version, () => false);
-  return { replica, ends, renew, setStale, advance: (ms) => clock.move(replica, () => now() + ms) };
+  return { port, replica, ends, renew, setStale, advance: (ms) => clock.move(replica, () => now() + ms) };
 }
 
 test("the window that has begun keeps its end, and the next one has the new offset", async () => {
@@ -50,6 +51,14 @@ test("the window that has begun keeps its end, and the next one has the new offs
   const position = replica.machine.appliedLsn;
   await renew("2027a");
   expect(replica.machine.appliedLsn).toBe(position);
+});
+
+test("a node renews the zones by itself soon after its start", async () => {
+  const { port, ends, advance } = await openShop();
+  onTestFinished(keepRules(port));
+  await advance(60_000);
+  await advance(17 * hourMs);
+  expect(await ends(1)).toEqual(["06T15:00"]);
 });
 
 test("a node with older zone data changes nothing", async () => {
