@@ -3,6 +3,7 @@ import type { Lsn } from "@quipu/core";
 import { keySlot, type Slots, SlotSet, slotCount } from "@quipu/routing";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import { expect, test } from "vitest";
+import { scriptOf } from "../../src/testing/scripts.ts";
 import { bytes, type Plain } from "../bench.ts";
 import { erase, windowsOf, withUsage } from "../support/book-bench.ts";
 import { hold, release, settle } from "../support/hold-commands.ts";
@@ -183,4 +184,21 @@ test("a hold on a counter that is gone prevents erasing in the shard that gets i
   const child = split(shard, "{b}");
   expect([shard.run(erase("{a}")), child.run(erase("{b}"))]).toEqual(["HELD", "HELD"]);
   expect(shard.machine["state"].counters.outlivingOf({ database: 0, key: bytes("{b}") })).toEqual([]);
+});
+
+test("each shard finishes its share of a batch in which some slots were put off", () => {
+  const shard = new ShardBench({ requestStepsMax: 10_000 });
+  const costly = (key: string) =>
+    ({ type: "runScript", ...scriptOf("for i = 1, 6000 do end redis.call('INCR', KEYS[1])", [key]) }) as const;
+  const session = { type: "session", session: bytes("s"), expiresAtMs: 9_999, number: 1, lowestOpen: 1 } as const;
+  const leaving = [costly("b"), add("b", 10), add("c", 100)];
+  const staying = [costly("a"), add("a", 1_000)];
+  expect(shard.run({ ...session, operations: [...staying, ...leaving] })).toBe("INDOUBT");
+  expect(["a", "b", "c"].map((key) => shard.get(key))).toEqual(["1001", null, "100"]);
+  const child = split(shard, "b", "c");
+  for (let attempt = 0; attempt < 2; attempt++) {
+    expect(shard.run({ ...session, operations: staying })?.[2]?.slice(1)).toEqual(["1001"]);
+    expect(child.run({ ...session, operations: leaving })?.[2]?.slice(1)).toEqual(["11", "100"]);
+  }
+  expect([shard.get("a"), child.get("b"), child.get("c")]).toEqual(["1001", "11", "100"]);
 });
