@@ -95,6 +95,33 @@ test("a directory bucket, which lists only whole folders, lists any prefix", asy
   expect(await store.list("log/shard-")).toEqual(["log/shard-0/1"]);
 });
 
+test("a directory bucket, which refuses MD5, gets another checksum", async () => {
+  let checksum: unknown;
+  const answerUpload: RequestListener = (request, answer) => {
+    checksum = request.headers["x-amz-checksum-crc32"];
+    if (request.headers["content-md5"] === undefined) answer.end();
+    else answer.writeHead(501).end("<Error><Code>NotImplemented</Code></Error>");
+  };
+  await storeThat(answerUpload, undefined, { AWS_S3_DISABLE_EXPRESS_SESSION_AUTH: "true" });
+  await new S3Store({ bucket: "shop--usw2-az1--x-s3", prefix: "" }, process.env).put("log/1", Buffer.from("x"));
+  expect(checksum).toBe("jNwWgw==");
+});
+
+test.each([
+  ["cannot list versions", 501, "<Error><Code>NotImplemented</Code></Error>"],
+  ["lists none", 200, "<ListBucketResult></ListBucketResult>"],
+])("a store that names versions, keeps none and %s, keeps its reach file", async (_, status, listing) => {
+  const methods: unknown[] = [];
+  const store = await storeThat((request, answer) => {
+    methods.push(request.method);
+    if (request.method === "GET") answer.writeHead(status).end(listing);
+    else answer.writeHead(200, { "x-amz-version-id": methods.length }).end();
+  });
+  for (let round = 0; round < 3; round++) await store.put("log/7/reach/1", Buffer.from("x"));
+  // Garage would ignore the version, and delete the file.
+  expect(methods).toEqual(["PUT", "PUT", "GET", "PUT"]);
+});
+
 /** A bucket with versioning, whose listings have pages of two. A version without a body is a delete marker. */
 async function versionedBucket(isLocked: boolean) {
   const bucket = { versions: [] as { key: string; id: number; body?: string }[], refusals: 0, last: 0 };

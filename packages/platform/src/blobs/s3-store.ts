@@ -42,6 +42,9 @@ const silenceMsDefault = 30_000;
 /** The files that nodes replace every few seconds (docs/design/backup-format.md). */
 const replacedPattern = /\/reach\/\d+$/;
 
+/** Amazon reserves these suffixes for directory buckets and their access points. */
+const directoryBucketPattern = /--xa?-s3$/;
+
 export class S3Store implements BlobStore {
   readonly #client: S3Client;
   readonly #location: S3Location;
@@ -83,13 +86,15 @@ export class S3Store implements BlobStore {
 
   async put(name: string, bytes: Uint8Array): Promise<void> {
     this.#requireWritable();
-    // A bucket with Object Lock refuses uploads without a checksum. All stores support MD5.
-    const ContentMD5 = createHash("md5").update(bytes).digest("base64");
+    // A bucket with Object Lock refuses uploads without a checksum. All stores support MD5, except for directory buckets.
+    const checksum = directoryBucketPattern.test(this.#location.bucket)
+      ? ({ ChecksumAlgorithm: "CRC32" } as const)
+      : { ContentMD5: createHash("md5").update(bytes).digest("base64") };
     const upload = new PutObjectCommand({
       ...this.#object(name),
       Body: bytes,
       ContentLength: bytes.length,
-      ContentMD5,
+      ...checksum,
     });
     await this.#asked(`write ${name}`, async () => {
       const { VersionId: id } = await this.#client.send(upload);

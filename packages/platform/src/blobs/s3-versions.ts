@@ -14,6 +14,11 @@ interface Version {
 export class S3Versions {
   readonly #client: S3Client;
   readonly #bucket: string;
+  /**
+   * True once the store has listed a replaced version. An id alone proves nothing: Garage gives each upload one, but
+   * ignores it in a deletion, and deletes the current object.
+   */
+  #areKept = false;
 
   constructor(client: S3Client, bucket: string) {
     this.#client = client;
@@ -41,9 +46,21 @@ export class S3Versions {
     });
   }
 
-  /** Deletes one version. Resolves to false if a lock or a policy protects it. */
-  remove(key: string, id: string): Promise<boolean> {
-    return isAllowed(() => this.#delete(key, id));
+  /** Deletes a replaced version. Resolves to false if a lock or a policy protects it, or the store keeps no versions. */
+  async remove(key: string, id: string): Promise<boolean> {
+    this.#areKept ||= await this.#isListed(key, id);
+    return this.#areKept && (await isAllowed(() => this.#delete(key, id)));
+  }
+
+  async #isListed(key: string, id: string): Promise<boolean> {
+    let isListed = false;
+    await isAllowed(async () => {
+      for await (const version of this.#versions(key)) {
+        isListed = version.key === key && version.id === id;
+        if (isListed) return;
+      }
+    });
+    return isListed;
   }
 
   async #delete(Key: string, VersionId: string): Promise<void> {
