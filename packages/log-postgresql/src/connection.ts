@@ -27,6 +27,8 @@ const attemptsOf: Readonly<Record<SslMode, readonly boolean[]>> = {
 
 /** The SQLSTATE with which `pg_hba.conf` refuses a kind of connection. */
 const notAllowed = "28000";
+/** The SQLSTATE of a statement that was cancelled or has timed out. */
+const cancelled = "57014";
 /** The time of silence after which TCP asks whether the server is still there. */
 const keepAliveMs = 10_000;
 /** The code of a CancelRequest in PostgreSQL's protocol. */
@@ -89,12 +91,17 @@ export class Connection extends pg.Client {
     });
     this.#server = server;
     this.#name = name;
-    this.on("error", () => this.close());
+    this.on("error", (error) => {
+      // During the login, only an error of the socket makes `connect` reject.
+      this.connection.stream.destroy(error);
+      this.close();
+    });
     this.on("notice", ({ routine }) => {
       // The text depends on the language of the server, the name of the function does not.
       if (routine === "SyncRepWaitForLSN") this.isUnreplicated = true;
     });
     this.#catchParserErrors();
+    this.#distrustLateCancellations();
   }
 
   /** Replaces the method of node-postgres, which reads variables that libpq does not have. */
@@ -151,6 +158,19 @@ export class Connection extends pg.Client {
     // The server closes the connection without a reply. Unread data would keep it open.
     socket.resume();
     await new Promise<void>((resolve) => void socket.once("close", () => resolve()));
+  }
+
+  /**
+   * The server postpones a cancellation while it commits, and may report it afterwards, for example when it logs a slow
+   * statement. Such an error proves no rollback, so it counts as the loss of the connection.
+   */
+  #distrustLateCancellations(): void {
+    let isComplete = false;
+    this.connection.on("commandComplete", () => (isComplete = true));
+    this.connection.on("readyForQuery", () => (isComplete = false));
+    this.connection.on("errorMessage", (error: unknown) => {
+      if (isComplete && stateOf(error) === cancelled) this.isLost = true;
+    });
   }
 
   /** node-postgres throws in the socket's listener if it cannot parse a message, such as a request for Kerberos. */

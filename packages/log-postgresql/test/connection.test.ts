@@ -1,7 +1,8 @@
 /** A scripted server that fails at awkward moments. An uncaught exception fails the file. */
 import { once } from "node:events";
+import { createRequire } from "node:module";
 import { type AddressInfo, createServer } from "node:net";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { PostgresqlClient } from "../src/client.ts";
 import type { PostgresqlServer } from "../src/mod.ts";
 import { clock } from "./harness.ts";
@@ -64,10 +65,26 @@ test.each([
   ["of an internal error", error("XX000")],
   ["the server says so", error("40003")],
   ["the commit had begun", message("N", "SWARNING\0RSyncRepWaitForLSN\0Mcancelled\0\0") + error("57014")],
+  ["a cancellation came after the statement was complete", message("C", "INSERT 0 1\0") + error("57014")],
 ])("on a connection that still works, the outcome is unknown if %s", async (_, answer) => {
   const { write, received } = await clientOf([loggedIn, answer + ready, done, done]);
   await expect(write()).rejects.toMatchObject({ code: "LOG_APPEND_UNKNOWN" });
   expect(received.filter((each) => each.includes("INSERT"))).toHaveLength(1);
+});
+
+test("a conflict at the commit is repeated, and a refusal after a success is definite", async () => {
+  const conflict = message("C", "INSERT 0 1\0") + error("40001") + ready;
+  const { write } = await clientOf([loggedIn, conflict, done, done, error("53100") + ready, done, done]);
+  expect(await write()).toEqual([]);
+  await expect(write()).rejects.toMatchObject({ code: "LOG_FULL" });
+});
+
+test("a login fails if this Node.js has no MD5, as in FIPS mode", async () => {
+  const hashes = createRequire(import.meta.url)("pg/lib/crypto/utils");
+  const md5 = vi.spyOn(hashes, "postgresMd5PasswordHash").mockRejectedValue(new Error("no MD5"));
+  onTestFinished(() => md5.mockRestore());
+  const { write } = await clientOf([asks(5, "salt"), loggedIn]);
+  await expect(write()).rejects.toThrow("no MD5");
 });
 
 test.each([
