@@ -499,6 +499,26 @@ describe("recovery of several shards", () => {
     return { disk };
   }
 
+  test("a shard whose copy lacks an ONLYUP rule of another shard jumps too", async () => {
+    const cluster = new TestCluster(3, { shards: shardCount, settings });
+    await cluster.startAll();
+    await addAll({ cluster, number: 2 });
+    const list = { version: 1, rules: [{ database: 0, prefix: bytes("key"), onlyUp: true }] };
+    const command = { type: "adoptRules", database: null, list } as const;
+    cluster.host(2).up.shards.handler(0).submit(new RecordingCaller(), 1, { type: "write", command });
+    await cluster.run(100);
+    cluster.crash(2);
+    const [plan, disk] = [await planOf(cluster, cluster.host(2)), emptyDisk()];
+    expect(plan.shards.map(({ machine }) => machine.rules.list.version)).toEqual([1, 0, 0]);
+    const ports = { disk, store: storeOn(disk), random: new SeededRandom(77) };
+    const id = await during(cluster, recoverInto(plan, ports, { skip: 1_000, nowMs: cluster.clock.wallMs() }));
+    const world = new TestCluster(3, { shards: shardCount, settings, cluster: id });
+    world.host(2).disk = disk;
+    void world.start(2, false, { bootstrap: { type: "create", initialMembers: [2] } });
+    await world.until(() => world.host(2).node?.isServing === true);
+    expect(await addAll({ cluster: world, number: 2 })).toEqual(keys.map(() => "1:1002"));
+  });
+
   test("each shard continues from the node's data, even if the power fails during the recovery", async () => {
     const base = await lost();
     const { shards } = await planOf(new TestCluster(3), base);

@@ -248,6 +248,23 @@ test.each([
   expect(await cluster.count(3, cluster.keyOf(1))).toBe(`1:${first}`);
 });
 
+test("a copy that ends before an ONLYUP rule jumps by that rule", async () => {
+  const cluster = await fiveNodes();
+  const key = cluster.keyOf(1);
+  expect(await cluster.count(4, key)).toBe("1:1");
+  await cluster.run(100);
+  const held = cluster.holdFrames({ log: 1, to: 3 });
+  const list = { version: 1, rules: [{ database: 0, prefix: bytesOf(""), onlyUp: true }] };
+  for (const shard of [0, 1]) await write(cluster, 4, shard, { type: "adoptRules", database: null, list });
+  expect(await cluster.count(4, key)).toBe("1:2");
+  await lose(cluster, 4, 5);
+  held.drop();
+  const request = { type: "recoverShard", shard: 1, skip: 1_000, acceptDataLoss: true } as const;
+  expect(await cluster.operate(2, request)).toContain("was recovered");
+  await cluster.until(() => cluster.serving(1).includes(3));
+  expect(await cluster.count(3, key)).toBe("1:1002");
+});
+
 test("the latest copy is chosen, and another one if its node is lost too", async () => {
   const cluster = await fiveNodes();
   await cluster.result(cluster.start(6));

@@ -3,13 +3,14 @@ import { SlotSet, slotCount } from "@quipu/routing";
 import { fieldName } from "@quipu/tables/common/field-name";
 import { expect, test } from "vitest";
 import { encodeImage, imageOf } from "../src/access/key-image.ts";
-import { recoveryWriter } from "../src/restore/lost-changes.ts";
+import { jumpOverLostChanges, recoveryWriter } from "../src/restore/lost-changes.ts";
 import { noLaterRules, skipAhead, withRulesOf } from "../src/restore/only-up.ts";
 import { onlyUpPrefixes, problemOfSkip, type Skip } from "../src/restore/skip.ts";
 import { ScriptSandbox } from "../src/scripts/sandbox.ts";
 import { sha1 } from "../src/scripts/sha1.ts";
 import { bytes, plain } from "./bench.ts";
-import { withUsage } from "./support/book-bench.ts";
+import { setPeriod, withUsage } from "./support/book-bench.ts";
+import { periodOf } from "./support/book-operations.ts";
 import { hold, settle } from "./support/hold-commands.ts";
 import { add, finish, prepare, ShardBench } from "./transactions/shard-bench.ts";
 
@@ -115,11 +116,34 @@ test("a second jump adds to the first, also if it starts from the older state ag
   expect(jumped(first, 20).run(add("n:1", 1))).toBe("521");
 });
 
+test("a second jump adds to the first in a customer's period that has outlasted the rule's window", () => {
+  const bench = withUsage({ onlyUp: true });
+  bench.run(setPeriod("u{a}", periodOf(10_000, 0)));
+  jumped(bench, 50).tick(1_000);
+  expect(jumped(bench, 5).run(add("u{a}", 1))).toBe("56");
+});
+
 test("a floor outlasts other changes of the rules, and ends with its rule", () => {
   const bench = jumped(withRules("n:", "m:"), 500);
   setRules(bench, "n:", "x:");
   setRules(bench, "n:", "x:", "m:");
   expect(["n:1", "x:1", "m:1"].map((key) => bench.run(add(key, 1)))).toEqual(["501", "1", "1"]);
+});
+
+test.each([
+  ["at once", []],
+  ["after its transaction", [prepare(1, [add("other", 1)])]],
+])("a copy that lacks a rule of the other shards jumps by it, and adopts it %s", (_, pending) => {
+  const bench = withRules("m:");
+  const field = { type: "add", ...fieldName(0, bytes("n:h"), bytes("f")), delta: 1 };
+  for (const command of [add("n:1", 7), field, add("other", 7), ...pending]) bench.run(command);
+  const { machine, timeMs: nowMs } = bench;
+  const rules = { version: 2, rules: [{ database: 0, prefix: bytes("n:"), onlyUp: true }] };
+  Array.from(jumpOverLostChanges(machine, slots, { jumpsTo: 1_000, skip: 500, nowMs, rules }));
+  bench.lsn = machine.appliedLsn;
+  if (pending.length > 0) bench.run(finish(1, false));
+  const next = [add("n:1", 1), field, add("n:2", 1), add("other", 1)];
+  expect(next.map((command) => bench.run(command))).toEqual(["508", "502", "501", "8"]);
 });
 
 test("a state that version 1.0 must be able to load gets no floor", () => {

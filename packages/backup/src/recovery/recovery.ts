@@ -106,7 +106,7 @@ function latestOf(first: StoppedNode, nodes: readonly StoppedNode[]): StoppedNod
 export async function recoverInto(
   plan: RecoveryPlan,
   ports: NewClusterPorts,
-  jumps: Omit<Jumps, "jumpsTo">,
+  jumps: Omit<Jumps, "jumpsTo" | "rules">,
 ): Promise<number> {
   const { map, shards, elsewhere, first, inherited } = plan;
   if (elsewhere.length > 0) {
@@ -117,11 +117,13 @@ export async function recoverInto(
   const { store } = ports;
   const cluster = await NewCluster.begin(ports, first.identity);
   const jumpsTo = firstPositionAboveLost(Math.max(...shards.map(({ machine }) => machine.appliedLsn)));
+  const lists = shards.map(({ machine }) => machine.rules.list);
+  const rules = lists.reduce((newest, list) => (list.version > newest.version ? list : newest));
   // A split child has a higher number than its parent, and is stored first.
   for (const { shard, machine, store: source } of shards.toReversed()) {
     machine.abandonMerge();
     // Nothing else runs in this process, so it needs no pauses.
-    if (!plan.isComplete) Array.from(jumpOverLostChanges(machine, map.slotsOf(shard), { ...jumps, jumpsTo }));
+    if (!plan.isComplete) Array.from(jumpOverLostChanges(machine, map.slotsOf(shard), { ...jumps, jumpsTo, rules }));
     const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
     await store.import(files, (file) => source.chunksOf(file), pins);
     machine.markUnstored();

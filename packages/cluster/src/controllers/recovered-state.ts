@@ -172,7 +172,8 @@ class RecoveredState {
     const offsetMs = votersClocks?.medianOffsetMs(machine.logTimeMs - baseMs, wallMs - baseMs) ?? wallMs - baseMs;
     // The upgrade may have been finished after the copy's last record.
     const mayRaiseLevel = this.#options.topology.featureLevel >= version2Level;
-    const jumps = { ...this.#request, mayRaiseLevel, nowMs: Math.floor(baseMs + offsetMs) };
+    const rules = this.#options.shards.find(0)?.machine.rules.list;
+    const jumps = { ...this.#request, mayRaiseLevel, rules, nowMs: Math.floor(baseMs + offsetMs) };
     const work = jumpOverLostChanges(machine, this.#map.slotsOf(this.#shard), jumps);
     while (work.next().done !== true) await this.#pause();
   }

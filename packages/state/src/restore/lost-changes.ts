@@ -3,9 +3,11 @@
  * (docs/design/shard-recovery.md#the-new-state).
  */
 import type { SlotSet } from "@quipu/routing";
+import type { RuleList } from "@quipu/tables/rules/rule";
+import { RuleSet } from "@quipu/tables/rules/rule-set";
 import type { State } from "@quipu/tables/state";
 import type { CounterMachine } from "../machine/machine.ts";
-import { skipAhead } from "./only-up.ts";
+import { counterName, onlyUpCounters, skipAhead } from "./only-up.ts";
 import { RestoreWriter } from "./restore-writer.ts";
 import type { Skip } from "./skip.ts";
 
@@ -27,6 +29,8 @@ export interface Jumps {
   readonly mayRaiseLevel?: boolean | undefined;
   /** The current time in ms since the Unix epoch. Counters jump in its window, and fencing tokens by its amount. */
   readonly nowMs: number;
+  /** The newest rules of any shard. The copy may end before it has adopted them. */
+  readonly rules?: RuleList | undefined;
 }
 
 /**
@@ -36,7 +40,7 @@ export interface Jumps {
 export function* jumpOverLostChanges(
   machine: CounterMachine,
   slots: SlotSet,
-  { jumpsTo, skip, mayRaiseLevel, nowMs }: Jumps,
+  { jumpsTo, skip, mayRaiseLevel, nowMs, rules }: Jumps,
 ): Generator<void, void> {
   const writer = recoveryWriter(machine);
   for (; machine.hasBacklog; yield) machine.workOffBacklog(sliceEntries);
@@ -47,7 +51,20 @@ export function* jumpOverLostChanges(
   machine.forgetLocks(0, nowMs);
   // `nowMs` may be wrong, and must not end an idempotency key or a hold.
   const onLeap = (byMs: number): void => machine.postponeEnds(byMs);
-  skipAhead(machine, writer, skip, { given: new Map(), mayRaiseLevel, slots, nowMs, onLeap });
+  const newer = rules !== undefined && rules.version > machine.rules.list.version ? new RuleSet(rules) : undefined;
+  const counters = newer === undefined ? [] : [...onlyUpCounters(machine, nowMs, newer)];
+  const given = new Map(counters.map((counter) => [counterName(counter), counter]));
+  const prefixes = newer?.list.rules.filter(({ database, prefix }) => newer.ruleFor(database, prefix).onlyUp) ?? [];
+  skipAhead(machine, writer, skip, {
+    given,
+    laterRules: { prefixes, floors: [] },
+    mayRaiseLevel,
+    slots,
+    nowMs,
+    onLeap,
+  });
+  // A floor counts only under its rule, and clients may come before a node has brought the rules.
+  if (newer?.hasOnlyUp === true) writer.write([{ type: "adoptRules", database: null, list: newer.list }]);
 }
 
 /**

@@ -6,6 +6,7 @@ import { clientKeyOf, hashNameOf } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { beginsWith } from "@quipu/tables/common/store-key";
 import { floorOf, type FloorPrefix, type Floors, floorsFor, higherFloors } from "@quipu/tables/rules/floors";
+import type { RuleSet } from "@quipu/tables/rules/rule-set";
 import { hasEnded } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 import { balanceOf, balanceOfMissing } from "../access/amount-left.ts";
@@ -30,9 +31,13 @@ export interface Skipped extends KeyName {
 /** ONLYUP counters by database and key, each with the highest value that it has had in its current window. */
 export type GivenNumbers = ReadonlyMap<string, OnlyUpCounter>;
 
-/** Yields the ONLYUP counters, each with its value in the window at `nowMs`. */
-export function* onlyUpCounters(machine: CounterMachine, nowMs: number): Generator<OnlyUpCounter, void> {
-  const search = new OnlyUpSearch(nowMs);
+/** Yields the ONLYUP counters, each with its value in the window at `nowMs`. Also those that `newer` makes ONLYUP. */
+export function* onlyUpCounters(
+  machine: CounterMachine,
+  nowMs: number,
+  newer?: RuleSet,
+): Generator<OnlyUpCounter, void> {
+  const search = new OnlyUpSearch(nowMs, newer);
   for (let more = true; more;) {
     more = machine.search(search);
     yield* search.take();
@@ -142,8 +147,11 @@ function floorsAfterJump(state: State, before: LaterRules, stated: readonly Stat
     const isOnlyUp = before.prefixes.some((each) => each.database === database && beginsWith(prefix, each.prefix));
     const amount = isOnlyUp ? (amountFor(stated, prefix) ?? 0) : 0;
     if (amount === 0) return floorOf(own, database, prefix);
-    const value = floorAt(state, before.floors, { database, key: prefix }, nowMs) + amount;
-    return { value: Math.min(value, Number.MAX_SAFE_INTEGER), atMs: Math.max(nowMs, state.logTimeMs) };
+    // A customer's period may have begun before the last jump, although the rule's window has not.
+    const earlier = state.counters.periods.mayExistIn(database)
+      ? floorOf(before.floors, database, prefix).value
+      : floorAt(state, before.floors, { database, key: prefix }, nowMs);
+    return { value: Math.min(earlier + amount, Number.MAX_SAFE_INTEGER), atMs: Math.max(nowMs, state.logTimeMs) };
   });
 }
 

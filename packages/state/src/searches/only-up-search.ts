@@ -4,6 +4,7 @@ import { keySlot } from "@quipu/routing";
 import { maximumEnd } from "@quipu/tables/common/counter-entry";
 import { clientDatabaseOf, isWindowDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
+import type { RuleSet } from "@quipu/tables/rules/rule-set";
 import { expiresAt } from "@quipu/tables/rules/window-entry";
 import type { State } from "@quipu/tables/state";
 
@@ -21,24 +22,31 @@ export class OnlyUpSearch {
   #found: OnlyUpCounter[] = [];
   #id = 0;
   readonly #nowMs: number;
+  /** Rules that the state has not adopted yet. */
+  readonly #newer: RuleSet | undefined;
 
   /** Counters whose window ends by `nowMs` count as reset. So do those of which only closed windows are left. */
-  constructor(nowMs: number) {
+  constructor(nowMs: number, newer?: RuleSet) {
     this.#nowMs = nowMs;
+    this.#newer = newer;
   }
 
   /** Checks the next slice. Returns false when it has seen all counters. */
   scan(state: State): boolean {
     const { counters } = state;
-    if (!counters.rules.hasOnlyUp) return false;
+    if (!counters.rules.hasOnlyUp && this.#newer?.hasOnlyUp !== true) return false;
     const end = Math.min(this.#id + sliceEntries, counters.idLimit);
     for (; this.#id < end; this.#id++) {
       const id = this.#id;
       if (!state.owns(id)) this.#noteHeldName(state, id);
       else if (isWindowDatabase(counters.database(id))) this.#noteWindows(state, id);
-      else if (counters.ruleOf(id).onlyUp) this.#noteCounter(state, id);
+      else if (this.#isOnlyUp(state, id)) this.#noteCounter(state, id);
     }
     return this.#id < counters.idLimit;
+  }
+
+  #isOnlyUp({ counters }: State, id: number): boolean {
+    return counters.ruleOf(id).onlyUp || this.#newer?.ruleFor(counters.database(id), counters.key(id)).onlyUp === true;
   }
 
   #noteCounter(state: State, id: number): void {

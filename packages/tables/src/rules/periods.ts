@@ -46,6 +46,11 @@ export class Periods {
     return times === null ? null : (this.#timesIn(this.followedBy(database, key, times)) ?? times);
   }
 
+  /** False if all keys of the database have the windows of their rules. */
+  mayExistIn(database: number): boolean {
+    return this.#prefixLengths.has(database);
+  }
+
   /** Like {@link Periods.timesFor}, for entry `id` of the counters. */
   timesOf(id: number): WindowTimes | null {
     const [{ times }, database] = [this.#entries.ruleOf(id), this.#table.space(id)];
