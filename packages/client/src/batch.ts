@@ -6,6 +6,7 @@ import { Buffer } from "node:buffer";
 import { type ErrorCode, invariant, namedResult, type Outcome, QuipuError } from "@quipu/core";
 import { ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import type { Expectation } from "./connection.ts";
+import { type Limit, patiently } from "./deadline.ts";
 import type { Link } from "./link.ts";
 import {
   get,
@@ -73,11 +74,11 @@ export class Batch {
   answerLater: ((answer: () => void) => void) | undefined = undefined;
   /** The position of the batch among those of all lanes, by its first operation. Never changes. */
   readonly sequence: number;
-  /** The deadline of the calls that have no limit of their own. */
+  /** The deadline of the calls that have no timer of their own. */
   readonly deadlineMs: number;
   sending: Sending = "session";
-  /** The calls that have a limit of their own, by their `reject`. Undefined if there are none. */
-  limited: Set<Reject> | undefined = undefined;
+  /** True if a call has a {@link Limit}, so that the calls may end at different times. */
+  hasLimits = false;
   /** True if it is repeated while transactions have reserved its keys, instead of failing with ABORTED. */
   waitsForKeys = false;
   /** The operations as words in multibulk form; set when the batch accepts no more. */
@@ -113,6 +114,9 @@ export class Batch {
   /** For each operation, the offset of its words in the body, and their number. */
   readonly #starts: number[] = [];
   readonly #wordCounts: number[] = [];
+  readonly #limits: (Limit | undefined)[] = [];
+  /** The calls that have a timer of their own, by their `reject`, with the function that stops it. */
+  #timers: Map<Reject, () => void> | undefined = undefined;
   #departures = 0;
   /** The keys, as long as the batch contains only reads. */
   #readKeys: string[] | undefined = [];
@@ -231,13 +235,14 @@ export class Batch {
   #end(): void {
     this.phase = { type: "settled" };
     this.#awaited = undefined;
+    this.#timers?.forEach((stop) => stop());
     if (this.#isAbandoned) this.body = undefined;
     else this.#earlier = undefined;
     this.#waitingLanes?.forEach((lane) => lane.wake());
   }
 
   /** Adds an operation; the caller appends its words to the body. */
-  push(operation: Operation, key: string, words: number, resolve: Resolve, reject: Reject): void {
+  push(operation: Operation, key: string, words: number, resolve: Resolve, reject: Reject, limit?: Limit): void {
     invariant(this.body === undefined, "an operation for a sealed batch");
     this.#asked.push(operation);
     this.#resolves.push(resolve);
@@ -245,21 +250,36 @@ export class Batch {
     this.#starts.push(this.lane.words.length);
     this.#wordCounts.push(words);
     this.words += words;
-    if (operation.waitsForKeys === true) this.waitsForKeys = true;
+    this.#limits.push(limit);
+    if (limit !== undefined) this.hasLimits = true;
+    if (operation.waitsForKeys === true || limit?.isPatient === true) this.waitsForKeys = true;
     this.stepShare += operation.stepShare ?? 0;
     this.weight += operation.weight ?? 1;
     if (operation === get) this.#readKeys?.push(key);
     else this.#readKeys = undefined;
   }
 
-  /** The calls that share the deadline of the batch and still wait, by their `reject`. */
-  get unlimited(): readonly Reject[] {
-    return this.#rejects.filter((reject) => reject !== departed && this.limited?.has(reject) !== true);
+  /** The calls that share the deadline of the batch and still wait. */
+  get untimed(): readonly { readonly reject: Reject; readonly limit: Limit | undefined }[] {
+    return this.#rejects.flatMap((reject, at) =>
+      reject === departed || this.#timers?.has(reject) === true ? [] : [{ reject, limit: this.#limits[at] }],
+    );
   }
 
-  /** Returns the batch that has the call with this limit of its own: this one, or one of its parts. */
+  /** Notes that a call has a timer of its own. `stop` is called when its batch ends. */
+  setTimer(reject: Reject, stop: () => void): void {
+    (this.#timers ??= new Map()).set(reject, stop);
+  }
+
+  /** Returns the batch that has the call with this timer: this one, or one of its parts. */
   partOf(reject: Reject): Batch | undefined {
-    return [...this.parts].find(({ limited, isSettled }) => !isSettled && limited?.has(reject) === true);
+    return [...this.parts].find((part) => part.#timers?.has(reject) === true);
+  }
+
+  /** Makes a call patient. */
+  persist(reject: Reject): void {
+    this.#limits[this.#rejects.indexOf(reject)] = patiently;
+    this.waitsForKeys = true;
   }
 
   /** The number of calls that wait for an answer. */
@@ -295,32 +315,33 @@ export class Batch {
     const size = (this.#starts[index + 1] ?? body.length) - start;
     this.body = body.copyWithin(start, start + size).subarray(0, body.length - size);
     this.words -= this.#wordCounts[index] as number;
-    for (const list of [this.#asked, this.#resolves, this.#rejects, this.#starts, this.#wordCounts, this.#readKeys])
-      list?.splice(index, 1);
+    for (const list of [this.#asked, this.#resolves, this.#rejects, this.#limits, this.#starts, this.#wordCounts])
+      list.splice(index, 1);
+    this.#readKeys?.splice(index, 1);
     for (let at = index; at < this.#starts.length; at++) this.#starts[at] = (this.#starts[at] as number) - size;
   }
 
-  /** Gives each call a batch of its own. They take the place of this one, which ends with the last of them. */
+  /** Gives each waiting call a batch of its own. They take the place of this one, which ends with the last of them. */
   divide(): void {
     const { lane, sequence, deadlineMs, body, operations } = this;
     invariant(body !== undefined, "a batch is divided before it is sealed");
     // Shared transactions have one name for all.
     const head = this.sharers === undefined ? [] : [transaction.word];
     const rejects = this.#rejects.splice(0);
-    const parts = this.#resolves.splice(0).map((resolve, at) => {
+    const parts = this.#resolves.splice(0).flatMap((resolve, at) => {
       const reject = rejects[at] as Reject;
+      if (reject === departed) return [];
       const part = new Batch(lane, sequence + at / operations, deadlineMs);
-      part.push(this.#asked[at] as Operation, "", head.length + (this.#wordCounts[at] as number), resolve, reject);
+      const words = head.length + (this.#wordCounts[at] as number);
+      part.push(this.#asked[at] as Operation, "", words, resolve, reject, this.#limits[at]);
       part.body = Buffer.concat([...head, body.subarray(this.#starts[at], this.#starts[at + 1])]);
       part.#starts[0] = 0;
       part.#readKeys = undefined;
-      if (this.limited?.has(reject) === true) {
-        part.limited = new Set([reject]);
-        part.waitsForKeys = this.waitsForKeys;
-      }
+      const stop = this.#timers?.get(reject);
+      if (stop !== undefined) part.setTimer(reject, stop);
       part.whole = this;
       part.lastRefusal = this.lastRefusal;
-      return part;
+      return [part];
     });
     this.phase = { type: "divided", parts: new Set(parts) };
   }
@@ -343,6 +364,11 @@ export class Batch {
       if (result instanceof QuipuError) this.#rejects[index]?.(this.#withOutcome(result));
       else this.#resolves[index]?.(result);
     }
+    // Dead objects of V8's old generation can still refer to the batch. Until the next full collection they would keep
+    // the callers' promises and closures alive, and every scavenge would copy those.
+    this.#resolves.length = 0;
+    this.#rejects.length = 0;
+    this.#limits.length = 0;
   }
 
   /** True if `reply` says that its transaction was not applied, and never will be. */

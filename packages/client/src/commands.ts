@@ -152,7 +152,7 @@ export function withFence(keys: readonly Key[], fence: Fence | undefined): reado
  * Sends a change of the counter `words[1]`, in a batch unless the options need a separate request. Only then may
  * `otherKeys` be in other slots.
  */
-export async function sendChange<Result>(
+export function sendChange<Result>(
   lanes: Lanes,
   operation: Operation,
   words: readonly [name: string, key: string, ...rest: readonly string[]],
@@ -160,8 +160,8 @@ export async function sendChange<Result>(
   otherKeys: readonly string[] = [],
   key: string = words[1],
 ): Promise<Result> {
-  if (needsOwnRequest(options)) return await sendOnce(lanes, operation, [key, ...otherKeys], words, options);
-  return await send(lanes, operation, key, [`*${words.length}`, ...words], "session", options);
+  if (needsOwnRequest(options)) return sendOnce(lanes, operation, [key, ...otherKeys], words, options);
+  return send(lanes, operation, key, [`*${words.length}`, ...words], "session", options);
 }
 
 /**

@@ -33,7 +33,7 @@ export const patienceMs = 360_000;
 
 export const patiently: Limit = { isPatient: true };
 
-/** False if the call can share the deadline of its batch. */
+/** False if the call simply fails at the deadline of its batch. */
 export function isOwnLimit({ timeoutMs, signal, isPatient, onDoubt }: Limit): boolean {
   return timeoutMs !== undefined || signal !== undefined || isPatient === true || onDoubt !== undefined;
 }

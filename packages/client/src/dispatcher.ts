@@ -20,7 +20,6 @@ import {
   type Form,
   type Lane,
   type Reject,
-  type Resolve,
   type Sending,
 } from "./batch.ts";
 import type { Connection } from "./connection.ts";
@@ -53,11 +52,6 @@ const earlyInFlightMax = 4;
 
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
-
-export interface Caller {
-  readonly resolve: Resolve;
-  readonly reject: Reject;
-}
 
 export class Dispatcher implements AttemptOwner, Lane {
   readonly route: Route;
@@ -158,32 +152,32 @@ export class Dispatcher implements AttemptOwner, Lane {
     return batch;
   }
 
-  /** Adds a call that has a limit of its own to the batch that {@link batchFor} has returned. */
-  pushLimited(batch: Batch, operation: Operation, key: string, words: number, caller: Caller, limit: Limit): void {
-    let stop: () => void;
-    const resolve: Resolve = (result) => {
-      stop();
-      caller.resolve(result);
-    };
-    const reject: Reject = (error) => {
-      stop();
-      caller.reject(error);
-    };
-    const watch = ({ timeoutMs, signal, isPatient, onDoubt }: Limit): void => {
-      if (isPatient === true) for (const part of batch.parts) part.waitsForKeys = true;
-      const usualMs = Math.max(this.#options.requestTimeoutMs || Infinity, isPatient === true ? patienceMs : 0);
-      stop = watchLimit(this.#options.ports.clock, timeoutMs ?? usualMs, signal, (ending) => {
-        const part = batch.partOf(reject);
-        // Its answer waits for its turn.
-        if (part === undefined) return;
-        if (onDoubt === undefined || !part.isUnknown) return this.#giveUp(part, reject, ending);
-        watch(patiently);
-        onDoubt(endingError(ending, "unknown", this.trouble(part)));
-      });
-    };
-    batch.push(operation, key, words, resolve, reject);
-    (batch.limited ??= new Set()).add(reject);
-    watch(limit);
+  /**
+   * Starts a timer for a call of `batch` if it has a time-out or a signal. Other calls share the deadline of the batch,
+   * because a timer and its closures cost as much as the rest of a call.
+   */
+  watch(batch: Batch, reject: Reject, limit: Limit): void {
+    const { timeoutMs, signal, isPatient } = limit;
+    if (timeoutMs === undefined && signal === undefined) return;
+    const usualMs = Math.max(this.#options.requestTimeoutMs || Infinity, isPatient === true ? patienceMs : 0);
+    this.#startTimer(batch, reject, limit, timeoutMs ?? usualMs);
+  }
+
+  /** `passedMs` is the part of `timeoutMs` that is over. */
+  #startTimer(batch: Batch, reject: Reject, limit: Limit, timeoutMs: number, passedMs: number = 0): void {
+    const stop = watchLimit(this.#options.ports.clock, timeoutMs - passedMs, limit.signal, (ending) => {
+      const part = batch.partOf(reject);
+      invariant(part !== undefined, "the timer of a call has outlived its batch");
+      this.#reachLimit(part, reject, limit, ending.type === "timeout" ? { ...ending, timeoutMs } : ending);
+    });
+    batch.setTimer(reject, stop);
+  }
+
+  #reachLimit(batch: Batch, reject: Reject, limit: Limit | undefined, ending: Ending): void {
+    if (limit?.onDoubt === undefined || !batch.isUnknown) return this.#giveUp(batch, reject, ending);
+    batch.persist(reject);
+    this.#startTimer(batch, reject, patiently, Math.max(this.#options.requestTimeoutMs || Infinity, patienceMs));
+    limit.onDoubt(endingError(ending, "unknown", this.trouble(batch)));
   }
 
   /** Called when a link was lost and its attempts have been notified. Another link may be available. */
@@ -531,13 +525,18 @@ export class Dispatcher implements AttemptOwner, Lane {
     });
   }
 
-  /** Fails the calls that share the deadline of a batch. */
+  /** Fails the calls that share the deadline of a batch. Patient ones get a timer for the rest of their time. */
   #expire(batch: Batch): void {
     if (batch.sharers !== undefined) this.#sharingLimit.failed();
     this.#queue.seal(batch);
-    const ending: Ending = { type: "timeout", timeoutMs: this.#options.requestTimeoutMs };
-    if (batch.limited !== undefined) {
-      for (const reject of batch.unlimited) this.#giveUp(batch, reject, ending);
+    const { requestTimeoutMs } = this.#options;
+    const ending: Ending = { type: "timeout", timeoutMs: requestTimeoutMs };
+    if (batch.hasLimits) {
+      for (const { reject, limit } of batch.untimed) {
+        if (limit?.isPatient === true && requestTimeoutMs < patienceMs)
+          this.#startTimer(batch, reject, limit, patienceMs, requestTimeoutMs);
+        else this.#reachLimit(batch, reject, limit, ending);
+      }
       return;
     }
     const { code, message, cause } = endingError(ending, batch.isUnknown ? "unknown" : "definite", this.trouble(batch));

@@ -25,6 +25,7 @@ import { holdInfoOf } from "./reads.ts";
 import { isOutage } from "./reply-errors.ts";
 import { type HoldInfo, PartResult, type PastWindow, SettleResult } from "./results.ts";
 import type { Unbooked } from "./unfinished.ts";
+import { WaitGroup } from "./wait-group.ts";
 
 /** The amount to add to each counter, by key. Negative amounts subtract. */
 export type Amounts = Readonly<Record<string, bigint | number>>;
@@ -115,7 +116,7 @@ export class Hold implements AsyncDisposable {
   /** True once it has ended, or a settlement may end it. */
   #isOver = false;
   /** The settlements in progress, which a release must not overtake. */
-  readonly #bookings = new Set<Promise<unknown>>();
+  readonly #bookings = new WaitGroup();
 
   /** Use {@link Client.hold} or {@link Client.holdById}. */
   constructor(id: string, amounts: Map<string, bigint>, lanes: Lanes, isTogether = false) {
@@ -140,21 +141,11 @@ export class Hold implements AsyncDisposable {
   async settle(amounts?: Amounts, options: ChangeOptions = {}): Promise<SettleResult> {
     checkOptions(options, changeOptions);
     const settlement = settlementOf(this.id, amounts, false);
-    const isKnown = this.amounts.size > 0;
-    if (isKnown) checkComplete(settlement, [...this.amounts.keys()]);
+    checkComplete(settlement, this.amounts.keys());
     const words = amountWords(amounts ?? {});
-    return await this.#book(settlement, options, async () => {
-      const wasOver = this.#isOver;
-      this.#isOver = true;
-      try {
-        if (!isKnown && amounts !== undefined) await checkCompleteById(this.#lanes, settlement);
-        return await this.#change<SettleResult>(settleCommand, words, patientTerms(options), settlement.amounts ?? {});
-      } catch (error) {
-        // Unless the settlement was refused, a release would keep a retry from booking the usage.
-        if (!isOutage(error) && error instanceof QuipuError && error.outcome === "definite") this.#isOver = wasOver;
-        throw error;
-      }
-    });
+    return await this.#lanes.unfinished.finish(() => this.#book<SettleResult>(settlement, words, options), options, [
+      settlement,
+    ]);
   }
 
   /**
@@ -167,8 +158,10 @@ export class Hold implements AsyncDisposable {
   async settlePart(totals: Amounts, options: ChangeOptions = {}): Promise<PartResult> {
     checkOptions(options, changeOptions);
     const words = ["PART", ...amountWords(totals)];
-    const send = (): Promise<PartResult> => this.#change(settleCommand, words, patientTerms(options), totals);
-    return await this.#book(settlementOf(this.id, totals, true), options, send);
+    const settlement = settlementOf(this.id, totals, true);
+    return await this.#lanes.unfinished.finish(() => this.#book<PartResult>(settlement, words, options), options, [
+      settlement,
+    ]);
   }
 
   /**
@@ -192,7 +185,7 @@ export class Hold implements AsyncDisposable {
   async release(options: ChangeOptions = {}): Promise<void> {
     checkOptions(options, changeOptions);
     const release = async (): Promise<void> => {
-      if (this.#bookings.size > 0) await Promise.allSettled(this.#bookings);
+      if (this.#bookings.size > 0) await this.#bookings.wait();
       await this.#change<undefined>(releaseCommand, [], patientTerms(options));
     };
     const { timeoutMs = this.#lanes.requestTimeoutMs } = options;
@@ -229,13 +222,22 @@ export class Hold implements AsyncDisposable {
     }
   }
 
-  #book<Result>(settlement: Unbooked, options: CallOptions, send: () => Promise<Result>): Promise<Result> {
-    const start = (): Promise<Result> => {
-      const booking = send().finally(() => this.#bookings.delete(booking));
-      this.#bookings.add(booking);
-      return booking;
-    };
-    return this.#lanes.unfinished.finish(start, options, [settlement]);
+  async #book<Result>(settlement: Unbooked, words: readonly string[], options: ChangeOptions): Promise<Result> {
+    const { amounts, isPart } = settlement;
+    const wasOver = this.#isOver;
+    if (!isPart) this.#isOver = true;
+    this.#bookings.add();
+    try {
+      if (!isPart && amounts !== null && this.amounts.size === 0) await checkCompleteById(this.#lanes, settlement);
+      return await this.#change<Result>(settleCommand, words, patientTerms(options), amounts ?? {});
+    } catch (error) {
+      // Unless the settlement was refused, a release would keep a retry from booking the usage.
+      const isRefused = !isOutage(error) && error instanceof QuipuError && error.outcome === "definite";
+      if (isRefused && !isPart) this.#isOver = wasOver;
+      throw error;
+    } finally {
+      this.#bookings.done();
+    }
   }
 
   /** Sends a change of the hold, exactly once. `more` has any other counters that the command changes. */
@@ -291,8 +293,8 @@ export function settlementOf(holdId: string, amounts: Amounts | undefined, isPar
 }
 
 /** @throws QuipuError INVALID_ARGUMENT if the settlement omits a held counter, which the server would not charge. */
-export function checkComplete({ holdId, amounts }: Unbooked, heldKeys: readonly string[]): void {
-  const missing = amounts === null ? [] : heldKeys.filter((key) => !Object.hasOwn(amounts, key));
+export function checkComplete({ holdId, amounts }: Unbooked, heldKeys: Iterable<string>): void {
+  const missing = amounts === null ? [] : [...heldKeys].filter((key) => !Object.hasOwn(amounts, key));
   if (missing.length === 0) return;
   const text = `the settlement of ${holdId} omits ${missing.join(", ")}: name every counter of the hold, with 0 if nothing of it was used`;
   throw new QuipuError("INVALID_ARGUMENT", text);

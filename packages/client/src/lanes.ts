@@ -123,8 +123,8 @@ export class Lanes {
     const batch = this.#batchFor(operation, slots, words, bodyBytes, sending, own?.isPatient === true, reject);
     if (batch === undefined) return undefined;
     const key = typeof keys === "string" ? keys : "";
-    if (own === undefined) batch.push(operation, key, words, resolve, reject);
-    else (batch.lane as Dispatcher).pushLimited(batch, operation, key, words, { resolve, reject }, own);
+    batch.push(operation, key, words, resolve, reject, own);
+    if (own !== undefined) (batch.lane as Dispatcher).watch(batch, reject, own);
     return batch.lane.words;
   }
 

@@ -4,6 +4,7 @@
  */
 import { type Clock, type Outcome, QuipuError } from "@quipu/core";
 import { type CallOptions, checkLimit, endingError, type Limit, watchLimit } from "./deadline.ts";
+import { WaitGroup } from "./wait-group.ts";
 
 /** A settlement that was not confirmed. To book it, repeat it on `client.holdById(holdId)`: it never counts twice. */
 export interface Unbooked {
@@ -41,9 +42,8 @@ const closeTimeoutMs = 5_000;
 export class Unfinished {
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #trouble: () => QuipuError | undefined;
-  /** These promises never reject. */
-  readonly #settlements = new Set<Promise<void>>();
-  readonly #releases = new Set<Promise<void>>();
+  readonly #settlements = new WaitGroup();
+  readonly #releases = new WaitGroup();
   /** By hold, the settlements that failed after their caller had left, or because the client was closed. */
   readonly #failed = new Map<string, Unbooked>();
   #omitted = 0;
@@ -65,18 +65,18 @@ export class Unfinished {
     const working = work();
     const open = settlements.length === 0 ? this.#releases : this.#settlements;
     let hasLeft = false;
-    const ended = working.then(
+    open.add();
+    working.then(
       () => {
-        open.delete(ended);
+        open.done();
         if (this.#failed.size > 0) for (const each of settlements) if (!each.isPart) this.#failed.delete(each.holdId);
       },
       (error: unknown) => {
-        open.delete(ended);
+        open.done();
         const isSettled = error instanceof QuipuError && error.refusal?.state === "settled";
         if ((hasLeft || this.#isClosing) && !isSettled) for (const each of settlements) this.#remember(each);
       },
     );
-    open.add(ended);
     return this.wait(working, options, "unknown", () => (hasLeft = true));
   }
 
@@ -122,10 +122,11 @@ export class Unfinished {
 
   /** Waits for the work within `options`; for releases only if `isConnected`. Undefined if there is nothing to wait for. */
   drain({ timeoutMs = closeTimeoutMs, signal }: CallOptions, isConnected: boolean): Promise<unknown> | undefined {
-    const open = (): readonly Promise<void>[] => [...this.#settlements, ...(isConnected ? this.#releases : [])];
-    if (open().length === 0 || signal?.aborted === true) return undefined;
+    const groups = isConnected ? [this.#settlements, this.#releases] : [this.#settlements];
+    const isOpen = (): boolean => groups.some(({ size }) => size > 0);
+    if (!isOpen() || signal?.aborted === true) return undefined;
     const all = async (): Promise<void> => {
-      while (open().length > 0) await Promise.all(open());
+      while (isOpen()) await Promise.all(groups.map((group) => group.wait()));
     };
     return this.wait(all(), { timeoutMs, ...(signal && { signal }) }, "unknown").catch(() => undefined);
   }
@@ -133,7 +134,7 @@ export class Unfinished {
   /** Call it when all requests have been failed. Resolves to the error that names what is unbooked, once. */
   async close(): Promise<UnbookedError | undefined> {
     this.#isClosing = true;
-    await Promise.all(this.#settlements);
+    await this.#settlements.wait();
     const unbooked = [...this.#failed.values()];
     this.#failed.clear();
     return unbooked.length === 0 ? undefined : new UnbookedError(unbooked, this.#omitted);
