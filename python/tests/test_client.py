@@ -291,6 +291,22 @@ class Retries(unittest.TestCase):
         with patch("time.time", return_value=time.time() - 3 * 86400), Quipu(proxy.address) as quipu:
             self.assertEqual(quipu.add("t:behind"), 1)
 
+    def test_a_retry_after_the_retention_keeps_its_time(self) -> None:
+        # The cluster's time is ahead, and it corrects the keys. It would take one with its own time for a new one.
+        times = [b"*2\r\n:%d\r\n:0\r\n" % (time.time() + seconds) for seconds in (3600, 3600 + 660)]
+        replies = [None, b"-IDEMPOTENCYEXPIRED x\r\n", b"-IDEMPOTENCYEXPIRED x\r\n", b":1\r\n"]
+
+        def answer(request: bytes, _: object) -> bytes | None:
+            return times.pop(0) if b"TIME" in request else replies.pop(0)
+
+        proxy = Proxy(self, (b"TIME", b"Q.ONCE"), *[answer] * 6)
+        with Quipu(proxy.address) as quipu:
+            self.assertRaisesRegex(OutcomeUnknown, "IDEMPOTENCYEXPIRED", quipu.add, "t:late")
+            quipu.add("t:late")
+        *retried, next_call = re.findall(rb"AT\r\n\S+\r\n(\d+)", b"".join(proxy.requests))
+        self.assertEqual(len(set(retried)), 1)
+        self.assertAlmostEqual(int(next_call) / 1000, time.time(), delta=60)
+
     def test_a_suspended_client_asks_for_the_time_again(self) -> None:
         long_ago = instead(b"*2\r\n:1\r\n:0\r\n")
         with Quipu(Proxy(self, b"TIME", long_ago).address) as quipu:
@@ -317,6 +333,11 @@ class Retries(unittest.TestCase):
             with self.assertRaises(QuipuError) as caught:
                 quipu.erase("{half}")
             self.assertEqual(caught.exception.code, "HELD")
+
+    def test_a_server_that_is_loading_is_awaited(self) -> None:
+        loading = instead(b"-LOADING x\r\n")
+        with Quipu(Proxy(self, (b"LINEAGE", b"INCRBY"), loading, lambda _, ask: ask(), loading).address) as quipu:
+            self.assertEqual(quipu.add("t:loading"), 1)
 
     def test_a_wrong_token_is_not_retried(self) -> None:
         with Quipu(f"quipu://nobody:wrong@{NODES}") as quipu, self.assertRaises(QuipuError) as caught:

@@ -48,20 +48,19 @@ type Phase =
   | { readonly type: "divided"; readonly parts: Set<Batch> }
   | { readonly type: "settled" };
 
+export interface KeyTimes {
+  /** The time that is sent with an idempotency key. */
+  readonly atMs: number;
+  /** The cluster's time at the first attempt. It is later than `atMs` only while it may still replace it. */
+  readonly clusterAtMs: number;
+}
+
 /** The form in which a batch is sent. Retries keep it, so that their bytes are the same. */
 export type Form =
   /** One complete command, as it is and without a session: see `commands.ts`. */
   | { readonly type: "command" }
   /** One command under an idempotency key, with the time of its first attempt by the clock of `session`. */
-  | {
-      readonly type: "once";
-      readonly session: Session;
-      readonly key: string;
-      /** The time that is sent with the key. */
-      readonly atMs: number;
-      /** The cluster's time at the first attempt. */
-      readonly clusterAtMs: number;
-    }
+  | ({ readonly type: "once"; readonly session: Session; readonly key: string } & KeyTimes)
   /** Plain GETs, without a session. */
   | { readonly type: "reads"; readonly keys: readonly string[] }
   | { readonly type: "numbered"; readonly session: Session; readonly number: number; readonly lowestOpen: number };
@@ -94,6 +93,8 @@ export class Batch {
   phase: Phase = { type: "queued" };
   /** Undefined until it is chosen, and again when the batch has given up its number. */
   form: Form | undefined = undefined;
+  /** The times with which its idempotency key was last refused as too old. */
+  refusedTimes: KeyTimes | undefined = undefined;
   /** Its transactions, if they are of the kind that is sent as one (`sharing.ts`). */
   sharers: TransactionWords[] | undefined = undefined;
   /** The batch of which this one is a part. */

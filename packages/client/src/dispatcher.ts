@@ -18,6 +18,7 @@ import {
   Batch,
   BatchQueue,
   type Form,
+  type KeyTimes,
   type Lane,
   type Reject,
   type Sending,
@@ -49,6 +50,9 @@ const deadlineSpread = 1 / 16;
 
 /** With this many batches in flight, the server has enough to do, and the next one waits for the end of the turn. */
 const earlyInFlightMax = 4;
+
+/** A server remembers an idempotency key for at least ten minutes. The rest allows for clocks that differ. */
+const keyKnownMs = 360_000;
 
 /** Node.js timers have a resolution of one millisecond. */
 const timerStepMs = 1;
@@ -89,7 +93,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   #moveDue = false;
   #cancelDeadline: (() => void) | undefined = undefined;
   #cancelOverdue: (() => void) | undefined = undefined;
-  /** False once a new idempotency key was refused as too old. */
+  /** False once a new idempotency key was refused because of this machine's date. */
   #trustsDate = true;
   #closed = false;
 
@@ -277,27 +281,20 @@ export class Dispatcher implements AttemptOwner, Lane {
     // An earlier attempt may still return the actual result.
     if (batch.pending > 0 || batch.isOver) return;
     const { form } = batch;
-    // A key is too old at its first attempt if this machine's date is behind, or if it was suspended. The next session
-    // brings the right time.
+    // A key is too old at its first attempt if this machine's date is behind, or if it was suspended.
     const isKeyTooOld = code === "IDEMPOTENCY_EXPIRED" && form?.type === "once";
-    if (isKeyTooOld && batch.inDoubt && form.atMs < form.clusterAtMs) {
-      // If an attempt was applied, the server knows its key for as long as it accepts the cluster's time of the first.
-      this.#trustsDate = false;
-      batch.form = { ...form, atMs: form.clusterAtMs };
+    const needsTime = isKeyTooOld && (!batch.inDoubt || form.atMs < form.clusterAtMs);
+    const isSessionOver = code === "SESSION_EXPIRED" && form?.type === "numbered";
+    if (needsTime) {
+      batch.refusedTimes = form;
+      this.#sessions.renew();
+    } else if (isSessionOver) this.#sessions.expired(form.session);
+    // If every attempt was refused, the batch was never applied and may be sent in another session.
+    if (needsTime || (isSessionOver && !batch.inDoubt)) {
+      this.#closeNumber(batch);
       this.#queue.putBack(batch);
       this.wake();
       return;
-    }
-    if (isKeyTooOld || (code === "SESSION_EXPIRED" && form?.type === "numbered")) {
-      this.#sessions.expired(form.session);
-      if (!batch.inDoubt) {
-        if (isKeyTooOld) this.#trustsDate = false;
-        // Every attempt was refused, so the batch was never applied and may be sent in another session.
-        this.#closeNumber(batch);
-        this.#queue.putBack(batch);
-        this.wake();
-        return;
-      }
     }
     if (batch.isShared && code !== "SESSION_EXPIRED") {
       // It cannot be divided, so nobody knows which of its transactions the refusal concerns.
@@ -418,25 +415,33 @@ export class Dispatcher implements AttemptOwner, Lane {
    * Returns the form of a batch, or undefined if it needs a session and there is none yet. Reads that follow no write of
    * this client need no number, because repeating them is harmless.
    */
-  #chooseForm({ readKeys, sending }: Batch): Form | undefined {
+  #chooseForm(batch: Batch): Form | undefined {
+    const { readKeys, sending } = batch;
     if (sending === "command") return { type: "command" };
     if (readKeys !== undefined && this.#numbered === 0) return { type: "reads", keys: readKeys };
     const session = this.#sessions.usable();
     if (session === undefined) return undefined;
     if (typeof sending === "object")
-      return { type: "once", session, key: sending.idempotencyKey, ...this.#keyTimes(session) };
+      return { type: "once", session, key: sending.idempotencyKey, ...this.#keyTimes(batch, session) };
     this.#numbered++;
     const number = session.open();
     return { type: "numbered", session, number, lowestOpen: session.lowestOpen };
   }
 
   /**
-   * Returns the time for a new idempotency key: the cluster's, or this machine's if that is earlier. A cluster whose time
+   * Returns the time for an idempotency key: the cluster's, or this machine's if that is earlier. A cluster whose time
    * is ahead stops correcting all keys once it has seen one with its own time.
    */
-  #keyTimes({ clockOffsetMs }: Session): { readonly atMs: number; readonly clusterAtMs: number } {
+  #keyTimes({ refusedTimes: refused, inDoubt }: Batch, { clockOffsetMs }: Session): KeyTimes {
     const { clock } = this.#options.ports;
     const clusterAtMs = Math.max(0, Math.floor(clock.monotonicMs() + clockOffsetMs));
+    if (refused !== undefined) {
+      // So soon, the server would still know the key of an applied attempt. Later, a new time could apply it twice.
+      // Only the cluster can tell how long it has been, because this machine may have been suspended.
+      const wasNew = Math.abs(clusterAtMs - refused.clusterAtMs) < keyKnownMs;
+      if (inDoubt && !wasNew) return { atMs: refused.atMs, clusterAtMs: refused.atMs };
+      if (wasNew && refused.atMs < refused.clusterAtMs) this.#trustsDate = false;
+    }
     const ownMs = this.#trustsDate ? Math.max(0, Math.floor(clock.wallMs())) : Infinity;
     return { atMs: Math.min(clusterAtMs, ownMs), clusterAtMs };
   }

@@ -116,6 +116,11 @@ export class SessionSource {
     if (this.#current === session) this.#current = undefined;
   }
 
+  /** Drops the current session, so that the next one brings the time of the cluster. */
+  renew(): void {
+    this.#current = undefined;
+  }
+
   /** Returns a request for a new session. `done` is called with undefined on success, otherwise with the error. */
   request(done: (error: QuipuError | undefined) => void): SessionRequest {
     const requestedAtMs = this.#clock.monotonicMs();

@@ -261,6 +261,21 @@ describe("deadlines", () => {
     await expect(client.holdById("job").settle()).rejects.toMatchObject({ code: "NO_HOLD", outcome: "definite" });
   });
 
+  test("a settlement outlasts the deadline of a batch that was divided", async () => {
+    const clock = new ManualClock();
+    const client = await open({ requestTimeoutMs: 1000, ports: { clock } });
+    server.store.batch = () => ({ position: "1", replayed: false, replies: [[5n]] });
+    const hold = await client.hold({ a: 5 }, { forMs: 60_000 });
+    let batch = 0;
+    server.fault = () => (++batch === 1 ? "error:TRYAGAIN reserved" : "hold");
+    const [add, settled] = [client.counter("a").add(), hold.settle()];
+    await server.until(() => batch === 3);
+    clock.advance(1000);
+    await expect(add).rejects.toThrow(/within 1000 ms/);
+    clock.advance(359_000);
+    await expect(settled).rejects.toThrow(/within 360000 ms/);
+  });
+
   test("a silent connection is given up for another", async () => {
     const clock = new ManualClock();
     const client = await open({ requestTimeoutMs: 0, silenceTimeoutMs: 500, ports: { clock } });

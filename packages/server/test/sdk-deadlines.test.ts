@@ -1,6 +1,6 @@
 /** The SDK's deadlines and signals, and the work that it finishes after them. */
 import { type Client, type Lock, UnbookedError } from "quipudb-client";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { outcomeOf, setUp } from "./sdk-wires.ts";
 
 const forMs = 3_600_000;
@@ -211,6 +211,23 @@ describe("a settlement", () => {
     expect(await clock.until(other.counter("{a}use").get())).toBe(7n);
   });
 
+  test("ends after six minutes", async () => {
+    const { clock, hold } = await setUpOutage();
+    const settled = outcomeOf(hold.settle(used));
+    for (let minute = 0; minute < 6; minute++) await clock.pass(minuteMs - 1);
+    expect(settled).toEqual({});
+    await clock.pass(10);
+    expect(settled.value).toMatchObject({ outcome: "definite", message: expect.stringContaining("within 360000 ms") });
+  });
+
+  test("and its hold need no timers of their own", async () => {
+    const { clock, client, clientClock } = await setUp();
+    const setTimer = vi.spyOn(clientClock, "setTimer");
+    const job = async () => await (await client.hold(used, { forMs })).settle(used);
+    await clock.until(Promise.all(Array.from({ length: 100 }, job)));
+    expect(setTimer.mock.calls.length).toBeLessThan(10);
+  });
+
   test("is accepted while new calls are refused as too many", async () => {
     const { clock, client, hold, powerOn } = await setUpOutage({ maxPendingOperations: 1 });
     void outcomeOf(client.counter("b").add());
@@ -254,15 +271,30 @@ describe("a settlement", () => {
 describe("an idempotency key", () => {
   const dayMs = 24 * 60 * minuteMs;
 
-  test("is refused when its retry comes after the retention", async () => {
-    const { clock, client, other, held, traffic, powerOff, powerOn } = await setUp("a:1", { requestTimeoutMs: 0 });
+  /** Sets the date of all machines back, so that the cluster's time is days ahead. Returns a maker of UUIDv7 keys. */
+  async function correctDate(clock) {
+    const wallMs = clock.wallMs.bind(clock);
+    clock.wallMs = () => wallMs() - 3 * dayMs;
+    await clock.pass(minuteMs);
+    return (last: number) =>
+      `${clock.wallMs().toString(16).padStart(12, "0").replace(/.{8}/, "$&-")}-7000-8000-00000000000${last}`;
+  }
+
+  test.each([
+    ["all clocks are right", false, 0],
+    ["the cluster's first clock was ahead", true, 0],
+    ["the cluster's first clock was ahead, and the client was suspended", true, 13 * minuteMs],
+  ])("is refused when its retry comes after the retention, if %s", async (_, wasAhead, suspendedMs) => {
+    const { clock, client, other, traffic, skew, powerOff, powerOn } = await setUp("a:1", { requestTimeoutMs: 0 });
     await clock.until(other.setRule("a", { retention: "10m" }));
+    if (wasAhead) await correctDate(clock);
     traffic.isDeaf = true;
-    const added = outcomeOf(client.counter("a").add(1, { fence: held }));
+    const added = outcomeOf(client.counter("a").add(1, { idempotencyKey: "k" }));
     await clock.pass(1);
     traffic.isDeaf = false;
     powerOff();
-    for (let minute = 0; minute < 11; minute++) await clock.pass(minuteMs);
+    for (let minute = 0; minute < 13; minute++) await clock.pass(minuteMs);
+    skew.monotonicMs -= suspendedMs;
     powerOn();
     await clock.pass(15_000);
     expect(added.value).toMatchObject({ code: "IDEMPOTENCY_EXPIRED", outcome: "unknown" });
@@ -281,17 +313,28 @@ describe("an idempotency key", () => {
     expect(Math.abs(atMs - clock.wallMs())).toBeLessThan(1_000);
   });
 
-  test("leaves the UUIDv7 keys of others usable if the cluster's first clock was ahead", async () => {
-    const { clock, client, other } = await setUp();
-    const wallMs = clock.wallMs.bind(clock);
-    clock.wallMs = () => wallMs() - 3 * dayMs;
-    const freshKey = (last: number) =>
-      `${clock.wallMs().toString(16).padStart(12, "0").replace(/.{8}/, "$&-")}-7000-8000-00000000000${last}`;
-    await clock.pass(minuteMs);
-    expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(1) }))).toBe(1n);
-    expect(await clock.until(client.counter("a").add(1, { idempotencyKey: "k" }))).toBe(2n);
-    expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(2) }))).toBe(3n);
+  test("counts once if the client's date is behind and the first reply is lost", async () => {
+    const { clock, client, traffic, skew, wires } = await setUp();
+    skew.wallMs = -3 * dayMs;
+    traffic.isDeaf = true;
+    const added = client.counter("a").add(1, { idempotencyKey: "k" });
+    await clock.pass(1);
+    traffic.isDeaf = false;
+    for (const wire of wires) wire.reset();
+    expect(await clock.until(added)).toBe(1n);
   });
+
+  test.each([0, 7 * dayMs])(
+    "leaves others' UUIDv7 keys usable in a cluster that is ahead, after a suspension of %i ms",
+    async (suspendedMs) => {
+      const { clock, client, other, skew } = await setUp();
+      const freshKey = await correctDate(clock);
+      skew.monotonicMs -= suspendedMs;
+      expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(1) }))).toBe(1n);
+      expect(await clock.until(client.counter("a").add(1, { idempotencyKey: "k" }))).toBe(2n);
+      expect(await clock.until(other.counter("a").add(1, { idempotencyKey: freshKey(2) }))).toBe(3n);
+    },
+  );
 
   test("keeps the time of a UUIDv7", async () => {
     const { clock, client } = await setUp();

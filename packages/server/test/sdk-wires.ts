@@ -67,7 +67,19 @@ export async function setUp(hosts = "a:1", options: ClientOptions = {}) {
     silence();
   };
   const held = (await clock.until(other.lock("job"))) as Lock;
-  return { clock, client, other, held, wires, traffic, skew, silence, powerOff, powerOn: () => down.clear() };
+  return {
+    clock,
+    clientClock: skewed,
+    client,
+    other,
+    held,
+    wires,
+    traffic,
+    skew,
+    silence,
+    powerOff,
+    powerOn: () => down.clear(),
+  };
 }
 
 /** Returns an object that gets the result or the error of the call. */

@@ -29,7 +29,7 @@ PARAMETER = re.compile(r"cluster=[\w-]+|acceptDataLoss=(?:true|false)")
 LINEAGE = re.compile(r"id=(\S+) complete=(\S*) partial=(\S*) replaced=([01])")
 
 # Another attempt may succeed. READONLY comes from a standby cluster, which may be promoted soon.
-TEMPORARY = {"INDOUBT", "OVERLOADED", "NOQUORUM", "TRYAGAIN", "READONLY", "UNREACHABLE"}
+TEMPORARY = {"INDOUBT", "OVERLOADED", "NOQUORUM", "LOADING", "TRYAGAIN", "READONLY", "UNREACHABLE"}
 
 PAUSE_FIRST_SECONDS = 0.01
 PAUSE_MAX_SECONDS = 1.0
@@ -160,7 +160,7 @@ class Cluster:
         self._clock = (-math.inf, 0)
         """A monotonic time, and the time of the cluster at that moment in ms. This machine's date may be wrong."""
         self._trusts_date = True
-        """False once a new idempotency key was refused as too old."""
+        """False once a new idempotency key was refused because of this machine's date."""
 
     def leave(self, node: str) -> None:
         """Moves on to the next node, unless another call has done so."""
@@ -177,10 +177,12 @@ class Cluster:
         was_in_doubt, is_sent = request.is_in_doubt, False
         has_old_time = request.needs_time
         try:
-            if request.needs_time and time.monotonic() - self._clock[0] > CLOCK_AGE_MAX_SECONDS:
+            clock = self._clock
+            if request.needs_time and time.monotonic() - clock[0] > CLOCK_AGE_MAX_SECONDS:
                 seconds, microseconds = await io.ask(connection, "TIME", deadline=deadline)
-                self._clock, has_old_time = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000), False
-            words = request.next_attempt(*(self._key_times_ms() if request.needs_time else (0, 0)))
+                clock = self._clock = (time.monotonic(), int(seconds) * 1000 + int(microseconds) // 1000)
+                has_old_time = False
+            words = request.next_attempt(*(self._key_times_ms(request, *clock) if request.needs_time else (0, 0)))
             request.is_in_doubt, is_sent = not request.is_read, True
             reply = await io.ask(connection, *words, deadline=deadline)
         except ErrorReply as refusal:
@@ -188,9 +190,9 @@ class Cluster:
             error = error_of(str(refusal))
             if error.code != "INDOUBT":
                 request.is_in_doubt = was_in_doubt
-            if error.code == "IDEMPOTENCYEXPIRED" and (request.take_cluster_time() or has_old_time):
-                # This machine's date is behind, or its monotonic clock has stood still while it was suspended.
-                self._clock, self._trusts_date = (-math.inf, 0), False
+            if error.code == "IDEMPOTENCYEXPIRED" and (request.note_too_old() or has_old_time):
+                # This machine's date may be behind, or its monotonic clock stood still while it was suspended.
+                self._clock = (-math.inf, 0)
                 raise QuipuError("TRYAGAIN", error.message) from None
             raise error from None
         except Exception as cause:
@@ -202,13 +204,14 @@ class Cluster:
             idle.append(connection)
         return reply
 
-    def _key_times_ms(self) -> tuple[int, int]:
+    def _key_times_ms(self, request: Request, read_at: float, read_ms: int) -> tuple[int, int]:
         """Returns the time for a new idempotency key, and the cluster's. The first is this machine's if that is earlier.
 
         A cluster whose time is ahead stops correcting all keys once it has seen one with its own time.
         """
-        read_at, read_ms = self._clock
         cluster_ms = read_ms + int((time.monotonic() - read_at) * 1000)
+        if request.shows_wrong_date(cluster_ms):
+            self._trusts_date = False
         return min(cluster_ms, int(time.time() * 1000)) if self._trusts_date else cluster_ms, cluster_ms
 
     async def _track(self, io: Io, node: str, connection: Any, deadline: float) -> bool:

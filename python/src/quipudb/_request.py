@@ -12,6 +12,9 @@ Word = str | bytes | int | float
 
 UUID7 = re.compile(r"[\da-f]{8}-[\da-f]{4}-7[\da-f]{3}-[\da-f]{4}-[\da-f]{12}", re.IGNORECASE)
 
+# A server remembers an idempotency key for at least ten minutes. The rest allows for clocks that differ.
+KEY_KNOWN_MS = 360_000
+
 
 class Request:
     """A command that is safe to repeat as it is. `read` converts its reply."""
@@ -32,8 +35,12 @@ class Request:
     def next_attempt(self, key_ms: int, cluster_ms: int) -> Sequence[bytes]:
         return self.words
 
-    def take_cluster_time(self) -> bool:
-        """Replaces this machine's time in the request by the cluster's. False if the request doesn't have it."""
+    def note_too_old(self) -> bool:
+        """Notes that its key was refused as too old. True if it had this machine's date, which may be the cause."""
+        return False
+
+    def shows_wrong_date(self, cluster_ms: int) -> bool:
+        """True if its key had this machine's date, and was refused as too old while it was new."""
         return False
 
     def result(self, reply: Any) -> Any:
@@ -62,25 +69,34 @@ class Once(Request):
         self.idempotency_key = self._given = key
         self._head = [] if key is None else [b"Q.ONCE", encoded(key)]
         self._cluster_ms: int | None = None
+        """The cluster's time at the first attempt, while that may still replace this machine's date."""
+        self._is_too_old = False
         self._has_own_time = key is not None and UUID7.fullmatch(str(key)) is not None
 
     @property
     def needs_time(self) -> bool:
-        return not self.is_in_doubt and not self._has_own_time
+        return self._is_too_old or not (self.is_in_doubt or self._has_own_time)
 
     def next_attempt(self, key_ms: int, cluster_ms: int) -> Sequence[bytes]:
-        if self.needs_time:
+        if self.needs_time and not self.is_in_doubt:
             self.idempotency_key = uuid7(key_ms) if self._given is None else self._given
             self._head = [b"Q.ONCE", encoded(self.idempotency_key), b"AT", encoded(key_ms)]
             self._cluster_ms = cluster_ms if key_ms < cluster_ms else None
+        elif self._is_too_old:
+            if self.shows_wrong_date(cluster_ms):
+                self._head[-1] = encoded(cluster_ms)
+            self._cluster_ms = None
+        self._is_too_old = False
         return [*self._head, *self.words]
 
-    def take_cluster_time(self) -> bool:
-        # If an attempt was applied, the server knows its key for as long as it accepts the cluster's time of the first.
-        if self._cluster_ms is None:
-            return False
-        self._head[-1], self._cluster_ms = encoded(self._cluster_ms), None
-        return True
+    def note_too_old(self) -> bool:
+        self._is_too_old = self._cluster_ms is not None
+        return self._is_too_old
+
+    def shows_wrong_date(self, cluster_ms: int) -> bool:
+        # So soon, the server would still know the key of an applied attempt. Later, a new time could apply it twice.
+        # Only the cluster can tell how long it has been, because this machine may have been suspended.
+        return self._is_too_old and self._cluster_ms is not None and abs(cluster_ms - self._cluster_ms) < KEY_KNOWN_MS
 
 
 def uuid7(time_ms: int) -> str:
