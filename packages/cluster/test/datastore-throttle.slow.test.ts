@@ -4,27 +4,52 @@ import { DatastoreCluster } from "@quipu/simulator/testing";
 import { expect, test } from "vitest";
 import { bytesOf } from "./counting.ts";
 
-const writers = 4;
+const additions = 40;
 
-test("no addition is rejected beside writers of 600 KiB", async () => {
-  const cluster = new DatastoreCluster(1, { settings: {} });
+test.each([
+  { kibibytes: 600, writers: 4, where: "the replica's node", small: 1, large: [1] },
+  { kibibytes: 300, writers: 1, where: "the replica's node", small: 1, large: [1] },
+  { kibibytes: 300, writers: 1, where: "a node without a replica", small: 2, large: [2] },
+  { kibibytes: 100, writers: 2, where: "both nodes", small: 2, large: [1, 2] },
+  { kibibytes: 10, writers: 8, where: "the replica's node", small: 1, large: [1] },
+])("no addition fails beside writes of $kibibytes KiB through $where", async ({ kibibytes, writers, ...nodes }) => {
+  const cluster = new DatastoreCluster(2, { shards: 2, settings: {} });
   const room = { usedBytes: 90, bytesMax: 100 };
   cluster.wrap = (service) => Object.defineProperty(service, "room", { value: room });
-  await cluster.startEach(1);
-  const { handler } = cluster.host(1).up;
-  const [small, large] = [new RecordingCaller(), new RecordingCaller()];
-  const value = new Uint8Array(600 * 1024);
-  const set = { type: "set", database: 0, key: bytesOf("large"), value, condition: "always" } as const;
-  const command = { ...set, returnPrevious: false, expiry: { type: "clear" } } as const;
-  const additions = 40;
-  let sent = 0;
-  for (let tag = 0; tag < additions; tag++) {
-    handler.submit(small, tag, { type: "add", database: 0, bytes: bytesOf("k"), start: 0, end: 1, delta: 1 });
-    while (sent - large.replies.length < writers) handler.submit(large, sent++, { type: "write", command });
-    await cluster.run(250);
+  await cluster.startEach(1, 2);
+  await cluster.place(1, [1]);
+  await cluster.until(() => cluster.serving(1).join() === "1");
+  /** Returns a function that keeps this many writes in progress. Their replies go to `caller`. */
+  const writer = (node, shard, size, count) => {
+    const caller = new RecordingCaller();
+    const set = { type: "set", database: 0, key: bytesOf(cluster.keyOf(shard, "large")), condition: "always" };
+    const command = { ...set, value: new Uint8Array(size * 1024), returnPrevious: false, expiry: { type: "clear" } };
+    let sent = 0;
+    const send = () => {
+      const handler = cluster.host(node).up.shards.handler(shard);
+      while (sent - caller.replies.length < count) handler.submit(caller, sent++, { type: "write", command });
+    };
+    return { caller, send };
+  };
+  // The writer of the other shard uses up the node's rate.
+  const large = [writer(1, 0, 680, 1), ...nodes.large.map((node) => writer(node, 1, kibibytes, writers))];
+  const [small, reader] = [new RecordingCaller(), new RecordingCaller()];
+  const bytes = bytesOf(cluster.keyOf(1));
+  const handler = cluster.host(nodes.small).up.shards.handler(1);
+  const add = { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 };
+  for (let tag = 0; tag < additions; tag += 2) {
+    handler.submit(small, tag, add);
+    for (const { send } of large) send();
+    handler.submit(reader, tag, { type: "readInOrder", operation: { type: "get", database: 0, key: bytes } });
+    await cluster.run(5);
+    handler.submit(small, tag + 1, add);
+    await cluster.run(500);
   }
   await cluster.until(() => small.replies.length === additions);
-  expect(small.replies.filter((reply) => reply.includes("!"))).toEqual([]);
-  expect(large.replies.filter((reply) => !reply.includes("!")).length).toBeGreaterThan(2);
+  expect(small.replies).toEqual(Array.from({ length: additions }, (_, tag) => `${tag}:${tag + 1}`));
+  expect(reader.replies).toEqual(Array.from({ length: additions / 2 }, (_, read) => `${2 * read}:${2 * read + 1}`));
+  const replies = large.flatMap(({ caller }) => caller.replies);
+  expect(replies.filter((reply) => !reply.includes("!")).length).toBeGreaterThan(2);
+  expect(replies.filter((reply) => reply.includes("OVERLOADED")).length).toBeGreaterThan(0);
   cluster.allFine();
 });

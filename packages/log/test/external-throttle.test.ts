@@ -74,6 +74,17 @@ test("small appends pass beside large ones even after a long time at the full ra
   expect(nowMs() - startMs).toBeLessThan(200);
 });
 
+test("small appends are not refused with a large one of the same log, or with each other", async () => {
+  const { open, nowMs } = await withRoom(0);
+  const log = await open("a");
+  await log.append([new Uint8Array(900 * kibibyte)]);
+  const startMs = nowMs();
+  const sizes = [1, 100, 12, 12, 100, 1];
+  const outcomes = await Promise.allSettled(sizes.map((size) => log.append([new Uint8Array(size * kibibyte)])));
+  expect(outcomes.map(({ value, reason }) => value?.first ?? reason.code).join()).toBe("2,OVERLOADED,3,4,OVERLOADED,5");
+  expect(nowMs() - startMs).toBeLessThan(500);
+});
+
 test("small appends alone keep to the rate too", async () => {
   const { open, nowMs } = await withRoom(0);
   const log = await open("a");

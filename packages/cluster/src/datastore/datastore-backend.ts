@@ -62,6 +62,8 @@ export interface DatastoreBackendOptions {
 export const datastoreReplicaLimits: Partial<ReplicaLimits> = {
   recordBytesTarget: 256 * 1024,
   commandBytesMax: 688 * 1024,
+  // With the framing of its batch, such a record stays within the 16 KiB that the throttle counts as small.
+  shortRecordBytesMax: 16 * 1024 - 128,
 };
 
 const putBack = "Put the deleted data back, or restore a backup into an empty datastore";

@@ -57,9 +57,10 @@ export class RemoteShards {
     const { backend, node, shards, isDrained } = this.#options;
     const { clock, random, writeTimes, gate } = node;
     const link = backend.linkOf(shard);
-    const { recordBytesTarget, commandBytesMax } = { ...defaultReplicaLimits, ...this.#options.limits };
+    const limits = { ...defaultReplicaLimits, ...this.#options.limits };
+    const { recordBytesTarget, commandBytesMax, shortRecordBytesMax } = limits;
     const remoteShard = new RemoteShard({
-      limits: { recordBytesTarget, commandBytesMax },
+      limits: { recordBytesTarget, commandBytesMax, shortRecordBytesMax },
       shard,
       link,
       clock,

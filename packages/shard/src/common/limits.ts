@@ -18,6 +18,11 @@ export interface ReplicaLimits {
    */
   readonly commandBytesMax: number;
   /**
+   * The size of the records that the log still takes while it sheds longer ones with OVERLOADED, as a nearly full datastore
+   * does. The short commands of a longer record are then written again.
+   */
+  readonly shortRecordBytesMax: number;
+  /**
    * The maximum size of the commands that wait or are in flight; beyond it, the replica refuses. A second or two of a
    * fast disk's work.
    */
@@ -64,6 +69,7 @@ export interface ReplicaLimits {
 export const defaultReplicaLimits: ReplicaLimits = {
   recordBytesTarget: 512 * 1024,
   commandBytesMax: 3 * 1024 * 1024,
+  shortRecordBytesMax: Infinity,
   queuedBytesMax: 64 * 1024 * 1024,
   queuedItemsMax: 1_000_000,
   recordsInFlightMax: 2,

@@ -5,7 +5,7 @@
  * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
 import { type Clock, InternalError, QuipuError } from "@quipu/core";
-import { type Command, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
+import { type Command, commandsOf, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { awaitsUpgrade } from "../common/log-errors.ts";
 import type {
@@ -33,6 +33,8 @@ type OrderedRequest = AddRequest | OnceAddRequest | WriteRequest | ReadRequest;
  * of other clients must not fail with it.
  */
 const sharingBytesMax = 384 * 1024;
+/** Room in a short record for its header, its trailer, and the name of a command's user. */
+const recordOverheadBytesMax = 512;
 
 export interface BatcherOptions {
   readonly log: ProposerLog;
@@ -86,7 +88,9 @@ export class Batcher implements Admitted {
     this.#gate = options.gate;
     const hooks = {
       refused: (batch: Batch, error: QuipuError): void => {
-        this.#refuse(batch, error);
+        const isShed = error.code === "OVERLOADED" && batch.record.length > this.#limits.shortRecordBytesMax;
+        if (isShed) this.#retryShortCommands(batch, error);
+        else this.#refuse(batch, error);
         options.onRefused?.();
       },
       ready: (outage?: QuipuError): void => {
@@ -242,6 +246,35 @@ export class Batcher implements Admitted {
       else if (request.type === "localReply") batch.push(caller, tag, localReplyItem);
       else batch.pushRead(caller, tag, request as ReadRequest);
     }
+  }
+
+  /**
+   * Puts the items of a long record that the log has shed back at the front of the queue, in short records. Only the commands
+   * that fit into none get the error. No later record is in flight, so all replies keep their order.
+   */
+  #retryShortCommands(shed: Batch, error: QuipuError): void {
+    const batches = this.#batches;
+    const later = batches.handOver();
+    const bytesMax = this.#limits.shortRecordBytesMax - recordOverheadBytesMax;
+    const scratch = batches.spare();
+    const commands = commandsOf(shed.record);
+    for (const [item, { caller, tag, request }] of requestsOf(shed, shed.record).entries()) {
+      const command = commands[shed.index(item)];
+      scratch.builder.reset();
+      if (command !== undefined) scratch.builder.command(command);
+      const bytes = scratch.builder.byteLength;
+      if (bytes <= bytesMax && batches.open.builder.byteLength + bytes > bytesMax) batches.closeOpen();
+      if (bytes > bytesMax) batches.open.pushFailure(caller, tag, error);
+      else if (request.type === "refused") batches.open.pushFailure(caller, tag, request.error);
+      else if (request.type === "localReply") batches.open.push(caller, tag, localReplyItem);
+      else this.#encode(caller, tag, request as OrderedRequest);
+      batches.open.openedMs = shed.openedMs;
+      batches.pushed();
+    }
+    batches.closeOpen();
+    batches.recycle(scratch);
+    for (const batch of later) batches.adopt(batch);
+    this.finish(shed, () => undefined);
   }
 
   #checkLimits(): void {

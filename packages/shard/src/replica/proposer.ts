@@ -137,6 +137,8 @@ export class Proposer {
   /** True if {@link submit} may be called. */
   get hasRoom(): boolean {
     if (this.#gathering !== undefined) return false;
+    // The log may shed a long record. If it took the next one, the long one could not be refused any more.
+    if ((this.#unresolved.at(-1)?.record.length ?? 0) > this.#limits.shortRecordBytesMax) return false;
     return !this.#closed && this.#failure === undefined && this.#unresolved.length < this.recordsInFlightMax;
   }
 

@@ -16,7 +16,7 @@ import { LogRewound } from "./known-batch.ts";
 import { backOffMs } from "./pauses.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
-import type { Throttle } from "./throttle.ts";
+import { smallBytesMax, type Throttle } from "./throttle.ts";
 
 export interface AppendsOptions {
   readonly log: ExternalLog;
@@ -153,21 +153,23 @@ export class Appends {
     }
   }
 
-  /** Refuses the appends that would wait too long for the throttle, and lets the others wait. */
+  /** Refuses the large appends that would wait too long for the throttle, and lets the others wait. */
   async #holdBack(waitMs: number): Promise<"refused"> {
     const { clock, settings, follower } = this.#options;
     const oldestMs = clock.monotonicMs() + waitMs - settings.throttledMsMax;
-    const late = this.#queue.filter(({ sinceMs }) => sinceMs < oldestMs);
-    this.#queue = this.#queue.slice(late.length);
+    const isLate = ({ sinceMs, bytes }: Pending): boolean => sinceMs < oldestMs && bytes > smallBytesMax;
+    const late = this.#queue.filter(isLate);
+    this.#queue = this.#queue.filter((pending) => !isLate(pending));
     const text = "the datastore is nearly full, so writes are limited until a checkpoint frees space; retry later";
     this.#refuse(late, new QuipuError("OVERLOADED", text));
-    if (this.#queue.length > 0) await follower.pauses.pause(waitMs);
+    // After a refusal, the first append may be a small one that need not wait.
+    if (late.length === 0) await follower.pauses.pause(waitMs);
     return "refused";
   }
 
   /** Sends one batch and waits for its outcome. */
   async #step(): Promise<Result> {
-    const { follower, throttle } = this.#options;
+    const { follower, throttle, valueBytesMax } = this.#options;
     if (this.#mustReadHead || !follower.isAtHead) {
       try {
         await (this.#lostNumber === undefined ? follower.refresh() : follower.refreshBeyond(this.#lostNumber));
@@ -194,7 +196,8 @@ export class Appends {
       if (this.#queue.length === 0) return "refused";
     }
     // No await may come between these steps, because all logs of the node share the throttle.
-    const { count, bytes } = this.#nextBatch();
+    const whole = this.#nextBatch(valueBytesMax);
+    const { count, bytes } = (throttle?.waitMs(whole.bytes) ?? 0) > 0 ? this.#nextBatch(smallBytesMax) : whole;
     const throttledMs = throttle?.waitMs(bytes) ?? 0;
     if (throttledMs > 0) return await this.#holdBack(throttledMs);
     const sent = this.#take(at, count);
@@ -207,16 +210,16 @@ export class Appends {
     }
   }
 
-  /** Returns how many of the waiting appends one batch holds, and its size. */
-  #nextBatch(): { readonly count: number; readonly bytes: number } {
-    const { settings, valueBytesMax } = this.#options;
+  /** Returns how many of the waiting appends a batch of `bytesMax` holds, at least one, and its size. */
+  #nextBatch(bytesMax: number): { readonly count: number; readonly bytes: number } {
+    const { settings } = this.#options;
     let count = 0;
     let records = 0;
     let bytes = batchBytesMax([]);
     for (const pending of this.#queue) {
       const more = pending.bytes - batchBytesMax([]);
       records += pending.records.length;
-      if (count > 0 && (bytes + more > valueBytesMax || records > settings.batchRecordsMax)) break;
+      if (count > 0 && (bytes + more > bytesMax || records > settings.batchRecordsMax)) break;
       count += 1;
       bytes += more;
     }

@@ -15,7 +15,7 @@ const bytesPerMsMin = (256 * 1024) / 1000;
 const burstMs = 1_000;
 
 /** A batch up to this size, some hundreds of additions, need not wait for the large ones of other logs. */
-const smallBytesMax = 16 * 1024;
+export const smallBytesMax: number = 16 * 1024;
 /** The share of the rate at which small batches pass meanwhile. They count against the whole rate too. */
 const smallShare = 0.5;
 
