@@ -94,3 +94,54 @@ test("a move ends in spite of a location that stays away, and the gap is reporte
   await cluster.run(5_000);
   expect(location.gaps).toBe(1);
 });
+
+test.each(["stop", "crash"])(
+  "after a %s, a node archives the log that a snapshot replaces at its start",
+  async (end) => {
+    const cluster = new PlacedCluster(5, { shards: 1, isArchived: () => true });
+    await cluster.startAll();
+    const location = new MemoryLocation();
+    const times = { intervalMs: 500, gapMs: 5_000, handOverMs: 300_000 };
+    const archive = (number) => {
+      const { up } = cluster.host(number);
+      return sourceOf(cluster, number, (shard) => up.leads(shard)).archive({ ...location.of(number), times });
+    };
+    const archivers = new Map([1, 2, 3, 4, 5].map((number) => [number, archive(number)]));
+    const write = async () => {
+      for (let count = 0; count < 5; count++) await cluster.count(2, "key");
+      await cluster.run(4_000);
+      for (const node of cluster.serving(0)) await cluster.result(cluster.host(node).up.checkpoint());
+    };
+    const halt = async (number, how) => {
+      await cluster.result(archivers.get(number).close());
+      await cluster[how](number);
+    };
+    const startFromSnapshot = async (number) => {
+      await cluster.result(cluster.start(number));
+      expect(cluster.host(number).up.shard.status.snapshotsInstalled).toBe(1);
+      archivers.set(number, archive(number));
+      await cluster.until(() => cluster.members(0, number).voters.length === 5);
+      await cluster.run(1_000);
+    };
+    const replaceDisk = async (number) => {
+      await halt(number, "crash");
+      cluster.host(number).wipe();
+      await startFromSnapshot(number);
+    };
+    await write();
+    // Only node 1 keeps these records.
+    location.isAway = true;
+    await write();
+    for (const number of [2, 3, 4, 5]) await replaceDisk(number);
+    await halt(1, end);
+    // Nodes 2 to 4 keep what follows. Node 5 does not, so as the leader it has to send node 1 a snapshot.
+    await write();
+    await replaceDisk(5);
+    await cluster.elect(0, 5);
+    await startFromSnapshot(1);
+    location.isAway = false;
+    await cluster.run(7_000);
+    expect(location.rangesOf(0)).toEqual([{ after: 0, end: cluster.host(1).up.machine.appliedLsn }]);
+    expect(location.gaps).toBe(0);
+  },
+);

@@ -156,7 +156,10 @@ describe("the archive", () => {
 
   test.each([
     { isAway: false, name: "has the records of a lagging replica before a snapshot replaces its log" },
-    { isAway: true, name: "keeps a lagging replica waiting only briefly while the store is away" },
+    {
+      isAway: true,
+      name: "keeps a lagging replica waiting only briefly while the store is away, and gets its records later",
+    },
   ])("$name", async ({ isAway }) => {
     const cluster = new TestCluster(3, {
       settings: {
@@ -180,6 +183,8 @@ describe("the archive", () => {
     cluster.host(behind).isCut = false;
     await cluster.until(() => cluster.host(behind).up.shard.status.snapshotsInstalled === 1, 8_000);
     expect(sink.end >= applied).toBe(!isAway);
+    sink.isAway = false;
+    await cluster.until(() => sink.end >= applied);
   });
 
   test("has every record if another node takes over", async () => {

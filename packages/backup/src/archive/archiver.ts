@@ -445,8 +445,9 @@ export class LogArchiver {
       const end = Math.min(missing.end, upTo);
       // A merged shard may have been deleted during this round.
       if (shards.find(shard) === undefined) return false;
-      const read = await readSome(logOf(shard), after + 1, lsn(end), pieceBytesMax, { clock, msMax: readMsMax });
+      let read = await readSome(logOf(shard), after + 1, lsn(end), pieceBytesMax, { clock, msMax: readMsMax });
       if (read === undefined) return false;
+      if (read.trimmedUpTo !== undefined) read = shards.readReplaced(shard, after + 1, read.trimmedUpTo, pieceBytesMax);
       let last: number | undefined = read.trimmedUpTo;
       if (last === undefined) {
         const piece = chunksOf(read.deliveries, end, endHash, (at, record) => shards.markVoided(shard, at, record));

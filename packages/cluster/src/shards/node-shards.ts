@@ -3,12 +3,13 @@
  * Replicas are added and removed while the node runs. shard-routes.ts decides what happens to each shard; this file
  * reports the events to it, and performs its effects.
  */
-import { invariant, QuipuError, unreachable } from "@quipu/core";
+import { invariant, type Lsn, QuipuError, unreachable } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
   type BusyKey,
   type BusySlot,
+  defaultSnapshotSettings,
   EventLink,
   EventService,
   EventSources,
@@ -31,6 +32,7 @@ import { firstPositionAbove } from "../topology/log-beginning.ts";
 import { BufferingHandler } from "./buffering-handler.ts";
 import { type AppliedLog, KeptLogs } from "./kept-logs.ts";
 import type { RemoteShards } from "./remote-shards.ts";
+import { ReplacedLogs, type ReplacedRecords } from "./replaced-logs.ts";
 import {
   buffersRequests,
   type Route,
@@ -103,6 +105,7 @@ export class NodeShards implements ShardSet {
   /** Set while the node starts. */
   #afterStep: (() => void) | undefined;
   readonly #keptLogs: KeptLogs;
+  readonly #replacedLogs = new ReplacedLogs(defaultSnapshotSettings.heldLogBytesMax);
   #archiver: ArchiveNeeds | undefined;
   /** The time at which the node began to serve. */
   #startedMs = Infinity;
@@ -219,6 +222,7 @@ export class NodeShards implements ShardSet {
   async close(shard: number, why: string = "has moved to other nodes"): Promise<void> {
     const closed = this.#shards.get(shard);
     this.#shards.delete(shard);
+    this.#replacedLogs.drop([shard]);
     this.#step({ type: "removed", shard });
     this.events.sources.refresh();
     await closed?.abandon(new QuipuError("OVERLOADED", `shard ${shard} ${why}`));
@@ -250,6 +254,7 @@ export class NodeShards implements ShardSet {
   learn(map: ShardMap): void {
     if (map !== this.#clusterMap) this.#step({ type: "learned", map });
     this.#clusterMap = map;
+    if (!this.#expectsArchiving) this.#replacedLogs.drop();
     this.#dropUnplacedChildren();
   }
 
@@ -498,6 +503,23 @@ export class NodeShards implements ShardSet {
     return false;
   }
 
+  /** True if a snapshot may replace the log: what the replica has applied is archived, or is copied if no archiver runs yet. */
+  #mayReplaceLog(shard: number, log: VirtualLog, appliedLsn: Lsn): boolean {
+    if (!this.#expectsArchiving) return true;
+    // A running archiver needs the copy too, because the snapshot waits only briefly for it.
+    const isCopied = this.#replacedLogs.copy(shard, log, appliedLsn);
+    return (this.#archiver?.requestLeave(shard) ?? true) && isCopied;
+  }
+
+  /** See {@link ReplacedLogs.read}. */
+  readReplaced(shard: number, from: number, trimmedUpTo: Lsn, bytesMax: number): ReplacedRecords {
+    return this.#replacedLogs.read(shard, from, trimmedUpTo, bytesMax);
+  }
+
+  get #expectsArchiving(): boolean {
+    return this.#archiver !== undefined || this.#awaitsArchiver;
+  }
+
   get #awaitsArchiver(): boolean {
     const { isArchived, common } = this.#options;
     return isArchived?.() === true && common.clock.monotonicMs() - this.#startedMs < archiverMsMax;
@@ -508,7 +530,10 @@ export class NodeShards implements ShardSet {
    * true, or they exceed the limits of {@link KeptLogs}.
    */
   keepLog(shard: number, position: number, reader: "archiver" | "backup", isAbandoned?: () => boolean): () => void {
-    if (reader === "archiver") this.#keptLogs.knownToArchiver.add(shard);
+    if (reader === "archiver") {
+      this.#keptLogs.knownToArchiver.add(shard);
+      this.#replacedLogs.release(shard, position);
+    }
     // A backup can be made again, so it gets no more memory than a replica that fetches a state.
     const bytesMax = reader === "backup" ? this.#options.common.snapshots?.heldLogBytesMax : undefined;
     return this.#keptLogs.add(shard, {
@@ -575,8 +600,7 @@ export class NodeShards implements ShardSet {
       link: linkOf(shard),
       checkpointLink: this.#options.checkpointLinkOf?.(shard),
       trimLimit: () => Math.min(trimLimitOf(shard), this.#keptLogs.limitOf(shard, this.#appliedOf(shard))),
-      // The archiver comes when the node has started, and the start may wait for this snapshot.
-      mayReplaceLog: () => this.#archiver?.requestLeave(shard) ?? true,
+      mayReplaceLog: () => this.#mayReplaceLog(shard, log, created.machine.appliedLsn),
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
         this.#options.onRecord?.();

@@ -83,7 +83,7 @@ export interface ShardOptions {
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;
   /** Returns the highest position to which the log may be trimmed at present, whatever the nodes have stored. */
   readonly trimLimit?: () => number;
-  /** Returns true if the archive no longer needs this replica's log. Otherwise it archives the log, and is asked again. */
+  /** Returns true if the archive no longer needs this replica's log. Otherwise it saves the log, and is asked again. */
   readonly mayReplaceLog?: () => boolean;
   readonly snapshots?: Partial<SnapshotSettings> | undefined;
   /** Returns the leader of a shard's log, as far as this node knows. */
