@@ -9,7 +9,7 @@ const additions = 40;
 test.each([
   { kibibytes: 600, writers: 4, where: "the replica's node", small: 1, large: [1] },
   { kibibytes: 300, writers: 1, where: "the replica's node", small: 1, large: [1] },
-  { kibibytes: 300, writers: 1, where: "a node without a replica", small: 2, large: [2] },
+  { kibibytes: 300, writers: 1, where: "a node without a replica", small: 2, large: [2, 2] },
   { kibibytes: 100, writers: 2, where: "both nodes", small: 2, large: [1, 2] },
   { kibibytes: 10, writers: 8, where: "the replica's node", small: 1, large: [1] },
 ])("no addition fails beside writes of $kibibytes KiB through $where", async ({ kibibytes, writers, ...nodes }) => {
@@ -39,10 +39,10 @@ test.each([
   const add = { type: "add", database: 0, bytes, start: 0, end: bytes.length, delta: 1 };
   for (let tag = 0; tag < additions; tag += 2) {
     handler.submit(small, tag, add);
-    for (const { send } of large) send();
+    for (const { send } of large.slice(0, 2)) send();
     handler.submit(reader, tag, { type: "readInOrder", operation: { type: "get", database: 0, key: bytes } });
-    await cluster.run(5);
     handler.submit(small, tag + 1, add);
+    large[2]?.send();
     await cluster.run(500);
   }
   await cluster.until(() => small.replies.length === additions);
