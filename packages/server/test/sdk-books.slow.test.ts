@@ -168,7 +168,11 @@ describe("on five shards", () => {
       expect(await client.available([credit, use])).toEqual([200n, 700n]);
       await client.holdById(hold.id).settlePart(totals(250));
       expect(await hold.info()).toMatchObject({ amounts: { [use]: 50n }, booked: { [credit]: -250n, [use]: 250n } });
-      await expect(hold.settle(totals(249))).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
+      // After a lost reply its outcome would be unknown, and the hold would be kept for a retry.
+      const { faults } = proxy;
+      proxy.faults = { chance: 0, of: 1 };
+      await expect(hold.settle(totals(249))).rejects.toMatchObject({ code: "INVALID_ARGUMENT", outcome: "definite" });
+      proxy.faults = faults;
     }
     expect(await client.available([credit, use])).toEqual([250n, 750n]);
     const hold = await client.hold({ [credit]: -100 }, { forMs: hourMs });
