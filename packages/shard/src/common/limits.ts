@@ -69,7 +69,7 @@ export interface ReplicaLimits {
 export const defaultReplicaLimits: ReplicaLimits = {
   recordBytesTarget: 512 * 1024,
   commandBytesMax: 3 * 1024 * 1024,
-  shortRecordBytesMax: Infinity,
+  shortRecordBytesMax: Number.MAX_SAFE_INTEGER, // The status shows the limits, and JSON has no Infinity.
   queuedBytesMax: 64 * 1024 * 1024,
   queuedItemsMax: 1_000_000,
   recordsInFlightMax: 2,
