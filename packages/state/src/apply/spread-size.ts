@@ -89,7 +89,7 @@ function textBytesOf(counters: State["counters"], database: number, key: Uint8Ar
   return id < 0 ? 0 : counters.textBytes(id);
 }
 
-function encodedBytesOf(operations: readonly Operation[]): number {
+export function encodedBytesOf(operations: readonly Operation[]): number {
   const writer = new ByteWriter(256);
   for (const operation of operations) writeOperation(writer, operation);
   return writer.length;

@@ -16,6 +16,7 @@ import { opcodeRun, readRun, runCountOffset } from "@quipu/tables/common/run-lay
 import { compareBytes } from "@quipu/tables/common/store-key";
 import { transactionText } from "@quipu/tables/common/transaction-id";
 import { holdOpen, holdSettled, type HoldState, type PastWindow } from "@quipu/tables/holds/hold";
+import type { State } from "@quipu/tables/state";
 import { idOf } from "../holds/known-hold.ts";
 import { mergeIn } from "../machine/cut.ts";
 import { commandWaits, type CounterMachine } from "../machine/machine.ts";
@@ -31,6 +32,7 @@ import {
 import { isStep, opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
 import { needsOf } from "../transactions/needs.ts";
+import { OtherSlots } from "./other-slots.ts";
 
 /** The most open holds that are checked for counters in several slots. */
 const holdsCheckedMax = 1_000;
@@ -54,6 +56,9 @@ export class KeyHistory {
   /** The sender of each command of the current record. Decoded on first use. */
   #users: readonly (string | null)[] | undefined;
   #isTied = false;
+  /** The state of the machine. Undefined if it replays all slots. */
+  #part: State | undefined;
+  readonly #others = new OtherSlots();
   /** True once a transaction was prepared. One on other slots may have got another vote here than on the replicas. */
   #hasPrepared = false;
   /** The size of the commands on holds that were left out. */
@@ -86,7 +91,7 @@ export class KeyHistory {
   continueOn(machine: CounterMachine): void {
     this.#isTied = this.isTied;
     this.#machine = machine;
-    if (!this.#options.isWhole) machine.keepOnly(this.#slot);
+    if (!this.#options.isWhole) this.#part = machine.keepOnly(this.#slot);
     machine.listenToSettlements(({ database, key: id }, past) => {
       const changes = past
         .filter(({ key }) => this.#isKey(database, key, 0, key.length))
@@ -125,6 +130,7 @@ export class KeyHistory {
 
   /** Loads an entry of a state if it is needed. */
   load(entry: EntryCursor): void {
+    if (this.#part !== undefined) this.#others.noteEntry(this.#part, entry);
     if (this.#machine.needsEntry(entry)) this.#machine.load(entry);
   }
 
@@ -136,6 +142,7 @@ export class KeyHistory {
   /** Takes note of the key and its holds, which a load or a merge has brought. */
   #readState(): void {
     this.#holds.clear();
+    if (this.#part !== undefined) this.#others.noteLocks(this.#part);
     if (!this.#options.isWhole && (this.#machine.hasWaiting || this.#hasSharedHolds())) this.#isTied = true;
     const { name } = this.#options;
     for (const { id, owner, counters } of this.#openHolds(name.database, name.key) ?? []) {
@@ -160,6 +167,7 @@ export class KeyHistory {
     // Only a replay of all slots shows whether this version computes the same numbers as the one that wrote the log.
     if (!this.#options.isWhole && machine.check.isOfOtherVersion(this.#header)) this.#isTied = true;
     this.#users = undefined;
+    if (this.#part !== undefined) this.#others.noteRecord(this.#part, this.#header.commandCount, record.length);
     // Among many other holds, one may have ended some records later than here, and kept its amount until then.
     const mayBeLate = this.#passedHoldBytes > (machine.hasMoreToEnd ? 0 : holdBytesAtOnce);
     if (mayBeLate && machine.holdEntries < holdEntries) this.#isTied = true;
@@ -205,16 +213,33 @@ export class KeyHistory {
     if (!this.#options.isWhole && database !== systemDatabase && keySlot(reader.source, start, end) !== this.#slot) {
       return this.#machine.pass(reader.position, 1, count);
     }
-    const result = this.#machine.applyNext();
+    const result = this.#applyOwn();
     if (!this.#isKey(database, reader.source, start, end)) return;
     const cause = { ...ofAddition, user: this.#user() };
     if (result === commandWaits) this.#later.set(this.#commandId(), cause);
     else this.#compare(cause, this.#machine.run.admitted);
   }
 
+  /** Applies the next command, and notes if other slots may have left no room for it. */
+  #applyOwn(): ReturnType<CounterMachine["applyNext"]> {
+    const result = this.#machine.applyNext();
+    if (this.#part === undefined) return result;
+    const hasJoinedQueue = result === commandWaits && this.#part.waitQueue.size > 0;
+    if (this.#others.mayBeFull(this.#part) || (hasJoinedQueue && this.#others.mayQueueBeFull)) this.#isTied = true;
+    return result;
+  }
+
   #applyCommand(start: number, command: Command): void {
     const machine = this.#machine;
     const relation = this.#options.isWhole ? "concerns" : relationTo(this.#slot, command);
+    if (this.#part !== undefined) {
+      const operations = operationsOf(command);
+      const others =
+        relation === "none"
+          ? operations
+          : operations.filter((each) => relationOfAll(this.#slot, [each], []) === "none");
+      if (this.#others.noteCommand(this.#part, command, this.#reader.position - start, others)) this.#isTied = true;
+    }
     if (relation === "none") {
       if (operationsOf(command).some((each) => holdOf(each).length > 0))
         this.#passedHoldBytes += this.#reader.position - start;
@@ -232,7 +257,7 @@ export class KeyHistory {
     if (this.#hasPrepared && !this.#options.isWhole && needsOf(command).everything) this.#isTied = true;
     // Only steps of transactions move log time within a record.
     const expiresAtMs = isStep(command) ? this.#expiresAtMs() : Infinity;
-    const waits = machine.applyNext() === commandWaits;
+    const waits = this.#applyOwn() === commandWaits;
     if (waits) this.#noteWaiting(command);
     else if (command.type === "prepare" || command.type === "amend") this.#notePrepared(this.#causeOf(command));
     else if (command.type === "finish") {

@@ -316,9 +316,7 @@ export class CounterMachine extends MachineView {
   /** Applies the next command: {@link commandWasRun}, {@link commandHasOutcome} or {@link commandWaits}. */
   applyNext(): 0 | 1 | 2 {
     invariant(this.#remaining > 0, "no command left in the record");
-    this.#remaining--;
-    if (this.#exhausted !== undefined)
-      this.state.context.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
+    this.#takeCommands(1);
     if (!this.#broken) {
       const { source, position, end } = this.#reader;
       try {
@@ -341,9 +339,17 @@ export class CounterMachine extends MachineView {
     return this.#finishWith(failure("INVALID_ARGUMENT"));
   }
 
-  /** Lets a machine that replays only this slot do without most entries of the others. */
-  keepOnly(slot: number): void {
+  /** Moves on by `count` commands, and takes the limits of the user who sent the last one. */
+  #takeCommands(count: number): void {
+    this.#remaining -= count;
+    if (this.#exhausted !== undefined)
+      this.state.context.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
+  }
+
+  /** Lets a machine that replays only this slot do without most entries of the others. Returns its state, to read. */
+  keepOnly(slot: number): State {
     this.state.onlySlot = slot;
+    return this.state;
   }
 
   /**
@@ -353,7 +359,7 @@ export class CounterMachine extends MachineView {
    */
   pass(end: number, commands: number, indexes: number, batch?: SessionCommand): void {
     invariant(commands <= this.#remaining, `${commands} commands passed, ${this.#remaining} left in the record`);
-    this.#remaining -= commands;
+    this.#takeCommands(commands);
     // Few commands are applied, so it is not worth looking at the next ones.
     this.#looksAhead = false;
     this.#lookahead.forget();
