@@ -253,6 +253,12 @@ export abstract class MachineView {
     return this.state.scripts.runner?.stepsOf(hash);
   }
 
+  /** Lets a machine that replays only this slot do without most entries of the others. Returns its state, to read. */
+  keepOnly(slot: number): State {
+    this.state.onlySlot = slot;
+    return this.state;
+  }
+
   /** See {@link State.needsEntry}. */
   needsEntry(entry: EntryCursor): boolean {
     return this.state.needsEntry(entry);

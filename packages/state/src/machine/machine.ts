@@ -346,12 +346,6 @@ export class CounterMachine extends MachineView {
       this.state.context.exhausted = (this.#exhausted[this.#commandIndex] ?? 0) | this.#shortages;
   }
 
-  /** Lets a machine that replays only this slot do without most entries of the others. Returns its state, to read. */
-  keepOnly(slot: number): State {
-    this.state.onlySlot = slot;
-    return this.state;
-  }
-
   /**
    * Skips the next commands, which end at `end` and have `indexes` operations. A machine that replays only some slots
    * calls this instead of applyNext, for commands whose keys are all in other slots. If the command is a `batch`, its
