@@ -53,7 +53,6 @@ async function open({ ports, groups, engine }: Extract<GroupsCommand, { readonly
     clock,
     random,
     onFatal: fail,
-    gather: () => new Promise((resolve) => clock.endOfTurn(resolve)),
   });
   const hub = openPeerHub({ network: transport.network, cluster: 7, member: memberOf(node, 0) });
   const made = groupEngines({

@@ -62,6 +62,7 @@ export {
   type DiskFile,
   type Logger,
   type Network,
+  type Stage,
 } from "./ports.ts";
 export { type Random, SeededRandom } from "./random.ts";
 export { redisErrorText } from "./redis-texts.ts";
@@ -98,3 +99,4 @@ export {
 export { version } from "./version.ts";
 export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";
 export { isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";
+export { Turn, TurnTask } from "./turn.ts";

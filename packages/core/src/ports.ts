@@ -21,9 +21,14 @@ export interface Clock {
    * be early or late by half its delay, so that the background work of a process shares wake-ups and packets.
    */
   setTimer(delayMs: number, callback: () => void, kind?: "periodic"): () => void;
-  /** Calls `callback` once, when the current turn of the event loop has processed all waiting input. */
-  endOfTurn(callback: () => void): void;
+  /**
+   * Calls `callback` once, when the current turn of the event loop has processed all waiting input. A node's clock runs
+   * these callbacks by stage (turn.ts). The default is the first, "input".
+   */
+  endOfTurn(callback: () => void, stage?: Stage): void;
 }
+
+export type Stage = "input" | "close" | "announce" | "send" | "store" | "reply";
 
 /** One open file. All access is positional; the caller is responsible for the order, and never overlaps two writes. */
 export interface DiskFile {
@@ -40,9 +45,9 @@ export interface DiskFile {
   sync(): Promise<void>;
   /**
    * `write`, then `sync` if all of `bytes` was written: one round trip for every commit. Resolves to the number of
-   * bytes written; if it is smaller, nothing was synced.
+   * bytes written; if it is smaller, nothing was synced. On a fast disk it blocks instead, and returns or throws.
    */
-  writeAndSync(bytes: Uint8Array, position: number): Promise<number>;
+  writeAndSync(bytes: Uint8Array, position: number): number | Promise<number>;
   size(): Promise<number>;
   close(): Promise<void>;
 }

@@ -8,6 +8,7 @@ import {
   type RaftMessage,
   type Term,
 } from "@quipu/consensus";
+import { Turn } from "@quipu/core";
 import { beforeEach, describe, expect, test } from "vitest";
 import { CommitNotices, RepeatedAnswers } from "../src/engines/group/commit-notices.ts";
 import { multiPaxosAdapter, raftAdapter } from "../src/engines/group/core-adapter.ts";
@@ -16,21 +17,20 @@ const two = memberOf(2, 0);
 const three = memberOf(3, 0);
 
 let sent: string[];
-let delaysMs: number[];
-let timers: (() => void)[];
+let nowMs: number;
+let endTurn: () => void;
 let notices: CommitNotices<RaftMessage>;
+
+const newClock = () => {
+  endTurn = () => undefined;
+  const turn = new Turn((run) => (endTurn = run));
+  return { monotonicMs: () => nowMs, endOfTurn: turn.request.bind(turn) };
+};
 
 beforeEach(() => {
   sent = [];
-  timers = [];
-  delaysMs = [];
-  const clock = {
-    setTimer: (delayMs: number, callback: () => void): (() => void) => {
-      delaysMs.push(delayMs);
-      timers.push(callback);
-      return () => void timers.splice(timers.indexOf(callback), 1);
-    },
-  };
+  nowMs = 0;
+  const clock = newClock();
   notices = new CommitNotices(raftAdapter, clock, ({ to, message }) => {
     sent.push(`${to}:${describeMessage(message)}`);
   });
@@ -60,13 +60,9 @@ function append(to: typeof two, commit: number, count = 0): Envelope<RaftMessage
 
 test("of Multi-Paxos: Chosen waits, and is left out where an Accept says the same", () => {
   const taken: string[] = [];
-  const words = new CommitNotices<PaxosMessage>(
-    multiPaxosAdapter,
-    { setTimer: () => () => undefined },
-    ({ message }) => {
-      taken.push(message.type);
-    },
-  );
+  const words = new CommitNotices<PaxosMessage>(multiPaxosAdapter, newClock(), ({ message }) => {
+    taken.push(message.type);
+  });
   const rest = { ballot: 5 as Term, freeFrom: logIndex(1) };
   const noop: Entry = { index: logIndex(9), term: 5 as Term, kind: "noop" };
   const chosen = (upTo: number): PaxosMessage => ({ type: "chosen", ...rest, chosen: logIndex(upTo) });
@@ -74,17 +70,26 @@ test("of Multi-Paxos: Chosen waits, and is left out where an Accept says the sam
   words.send({ to: two, message: chosen(7) });
   expect(taken).toEqual([]);
   words.send({ to: two, message: { type: "accept", ...rest, entries: [noop], chosen: logIndex(7), barrier: 0 } });
-  words.endOfWork();
+  endTurn();
   expect(taken).toEqual(["accept"]);
   words.send({ to: two, message: chosen(8) });
   words.send({ to: three, message: { type: "takeOver", ballot: 5 as Term } });
   expect(taken).toEqual(["accept", "takeOver"]);
-  words.endOfWork();
+  endTurn();
   expect(taken).toEqual(["accept", "takeOver", "chosen"]);
 });
 
-function fire(): void {
-  for (const timer of timers.splice(0)) timer();
+/** Makes the group busy, with commits up to 4. */
+function getBusy(): void {
+  for (let commit = 1; commit <= 4; commit++) notices.send(append(three, commit, 1));
+  notices.tick();
+  sent = [];
+}
+
+function tickAfter(ms: number): void {
+  nowMs += ms;
+  notices.tick();
+  endTurn();
 }
 
 describe("a word of the commit position", () => {
@@ -92,55 +97,54 @@ describe("a word of the commit position", () => {
     notices.awaits(two, logIndex(5));
     notices.send(append(two, 5));
     notices.send(append(two, 5, 1));
-    notices.endOfWork();
-    fire();
+    endTurn();
+    tickAfter(50);
     expect(sent).toEqual(["2:1@5"]);
   });
 
-  test("goes at the end of the turn to a member that waits for it, a little later to others", () => {
-    notices.awaits(two, logIndex(5));
+  test("goes to all members at the end of the turn", () => {
     notices.send(append(two, 5));
     notices.send(append(three, 5));
     expect(sent).toEqual([]);
-    notices.endOfWork();
-    expect(sent).toEqual(["2:0@5"]);
-    fire();
+    endTurn();
     expect(sent).toEqual(["2:0@5", "3:0@5"]);
   });
 
-  test("is not kept from a member for ever by a timer that has fired", () => {
-    for (const commit of [5, 6]) {
-      notices.send(append(three, commit));
-      notices.endOfWork();
-      fire();
-    }
-    expect(sent).toEqual(["3:0@5", "3:0@6"]);
-  });
-
-  test("waits longer while records keep making it needless, and soon less again", () => {
-    for (let commit = 1; commit <= 14; commit++) {
-      notices.send(append(three, commit));
-      notices.endOfWork();
-      if (commit <= 10) notices.send(append(three, commit, 1));
-      else fire();
-    }
-    expect(delaysMs).toEqual([10, 15, 20, 25, 30, 35, 40, 45, 50, 50, 50, 25, 12.5, 10]);
-  });
-
-  test("only the newest of several is sent", () => {
+  test("of a busy group goes to a member that waits for it, and to others when no records have followed", () => {
+    getBusy();
+    notices.awaits(two, logIndex(5));
+    notices.send(append(two, 5));
     notices.send(append(three, 5));
-    notices.endOfWork();
-    notices.send(append(three, 6));
-    notices.endOfWork();
-    fire();
-    expect(sent).toEqual(["3:0@6"]);
+    endTurn();
+    expect(sent).toEqual(["2:0@5"]);
+    expect(notices.isIdle).toBe(false);
+    tickAfter(50);
+    expect(sent).toEqual(["2:0@5", "3:0@5"]);
+    expect(notices.isIdle).toBe(true);
+  });
+
+  test("that is held back goes as soon as its member waits for it", () => {
+    getBusy();
+    notices.send(append(three, 5));
+    endTurn();
+    notices.awaits(three, logIndex(5));
+    endTurn();
+    expect(sent).toEqual(["3:0@5"]);
+  });
+
+  test("stays behind at a tick in the midst of records, but not at the next", () => {
+    getBusy();
+    for (let commit = 5; commit <= 8; commit++) notices.send(append(three, commit));
+    tickAfter(5);
+    expect(sent).toEqual([]);
+    tickAfter(5);
+    expect(sent).toEqual(["3:0@8"]);
   });
 
   test("entries for one member do not take another's place", () => {
     notices.send(append(three, 5));
     notices.send(append(two, 5, 1));
-    notices.endOfWork();
-    fire();
+    endTurn();
     expect(sent).toEqual(["2:1@5", "3:0@5"]);
   });
 });
@@ -158,9 +162,8 @@ test("other messages are not held back", () => {
 
 test("nothing leaves once it is closed", () => {
   notices.send(append(three, 5));
-  notices.endOfWork();
   notices.close();
-  fire();
+  endTurn();
   expect(sent).toEqual([]);
 });
 

@@ -3,7 +3,7 @@
  * simulated disk for each member. A seed determines the whole run.
  */
 import { type LogIndex, type MemberId, memberOf, type RaftFailpoint, type RaftSettings } from "@quipu/consensus";
-import { type Clock, invariant, lsn, type Network, SeededRandom } from "@quipu/core";
+import { type Clock, invariant, lsn, type Network, SeededRandom, Turn } from "@quipu/core";
 import type { GroupEngine } from "@quipu/protocol";
 import { SimulatedDisk } from "@quipu/simulator";
 import { EventClock } from "@quipu/simulator/testing";
@@ -274,11 +274,12 @@ export class TestCluster {
   }
 
   #clock(incarnation: { alive: boolean }): Clock {
+    const turn = new Turn((run) => void this.schedule(0, incarnation, run));
     return {
       monotonicMs: () => this.nowMs,
       wallMs: () => this.nowMs,
       setTimer: (delayMs, callback) => this.schedule(delayMs, incarnation, callback),
-      endOfTurn: (callback) => void this.schedule(0, incarnation, callback),
+      endOfTurn: (callback, stage) => turn.request(() => incarnation.alive && callback(), stage),
     };
   }
 

@@ -56,7 +56,7 @@ class Disk {
     return this.first + this.records.length;
   }
 
-  beforeFrame(callback: () => void): void {
+  collect(callback: () => void): void {
     callback();
   }
 

@@ -94,7 +94,7 @@ class Disk {
   pending: { readonly write: GroupWrite; readonly done: Completion } | undefined;
   throws = false;
 
-  beforeFrame(callback: () => void): void {
+  collect(callback: () => void): void {
     callback();
   }
 
@@ -171,7 +171,7 @@ class Source {
     const hardState = decodeGroupState(this.#sequential.hardState)?.hardState ?? nothingPromised;
     const layout = new DenseLayout({ engine: "raft", hardState, start: startAt(this.#sequential.first - 1) });
     const writer: GroupWriter = {
-      beforeFrame: (callback) => callback(),
+      collect: (callback) => callback(),
       write: (_group, write, done) => this.#alone(write, done),
     };
     const alone = new Persister<RaftMessage>(hostOf(), writer, ignore, layout);

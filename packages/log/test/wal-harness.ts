@@ -65,6 +65,7 @@ export const testClock = {
   monotonicMs(): number {
     return this.nowMs;
   },
+  endOfTurn: (callback: () => void) => queueMicrotask(callback),
   timers: new Set<() => void>(),
   setTimer(_delayMs: number, callback: () => void): () => void {
     this.timers.add(callback);

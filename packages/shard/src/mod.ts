@@ -43,7 +43,6 @@ export type { ReplicaEvent, ShardOptions } from "./lifecycle/shard-options.ts";
 export type { ShardStatus } from "./lifecycle/shard-phase.ts";
 export { Shard } from "./lifecycle/shard.ts";
 export { Applier } from "./replica/applier.ts";
-export { GroupCommit } from "./replica/group-commit.ts";
 export { HeldReads } from "./replica/held-reads.ts";
 export { type BusyKey, type BusySlot, KeySampler, SlotSampler } from "./replica/samplers.ts";
 export { LogClock, type VotersClocks } from "./replica/log-clock.ts";

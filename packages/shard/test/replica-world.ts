@@ -1,7 +1,6 @@
 /** A single replica on a log whose appends the test controls. */
 import { CounterMachine } from "@quipu/state";
 import { Replica, type ReplicaLimits } from "../src/mod.ts";
-import type { GroupCommit } from "../src/replica/group-commit.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import type { RecordingCaller } from "../src/testing/recording-caller.ts";
 import { ScriptedLog } from "./scripted-log.ts";
@@ -26,7 +25,6 @@ export async function world(
   limits: Partial<ReplicaLimits> = {},
   log: ScriptedLog = new ScriptedLog(),
   incarnation = 1,
-  groupCommitOf?: (clock: ManualClock) => GroupCommit,
 ): Promise<World> {
   const clock = new ManualClock();
   const machine = new CounterMachine();
@@ -38,7 +36,6 @@ export async function world(
     identity: { node: 1, incarnation },
     limits,
     onFatal: (error) => fatal.push(error),
-    ...(groupCommitOf === undefined ? {} : { groupCommit: groupCommitOf(clock) }),
   });
   const started = replica.start();
   await clock.settle();

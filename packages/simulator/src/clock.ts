@@ -1,5 +1,5 @@
 /** The simulated clocks: the wall clock of a machine, which can jump, and the monotonic clock of each process. */
-import type { Clock, Random } from "@quipu/core";
+import { type Clock, type Random, type Stage, Turn } from "@quipu/core";
 import type { ProcessIncarnation, Scheduler } from "./scheduler.ts";
 
 /** The wall time at the start of a run: 2025-06-01. Any date after 2020 will do. */
@@ -72,6 +72,7 @@ export class SimulatedClock implements Clock {
   readonly #random: Random;
   readonly #originUs: number;
   readonly #rate: number;
+  readonly #turn = new Turn((run) => this.#scheduler.schedule(0, this.#incarnation, run));
 
   constructor(
     scheduler: Scheduler,
@@ -102,7 +103,10 @@ export class SimulatedClock implements Clock {
     return this.#scheduler.schedule(delayUs, this.#incarnation, callback);
   }
 
-  endOfTurn(callback: () => void): void {
-    this.#scheduler.schedule(0, this.#incarnation, callback);
+  /** The process may end in the middle of a turn. */
+  endOfTurn(callback: () => void, stage?: Stage): void {
+    this.#turn.request(() => {
+      if (this.#incarnation.alive) callback();
+    }, stage);
   }
 }

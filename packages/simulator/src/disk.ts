@@ -31,6 +31,8 @@ export interface SimulatedDiskOptions {
   readonly random: Random;
   /** Runs `action` when the I/O completes: at once, in a microtask, or when the simulator says. */
   readonly complete: (action: () => void) => void;
+  /** Returns true if the next `writeAndSync` blocks, as on a fast disk, so that it completes within the call. */
+  readonly blocks?: (() => boolean) | undefined;
   /** Called before every operation. Returns the fault to inject, or undefined for none. */
   readonly fault?: (operation: DiskOperation) => DiskFault | undefined;
   /** Called when a file's sync begins. The function that it returns is called when the bytes are durable. */
@@ -92,9 +94,9 @@ export class SimulatedDisk implements Disk {
   }
 
   #with(root: DiskDirectory): SimulatedDisk {
-    const { random, complete, onSync } = this.#options;
+    const { random, complete, blocks, onSync } = this.#options;
     const observer = onSync === undefined ? {} : { onSync };
-    return new SimulatedDisk({ random, complete, capacityBytes: this.#capacityBytes, ...observer }, root);
+    return new SimulatedDisk({ random, complete, blocks, capacityBytes: this.#capacityBytes, ...observer }, root);
   }
 
   // For tests: inspecting and damaging the contents, both cached and durable.
@@ -224,24 +226,46 @@ export class SimulatedDisk implements Disk {
   ): Promise<Result> {
     return new Promise((resolve, reject) => {
       if (this.#crashed) return;
-      const fault = this.#fault?.({ ...operation, number: this.#operations });
-      this.#operations++;
       let settle: () => void;
       try {
-        if (fault?.type === "error") throw new DiskError(fault.code, operation.path, operation.type);
-        const result = effect(fault);
+        const result = this.begin(operation, effect, onError);
         settle = () => {
           atCompletion?.(result);
           resolve(result);
         };
       } catch (error) {
-        onError?.();
         settle = () => reject(error as Error);
       }
       this.#options.complete(() => {
         if (!this.#crashed) settle();
       });
     });
+  }
+
+  /** Runs `effect`, or throws the error that a fault rule asks for. */
+  begin<Result>(
+    operation: Omit<DiskOperation, "number">,
+    effect: (fault: DiskFault | undefined) => Result,
+    onError?: () => void,
+  ): Result {
+    const fault = this.#fault?.({ ...operation, number: this.#operations });
+    this.#operations++;
+    try {
+      if (fault?.type === "error") throw new DiskError(fault.code, operation.path, operation.type);
+      return effect(fault);
+    } catch (error) {
+      onError?.();
+      throw error;
+    }
+  }
+
+  get hasCrashed(): boolean {
+    return this.#crashed;
+  }
+
+  /** True if the next `writeAndSync` blocks. */
+  blocks(): boolean {
+    return !this.#crashed && this.#options.blocks?.() === true;
   }
 
   /** Reports that a sync begins. Returns the function to call when it has completed. */
@@ -306,17 +330,19 @@ class SimulatedFile implements DiskFile {
   }
 
   write(bytes: Uint8Array, position: number): Promise<number> {
-    return this.#operate("write", position, bytes.length, (fault) => {
-      let length = fault?.type === "shortWrite" ? Math.min(fault.bytes, bytes.length) : bytes.length;
-      const growth = position + length - this.#content.size;
-      if (growth > 0 && this.#disk.limited) {
-        const missing = growth - this.#disk.freeBytes();
-        if (missing > 0) length -= missing;
-        if (length <= 0) throw new DiskError("ENOSPC", this.#path, "write");
-      }
-      this.#content.write(bytes.subarray(0, length), fault?.type === "misdirectedWrite" ? fault.position : position);
-      return length;
-    });
+    return this.#operate("write", position, bytes.length, (fault) => this.#write(bytes, position, fault));
+  }
+
+  #write(bytes: Uint8Array, position: number, fault: DiskFault | undefined): number {
+    let length = fault?.type === "shortWrite" ? Math.min(fault.bytes, bytes.length) : bytes.length;
+    const growth = position + length - this.#content.size;
+    if (growth > 0 && this.#disk.limited) {
+      const missing = growth - this.#disk.freeBytes();
+      if (missing > 0) length -= missing;
+      if (length <= 0) throw new DiskError("ENOSPC", this.#path, "write");
+    }
+    this.#content.write(bytes.subarray(0, length), fault?.type === "misdirectedWrite" ? fault.position : position);
+    return length;
   }
 
   sync(): Promise<void> {
@@ -336,7 +362,28 @@ class SimulatedFile implements DiskFile {
     );
   }
 
-  async writeAndSync(bytes: Uint8Array, position: number): Promise<number> {
+  writeAndSync(bytes: Uint8Array, position: number): number | Promise<number> {
+    if (!this.#disk.blocks()) return this.#writeAndSyncLater(bytes, position);
+    const path = this.#path;
+    invariant(!this.#closed, `write on the closed file ${path}`);
+    const written = this.#disk.begin({ type: "write", path, position, length: bytes.length }, (fault) =>
+      this.#write(bytes, position, fault),
+    );
+    // After a power cut in a fault rule, the call never returns.
+    if (this.#disk.hasCrashed) return new Promise(() => undefined);
+    if (written < bytes.length) return written;
+    const done = this.#disk.syncBegun(path);
+    this.#disk.begin(
+      { type: "sync", path, position: 0, length: 0 },
+      () => this.#content.sync(this.#content.writes),
+      () => this.#content.loseDirtyPages(),
+    );
+    if (this.#disk.hasCrashed) return new Promise(() => undefined);
+    done?.();
+    return written;
+  }
+
+  async #writeAndSyncLater(bytes: Uint8Array, position: number): Promise<number> {
     const written = await this.write(bytes, position);
     if (written === bytes.length) await this.sync();
     return written;

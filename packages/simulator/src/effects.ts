@@ -22,6 +22,7 @@ export type Effect =
   | "node left the cluster"
   | "machine replaced"
   | "log switched"
+  | "sync blocked"
   | "state files compacted"
   | "retained files compacted"
   | "retry found on disk"

@@ -1,6 +1,6 @@
 /** Ports of a node whose faults a test can switch on and off: full or failing disks, wrong clocks. */
 import { setTimeout as pause } from "node:timers/promises";
-import { type Clock, DiskError, type DiskFile } from "@quipu/core";
+import { type Clock, DiskError, type DiskFile, type Stage } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { NodeDisk, type WatchedDisk } from "@quipu/platform/ports/node-disk";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
@@ -56,8 +56,8 @@ export class FaultClock implements Clock {
     return this.#inner.setTimer(delayMs / this.#rate, callback);
   }
 
-  endOfTurn(callback: () => void): void {
-    this.#inner.endOfTurn(callback);
+  endOfTurn(callback: () => void, stage?: Stage): void {
+    this.#inner.endOfTurn(callback, stage);
   }
 }
 

@@ -23,12 +23,16 @@ export class CallTimes {
     this.#call = call;
   }
 
-  /** Times a call that has just begun, and returns it. */
-  readonly time = <Result>(call: Promise<Result>): Promise<Result> => {
+  /**
+   * Times a call that has just begun, and returns it. One that has blocked counts as fast: its time is a pause of the
+   * process, and a disk is not called that way again after a slow sync.
+   */
+  readonly time = <Call>(call: Call): Call => {
     const sinceMs = this.#clock.monotonicMs();
     this.#running.push(sinceMs);
     const ended = (): void => this.#ended(sinceMs);
-    call.then(ended, ended);
+    if (call instanceof Promise) call.then(ended, ended);
+    else ended();
     return call;
   };
 

@@ -65,9 +65,7 @@ export async function openWal(options: WalOptions, identity: IdentityRegister): 
 /** Returns the options of a cluster node's write-ahead log: its directory, and the limits that its groups need. */
 export function clusterWal({ disk, clock, random, onFatal, onTornTail, wal }: WalOptions): WriteAheadLogOptions {
   const limits = { hardStateBytesMax: groupStateBytesMax, ...wal };
-  // Writes of all groups in one turn of the event loop share one fsync, which costs more than the rest of the turn.
-  const gather = (): Promise<void> => new Promise((resolve) => clock.endOfTurn(resolve));
-  return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, gather, onTornTail };
+  return { disk, directory: clusterWalDirectory, clock, random, onFatal, limits, onTornTail };
 }
 
 /** Resolves to true if the directory exists and is not empty. */

@@ -13,7 +13,6 @@ import {
   EventLink,
   EventService,
   EventSources,
-  GroupCommit,
   KeySampler,
   refuseAll,
   type ReplicaEvent,
@@ -52,7 +51,7 @@ export interface NodeShardsOptions {
   /** Only in a datastore: see {@link ShardOptions.checkpointLink}. */
   readonly checkpointLinkOf?: ((shard: number) => ShardOptions["checkpointLink"]) | undefined;
   /** The options that all shards share. */
-  readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "groupCommit" | "trimLimit">;
+  readonly common: Omit<ShardOptions, "shard" | "log" | "store" | "link" | "trimLimit">;
   /** Returns the first position of the present segment of a log; 0 while the shard is the target of a merge. */
   readonly logStartOf: (shard: number) => number;
   /** See {@link ShardOptions.trimLimit}. */
@@ -91,7 +90,6 @@ export class NodeShards implements ShardSet {
   sendAgain: (returned: readonly ReturnedRequest[], slots: SlotSet) => void = refuseAll;
   readonly #eventService: EventService;
   readonly #options: NodeShardsOptions;
-  readonly #groupCommit: GroupCommit;
   readonly #sampler: SlotSampler;
   readonly #keySampler: KeySampler;
   readonly #state: ShardsOnNode;
@@ -119,7 +117,6 @@ export class NodeShards implements ShardSet {
     this.#state = startingShards(map, new Map([...logs.keys()].map((shard) => [shard, !options.isElsewhere(shard)])));
     this.#map = this.#state.map;
     this.#clusterMap = map;
-    this.#groupCommit = new GroupCommit(common.clock);
     this.#sampler = new SlotSampler(common.clock);
     this.#keySampler = new KeySampler(common.clock);
     this.events = this.#newEvents();
@@ -593,7 +590,6 @@ export class NodeShards implements ShardSet {
     const { common, observeLog, linkOf, trimLimitOf } = this.#options;
     const created: Shard = new Shard({
       ...common,
-      groupCommit: this.#groupCommit,
       shard,
       log: observeLog === undefined ? log : observeLog(log, shard),
       store: this.#options.store,

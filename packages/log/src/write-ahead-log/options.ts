@@ -42,15 +42,10 @@ export interface TornTail {
 export interface WriteAheadLogOptions {
   readonly disk: Disk;
   readonly directory: string;
-  readonly clock: Pick<Clock, "monotonicMs" | "setTimer">;
+  readonly clock: Pick<Clock, "monotonicMs" | "setTimer" | "endOfTurn">;
   /** Used for segment salts. Seed it from the operating system; otherwise a client could imitate frames. */
   readonly random: Random;
   readonly limits?: Partial<WriteAheadLogLimits>;
-  /**
-   * Resolves when a frame has waited long enough for other writes to share its sync. Default: at the end of the current
-   * callback.
-   */
-  readonly gather?: () => Promise<void>;
   /**
    * Called once when a write or sync failed, or a reader threw: the content of the disk is unknown, or the state above
    * is broken. Production ends the process; the next start reads what is on disk.

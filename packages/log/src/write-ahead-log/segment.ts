@@ -37,19 +37,24 @@ export function diskFull(directory: string): QuipuError {
   );
 }
 
-/** Writes all of `bytes` and syncs. Continues after a short write; a write of zero bytes is an I/O error. */
-export async function writeAllAndSync(
-  file: DiskFile,
-  path: string,
-  bytes: Uint8Array,
-  position: number,
-): Promise<void> {
-  let written = await file.writeAndSync(bytes, position);
-  while (written < bytes.length) {
-    const more = await file.writeAndSync(bytes.subarray(written), position + written);
-    if (more === 0) throw new DiskError("EIO", path, "write any further to");
-    written += more;
-  }
+/**
+ * Writes all of `bytes` and syncs. Continues after a short write; a write of zero bytes is an I/O error. Returns no
+ * promise if the disk has blocked.
+ */
+export function writeAllAndSync(file: DiskFile, path: string, bytes: Uint8Array, position: number): Pending {
+  return after(file.writeAndSync(bytes, position), (written) => {
+    if (written === bytes.length) return undefined;
+    if (written === 0) throw new DiskError("EIO", path, "write any further to");
+    return writeAllAndSync(file, path, bytes.subarray(written), position + written);
+  });
+}
+
+/** The rest of some work on the disk, or undefined if it is done. */
+export type Pending = Promise<void> | undefined;
+
+/** Calls `next` with the result: at once, unless that is a promise. */
+export function after<Result>(result: Result | Promise<Result>, next: (result: Result) => Pending | void): Pending {
+  return result instanceof Promise ? result.then(next) : (next(result) ?? undefined);
 }
 
 /**

@@ -1,10 +1,10 @@
 /**
  * The write-ahead log of a node: one writer and one sequence of fsyncs, shared by all groups.
  *
- * Group commit: writes that are queued while a frame is being synced form the next frame, with one write and one sync.
+ * The writes of a turn form one frame, with one write and one sync. While a sync runs, those of several turns do.
  * At most one frame is ever unsynced; recovery relies on it.
  */
-import { type Disk, type DiskFile, invariant, QuipuError, type Random } from "@quipu/core";
+import { type Disk, type DiskFile, invariant, QuipuError, type Random, TurnTask } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
 import { frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
 import { addGroups, FrameBuilder } from "./frame-builder.ts";
@@ -18,7 +18,15 @@ import {
 } from "./options.ts";
 import type { Recovered } from "./recovery.ts";
 import { findDamagedFrame, findUnclean, type Pace, wipeUnclean } from "./scrub.ts";
-import { diskFull, ensureDirectory, type Segment, segmentPath, writeAllAndSync } from "./segment.ts";
+import {
+  after,
+  diskFull,
+  ensureDirectory,
+  type Pending,
+  type Segment,
+  segmentPath,
+  writeAllAndSync,
+} from "./segment.ts";
 import { SegmentIndex } from "./segment-index.ts";
 import { makePreparer, type PreparedSegment, type SegmentPreparer } from "./segment-preparer.ts";
 import { readGroups, readRecords } from "./segment-reader.ts";
@@ -38,6 +46,8 @@ import {
 export type { Completion } from "./write-queue.ts";
 
 const noRecords: readonly Uint8Array[] = [];
+/** Stands for the work of a turn, until it is known whether that has to wait for the disk. */
+const inProgress = Promise.resolve();
 
 export class WriteAheadLog {
   readonly #disk: Disk;
@@ -60,9 +70,11 @@ export class WriteAheadLog {
   #published = 0;
   /** Writes refused because the disk is full. Their callers get the error once the frame in flight is durable. */
   #refusal: Refusal | undefined;
-  #running: Promise<void> | undefined;
-  /** The callbacks of {@link beforeFrame}. */
-  readonly #lastCalls: (() => void)[] = [];
+  readonly #storing: TurnTask;
+  /** Set while the log waits for the disk. It never rejects. */
+  #pending: Pending;
+  /** The callbacks of {@link WriteAheadLog.collect}. */
+  readonly #sources: (() => void)[] = [];
   /** Undefined if the disk had no space for the file. */
   #syncedEnd: SyncedEndFile | undefined;
   #unlinking: Promise<void> = Promise.resolve();
@@ -71,7 +83,7 @@ export class WriteAheadLog {
   /** The segments in which a scrub has found a damaged frame, with its description. */
   readonly #damaged = new WeakMap<Segment, string>();
   /** Repairs that run between two frames. */
-  readonly #repairs: (() => Promise<void>)[] = [];
+  readonly #repairs: { readonly repair: () => Promise<void>; readonly resolve: () => void }[] = [];
 
   private constructor(
     options: WriteAheadLogOptions,
@@ -88,7 +100,8 @@ export class WriteAheadLog {
     this.#failpoint = options.failpoint;
     this.#limits = limits;
     this.#tables = recovered.tables;
-    this.#queue = new WriteQueue(this.#tables, limits, options.gather ?? (() => Promise.resolve()));
+    this.#queue = new WriteQueue(this.#tables, limits);
+    this.#storing = new TurnTask(options.clock, "store", () => this.#store());
     this.#preparer = preparer;
     this.#file = file;
     this.durableFrames = recovered.lastFrameNumber;
@@ -219,15 +232,15 @@ export class WriteAheadLog {
     });
   }
 
-  /** Calls `callback` at the last moment at which a write joins the next frame, or at once if there will be none. */
-  beforeFrame(callback: () => void): void {
-    if (this.#state !== "open") return callback();
-    this.#lastCalls.push(callback);
-    this.#running ??= this.#run();
+  /** Asks `source` for its write when the next frame is made, or at once if there will be none. */
+  collect(source: () => void): void {
+    if (this.#state !== "open") return source();
+    this.#sources.push(source);
+    this.#requestStore();
   }
 
-  #callLast(): void {
-    for (const callback of this.#lastCalls.splice(0)) callback();
+  #askSources(): void {
+    for (const source of this.#sources.splice(0)) source();
   }
 
   /** Like `write` with only records; returns the index of the first. */
@@ -364,8 +377,8 @@ export class WriteAheadLog {
   #betweenFrames(repair: () => Promise<void>): Promise<void> {
     if (this.#state !== "open" || this.#suspension !== undefined) return Promise.resolve();
     return new Promise((resolve) => {
-      this.#repairs.push(() => repair().finally(resolve));
-      void (this.#running ??= this.#run()).then(resolve);
+      this.#repairs.push({ repair, resolve });
+      this.#requestStore();
     });
   }
 
@@ -376,7 +389,7 @@ export class WriteAheadLog {
   fail(error: unknown): void {
     if (this.#state === "failed") return;
     this.#state = "failed";
-    this.#repairs.length = 0;
+    for (const { resolve } of this.#repairs.splice(0)) resolve();
     const inProgress = this.#inFlight.slice(this.#published);
     const waiters = [...inProgress, ...(this.#refusal?.writes ?? []), ...this.#queue.clear()];
     this.#inFlight = [];
@@ -384,7 +397,7 @@ export class WriteAheadLog {
     this.#onFatal(error);
     const failure = new QuipuError("DISK_FAILED", `the write-ahead log failed: ${String(error)}`, { cause: error });
     for (const waiter of waiters) waiter.done(failure);
-    this.#callLast();
+    this.#askSources();
   }
 
   /**
@@ -398,7 +411,10 @@ export class WriteAheadLog {
   /** Completes the queued writes, then closes the files. */
   async close(): Promise<void> {
     if (this.#state === "open") this.#state = "closing";
-    await this.#running;
+    while (this.#pending !== undefined || this.#hasWork) {
+      await this.#pending;
+      this.#store();
+    }
     await this.#unlinking;
     await this.#preparer.close();
     await this.#syncedEnd?.close(this.#state === "closing");
@@ -425,55 +441,78 @@ export class WriteAheadLog {
     if (this.#state !== "open") throw new QuipuError("SHUTTING_DOWN", "the log is closing");
     if (this.#suspension !== undefined) throw this.#suspension;
     this.#queue.push(write);
-    this.#running ??= this.#run();
+    this.#requestStore();
   }
 
-  async #run(): Promise<void> {
+  get #hasWork(): boolean {
+    return !this.#queue.empty || this.#sources.length > 0 || this.#repairs.length > 0;
+  }
+
+  #requestStore(): void {
+    if (this.#pending === undefined && this.#hasWork) this.#storing.request();
+  }
+
+  /** The log's stage of a turn: one frame, and then one repair. */
+  #store(): void {
+    if (this.#pending !== undefined) return;
+    // The writes of the sources join this frame, and need no turn of their own.
+    this.#pending = inProgress;
     try {
-      while (!this.#queue.empty || this.#lastCalls.length > 0 || this.#repairs.length > 0) {
-        // Writes from the rest of this callback, or turn, join the frame. The log may fail in the meantime.
-        await this.#queue.gather();
-        this.#callLast();
-        if (!this.#queue.empty) await this.#commit();
-        if (this.#repairs.length > 0) await this.#repairs.shift()?.();
-      }
+      this.#askSources();
+      this.#pending = after(this.#commit(), () => this.#repair())
+        ?.catch((error: unknown) => this.fail(error))
+        .then(() => {
+          this.#pending = undefined;
+          this.#requestStore();
+        });
     } catch (error) {
+      this.#pending = undefined;
       this.fail(error);
-    } finally {
-      this.#running = undefined;
     }
+    this.#requestStore();
   }
 
-  async #commit(): Promise<void> {
-    let begun = false;
-    if (!this.#fits(this.#active())) {
-      begun = await this.#beginNext();
-      if (!begun) this.#refuse();
-    }
-    if (!this.#queue.empty) {
-      const active = this.#active();
-      const { frame, writes } = this.#queue.take(this.#writing);
-      this.#writing = frame;
-      this.#inFlight = writes;
-      const position = active.endPosition;
-      // A write without any effect still waits for its turn.
-      if (!frame.empty) await this.#write(frame, frameKind.entries, active);
+  #repair(): Pending {
+    const next = this.#repairs.shift();
+    return next?.repair().finally(next.resolve);
+  }
+
+  #commit(): Pending {
+    if (this.#queue.empty) return undefined;
+    return this.#fits(this.#active()) ? this.#commitQueue() : this.#commitInNextSegment();
+  }
+
+  async #commitInNextSegment(): Promise<void> {
+    const hasBegun = await this.#beginNext();
+    if (!hasBegun) this.#refuse();
+    if (!this.#queue.empty) await this.#commitQueue();
+    if (this.#refusal !== undefined) this.#failRefused(this.#refusal);
+    if (hasBegun && this.#state === "open") this.#onSegmentBegun();
+  }
+
+  #commitQueue(): Pending {
+    invariant(this.#inFlight.length === 0, "W3: a frame is begun while another is unsynced");
+    const active = this.#active();
+    const position = active.endPosition;
+    const { frame, writes } = this.#queue.take(this.#writing);
+    this.#writing = frame;
+    this.#inFlight = writes;
+    // A write without any effect still waits for its turn.
+    return after(frame.empty ? undefined : this.#write(frame, frameKind.entries, active), () => {
       this.#publish(active, position);
       frame.reset();
-    }
-    if (this.#refusal !== undefined) this.#failRefused(this.#refusal);
-    if (begun && this.#state === "open") this.#onSegmentBegun();
+    });
   }
 
-  async #write(frame: FrameBuilder, kind: number, segment: Segment): Promise<void> {
+  #write(frame: FrameBuilder, kind: number, segment: Segment): Pending {
     const { bytes, checksum } = frame.close(kind, this.durableFrames + 1, this.#frameChecksum, segment);
-    const { path, endPosition } = segment;
-    if (this.#failpoint !== "acknowledge-before-sync") await writeAllAndSync(this.#file, path, bytes, endPosition);
-    else for (let at = 0; at < bytes.length;) at += await this.#file.write(bytes.subarray(at), endPosition + at);
-    segment.endPosition += bytes.length;
-    this.durableFrames++;
-    this.#frameChecksum = checksum;
-    this.#syncedEnd?.advance(this.durableFrames, checksum);
+    const write = this.#failpoint === "acknowledge-before-sync" ? writeWithoutSync : writeAllAndSync;
+    return after(write(this.#file, segment.path, bytes, segment.endPosition), () => {
+      segment.endPosition += bytes.length;
+      this.durableFrames++;
+      this.#frameChecksum = checksum;
+      this.#syncedEnd?.advance(this.durableFrames, checksum);
+    });
   }
 
   /** Updates the tables after the frame at `position` has become durable, and completes its writes in order. */
@@ -583,6 +622,10 @@ export class WriteAheadLog {
       this.fail(error);
     }
   }
+}
+
+async function writeWithoutSync(file: DiskFile, _path: string, bytes: Uint8Array, position: number): Promise<void> {
+  for (let at = 0; at < bytes.length;) at += await file.write(bytes.subarray(at), position + at);
 }
 
 /**

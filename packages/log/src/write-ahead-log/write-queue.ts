@@ -55,18 +55,15 @@ const noPayload = new Uint8Array(0);
 const noRecords: readonly Uint8Array[] = [];
 
 export class WriteQueue {
-  /** Resolves when the frame may be written. */
-  readonly gather: () => Promise<void>;
   readonly #tables: LogTables;
   readonly #limits: WriteAheadLogLimits;
   readonly #states: Map<number, QueuedState> = new Map();
   #frame: FrameBuilder = new FrameBuilder();
   #waiting: QueuedWrite[] = [];
 
-  constructor(tables: LogTables, limits: WriteAheadLogLimits, gather: () => Promise<void>) {
+  constructor(tables: LogTables, limits: WriteAheadLogLimits) {
     this.#tables = tables;
     this.#limits = limits;
-    this.gather = gather;
   }
 
   get empty(): boolean {

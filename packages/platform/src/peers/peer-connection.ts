@@ -3,7 +3,7 @@
  * reason why it ended.
  */
 import type { Socket } from "node:net";
-import { type Clock, type Traffic } from "@quipu/core";
+import { type Clock, type Traffic, TurnTask } from "@quipu/core";
 import {
   encodeUtf8,
   LinkFrameParser,
@@ -27,7 +27,6 @@ export interface ConnectionOwner {
 export interface ConnectionServices {
   readonly clock: Clock;
   readonly settings: PeerSettings;
-  readonly flusher: Flusher;
   /** See {@link PeerLinksOptions.isResting}. */
   readonly isResting?: (() => boolean) | undefined;
 }
@@ -47,7 +46,7 @@ export class PeerConnection {
   readonly #owner: ConnectionOwner;
   readonly #parser = new LinkFrameParser();
   readonly #batch = new FrameBatch();
-  #isFlushWaiting = false;
+  readonly #sending: TurnTask;
   /** Heartbeats since the last bytes arrived. Not milliseconds, because a paused process receives nothing. */
   #silentBeats = 0;
   /** True if a datagram or control message was sent or received since the last heartbeat. */
@@ -68,6 +67,7 @@ export class PeerConnection {
     this.socket = socket;
     this.#services = services;
     this.#owner = owner;
+    this.#sending = new TurnTask(services.clock, "send", () => this.#flush());
     this.startedMs = services.clock.monotonicMs();
     this.heardMs = this.startedMs;
     socket.setNoDelay(true);
@@ -114,9 +114,7 @@ export class PeerConnection {
     this.#batch.add(kind, payload);
     this.traffic.framesSent++;
     this.traffic.bytesSent += linkHeaderBytes + payload.length;
-    if (this.#isFlushWaiting) return;
-    this.#isFlushWaiting = true;
-    this.#services.flusher.soon(this);
+    this.#sending.request();
   }
 
   /**
@@ -129,8 +127,7 @@ export class PeerConnection {
     else this.post(kind, payload);
   }
 
-  flush(): void {
-    this.#isFlushWaiting = false;
+  #flush(): void {
     if (this.#isClosed) this.#batch.clear();
     else this.#batch.writeTo(this.socket);
   }
@@ -148,7 +145,7 @@ export class PeerConnection {
       this.destroy(reason);
       return;
     }
-    this.flush();
+    this.#flush();
     this.#endedMs = this.#services.clock.monotonicMs();
     this.#closed(reason);
     this.socket.end();
@@ -194,7 +191,6 @@ export class PeerConnection {
     this.#silentBeats = 0;
     const isFirst = this.traffic.bytesReceived === 0;
     this.traffic.bytesReceived += chunk.length;
-    this.#services.flusher.reading();
     const parser = this.#parser;
     parser.push(chunk);
     while (parser.next()) {
@@ -236,7 +232,7 @@ export function newTraffic(): Traffic {
 const copiedBytesMax = 8 * 1024;
 
 /**
- * Frames that are sent together. All frames that a callback sends to one node (heartbeats of all groups, entries,
+ * Frames that are sent together. All frames that a turn sends to one node (heartbeats of all groups, entries,
  * acknowledgements) become one write, and usually one packet.
  */
 class FrameBatch {
@@ -289,56 +285,5 @@ class FrameBatch {
     this.#payloads.length = 0;
     this.#copiedBytes = 0;
     this.#bytes = 0;
-  }
-}
-
-/**
- * Decides when batches of frames are written: one write for each node and turn of the event loop, and another one for
- * what a completed sync triggers.
- *
- * Frames sent while incoming frames are processed wait for the end of the turn, when all readable sockets have been
- * read. All other frames leave right after the callback that sent them, before any work that this callback started.
- * This matters because the write-ahead log syncs on the event loop, in a microtask after the callback that appended:
- * frames sent there must leave before the sync, or every follower would wait for the leader's disk.
- *
- * After a callback, Node.js runs ticks before microtasks; after a microtask, it runs the next microtasks in order. So a
- * flush is scheduled as both, and the first one writes. Waiting for the end of the turn does not delay frames either,
- * because the log of a cluster also waits for it before it syncs (`gather` in node-wal.ts).
- */
-export class Flusher {
-  readonly #clock: Pick<Clock, "endOfTurn">;
-  readonly #waiting: { flush(): void }[] = [];
-  #isScheduled = false;
-  #isReading = false;
-  readonly #flush = (): void => {
-    this.#isScheduled = false;
-    for (let next = this.#waiting.pop(); next !== undefined; next = this.#waiting.pop()) next.flush();
-  };
-
-  constructor(clock: Pick<Clock, "endOfTurn">) {
-    this.#clock = clock;
-  }
-
-  /** Frames have arrived; more may be readable on other sockets. */
-  reading(): void {
-    if (this.#isReading) return;
-    this.#isReading = true;
-    this.#clock.endOfTurn(() => {
-      this.#isReading = false;
-      // Flush after all other callbacks at the end of the turn have sent their frames.
-      this.#schedule();
-    });
-  }
-
-  soon(batch: { flush(): void }): void {
-    this.#waiting.push(batch);
-    if (!this.#isReading) this.#schedule();
-  }
-
-  #schedule(): void {
-    if (this.#isScheduled || this.#waiting.length === 0) return;
-    this.#isScheduled = true;
-    process.nextTick(this.#flush);
-    queueMicrotask(this.#flush);
   }
 }

@@ -42,7 +42,7 @@ import {
 } from "./limits.ts";
 import { type LinkContext, type PeerSecrets, RefusalLog } from "./link-context.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
-import { Flusher, newTraffic } from "./peer-connection.ts";
+import { newTraffic } from "./peer-connection.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
 
 export type { PeerTlsSettings } from "./tls.ts";
@@ -281,7 +281,6 @@ export class PeerTransport implements PeerLinks {
       tls,
       settings: this.#settings,
       acceptsAnyName,
-      flusher: new Flusher(clock),
       isResting: this.#options.isResting,
       refusals: new RefusalLog(log, clock, this.#options.isInTransit),
       newHello: () => this.#newHello(),

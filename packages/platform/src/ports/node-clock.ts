@@ -3,7 +3,7 @@ import { randomInt } from "node:crypto";
 import { uptime } from "node:os";
 import { performance } from "node:perf_hooks";
 import { clearTimeout, setImmediate, setTimeout } from "node:timers";
-import type { Clock } from "@quipu/core";
+import { type Clock, type Stage, Turn } from "@quipu/core";
 
 /** setTimeout accepts a signed 32-bit number of milliseconds (25 days); larger delays would fire at once. */
 export const timerDelayMsMax: number = 2 ** 31 - 1;
@@ -35,8 +35,8 @@ export class NodeClock implements Clock {
   /** Nodes that were started together must not tick together, or their elections would split the votes. */
   readonly #ownPhaseMs = randomInt(beatsMs[0]);
   #commonPhaseMs: number | undefined;
-  /** Callbacks for the end of the current turn. */
-  #atEnd: (() => void)[] = [];
+  /** An immediate runs in the check phase, after all readable sockets were read. */
+  readonly #turn = new Turn((run) => void setImmediate(run));
 
   constructor(timeouts: Timeouts = realTimers, isResting: () => boolean = () => false) {
     this.#isResting = isResting;
@@ -96,25 +96,7 @@ export class NodeClock implements Clock {
     };
   }
 
-  /**
-   * Runs the callback in the check phase, after all readable sockets of this turn were read. All callbacks share one
-   * immediate: Node.js runs microtasks between two immediates, so the records of each shard would get their own packets
-   * and sync.
-   */
-  endOfTurn(callback: () => void): void {
-    this.#atEnd.push(callback);
-    if (this.#atEnd.length === 1) setImmediate(this.#endTurn);
+  endOfTurn(callback: () => void, stage?: Stage): void {
+    this.#turn.request(callback, stage);
   }
-
-  readonly #endTurn = (): void => {
-    const callbacks = this.#atEnd;
-    this.#atEnd = [];
-    let done = 0;
-    try {
-      while (done < callbacks.length) callbacks[done++]?.();
-    } finally {
-      // If a callback throws, run the remaining ones in the next turn.
-      for (const callback of callbacks.slice(done)) this.endOfTurn(callback);
-    }
-  };
 }

@@ -123,15 +123,19 @@ class NodeDiskFile implements DiskFile {
     this.#onSync(this.#nowMs() - startMs);
   }
 
-  async writeAndSync(bytes: Uint8Array, position: number): Promise<number> {
+  writeAndSync(bytes: Uint8Array, position: number): number | Promise<number> {
     const startMs = this.#nowMs();
     // This write goes to the page cache and takes microseconds. If the device's queue is full, the sync waits, not the
     // write.
     const written = this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
     if (written < bytes.length) return written;
-    if (written >= bulkWriteBytesMin) return await this.sync().then(() => written);
-    if (this.#syncPolicy.inline) this.#now("sync", () => fs.fdatasyncSync(this.#open("sync")));
-    else await this.#syncInPool();
+    if (written >= bulkWriteBytesMin) return this.sync().then(() => written);
+    if (!this.#syncPolicy.inline) return this.#syncInPool().then(() => this.#committed(startMs, written));
+    this.#now("sync", () => fs.fdatasyncSync(this.#open("sync")));
+    return this.#committed(startMs, written);
+  }
+
+  #committed(startMs: number, written: number): number {
     const elapsedMs = this.#nowMs() - startMs;
     this.#syncPolicy.took(elapsedMs);
     this.#onSync(elapsedMs);

@@ -2,6 +2,7 @@
  * The time of a node in memory (docs/design/interfaces.md#embedded-node). Log time stands still until a test moves it.
  * Pauses and timeouts run on real time, and also skip what the test skips.
  */
+import type { Stage } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { Replica } from "@quipu/shard";
 import { QuipuError } from "quipudb-client";
@@ -59,9 +60,9 @@ export class TestTime extends NodeClock {
     return cancel;
   }
 
-  override endOfTurn(callback: () => void): void {
+  override endOfTurn(callback: () => void, stage?: Stage): void {
     this.#turnRequests++;
-    super.endOfTurn(callback);
+    super.endOfTurn(callback, stage);
   }
 
   /** Moves the time to `target()`, after all earlier moves. Resolves when `replica` has ended all that is due. */

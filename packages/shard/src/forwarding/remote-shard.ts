@@ -406,7 +406,7 @@ export class RemoteShard implements ShardHandler {
       this.#batcher.finish(batch, () => this.#answer(batch, results));
       this.#waiting.add(this.#commands.takeWaiting());
     }
-    this.#batcher.closeLater();
+    this.#batcher.requestClose();
   }
 
   #answer(batch: Batch, results: Results): void {

@@ -10,7 +10,6 @@ import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
-import type { GroupCommit } from "../replica/group-commit.ts";
 import type { NodeTime, VotersClocks } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ReturnedRequest } from "../replica/returned-requests.ts";
@@ -67,8 +66,6 @@ export interface ShardOptions {
   /** Called for logs and metrics when replicas are found to differ. The shard repairs its state by itself. */
   readonly onDivergence?: ((report: DivergenceReport) => void) | undefined;
   readonly replica?: Partial<ReplicaLimits>;
-  /** The group commit that all shards of the node share. */
-  readonly groupCommit?: GroupCommit;
   readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. */
   readonly writeTimes?: WriteTimes | undefined;

@@ -522,10 +522,10 @@ export class Shard {
 
   #newReplica(identity: WriterIdentity, checkpointer: Checkpointer): Replica {
     const { shard, log, clock, random, nextIdentity, voided, votersClocks, latest, writeTimes, gate } = this.#options;
-    const { groupCommit, onRecord, forwardingLimits, failpoint } = this.#options;
+    const { onRecord, forwardingLimits, failpoint } = this.#options;
     return new Replica({
       ...{ log, clock, identity, votersClocks, latest, writeTimes, gate },
-      ...{ groupCommit, onRecord, forwardingLimits, failpoint },
+      ...{ onRecord, forwardingLimits, failpoint },
       machine: this.machine,
       limits: this.#options.replica,
       hasSnapshotAt: this.#sources.hasSnapshotAt,

@@ -47,8 +47,8 @@ export class Batch {
   record: Uint8Array = new Uint8Array(0);
   /** The record's number under this incarnation; 0 while the batch is open or logs nothing. */
   number = 0;
-  /** True once an append may have put the record into the log. */
-  maybeInLog = false;
+  /** The number of appends of the record that were not refused. With 0, it is certainly not in the log. */
+  copies = 0;
   /**
    * Set if the record is too large for this log, for example in a datastore. Callers get this
    * error, unless the record was written before.
@@ -223,7 +223,7 @@ export class Batch {
     this.#forgetItems();
     this.record = new Uint8Array(0);
     this.number = 0;
-    this.maybeInLog = false;
+    this.copies = 0;
     this.tooLarge = undefined;
     this.isGivenUp = false;
     this.screening = undefined;

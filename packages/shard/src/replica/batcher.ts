@@ -4,7 +4,7 @@
  *
  * Both a replica and a remote shard use it. They differ in where the records go, and where the outcomes come from.
  */
-import { type Clock, InternalError, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, QuipuError, TurnTask } from "@quipu/core";
 import { type Command, commandsOf, type CounterMachine, featureLevelOf, isSlotChange } from "@quipu/state";
 import type { ReplicaLimits } from "../common/limits.ts";
 import { awaitsUpgrade } from "../common/log-errors.ts";
@@ -20,7 +20,6 @@ import type { Admitted, WriteGate } from "../requests/write-gate.ts";
 import type { Applier } from "./applier.ts";
 import { type Batch, localReplyItem } from "./batch.ts";
 import type { BatchQueue } from "./batch-queue.ts";
-import type { GroupCommit } from "./group-commit.ts";
 import { Proposer, type ProposerLog } from "./proposer.ts";
 import type { WriterIdentity } from "./replica-options.ts";
 import { requestsOf, type ReturnedRequest } from "./returned-requests.ts";
@@ -44,7 +43,6 @@ export interface BatcherOptions {
   readonly batches: BatchQueue;
   readonly applier: Applier;
   readonly knownLevel: Pick<KnownLevel, "knows">;
-  readonly groupCommit?: GroupCommit | undefined;
   /** Timestamps the batch and passes it to the proposer. Called only when the proposer has room. */
   readonly write: (batch: Batch) => void;
   /** True if this node has no state to read from, so that ordered reads become commands of the record. */
@@ -70,7 +68,7 @@ export class Batcher implements Admitted {
   readonly #gate: WriteGate | undefined;
   /** True if commands are refused. Caches the slower checks, which run once per batch and not per command. */
   #refusing = false;
-  #isCloseScheduled = false;
+  readonly #closing: TurnTask;
   #cancelWatch: (() => void) | undefined;
   #waiters: { readonly isDone: () => boolean; readonly resolve: () => void }[] = [];
   /** The number of active holds. No records are written while there are any. */
@@ -86,6 +84,7 @@ export class Batcher implements Admitted {
     this.#batches = options.batches;
     this.#applier = options.applier;
     this.#gate = options.gate;
+    this.#closing = new TurnTask(options.clock, "close", () => this.#closeBatches());
     const hooks = {
       refused: (batch: Batch, error: QuipuError): void => {
         const isShed = error.code === "OVERLOADED" && batch.record.length > this.#limits.shortRecordBytesMax;
@@ -95,9 +94,8 @@ export class Batcher implements Admitted {
       },
       ready: (outage?: QuipuError): void => {
         if (outage !== undefined) for (const batch of this.#batches.takeAll()) this.#refuse(batch, outage);
-        this.closeBatches();
+        this.requestClose();
       },
-      inFlight: (change: number): void => options.groupCommit?.count(change),
     };
     const { log, clock, identity, limits } = options;
     this.proposer = new Proposer(log, clock, identity, limits, hooks);
@@ -190,26 +188,17 @@ export class Batcher implements Admitted {
       this.#watchDeadlines();
     }
     if (this.#batches.pushed()) this.#checkLimits();
-    this.closeLater();
+    this.requestClose();
   }
 
   // Batches
 
-  closeLater(): void {
-    if (this.#isCloseScheduled) return;
-    this.#isCloseScheduled = true;
-    const { groupCommit } = this.#options;
-    if (groupCommit === undefined) this.#clock.endOfTurn(this.#closeNow);
-    else groupCommit.schedule(this.#closeNow);
+  /** Has the waiting batches written in this turn, as far as there is room. */
+  requestClose(): void {
+    if (!this.#batches.isEmpty) this.#closing.request();
   }
 
-  readonly #closeNow = (): void => {
-    this.#isCloseScheduled = false;
-    this.closeBatches();
-  };
-
-  /** Writes as many batches as there is room for. */
-  closeBatches(): void {
+  #closeBatches(): void {
     for (;;) {
       const batch = this.#batches.next();
       if (batch === undefined) return;
@@ -223,7 +212,7 @@ export class Batcher implements Admitted {
       if (!batch.logs && this.proposer.inFlight > 0) return;
       const { screening, logs } = batch;
       if (screening?.isDone === false) {
-        screening.onDone = () => this.closeLater();
+        screening.onDone = () => this.requestClose();
         // Otherwise new requests could keep it waiting for ever.
         if (batch === this.#batches.open) this.#batches.closeOpen();
         return;
@@ -364,7 +353,7 @@ export class Batcher implements Admitted {
 
   /** Resolves once everything submitted so far is answered. The servers must have stopped submitting. */
   async drain(): Promise<void> {
-    this.closeBatches();
+    this.requestClose();
     await this.until(() => this.#isDrained);
   }
 
@@ -373,7 +362,7 @@ export class Batcher implements Admitted {
    * transactions: later ones on their keys wait behind them.
    */
   async flush(): Promise<void> {
-    this.closeBatches();
+    this.requestClose();
     await this.until(() => this.isIdle);
   }
 
@@ -388,7 +377,7 @@ export class Batcher implements Admitted {
   resume(): void {
     this.#holds -= 1;
     // Otherwise the batches follow when the record in flight ends.
-    if (this.proposer.inFlight === 0) this.closeLater();
+    if (this.proposer.inFlight === 0) this.requestClose();
   }
 
   /** Removes and returns the held batches, in order, for another batcher to answer. */
@@ -403,7 +392,7 @@ export class Batcher implements Admitted {
     for (const batch of batches) this.#batches.adopt(batch);
     this.#checkLimits();
     this.#watchDeadlines();
-    this.closeLater();
+    this.requestClose();
   }
 
   /**

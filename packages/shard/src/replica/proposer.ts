@@ -2,8 +2,8 @@
  * Numbers this node's records, keeps a bounded number of appends in flight, and repeats those that the log may have
  * lost: go-back-N over record ids.
  *
- * A record is resolved when it comes back in log order and is applied, not when its append resolves. The state machine
- * accepts only the next number of an incarnation, so repeating a record is always safe, and skipping one never is.
+ * A record is resolved when it comes back in log order and is applied. Of its append, only a failure matters. The state
+ * machine accepts only the next number of an incarnation, so repeating a record is always safe, and skipping one never is.
  */
 import { type Clock, invariant, InvariantViolation, QuipuError } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
@@ -28,8 +28,6 @@ export interface ProposerHooks {
    * commands would wait in vain.
    */
   ready(outage?: QuipuError): void;
-  /** Called when the number of unresolved records changes by `change`, which may be negative. */
-  inFlight(change: number): void;
 }
 
 /**
@@ -50,12 +48,7 @@ export class Proposer {
   /** Unresolved records in the order of their numbers, which are consecutive. */
   readonly #unresolved: Batch[] = [];
   #nextNumber = 1;
-  /** Appends whose promise has not settled. */
-  #appending = 0;
-  /**
-   * Set by a failed append. Nothing new is appended until all appends have settled and the unresolved records were
-   * repeated.
-   */
+  /** Set by a failed append. Nothing new is appended until the unresolved records are refused or repeated. */
   #failure: QuipuError | undefined;
   #retryTimer: (() => void) | undefined;
   /** Repetitions since a record was last resolved. */
@@ -163,7 +156,6 @@ export class Proposer {
     batch.record = batch.builder.finish(id, stampMs, level, clock.clockMs(), clock.isClockHeard);
     batch.submittedMs = this.#clock.monotonicMs();
     this.#unresolved.push(batch);
-    this.#hooks.inFlight(1);
     this.#append(batch);
   }
 
@@ -174,7 +166,6 @@ export class Proposer {
       batch !== undefined && batch.number === number,
       `applied own record ${number}, expected ${batch?.number ?? "none"}`,
     );
-    this.#hooks.inFlight(-1);
     this.#repetitions = 0;
     batch.committedMs = this.#clock.monotonicMs();
     this.#recordMs += (batch.committedMs - batch.submittedMs - this.#recordMs) / 8;
@@ -199,12 +190,10 @@ export class Proposer {
    * the number of the first one.
    */
   returnAll(): readonly Batch[] {
-    this.#retryTimer?.();
-    this.#retryTimer = undefined;
-    this.#failure = undefined;
+    this.#endFailure();
     this.#repetitions = 0;
     this.#nextNumber = this.#unresolved[0]?.number ?? this.#nextNumber;
-    return this.#takeAll();
+    return this.#unresolved.splice(0);
   }
 
   /**
@@ -215,62 +204,61 @@ export class Proposer {
     this.#closed = true;
     this.#retryTimer?.();
     this.#gathering?.();
-    return this.#takeAll();
-  }
-
-  #takeAll(): readonly Batch[] {
-    this.#hooks.inFlight(-this.#unresolved.length);
     return this.#unresolved.splice(0);
   }
 
   #append(batch: Batch): void {
-    const { number } = batch;
-    this.#appending += 1;
-    this.#log.append([batch.record]).then(
-      () => this.#settled(batch, number, undefined),
-      (error: unknown) => this.#settled(batch, number, asQuipuError(error)),
-    );
+    const { record } = batch;
+    batch.copies += 1;
+    this.#log.append([record]).catch((error: unknown) => {
+      // Otherwise the record was applied or returned in the meantime, and the batch may be in use for another.
+      if (batch.record === record && this.#unresolved.includes(batch)) this.#failed(batch, asQuipuError(error));
+    });
   }
 
-  #settled(batch: Batch, number: number, error: QuipuError | undefined): void {
-    this.#appending -= 1;
-    if (this.#closed) return;
-    // The log delivers a record before its append resolves, so normally the record is applied by now, and the batch may
-    // already be reused for another record. If an engine delivers late, the record stays unresolved until it is read.
-    if (batch.number === number && error?.outcome !== "definite") batch.maybeInLog = true;
-    if (batch.number === number && error?.code === "VALUE_TOO_LARGE") batch.tooLarge = error;
-    if (error !== undefined) this.#failure ??= error;
-    if (this.#failure !== undefined && this.#appending === 0) this.#recover(this.#failure);
-  }
-
-  /** Refuses or repeats the unresolved records. Called when all appends have settled and at least one has failed. */
-  #recover(failure: QuipuError): void {
-    // Refuse either all records or none. If one may be in the log, it and every number before it must be filled. And a
-    // refusal of a later one would overtake its replies, which callers must get in the order of submission.
-    if (this.#unresolved.every((batch) => !batch.maybeInLog)) {
-      const refused = this.#takeAll();
-      this.#nextNumber = refused[0]?.number ?? this.#nextNumber;
-      this.#failure = undefined;
-      for (const batch of refused) this.#hooks.refused(batch, failure);
-      this.#hooks.ready(failure.code === "NOQUORUM" ? failure : undefined);
-      return;
-    }
-    // A record that is too large would be refused for ever, and block all later ones, so repeat it without its
-    // commands. If the original is in the log, this one is a duplicate.
-    for (const batch of this.#unresolved)
-      if (batch.tooLarge !== undefined) batch.record = withoutCommands(batch.record);
+  #failed(batch: Batch, error: QuipuError): void {
+    if (error.outcome === "definite") batch.copies -= 1;
+    invariant(batch.copies >= 0, `record ${batch.number} was refused more often than it was appended`);
+    if (error.code === "VALUE_TOO_LARGE") batch.tooLarge = error;
+    this.#failure ??= error;
+    if (this.#refuseIfAbsent(this.#failure) || this.#retryTimer !== undefined) return;
     const { retryDelayMs, retryDelayMsMax } = this.#limits;
     const delayMs = Math.min(retryDelayMs * 2 ** Math.min(this.#repetitions, 16), retryDelayMsMax);
     this.#repetitions += 1;
-    this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat());
+    this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat(error));
+  }
+
+  /**
+   * Refuses either all records or none. If one may be in the log, it and every number before it must be filled. And a
+   * refusal of a later one would overtake its replies, which callers must get in the order of submission.
+   */
+  #refuseIfAbsent(failure: QuipuError): boolean {
+    if (this.#unresolved.length === 0 || this.#unresolved.some(({ copies }) => copies > 0)) return false;
+    const refused = this.#unresolved.splice(0);
+    this.#nextNumber -= refused.length;
+    this.#endFailure();
+    for (const batch of refused) this.#hooks.refused(batch, failure);
+    this.#hooks.ready(failure.code === "NOQUORUM" ? failure : undefined);
+    return true;
   }
 
   /** Go-back-N: appends every unresolved record again, in order, under the same numbers. */
-  #repeat(): void {
+  #repeat(failure: QuipuError): void {
+    if (this.#refuseIfAbsent(failure)) return;
+    this.#endFailure();
+    for (const batch of this.#unresolved) {
+      // A record that is too large would be refused for ever, and block all later ones, so repeat it without its
+      // commands. If the original is in the log, this one is a duplicate.
+      if (batch.tooLarge !== undefined) batch.record = withoutCommands(batch.record);
+      this.#append(batch);
+    }
+    this.#hooks.ready();
+  }
+
+  #endFailure(): void {
+    this.#retryTimer?.();
     this.#retryTimer = undefined;
     this.#failure = undefined;
-    for (const batch of this.#unresolved) this.#append(batch);
-    this.#hooks.ready();
   }
 }
 

@@ -7,7 +7,6 @@ import type { ReplicaLimits } from "../common/limits.ts";
 import type { WriteGate } from "../requests/write-gate.ts";
 import type { WriteTimes } from "../requests/write-times.ts";
 import type { ForwardingLimits } from "./forwarding-limits.ts";
-import type { GroupCommit } from "./group-commit.ts";
 import type { ClockDoubt, NodeTime, TimeSource, VotersClocks } from "./log-clock.ts";
 import type { SplitApplied, ReturnedRequest } from "./returned-requests.ts";
 import { type ShardMerge } from "@quipu/routing";
@@ -42,11 +41,6 @@ export interface ReplicaOptions {
   readonly forwardingLimits?: Partial<ForwardingLimits> | undefined;
   /** The seed for the hash tables of open batches, unknown to clients. Affects only speed. */
   readonly seed?: number;
-  /**
-   * Decides when records are appended, for all shards of the node. If absent, they are appended at the end of each
-   * turn.
-   */
-  readonly groupCommit?: GroupCommit | undefined;
   /** The node's write gate. If absent, writes are always admitted. */
   readonly gate?: WriteGate | undefined;
   /** The write latency metrics that all shards of the node share. If absent, writes are not timed. */

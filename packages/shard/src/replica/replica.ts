@@ -2,12 +2,12 @@
  * The replica: collects commands in batches, appends them as records, receives every record in log order, applies it,
  * and answers its own callers.
  *
- * The code is synchronous between two callbacks: a call adds to the open batch; the end of the turn, or a finished
- * record, closes it; a delivery applies and answers. There is no await between a check and its use.
+ * The code is synchronous between two callbacks: a call adds to the open batch; the end of the turn closes it;
+ * a delivery applies and answers. There is no await between a check and its use.
  */
 import { type Clock, invariant, type Lsn, lsn, QuipuError, sleep, withTimeout } from "@quipu/core";
-import type { LogDelivery, LogGap, Subscription, VirtualLog } from "@quipu/log";
-import type { ShardMerge, SlotSet } from "@quipu/routing";
+import type { LogDelivery, LogGap, VirtualLog } from "@quipu/log";
+import type { ShardMerge } from "@quipu/routing";
 import {
   ApplyFailure,
   type CounterMachine,
@@ -36,11 +36,24 @@ import { Batcher, KnownLevel } from "./batcher.ts";
 import { defaultForwardingLimits } from "./forwarding-limits.ts";
 import { HeldReads } from "./held-reads.ts";
 import { LogClock, type StampClock, type VotersClocks } from "./log-clock.ts";
+import { LogFeed } from "./log-feed.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
 import type { ReplicaOptions, ReplicaStatistics } from "./replica-options.ts";
-import { entriesPerTurn, refuseAll, splitState } from "./returned-requests.ts";
+import { refuseAll, splitState } from "./returned-requests.ts";
+import { SplitPreparer } from "./split-preparer.ts";
 import { refusedTickDelayMs, Ticker } from "./ticker.ts";
+
+/**
+ *     new ──► starting ──► serving ◄──► frozen          any state ──► stopped
+ *
+ * A starting replica replays its log, and then writes the record that announces its incarnation. An error meanwhile
+ * rejects the start, and is not fatal. A replica is frozen once a merge has ended its shard, and has returned all requests.
+ */
+type State =
+  | { readonly type: "new" | "serving" | "frozen" }
+  | { readonly type: "starting"; readonly fail: (error: unknown) => void }
+  | { readonly type: "stopped"; readonly reason: QuipuError };
 
 export class Replica implements ReplicaHandler {
   readonly machine: CounterMachine;
@@ -77,31 +90,17 @@ export class Replica implements ReplicaHandler {
   readonly #applier: Applier;
   readonly #reads: ReadQueue;
   readonly #batcher: Batcher;
-  #subscription: Subscription | undefined;
+  readonly #feed: LogFeed;
   readonly #batches: BatchQueue;
   /** First position that has not been delivered to us: everything below is applied. */
   #nextPosition: number;
-  #deliveredUpTo = 0;
   #deliveringLsn: Lsn = lsn(0);
   readonly #ticker: Ticker;
-  /** False while the log is replayed: the first record must be the one that announces this incarnation. */
-  #isStarted = false;
+  #state: State = { type: "new" };
   readonly #onSplit: ReplicaOptions["onSplit"];
   readonly #onMerge: ReplicaOptions["onMerge"];
-  /** True once a merge has ended the shard, and all requests are returned. */
-  #isFrozen: boolean;
-  /** True while the state is being split. Nothing is applied meanwhile. */
-  #isSplitting = false;
-  /** True while applying is paused until a later turn, after many steps, before damage, or while the node is out. */
-  #isPausing = false;
-  /** While the next record waits for the disk or for its turn: the deliveries that follow, from that record on. */
-  #waiting: LogDelivery[] | undefined;
-  /** Undefined unless the next record waits for the disk. */
-  #readingSinceMs: number | undefined;
-  #stoppedBecause: QuipuError | undefined;
   #recordsApplied = 0;
   #recordBytesApplied = 0;
-  #startFailed: ((error: unknown) => void) | undefined;
 
   constructor(options: ReplicaOptions) {
     this.machine = options.machine;
@@ -126,9 +125,9 @@ export class Replica implements ReplicaHandler {
         : options.markVoided;
     this.#onSplit = options.onSplit;
     this.#onMerge = options.onMerge;
-    this.#isFrozen = options.machine.isFrozen;
-    this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.#stoppedBecause !== undefined);
-    [this.#onGap, this.#hasSnapshotAt] = [options.onGap, options.hasSnapshotAt];
+    this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.isStopped);
+    this.#onGap = options.onGap;
+    this.#hasSnapshotAt = options.hasSnapshotAt;
     this.#onApplied = options.onApplied;
     this.#onRecord = options.onRecord;
     this.#knownLevel = new KnownLevel(options.machine, options.featureLevel);
@@ -136,7 +135,7 @@ export class Replica implements ReplicaHandler {
     this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
     this.#serveReads();
-    const { log, clock, identity, groupCommit } = options;
+    const { log, clock, identity } = options;
     const forwardingLimits = { ...defaultForwardingLimits, ...options.forwardingLimits };
     this.remembered = new RememberedRecords(options.machine, forwardingLimits);
     const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
@@ -150,7 +149,6 @@ export class Replica implements ReplicaHandler {
       batches: this.#batches,
       applier: this.#applier,
       knownLevel: this.#knownLevel,
-      groupCommit,
       gate: options.gate,
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
@@ -166,6 +164,17 @@ export class Replica implements ReplicaHandler {
     this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
     this.#nextPosition = appliedLsn + 1;
     this.#ticker = this.#newTicker();
+    const take = (delivery: LogDelivery): void => this.#take(delivery);
+    this.#feed = new LogFeed({ log, clock, nextPosition: () => this.nextPosition, take });
+  }
+
+  get #isStarted(): boolean {
+    return this.#state.type === "serving" || this.#state.type === "frozen";
+  }
+
+  /** The state of a replica that has started. */
+  #startedState(): State {
+    return { type: this.machine.isFrozen ? "frozen" : "serving" };
   }
 
   #newTicker(): Ticker {
@@ -212,8 +221,9 @@ export class Replica implements ReplicaHandler {
    */
   start(): Promise<void> {
     return new Promise<void>((resolve, reject) => {
-      // An error during the start rejects the promise and is not fatal.
-      this.#startFailed = reject;
+      this.#throwIfStopped();
+      invariant(this.#state.type === "new", `a replica that is ${this.#state.type} is started`);
+      this.#state = { type: "starting", fail: reject };
       this.#start().then(resolve, reject);
     });
   }
@@ -222,7 +232,7 @@ export class Replica implements ReplicaHandler {
     const tail = await firstTail(this.#log, this.#clock, () => this.#throwIfStopped());
     if (tail < this.#nextPosition) throw logTooShort(tail, this.machine.appliedLsn);
     await new Promise<void>((resolve) => {
-      this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+      this.#feed.read();
       this.#reads.whenApplied(tail, resolve);
     });
     this.#throwIfStopped();
@@ -239,19 +249,20 @@ export class Replica implements ReplicaHandler {
     this.#batcher.resume();
     await this.#batcher.whenDrained();
     this.#throwIfStopped();
-    this.#startFailed = undefined;
-    this.#isStarted = true;
+    this.#state = this.#startedState();
     this.#ticker.start();
   }
 
   #throwIfStopped(): void {
-    if (this.#stoppedBecause !== undefined) throw this.#stoppedBecause;
+    if (this.#state.type === "stopped") throw this.#state.reason;
   }
 
   // ReplicaHandler
 
   submit(caller: Caller, tag: number, request: HandlerRequest<Lsn>): void {
-    if (this.#isFrozen) return refuseAll([{ caller, tag, request }]);
+    // While a merge is applied, the machine is frozen before the earlier requests are returned.
+    const isFrozen = this.#state.type !== "serving" && this.machine.isFrozen;
+    if (isFrozen) return refuseAll([{ caller, tag, request }]);
     switch (request.type) {
       case "read":
         if (this.#gate?.stopsRead(caller, tag, request) !== true) this.#reads.add(caller, tag, request);
@@ -270,7 +281,7 @@ export class Replica implements ReplicaHandler {
   }
 
   readableNow(): CounterMachine | undefined {
-    if (this.#isOver || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
+    if (this.#feed.isDropping || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
     if (this.#gate?.replaced !== undefined || this.#gate?.aside !== undefined) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
@@ -302,7 +313,7 @@ export class Replica implements ReplicaHandler {
 
   /** Advances log time now, even if no client writes. */
   moveTime(): void {
-    if (this.#isStarted && this.#stoppedBecause === undefined) this.#tick();
+    if (this.#isStarted) this.#tick();
   }
 
   // Life cycle and statistics
@@ -314,7 +325,7 @@ export class Replica implements ReplicaHandler {
 
   /** The last position that the log has delivered. The applied position may be lower, for example during a split. */
   get deliveredUpTo(): number {
-    return this.#deliveredUpTo;
+    return this.#feed.deliveredUpTo;
   }
 
   get statistics(): ReplicaStatistics {
@@ -335,7 +346,7 @@ export class Replica implements ReplicaHandler {
   }
 
   get isStopped(): boolean {
-    return this.#stoppedBecause !== undefined;
+    return this.#state.type === "stopped";
   }
 
   /** False if the replica has stopped, or waits before a damaged record. */
@@ -350,7 +361,7 @@ export class Replica implements ReplicaHandler {
 
   /** The time for which the next record has been waiting for blocks from the disk, or 0 if it does not. */
   get readingMs(): number {
-    return this.#readingSinceMs === undefined ? 0 : this.#clock.monotonicMs() - this.#readingSinceMs;
+    return this.#feed.readingMs;
   }
 
   /** See {@link Batcher.flush}. */
@@ -374,19 +385,7 @@ export class Replica implements ReplicaHandler {
 
   // The log
 
-  /** True if deliveries are ignored: the replica has stopped, or will read them again after a split or a pause. */
-  get #isOver(): boolean {
-    return this.#stoppedBecause !== undefined || this.#isSplitting || this.#isPausing;
-  }
-
-  #delivered(delivery: LogDelivery): void {
-    if (delivery.type === "records") this.#deliveredUpTo = delivery.first + delivery.records.length - 1;
-    this.#take(delivery);
-  }
-
   #take(delivery: LogDelivery): void {
-    if (this.#isOver) return;
-    if (this.#waiting !== undefined) return this.#keep(this.#waiting, delivery);
     if (this.#gate?.isOut === true) return this.#pause(outPollMs);
     try {
       if (delivery.type === "gap") return this.#takeGap(delivery);
@@ -405,13 +404,13 @@ export class Replica implements ReplicaHandler {
         const at = lsn(position++);
         const next = at - delivery.first;
         if (next > 0 && turnEndMs !== undefined && this.#clock.monotonicMs() > turnEndMs) {
-          this.#waitForTurn(at, delivery.records.slice(next));
+          this.#feed.waitForTurn({ type: "records", first: at, records: delivery.records.slice(next) });
           break;
         }
         if (this.#waitsForDisk(at, delivery.records, next)) break;
         this.#apply(at, this.#markVoided?.(at, record) ?? record);
         // The callback may have found the state wrong and stopped the replica.
-        if (this.#isOver) return;
+        if (this.#feed.isDropping) return;
         if (this.machine.spentSteps < pauseAtSteps) continue;
         this.#pause();
         break;
@@ -419,8 +418,7 @@ export class Replica implements ReplicaHandler {
       if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(this.machine.logTimeMs);
       this.#logClock.publish(this.machine.logTimeMs, this.#isStarted);
       this.#reads.advance(this.#nextPosition);
-      if (this.#sharing.isShared) this.#batcher.closeLater(); // Later, so that all submissions of this turn leave together.
-      else this.#batcher.closeBatches();
+      this.#batcher.requestClose();
       this.#ticker.schedule();
     } catch (error) {
       this.#failed(error);
@@ -429,12 +427,12 @@ export class Replica implements ReplicaHandler {
 
   #takeGap({ trimmedUpTo, damage }: LogGap): void {
     // A snapshot must not go back behind what the log has delivered.
-    const upTo = Math.max(trimmedUpTo, this.#deliveredUpTo);
+    const upTo = Math.max(trimmedUpTo, this.#feed.deliveredUpTo);
     if (damage !== undefined && this.#hasSnapshotAt?.(upTo) === false) {
       this.logDamage = { upTo, text: damage };
       return this.#pause(damagePollMs);
     }
-    const isStarting = this.#startFailed !== undefined;
+    const isStarting = this.#state.type === "starting";
     if (this.#onGap === undefined) throw gapWithoutPeers(trimmedUpTo, this.machine.appliedLsn, isStarting);
     this.#stop(new QuipuError("OVERLOADED", "this node is missing part of the log and is fetching the state instead"));
     this.#onGap(trimmedUpTo);
@@ -460,19 +458,17 @@ export class Replica implements ReplicaHandler {
       this.#onMismatch(this.machine.failure as ApplyFailure);
       return this.#stop(error);
     }
-    const startFailed = this.#startFailed;
-    startFailed?.(error);
-    this.#startFailed = undefined;
+    const state = this.#state;
+    if (state.type === "starting") state.fail(error);
     this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped because of an internal error", { cause: error }));
-    if (startFailed === undefined) this.#onFatal(error);
+    if (state.type !== "starting") this.#onFatal(error);
   }
 
   /** Pauses this shard, and returns true, if `records[next]` needs blocks that are not read yet. */
   #waitsForDisk(position: Lsn, records: readonly Uint8Array[], next: number): boolean {
     const reading = this.machine.readAhead(records, next);
     if (reading === undefined) return false;
-    this.#readingSinceMs = this.#clock.monotonicMs();
-    this.#takeAfter(reading, position, records.slice(next));
+    this.#feed.waitForDisk(reading, { type: "records", first: position, records: records.slice(next) });
     return true;
   }
 
@@ -480,49 +476,19 @@ export class Replica implements ReplicaHandler {
     return Math.max(1, loadingTurnMs / (this.#gate?.replicas.size || 1));
   }
 
-  /** Applies these records in a later turn. Until then it reads no more, so that the log does not pile up in memory. */
-  #waitForTurn(first: Lsn, records: readonly Uint8Array[]): void {
-    this.#subscription?.close();
-    this.#subscription = undefined;
-    this.#takeAfter(sleep(this.#clock, 1), first, records);
-  }
-
-  #takeAfter(wait: Promise<unknown>, first: Lsn, records: readonly Uint8Array[]): void {
-    const waiting: LogDelivery[] = [{ type: "records", first, records }];
-    this.#waiting = waiting;
-    void wait.then(() => {
-      this.#waiting = undefined;
-      this.#readingSinceMs = undefined;
-      for (const delivery of waiting) this.#take(delivery);
-      if (this.#subscription === undefined && this.#waiting === undefined && !this.#isOver) this.#readAgain();
-    });
-  }
-
-  /** Keeps a delivery until the disk has answered. If that takes long, the log has to deliver the later ones again. */
-  #keep(waiting: LogDelivery[], delivery: LogDelivery): void {
-    if (waiting.push(delivery) < waitingDeliveriesMax) return;
-    this.#subscription?.close();
-    this.#subscription = undefined;
-  }
-
   /** Pauses until the next turn, or leaves the log alone for `pollMs`. */
   #pause(pollMs?: number): void {
-    this.#isPausing = true;
-    if (pollMs !== undefined) this.#subscription?.close();
-    this.#clock.setTimer(pollMs ?? 1, () => {
-      this.#isPausing = false;
-      if (this.#isOver) return;
-      if (this.#gate?.isOut === true) this.#pause(outPollMs);
-      else this.#readAgain();
-    });
+    this.#feed.pause();
+    if (pollMs !== undefined) this.#feed.unsubscribe();
+    this.#resumeAfter(pollMs ?? 1);
   }
 
-  /** Subscribes to the log again, because deliveries were ignored in the meantime. */
-  #readAgain(): void {
-    this.#subscription?.close();
-    // If those are trimmed by now, a snapshot need not reach their end. An idle shard in a datastore has none that does.
-    this.#deliveredUpTo = this.#nextPosition - 1;
-    this.#subscription = this.#log.read(lsn(this.#nextPosition), (delivery) => this.#delivered(delivery));
+  #resumeAfter(delayMs: number): void {
+    this.#clock.setTimer(delayMs, () => {
+      if (this.isStopped || this.#gate?.isOut !== true) return this.#feed.resume();
+      this.#feed.unsubscribe();
+      this.#resumeAfter(outPollMs);
+    });
   }
 
   #apply(position: Lsn, record: Uint8Array): void {
@@ -569,34 +535,31 @@ export class Replica implements ReplicaHandler {
   /** Returns the requests of the old epoch, after a record that has frozen the shard or given it more slots. */
   #merged(merge: ShardMerge): void {
     const returned = [...this.#batcher.returnAll(this.machine.epoch), ...this.#reads.returnAll()];
-    this.#isFrozen = this.machine.isFrozen;
+    if (this.#isStarted) this.#state = this.#startedState();
     if (this.#onMerge !== undefined) this.#onMerge(merge, returned);
     else refuseAll(returned);
   }
 
   /** Carries out the split that the last record has ordered. */
   #divide(): void {
-    this.#isSplitting = true;
+    this.#feed.pause();
     void this.#batcher.hold();
     this.#reads.hold();
     const { machine } = this;
     const { split } = machine.stateSplit as NonNullable<CounterMachine["stateSplit"]>;
     const returned = [...this.#batcher.returnAll(split.epoch), ...this.#reads.returnAll()];
-    const child = splitState(machine, this.#clock, () => this.#stoppedBecause !== undefined).catch(
-      (error: unknown): undefined => {
-        this.#failed(machine.failed("the split of the shard", error));
-      },
-    );
+    const child = splitState(machine, this.#clock, () => this.isStopped).catch((error: unknown): undefined => {
+      this.#failed(machine.failed("the split of the shard", error));
+    });
     if (this.#onSplit !== undefined) this.#onSplit({ split, returned, child });
     else refuseAll(returned);
     void child.then(() => this.#divided());
   }
 
   #divided(): void {
-    if (this.#stoppedBecause !== undefined) return;
-    this.#isSplitting = false;
+    if (this.isStopped) return;
     this.#batcher.resume();
-    this.#readAgain();
+    this.#feed.resume();
     this.#reads.resume(this.#nextPosition);
     this.#ticker.schedule();
   }
@@ -608,7 +571,8 @@ export class Replica implements ReplicaHandler {
   }
 
   #submit(batch: Batch, stampMs: number): void {
-    const [{ level }, hash] = [this.#knownLevel, this.#hashToLog()];
+    const { level } = this.#knownLevel;
+    const hash = this.#hashToLog();
     this.#batcher.proposer.submit(
       batch,
       stampMs,
@@ -634,19 +598,18 @@ export class Replica implements ReplicaHandler {
   }
 
   #stop(error: QuipuError): void {
-    if (this.#stoppedBecause !== undefined) return;
-    this.#stoppedBecause = error;
+    const state = this.#state;
+    if (state.type === "stopped") return;
+    this.#state = { type: "stopped", reason: error };
     this.#gate?.replicas.delete(this);
     this.#ticker.stop();
-    this.#subscription?.close();
+    this.#feed.close();
     this.#batcher.stop(error);
     this.#reads.close(error);
-    this.#startFailed?.(error);
+    if (state.type === "starting") state.fail(error);
   }
 }
 
-/** Enough for the records that arrive during a usual read. A delivery may have some megabytes. */
-const waitingDeliveriesMax = 8;
 /**
  * The time in each turn that the loading replicas of a node take together. A node that is short of CPU still answers its
  * peers then, and is not taken for dead.
@@ -705,49 +668,4 @@ export async function drainInTime(
   isAlone: boolean | undefined,
 ): Promise<void> {
   await withTimeout(clock, isAlone === true ? drainAloneMsMax : drainMsMax, replica.drain());
-}
-
-/** The pause between two slices of the copy, in which clients are served. */
-const pauseMs = 2;
-
-/**
- * Copies the entries that a requested split will move while the replica serves (docs/design/sharding.md#splits), so
- * that the split is a short pause.
- */
-class SplitPreparer {
-  readonly #machine: CounterMachine;
-  readonly #clock: Pick<Clock, "setTimer">;
-  readonly #isStopped: () => boolean;
-  /** The copy in progress, for the split that follows `epoch`. */
-  #copy: { readonly leaving: SlotSet; readonly epoch: number; isWorking: boolean; isReady: boolean } | undefined;
-
-  constructor(machine: CounterMachine, clock: Pick<Clock, "setTimer">, isStopped: () => boolean) {
-    this.#machine = machine;
-    this.#clock = clock;
-    this.#isStopped = isStopped;
-  }
-
-  /**
-   * Starts to copy the slots of the shard's next split, or copies what has changed since. Call it repeatedly until the
-   * split, and with undefined while there is none. Returns true if little is left to copy.
-   */
-  prepare(leaving: SlotSet | undefined): boolean {
-    const { epoch } = this.#machine;
-    if (this.#copy !== undefined && (this.#copy.epoch !== epoch || leaving?.equals(this.#copy.leaving) !== true)) {
-      if (this.#machine.isSplitting) return false;
-      this.#machine.abandonSplit();
-      this.#copy = undefined;
-    }
-    if (leaving === undefined) return false;
-    const copy = (this.#copy ??= { leaving, epoch, isWorking: false, isReady: false });
-    const work = (): void => {
-      const isOver =
-        this.#copy !== copy || this.#isStopped() || this.#machine.isSplitting || this.#machine.epoch !== epoch;
-      copy.isWorking = !isOver && this.#machine.prepareSplit(leaving, entriesPerTurn);
-      if (copy.isWorking) this.#clock.setTimer(pauseMs, work);
-      else copy.isReady = !isOver;
-    };
-    if (!copy.isWorking) work();
-    return copy.isReady;
-  }
 }

@@ -21,7 +21,7 @@ export interface ReplyQueueOwner {
    * Called when replies were delivered and more requests are in progress. Flushes at the end of this turn, because
    * other shards may answer until then.
    */
-  flushLater(replyQueue: ReplyQueue): void;
+  flushInTurn(replyQueue: ReplyQueue): void;
   /** See {@link Router.sendAgain}. */
   sendAgain(returned: readonly ReturnedRequest[], slots: SlotSet): void;
 }
@@ -281,7 +281,7 @@ export class ReplyQueue implements Caller {
   flush(): void {
     if (!this.#owesFlush) return;
     if (this.#head === this.#next) this.flushNow();
-    else this.#owner.flushLater(this);
+    else this.#owner.flushInTurn(this);
   }
 
   flushNow(): void {

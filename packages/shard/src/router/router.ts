@@ -10,7 +10,7 @@
  * A caller gets its replies in the order of its requests (`reply-queue.ts`), and its commands on one key run in that
  * order ({@link commutes}, `cross-shard-order.ts`).
  */
-import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError } from "@quipu/core";
+import { type Clock, InternalError, invariant, type Lsn, lsn, QuipuError, TurnTask } from "@quipu/core";
 import { keySlot, type ShardMap, SlotSet } from "@quipu/routing";
 import {
   type Command,
@@ -105,12 +105,12 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   readonly #options: RouterOptions;
   readonly #shards: ShardSet;
   readonly #transactions: TransactionRunner;
-  readonly #clock: Pick<Clock, "endOfTurn">;
+  readonly #replying: TurnTask;
   readonly #parked = new ParkedCommands();
   /** The last shared pipeline of each caller. */
   readonly #pipelines = new WeakMap<ReplyQueue, SharedPipeline>();
   deliveringSlot: number = slotNone;
-  #unflushed: ReplyQueue[] = [];
+  readonly #unflushed: ReplyQueue[] = [];
   /** The request handlers of the shards in `#map`. */
   #handlers: Readonly<Record<number, ShardHandler>> = {};
   #map: ShardMap | undefined;
@@ -120,7 +120,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     this.#options = options;
     this.#shards = shards;
     this.#transactions = transactions;
-    this.#clock = clock;
+    this.#replying = new TurnTask(clock, "reply", () => {
+      for (const replyQueue of this.#unflushed.splice(0)) replyQueue.flushNow();
+    });
   }
 
   /**
@@ -432,13 +434,9 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     return this.#shards.map;
   }
 
-  flushLater(replyQueue: ReplyQueue): void {
-    if (this.#unflushed.push(replyQueue) > 1) return;
-    this.#clock.endOfTurn(() => {
-      const replyQueues = this.#unflushed;
-      this.#unflushed = [];
-      for (const each of replyQueues) each.flushNow();
-    });
+  flushInTurn(replyQueue: ReplyQueue): void {
+    this.#unflushed.push(replyQueue);
+    this.#replying.request();
   }
 
   /**

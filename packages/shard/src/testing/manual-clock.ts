@@ -1,12 +1,13 @@
 /** A clock that advances only when the test says so, and ends turns on request. */
-import type { Clock } from "@quipu/core";
+import { type Clock, type Stage, Turn } from "@quipu/core";
 
 export class ManualClock implements Clock {
   nowMs = 1_000;
   wallOffsetMs = 1_700_000_000_000;
   /** Sorted by time, and by the order in which they were set. */
   readonly #timers: { atMs: number; callback: () => void }[] = [];
-  #turns: (() => void)[] = [];
+  readonly #turn = new Turn((run) => this.atEndOfInput(run));
+  #runTurn: (() => void) | undefined;
 
   monotonicMs(): number {
     return this.nowMs;
@@ -25,8 +26,12 @@ export class ManualClock implements Clock {
     };
   }
 
-  endOfTurn(callback: () => void): void {
-    this.#turns.push(callback);
+  endOfTurn(callback: () => void, stage?: Stage): void {
+    this.#turn.request(callback, stage);
+  }
+
+  protected atEndOfInput(run: () => void): void {
+    this.#runTurn = run;
   }
 
   /** Advances the time and runs the timers that are due, in order. */
@@ -47,10 +52,10 @@ export class ManualClock implements Clock {
   /** Ends turns and runs promises until no work is left (except timers). */
   async settle(): Promise<void> {
     for (let quiet = 0; quiet < 5;) {
-      const turns = this.#turns;
-      this.#turns = [];
-      for (const turn of turns) turn();
-      quiet = turns.length === 0 ? quiet + 1 : 0;
+      const runTurn = this.#runTurn;
+      this.#runTurn = undefined;
+      runTurn?.();
+      quiet = runTurn === undefined ? quiet + 1 : 0;
       for (let step = 0; step < 20; step++) await Promise.resolve();
     }
   }

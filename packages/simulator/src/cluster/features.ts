@@ -113,6 +113,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   "machine replaced": (swarm) => swarm.wipes > 0 && swarm.nodes >= 3 && !swarm.isInDatastore && isCalm(swarm),
   // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,
+  "sync blocked": ({ isInDatastore }) => !isInDatastore,
   "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
   "retained files compacted": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),

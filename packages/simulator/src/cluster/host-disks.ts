@@ -14,6 +14,7 @@ export interface HostDisksOptions {
   readonly keeps: CrashKeeps;
   /** Delivers the result of an operation to the calling process, after a delay. */
   readonly complete: (action: () => void) => void;
+  readonly blocks?: () => boolean;
   readonly onSync: (path: string) => (() => void) | undefined;
 }
 
@@ -124,7 +125,7 @@ export class HostDisks implements DiskImage {
   }
 
   #newDisk(): SimulatedDisk {
-    const { split, complete, onSync } = this.#options;
-    return new SimulatedDisk({ random: split(), complete, onSync });
+    const { split, complete, blocks, onSync } = this.#options;
+    return new SimulatedDisk({ random: split(), complete, blocks, onSync });
   }
 }

@@ -81,6 +81,7 @@ export class ClusterHost {
   /** Damages and repairs the disk of a single node. Undefined if the cluster has more nodes. */
   readonly #loneDisk: LoneDisk | undefined;
   #isStartFaulty = true;
+  readonly #hasFastDisk: boolean;
   #diskDelayUs = 0;
   /** Completes the operations that wait for a hung disk. */
   readonly #hung: (() => void)[] = [];
@@ -122,6 +123,7 @@ export class ClusterHost {
     this.#random = split();
     const drift = swarm.driftPerThousand;
     this.#rate = drift === 0 ? 1 : 1 + (this.#random.below(2 * drift + 1) - drift) / 1000;
+    this.#hasFastDisk = this.#random.chance(1, 2);
     this.wall = new WallClock(scheduler, this.#rate);
     this.#faults = new ClusterFaults({
       random: split(),
@@ -137,6 +139,7 @@ export class ClusterHost {
       split,
       keeps: swarm.crashKeeps,
       complete: (action) => this.#complete(action, this.#incarnation),
+      blocks: () => this.#blocks(),
       onSync: (path) => this.#time.onSync(path),
     });
     this.#loneDisk = swarm.nodes === 1 ? new LoneDisk(this.disks) : undefined;
@@ -613,6 +616,13 @@ export class ClusterHost {
   slowDisk(delayUs: number): void {
     this.#diskDelayUs = delayUs;
     for (const complete of this.#hung.splice(0)) complete();
+  }
+
+  /** A fast disk syncs on the event loop, and in the thread pool after a slow sync. */
+  #blocks(): boolean {
+    if (!this.#hasFastDisk || this.#diskDelayUs > 0 || this.#random.chance(1, 8)) return false;
+    this.#around.effects.count("sync blocked");
+    return true;
   }
 
   #complete(action: () => void, incarnation: ProcessIncarnation): void {

@@ -1,13 +1,13 @@
 /** The clocks of directed tests. Unlike in a simulated run, timers are never late, and equal ones keep their order. */
-import type { Clock } from "@quipu/core";
+import { type Clock, Turn } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { allMicrotasks } from "../microtasks.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 
 /** A clock on which the end of a turn is a timer too, so that `step` runs all events one by one. */
 export class EventClock extends ManualClock {
-  override endOfTurn(callback: () => void): void {
-    this.setTimer(0, callback);
+  protected override atEndOfInput(run: () => void): void {
+    this.setTimer(0, run);
   }
 }
 
@@ -34,15 +34,16 @@ export class RunningClock extends EventClock {
   }
 }
 
-/** Returns a clock for one process, whose timers stop firing when the process dies. */
+/** Returns a clock for one process, with turns of its own. Its timers stop firing when the process dies. */
 export function clockOfProcess(clock: Clock, incarnation: ProcessIncarnation): Clock {
   const ifAlive = (callback: () => void) => (): void => {
     if (incarnation.alive) callback();
   };
+  const turn = new Turn((run) => clock.endOfTurn(run));
   return {
     monotonicMs: () => clock.monotonicMs(),
     wallMs: () => clock.wallMs(),
     setTimer: (delayMs, callback) => clock.setTimer(delayMs, ifAlive(callback)),
-    endOfTurn: (callback) => clock.endOfTurn(ifAlive(callback)),
+    endOfTurn: (callback, stage) => turn.request(ifAlive(callback), stage),
   };
 }

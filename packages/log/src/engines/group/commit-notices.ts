@@ -1,26 +1,24 @@
 /**
- * Delays messages that only carry a new commit position: an AppendEntries without entries, or Chosen. Usually a message
- * with records follows within the same turn and carries the position too. So the notice waits until the turn's work is
- * done, and is dropped if such a message was sent. A member that is not waiting for a position gets it a little later,
- * usually with the next records. To a core this looks like a network that delays messages, or loses redundant ones.
+ * Holds back messages that only carry a new commit position: an AppendEntries without entries, or Chosen. Often a message
+ * with records follows within the same turn and carries the position too. So a notice waits until the turn's batches are
+ * closed, and is dropped if such a message was sent. In a busy group, a member that is not waiting for the position gets
+ * it with the next records. To a core this looks like a network that delays messages, or loses redundant ones.
  */
 import type { Envelope, LogIndex, MemberId } from "@quipu/consensus";
-import type { Clock } from "@quipu/core";
+import { type Clock, TurnTask } from "@quipu/core";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 
-/**
- * The delay of a notice that no member waits for. It grows by a step whenever records made the notices needless, and is
- * halved whenever none came. So a busy group does not pay for notices with every record, whatever its pace.
- */
-const delayMsMin = 10;
-const delayMsMax = 50;
-const delayStepMs = 5;
+/** The number of commits in one tick from which a group is busy: the next records then come within about 12 ms. */
+const busyCommitsMin = 4;
+/** A tick that comes this long after the last commit finds the group idle. */
+const idleMs = 15;
 
 export type CommitAdapter<Message extends CoreMessage> = Pick<CoreAdapter<Message>, "commitOf" | "carriesOnlyCommit">;
 
 export class CommitNotices<Message extends CoreMessage> {
   readonly #adapter: CommitAdapter<Message>;
-  readonly #clock: Pick<Clock, "setTimer">;
+  readonly #clock: Pick<Clock, "monotonicMs">;
+  readonly #announcing: TurnTask;
   readonly #transmit: (envelope: Envelope<Message>) => void;
   /**
    * Delayed notices: at most one per member, because a later notice replaces an earlier one. Keys are not removed while
@@ -32,17 +30,26 @@ export class CommitNotices<Message extends CoreMessage> {
   readonly #awaited: Map<MemberId, LogIndex> = new Map();
   /** The highest commit position sent to each member. */
   readonly #sentCommits: Map<MemberId, LogIndex> = new Map();
-  #cancelTimer: (() => void) | undefined;
-  #delayMs = delayMsMin;
+  #isBusy = false;
+  /** The newest commit position, its time, and the number of such positions since the last tick. */
+  #commit = 0;
+  #committedMs = 0;
+  #commitsInTick = 0;
 
   constructor(
     adapter: CommitAdapter<Message>,
-    clock: Pick<Clock, "setTimer">,
+    clock: Pick<Clock, "monotonicMs" | "endOfTurn">,
     transmit: (envelope: Envelope<Message>) => void,
   ) {
     this.#adapter = adapter;
     this.#clock = clock;
     this.#transmit = transmit;
+    this.#announcing = new TurnTask(clock, "announce", () => this.#announce());
+  }
+
+  /** True if no notice is held back, so that the group needs no tick for it. */
+  get isIdle(): boolean {
+    return this.#postponedCount === 0;
   }
 
   /** Sends the message at once, or holds it back if it only carries a commit position. */
@@ -50,14 +57,15 @@ export class CommitNotices<Message extends CoreMessage> {
     const { to, message } = envelope;
     const commit = this.#adapter.commitOf(message);
     if (commit !== undefined) {
+      if (commit > this.#commit) this.#committed(commit);
       const isNews = commit > this.#commitSentTo(to);
       // Without a new position the message is a probe that needs an answer now.
       if (isNews && this.#adapter.carriesOnlyCommit(message)) {
         this.#postpone(to, envelope);
+        if (this.#isDue(to)) this.#announcing.request();
         return;
       }
       this.#postpone(to, undefined);
-      if (this.#postponedCount === 0 && this.#cancelTimer !== undefined) this.#endDelay(this.#delayMs + delayStepMs);
       if (isNews) this.#sentCommits.set(to, commit);
     }
     this.#transmit(envelope);
@@ -66,36 +74,34 @@ export class CommitNotices<Message extends CoreMessage> {
   /** Records that `member` waits until `index` is committed. */
   awaits(member: MemberId, index: LogIndex): void {
     if (index > (this.#awaited.get(member) ?? 0)) this.#awaited.set(member, index);
+    if (this.#postponed.get(member) !== undefined && this.#isDue(member)) this.#announcing.request();
   }
 
-  /**
-   * Called when the current turn's work is done. Sends the notices that members wait for, and sets a timer for the
-   * others.
-   */
-  endOfWork(): void {
-    if (this.#postponedCount === 0) return;
-    for (const [to, envelope] of this.#postponed) {
-      if (envelope !== undefined && (this.#awaited.get(to) ?? 0) > this.#commitSentTo(to)) this.#release(to, envelope);
-    }
-    if (this.#postponedCount === 0 || this.#cancelTimer !== undefined) return;
-    this.#cancelTimer = this.#clock.setTimer(this.#delayMs, () => {
-      this.#cancelTimer = undefined;
-      this.#endDelay(this.#delayMs / 2);
-      for (const [to, envelope] of this.#postponed) if (envelope !== undefined) this.#release(to, envelope);
-    });
+  tick(): void {
+    this.#isBusy = this.#commitsInTick >= busyCommitsMin && this.#clock.monotonicMs() - this.#committedMs < idleMs;
+    this.#commitsInTick = 0;
+    if (!this.#isBusy && !this.isIdle) this.#announcing.request();
   }
 
   close(): void {
-    this.#cancelTimer?.();
-    this.#cancelTimer = undefined;
     this.#postponed.clear();
     this.#postponedCount = 0;
   }
 
-  #endDelay(nextMs: number): void {
-    this.#cancelTimer?.();
-    this.#cancelTimer = undefined;
-    this.#delayMs = Math.min(delayMsMax, Math.max(delayMsMin, nextMs));
+  #committed(commit: LogIndex): void {
+    this.#commit = commit;
+    this.#committedMs = this.#clock.monotonicMs();
+    this.#commitsInTick++;
+  }
+
+  #isDue(member: MemberId): boolean {
+    return !this.#isBusy || (this.#awaited.get(member) ?? 0) > this.#commitSentTo(member);
+  }
+
+  #announce(): void {
+    for (const [to, envelope] of this.#postponed) {
+      if (envelope !== undefined && this.#isDue(to)) this.#release(to, envelope);
+    }
   }
 
   #postpone(to: MemberId, envelope: Envelope<Message> | undefined): void {

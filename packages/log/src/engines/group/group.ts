@@ -84,7 +84,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
   readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "sentTo" | "silentTicks">;
-  readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
+  readonly clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
   readonly onFatal: (error: unknown) => void;
@@ -271,7 +271,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     try {
       job();
       for (let next = 0; next < this.#jobs.length && this.#isOpen; next++) this.#jobs[next]?.();
-      if (this.#isOpen) this.#notices.endOfWork();
     } catch (error) {
       this.#fail(error);
     } finally {
@@ -324,6 +323,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.#nowTicks++;
       const repeated = this.#repeated.take();
       if (repeated !== undefined) this.#notices.send(repeated);
+      this.#notices.tick();
       this.#persister.tick();
       this.step({ type: "tick" });
       this.appends.tick();
@@ -412,7 +412,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   get #isIdle(): boolean {
-    const parts = [this.appends, this.barriers, this.#changes, this.#persister];
+    const parts = [this.appends, this.barriers, this.#changes, this.#persister, this.#notices];
     return this.#answers.size === 0 && this.#unfinished.size === 0 && parts.every(({ isIdle }) => isIdle);
   }
 

@@ -1,6 +1,6 @@
 /**
- * Writes the persist effects of a core to the write-ahead log, in order. A group has one write in flight, which it makes up
- * just before the log writes a frame. So the records that all nodes have sent meanwhile share one sync.
+ * Writes the persist effects of a core to the write-ahead log, in order. A group has one write in flight, which the log
+ * collects when it makes a frame. So the records that all nodes have sent meanwhile share one sync.
  * A core cannot take a persist back: if the log refuses it (full disk, full queue), it is kept and retried, and
  * everything that depends on it waits.
  */
@@ -22,7 +22,7 @@ const passingCodes: ReadonlySet<ErrorCode> = new Set(["DISK_FULL", "OVERLOADED",
 /** The part of the write-ahead log that a persister uses. */
 export interface GroupWriter {
   write(group: number, write: GroupWrite, done: Completion): void;
-  beforeFrame(callback: () => void): void;
+  collect(source: () => void): void;
 }
 
 export interface PersisterHooks<Message> {
@@ -46,6 +46,7 @@ export class Persister<Message> {
   #onDurable: { readonly token: number; readonly action: () => void }[] = [];
   #lastToken = 0;
   #durableToken = 0;
+  readonly #source = (): void => this.#host.runWithoutWaking(() => this.#writeWaiting());
 
   constructor(host: GroupHost, writer: GroupWriter, hooks: PersisterHooks<Message>, layout: LogLayout) {
     this.#host = host;
@@ -102,7 +103,7 @@ export class Persister<Message> {
     if (this.#busy || this.#waiting.length === 0 || this.#retryTicks > 0) return;
     if (this.#waiting.every(isMessage)) return this.#writeWaiting();
     this.#busy = true;
-    this.#writer.beforeFrame(() => this.#host.runWithoutWaking(() => this.#writeWaiting()));
+    this.#writer.collect(this.#source);
   }
 
   #writeWaiting(): void {
