@@ -32,18 +32,18 @@ test("files are written and read by position; a read past the end returns fewer 
   expect(await disk.list("a/b")).toEqual([]);
 });
 
-test("writeAndSync writes, syncs and reports how long the sync took; a failed one rejects", async () => {
+test("writeAndSync writes, syncs and reports how long the sync took; a failed one throws", async () => {
   const syncsMs: number[] = [];
   const disk = new NodeDisk(root, { onSync: (durationMs) => syncsMs.push(durationMs) });
   await disk.makeDirectory("commit");
   const file = await disk.open("commit/log", { create: "new" });
-  expect(await file.writeAndSync(bytes("abc"), 512)).toBe(3);
+  expect(file.writeAndSync(bytes("abc"), 512)).toBe(3);
   expect(await file.size()).toBe(515);
   expect(syncsMs).toHaveLength(1);
   await file.close();
   // The next file gets the same descriptor number, but writes to the closed file must not reach it.
   const next = await disk.open("commit/next", { create: "new" });
-  await expect(file.writeAndSync(bytes("x"), 0)).rejects.toMatchObject({ name: "DiskError", code: "EBADF" });
+  expect(() => file.writeAndSync(bytes("x"), 0)).toThrow(expect.objectContaining({ name: "DiskError", code: "EBADF" }));
   await expect(file.close()).rejects.toMatchObject({ code: "EBADF" });
   expect(await next.size()).toBe(0);
   await next.close();

@@ -44,6 +44,7 @@ test("the loss of all nodes in a datastore meets every feature that does not nee
     "operator chose the leader",
     "drain cancelled",
     "machine replaced",
+    "sync blocked",
     "damaged file repaired",
     "recovered across a merge",
     "lost majority recovered",
