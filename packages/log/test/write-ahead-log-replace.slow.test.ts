@@ -4,7 +4,7 @@
  */
 import { SeededRandom } from "@quipu/core";
 import type { SimulatedDisk } from "@quipu/simulator";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { type GroupWrite, type WriteAheadLog, writeAheadLogLimits } from "../src/mod.ts";
 import { checkLimits, reserveBytes } from "../src/write-ahead-log/options.ts";
 import { append, crashAndOpen, makeDisk, openLog, readAll, record, smallLimits, trim } from "./wal-harness.ts";
@@ -119,15 +119,17 @@ describe("a replaced suffix", () => {
   });
 
   test("a read in progress when its records are overwritten gives the new ones, or says that they are gone", async () => {
-    const { wal } = await openLog(makeDisk());
+    const disk = makeDisk();
+    const { wal } = await openLog(disk);
     await append(wal, 1, [record(1), record(2), record(3)]);
-    const replaced = wal.read(1, 2);
-    await write(wal, 1, { truncateFrom: 2, records: [record(12)] });
-    const [oldOrNew] = (await replaced) ?? [];
-    expect(oldOrNew).toEqual(record(12));
-    const gone = wal.read(1, 2);
-    await write(wal, 1, { restartAt: 50 });
-    expect(await gone).toBeUndefined();
+    const readDuring = async (change: GroupWrite) => {
+      const open = disk.open.bind(disk);
+      const written = write(wal, 1, change);
+      vi.spyOn(disk, "open").mockImplementationOnce((...file) => written.then(() => open(...file)));
+      return await wal.read(1, 2);
+    };
+    expect(await readDuring({ truncateFrom: 2, records: [record(12)] })).toEqual([record(12)]);
+    expect(await readDuring({ restartAt: 50 })).toBeUndefined();
   });
 
   test("what does not fit the group throws at once, and leaves nothing behind", async () => {
