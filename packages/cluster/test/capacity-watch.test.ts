@@ -237,7 +237,7 @@ describe("a resting node", () => {
     const { activity, read, passChecks } = await resting();
     await passChecks(40);
     expect(read).toHaveBeenCalledTimes(3);
-    activity.stir();
+    activity.stir("load");
     await passChecks(4);
     expect(read).toHaveBeenCalledTimes(7);
   });

@@ -1,5 +1,5 @@
 /** An idle cluster does almost nothing, and reacts as fast as a busy one. All times are those of a manual clock. */
-import { ClusterHandler } from "@quipu/cluster";
+import { ClusterHandler, SystemEntry } from "@quipu/cluster";
 import { SeededRandom } from "@quipu/core";
 import { decodePeerFrame } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
@@ -7,6 +7,7 @@ import { type RequestHandler, submit } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
 import { DatastoreCluster, OperatedCluster } from "@quipu/simulator/testing";
 import { describe, expect, test, vi } from "vitest";
+import { z } from "zod";
 
 const nodes = [1, 2, 3];
 
@@ -42,12 +43,21 @@ test("an idle node sets few timers, and sends few frames", async () => {
   expect(areResting(cluster)).toEqual([true, true, true]);
 });
 
-test("a write wakes every node, and they rest again", async () => {
+test("a write wakes no node", async () => {
   const cluster = await resting();
   await cluster.count(2, cluster.keyOf(1));
-  await cluster.run(50);
+  for (let step = 0; step < 12; step++) {
+    await cluster.run(500);
+    expect(areResting(cluster)).toEqual([true, true, true]);
+  }
+});
+
+test("a change of the system database wakes every node", async () => {
+  const cluster = await resting();
+  const entry = new SystemEntry("example", z.number());
+  await cluster.result(entry.change(cluster.host(2).up.handler, (number) => number + 1, 0));
+  await cluster.run(70);
   expect(areResting(cluster)).toEqual([false, false, false]);
-  await cluster.until(() => areResting(cluster).every(Boolean), 10_000);
 });
 
 test("a move does not wait for resting controllers", async () => {

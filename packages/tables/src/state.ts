@@ -106,6 +106,8 @@ export class State implements EndContext, Meta {
   hasOverdue = false;
   /** True if more was due than the last record could end. It may differ between replicas, and only speeds up ticks. */
   hasMoreToEnd = false;
+  /** The operations that may have changed the system database since this state was loaded. It only wakes controllers. */
+  systemChanges = 0;
   /** The highest level of all applied records. It decides the meaning of commands on every replica. Never decreases. */
   featureLevel: number = firstFeatureLevel;
   epoch: number = firstEpoch;

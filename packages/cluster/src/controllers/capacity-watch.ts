@@ -89,10 +89,11 @@ export class CapacityWatch {
     });
   }
 
-  /** True if the node rests, and still has half the room that it had at the last check. */
+  /** True if the node rests, has little load, and still has half the room that it had at the last check. */
   async #isFarFromFull(): Promise<boolean> {
     const [{ clock, monitor, glance, datastoreRoom }, checked] = [this.#options, this.#checked];
-    if (monitor?.activity.isResting !== true || checked === undefined || datastoreRoom?.() !== undefined) return false;
+    if (monitor?.activity.restsFrom("load") !== true || checked === undefined || datastoreRoom?.() !== undefined)
+      return false;
     if (clock.monotonicMs() - checked.atMs >= restingCheckMs) return false;
     // The check reports an error.
     const now = await glance?.().catch(() => undefined);

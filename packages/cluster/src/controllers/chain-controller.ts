@@ -29,6 +29,7 @@ export class ChainController {
     this.#loop = new Controller(options, {
       name: "log chains",
       restMs: longRestMs,
+      wokenBy: "load",
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -114,10 +114,18 @@ export class RollbackCheck {
     hub.handle("diskWatermark", (from, watermark) => void this.#onWatermark(from, watermark));
     hub.handle("diskWatermarkSeen", (from, seen) => this.#onSeen(from, seen));
     if (options.hasPeers) {
-      const [{ clock, monitor }, reconcile] = [options, (): void => this.#poll()];
-      reconcile();
-      const task = { name: "disk watermarks", intervalMs: () => this.#pauseMs, restMs: longRestMs, reconcile };
-      this.#loop = new Controller({ clock, monitor }, task);
+      const { clock, monitor } = options;
+      this.#poll();
+      this.#loop = new Controller(
+        { clock, monitor },
+        {
+          name: "disk watermarks",
+          intervalMs: () => this.#pauseMs,
+          restMs: longRestMs,
+          wokenBy: "traffic",
+          reconcile: () => this.#poll(),
+        },
+      );
     } else this.#settled();
   }
 

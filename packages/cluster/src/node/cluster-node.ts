@@ -260,7 +260,7 @@ export class ClusterNode {
         topology.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
-      onRecord: this.monitor?.activity.stir,
+      activity: this.monitor?.activity,
       linkOf: (shard) => backend.linkOf(shard),
       checkpointLinkOf: (shard) => this.#datastore?.checkpointLinkOf(shard),
       common: {

@@ -126,8 +126,8 @@ export function everyReport(
   }: Pick<NodeContext, "monitor" | "onFatal" | "paces"> & Pick<ControllerContext, "clock">,
   name: string,
   reconcile: () => Promise<void> | void,
-  restMs?: number,
+  rest?: { readonly restMs: number; readonly wokenBy?: "load" },
 ): Controller {
   const intervalMs = paces?.reportMs ?? reportMs;
-  return new Controller({ clock, monitor, onFatal }, { name, intervalMs, restMs, reconcile });
+  return new Controller({ clock, monitor, onFatal }, { name, intervalMs, reconcile, ...rest });
 }

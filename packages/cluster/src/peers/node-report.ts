@@ -145,8 +145,10 @@ export const nodeReportSchema = z.object({
   refusing: z.array(count).max(shardsMax).optional(),
   /** The shards whose voters, as this node's log has them, are mostly members that no longer exist. Absent if there are none. */
   lost: z.array(count).max(shardsMax).optional(),
-  /** True if nothing has happened on the node lately. The nodes rest while all of them are calm. */
+  /** True if the node has seen no change and no trouble lately. The nodes rest while all of them are calm. */
   isCalm: z.literal(true).optional(),
+  /** True if the node's load is high enough to keep the planner awake. */
+  isLoaded: z.literal(true).optional(),
   /** The node's load. Absent until the node serves. */
   work: workReportSchema.optional(),
   /** The address of the node's RESP server. `http` is that of its HTTP server. */

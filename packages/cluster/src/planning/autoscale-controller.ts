@@ -40,6 +40,7 @@ export class AutoscaleController {
     this.#loop = new Controller(options, {
       name: "autoscaler",
       restMs: longRestMs,
+      wokenBy: "load",
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

@@ -85,6 +85,7 @@ export class PlannerDriver {
     this.#loop = new Controller(options, {
       name: "planner",
       restMs: longRestMs,
+      wokenBy: "load",
       intervalMs: checkIntervalMs,
       reconcile: () => this.#reconcile(),
     });

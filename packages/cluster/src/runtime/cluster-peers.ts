@@ -78,6 +78,7 @@ export class ClusterPeers {
       if (report === undefined) return void this.reports.delete(from);
       this.reports.set(from, report);
       if (report.isCalm !== true) this.#options.monitor?.activity.wake();
+      if (report.isLoaded === true) this.#options.monitor?.activity.stir("load");
       this.#registryController.takeReport(from, report);
     };
     this.#control.onInvalid = (from, problem) => this.#logInvalid(from, problem);
@@ -93,7 +94,7 @@ export class ClusterPeers {
         .reconcile(isLeading ? this.#registryController.nodeRegistry : undefined, (name) => present?.has(name) === true)
         .catch((error: unknown) => this.#joins?.failed(error));
     };
-    this.#joins = everyReport(this.#options, "abandoned joins", reconcile, longRestMs);
+    this.#joins = everyReport(this.#options, "abandoned joins", reconcile, { restMs: longRestMs });
   }
 
   /** Without its reports, a peer only looks stale. This names the cause. */

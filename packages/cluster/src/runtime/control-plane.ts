@@ -50,7 +50,7 @@ export type Readiness = "unready" | "ready" | "stopping";
 const leaderlessMsMax = 3_000;
 /** A shard is stalled if a record has been waiting this long. */
 const stalledMs = 3_000;
-/** The interval of reports while the node rests. Trouble ends the rest. */
+/** The interval of reports while the node rests. Trouble and heavy load end that. */
 const restingReportMs = 5_000;
 /** The wait of `init` for the new cluster to serve. It ends before the operator's request times out. */
 const firstStart = { timeoutMs: 15_000, pollMs: 25 };
@@ -69,7 +69,9 @@ export class ControlPlane {
   #admin: AdminContext | undefined;
   #endpoints: ClientAddresses | undefined;
   #readiness: Readiness = "unready";
-  /** The sum of the groups' terms at the last report. */
+  /** The sickness and the stalled shards of which the other nodes know. */
+  #toldTrouble = "";
+  /** The sum of the groups' terms at the last check. */
   #terms: number | undefined;
   /** The monotonic time at which a leader was last known. */
   #leaderKnownMs = Number.NEGATIVE_INFINITY;
@@ -116,33 +118,35 @@ export class ControlPlane {
 
   /** Starts the reports to the other nodes, and the watch over this node's health. */
   start(): void {
-    const { clock, node, monitor } = this.#options;
-    const reports = everyReport(this.#options, "node reports", () => this.#report(), restingReportMs);
-    let told = "";
-    const health = everyReport(this.#options, "health", async () => {
-      this.#health.check(this.peers ?? { peers: [], othersNow: [] });
-      // In a large cluster, the usual reports take seconds to reach everybody.
-      const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
-      if (trouble !== told) this.peers?.sendReport(true);
-      told = trouble;
-      // Nothing else may look for seconds, and an election must not find the node's patience used up.
-      if (node()?.knowsLeader === true) this.#leaderKnownMs = clock.monotonicMs();
-      if (trouble !== "" || this.#health.isSlow) monitor?.activity.alert();
-      if (this.#health.isAside) await node()?.handOver();
-    });
+    const rest = { restMs: restingReportMs, wokenBy: "load" } as const;
+    const reports = everyReport(this.#options, "node reports", () => this.#report(), rest);
+    const health = everyReport(this.#options, "health", () => this.#checkHealth());
     this.#controllers = [...this.#controllers, reports, health];
   }
 
-  #report(): void {
-    const [{ clock, monitor }, node, { isServing }] = [this.#options, this.#options.node(), this];
-    const hasAnswered = this.#loads.measure(clock.monotonicMs(), node?.openShards?.commandsAnswered ?? new Map());
-    const isWell = this.#isReady && isServing && this.dropOut.shortage === undefined;
+  /** Looks for trouble and for load, and wakes the controllers that deal with them. It never rests. */
+  async #checkHealth(): Promise<void> {
+    const { clock, monitor } = this.#options;
+    const node = this.#options.node();
+    this.#health.check(this.peers ?? { peers: [], othersNow: [] });
+    // In a large cluster, the usual reports take seconds to reach everybody.
+    const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
+    if (trouble !== this.#toldTrouble) this.peers?.sendReport(true);
+    this.#toldTrouble = trouble;
+    const isWell = this.isServing && this.#isReady && this.dropOut.shortage === undefined && !this.#health.isSlow;
     const terms = node?.terms;
-    if (!isWell || node?.isSettled !== true || terms !== this.#terms) monitor?.activity.alert();
-    else if (hasAnswered || !node.isQuiesced) monitor?.activity.stir();
+    if (!isWell || trouble !== "" || node?.isSettled !== true || terms !== this.#terms) monitor?.activity.alert();
     this.#terms = terms;
-    monitor?.activity.endRound(this.peers?.areCalm ?? true);
-    this.#removal.check(this.#startMode.name, node, isServing, this.peers?.reports.values() ?? []);
+    const shards = node?.openShards;
+    this.#loads.measure(clock.monotonicMs(), shards?.commandsAnswered ?? new Map(), shards?.recordBytesApplied ?? 0);
+    if (this.#loads.level !== "none") monitor?.activity.stir("traffic");
+    if (this.#loads.level === "heavy") monitor?.activity.stir("load");
+    if (this.#health.isAside) await node?.handOver();
+  }
+
+  #report(): void {
+    this.#options.monitor?.activity.endRound(this.peers?.areCalm ?? true);
+    this.#removal.check(this.#startMode.name, this.#options.node(), this.isServing, this.peers?.reports.values() ?? []);
     this.peers?.sendReport();
     this.peers?.measure();
   }
@@ -303,6 +307,7 @@ export class ControlPlane {
       refusing: refusing.length === 0 ? undefined : refusing,
       lost: lost.length === 0 ? undefined : lost,
       isCalm: monitor?.activity.isCalm === true ? true : undefined,
+      isLoaded: this.#loads.level === "heavy" ? true : undefined,
       labels: cluster?.labels ?? [],
       scans: this.#options.scans?.(),
       resp: reachableAt(endpoints.resp),

@@ -109,7 +109,7 @@ export class NodeRegistryController {
 
   /** Starts to follow the node registry. It needs the links, which are opened with {@link refusalOf}. */
   start(transport: PeerLinks): void {
-    this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport), longRestMs);
+    this.#loop = everyReport(this.#context, "node registry", () => this.#reconcile(transport), { restMs: longRestMs });
     this.#watch = this.#own.datastore?.watch(() => this.#connect(transport));
     if (this.#watch !== undefined) this.#connect(transport);
   }

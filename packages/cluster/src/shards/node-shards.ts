@@ -7,6 +7,7 @@ import { invariant, type Lsn, QuipuError, unreachable } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
+  type Activity,
   type BusyKey,
   type BusySlot,
   defaultSnapshotSettings,
@@ -70,8 +71,8 @@ export interface NodeShardsOptions {
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
-  /** Called after each record that a replica has applied. */
-  readonly onRecord?: (() => void) | undefined;
+  /** Is told of the records and events of the replicas. */
+  readonly activity?: Activity | undefined;
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
 }
 
@@ -88,6 +89,8 @@ export class NodeShards implements ShardSet {
   readonly events: NonNullable<WatchedShards["events"]>;
   /** Sends returned requests again. `slots` are those that their shard had. Until a router sets it, it refuses them. */
   sendAgain: (returned: readonly ReturnedRequest[], slots: SlotSet) => void = refuseAll;
+  /** The size of all records that the replicas have applied since the node started. */
+  recordBytesApplied = 0;
   readonly #eventService: EventService;
   readonly #options: NodeShardsOptions;
   readonly #sampler: SlotSampler;
@@ -587,7 +590,8 @@ export class NodeShards implements ShardSet {
   }
 
   #newShard(shard: number, log: VirtualLog): Shard {
-    const { common, observeLog, linkOf, trimLimitOf } = this.#options;
+    const { common, observeLog, linkOf, trimLimitOf, activity } = this.#options;
+    let configurationChanges = 0;
     const created: Shard = new Shard({
       ...common,
       shard,
@@ -599,8 +603,13 @@ export class NodeShards implements ShardSet {
       mayReplaceLog: () => this.#mayReplaceLog(shard, log, created.machine.appliedLsn),
       onEvent: (event) => this.#onEvent(shard, created, event),
       onRecord: (record) => {
-        this.#options.onRecord?.();
-        this.#keySampler.applied(record, created.machine);
+        const { machine } = created;
+        this.recordBytesApplied += record.length;
+        activity?.stir("traffic");
+        if (machine.mayAwaitOtherShards) activity?.stir("transactions");
+        if (machine.configurationChanges !== configurationChanges) activity?.alert();
+        configurationChanges = machine.configurationChanges;
+        this.#keySampler.applied(record, machine);
         // A single node has no other node to give a busy slot to, so it does not sample slots.
         if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);
       },
@@ -610,6 +619,7 @@ export class NodeShards implements ShardSet {
 
   #onEvent(shard: number, replica: Shard, event: ReplicaEvent): void {
     if (this.find(shard) !== replica) return;
+    this.#options.activity?.alert();
     // A tied child has no snapshot to fetch. Its parent is placed here too, but the logs open in any order (S6).
     const parent = event.type === "needsState" && !this.#isStopped ? this.#options.tiedParentOf(shard) : undefined;
     if (parent !== undefined && !this.#shards.has(parent))

@@ -327,6 +327,7 @@ class ClusterRuntime implements NodeRuntime {
     const task = {
       name: "scan coverage",
       restMs: longRestMs,
+      wokenBy: "scans" as const,
       intervalMs: masterCheckMs,
       reconcile: () => coverage.check(),
     };
@@ -334,7 +335,10 @@ class ClusterRuntime implements NodeRuntime {
     // With one shard there is no router, and only one master.
     return this.#start.derived((handler) =>
       handler instanceof Router
-        ? handler.askingOnly((client) => (operation) => coverage.coverageOf(operation, client))
+        ? handler.askingOnly((client) => (operation) => {
+            this.#options.monitor?.activity.stir("scans");
+            return coverage.coverageOf(operation, client);
+          })
         : handler,
     );
   }

@@ -60,8 +60,8 @@ const readersMax = 2_000;
 export interface OverviewsOptions extends SurveyOptions, DayOptions {
   /** Returns the node's status without hashes of the state, which would take long. */
   readonly status: () => NodeStatus;
-  /** Tells whether anything happens in the cluster. */
-  readonly activity?: Pick<Activity, "isResting"> | undefined;
+  /** Tells whether the cluster changes, or this node has traffic. */
+  readonly activity?: Pick<Activity, "restsFrom"> | undefined;
   /** Returns the open transactions, as for `GET /v1/transactions`. */
   readonly transactions: () => OpenTransactions | undefined;
   readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
@@ -164,7 +164,7 @@ export class Overviews {
       this.#readers.size > 0 ? undefined : "periodic",
     );
     this.#tickedAtMs = clock.monotonicMs();
-    const isResting = this.#readers.size === 0 && this.#options.activity?.isResting === true;
+    const isResting = this.#readers.size === 0 && this.#options.activity?.restsFrom("traffic") === true;
     const isLoaded = this.#status?.cluster?.shards.some(({ commandsPerSecond }) => commandsPerSecond > 0) === true;
     if (this.#status === undefined || !isResting || isLoaded || ++this.#skipped % restingTicks === 0)
       this.#status = status();

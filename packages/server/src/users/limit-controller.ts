@@ -42,6 +42,7 @@ export class LimitController {
 
   constructor(options: LimitControllerOptions) {
     const { clock, monitor, isInCharge, users } = options;
+    const wokenBy = (): "traffic" | undefined => (isInCharge() && users.list().length > 0 ? "traffic" : undefined);
     this.#loops = groups.map((resources) => {
       const check = new LimitCheck(options, resources);
       // A count reads what users have stored. If it throws, that must not end the node.
@@ -49,7 +50,7 @@ export class LimitController {
         isInCharge() ? check.run(users.list()).catch((error: unknown) => loop.failed(error)) : undefined;
       const loop: Controller = new Controller(
         { clock, monitor },
-        { name: "user limits", restMs: longRestMs, intervalMs: checkIntervalMs, reconcile },
+        { name: "user limits", restMs: longRestMs, wokenBy, intervalMs: checkIntervalMs, reconcile },
       );
       return loop;
     });

@@ -3,14 +3,14 @@
  * one, so nobody waits for its error. The monitor keeps that error, for `quipu status`, the metrics and the log.
  */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
-import { Activity } from "./activity.ts";
+import { Activity, type Stimulus } from "./activity.ts";
 
 /** A controller that has been failing for this long needs an operator. Elections and restarts take less. */
 const failingMsMax = 60_000;
 /** A series of failures ends after this long without another one. Some work is retried only every few passes. */
 const quietMs = 15_000;
 
-/** The `restMs` of a controller that finds no work on an idle node. Its passes then only guard against a missed event. */
+/** The `restMs` of a controller that finds no work on a resting node. Its passes then only guard against a missed event. */
 export const longRestMs = 10_000;
 
 /** The part of a node that its controllers use. */
@@ -30,11 +30,13 @@ export interface ControllerOptions {
   /** The time between the end of one pass and the start of the next, or a function that returns it each time. */
   readonly intervalMs: number | (() => number);
   /**
-   * The interval while the node rests. Give it only if all work follows from events that stir the node's {@link Activity}:
-   * after such an event, the next pass comes within `intervalMs`. A watch over something outside the process has none,
-   * unless it may be that late.
+   * The interval while the node rests. Give it only if all work follows from events that alert the node's {@link Activity},
+   * or from `wokenBy`: after such an event, the next pass comes within `intervalMs`. A watch over something outside the
+   * process has none, unless it may be that late.
    */
   readonly restMs?: number | undefined;
+  /** The work for clients during which the controller does not rest, or a function that returns it each time. */
+  readonly wokenBy?: Stimulus | (() => Stimulus | undefined) | undefined;
   /** Runs one pass. It throws or rejects if it could not do its work. */
   readonly reconcile: () => Promise<void> | void;
 }
@@ -113,15 +115,17 @@ export class Controller {
   #schedule(): void {
     if (this.#isClosed) return;
     const { clock, random, monitor } = this.#context;
-    const { intervalMs: interval, restMs } = this.#options;
-    if (restMs !== undefined && monitor?.activity.isResting === true) return this.#rest(monitor.activity, restMs);
+    const { intervalMs: interval, restMs, wokenBy } = this.#options;
+    const stimulus = typeof wokenBy === "function" ? wokenBy() : wokenBy;
+    if (restMs !== undefined && monitor?.activity.restsFrom(stimulus) === true)
+      return this.#rest(monitor.activity, restMs, stimulus);
     const intervalMs = typeof interval === "number" ? interval : interval();
     const half = Math.ceil(intervalMs / 2);
     const delayMs = random === undefined ? intervalMs : half + random.below(half);
     this.#cancelTimer = clock.setTimer(delayMs, () => this.#run(), "periodic");
   }
 
-  #rest(activity: Activity, restMs: number): void {
+  #rest(activity: Activity, restMs: number, stimulus: Stimulus | undefined): void {
     const endThen = (next: () => void) => (): void => {
       this.#cancelTimer?.();
       next();
@@ -131,7 +135,10 @@ export class Controller {
       endThen(() => this.#run()),
       "periodic",
     );
-    const cancelWait = activity.untilWoken(endThen(() => this.#schedule()));
+    const cancelWait = activity.untilWoken(
+      endThen(() => this.#schedule()),
+      stimulus,
+    );
     this.#cancelTimer = (): void => {
       cancelTimer();
       cancelWait();
@@ -159,7 +166,7 @@ export interface ControllerStatus {
 /** Called whenever `needsAttention` changes. */
 export type ControllerListener = (status: ControllerStatus) => void;
 
-/** What all controllers of one node share: their failures, and the knowledge whether the node is idle. */
+/** What all controllers of one node share: their failures, and the knowledge whether the node rests. */
 export class ControllerMonitor {
   readonly activity: Activity;
   readonly #clock: Pick<Clock, "monotonicMs">;

@@ -41,6 +41,7 @@ export class HoldParts {
       name: "holds over shards",
       intervalMs: () => (this.#followed >= partsMax / 2 ? 1 : checkIntervalMs),
       restMs: longRestMs,
+      wokenBy: "transactions",
       reconcile: () => this.#reconcile(),
     });
   }
@@ -57,7 +58,7 @@ export class HoldParts {
       const parts = overdueOf(steps, shard);
       const seen = parts.length === 0 ? 0 : (this.#seen.get(shard) ?? 0) + 1;
       this.#seen.set(shard, seen);
-      if (seen > 0) monitor?.activity.stir();
+      if (seen > 0) monitor?.activity.stir("transactions");
       if (seen > 0 && seen > rankOf(shard) * checksPerRank) asked.push(this.#follow(parts));
     }
     await Promise.all(asked);

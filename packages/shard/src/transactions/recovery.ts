@@ -69,6 +69,7 @@ export class Recovery {
       name: "transaction recovery",
       intervalMs: checkIntervalMs,
       restMs: longRestMs,
+      wokenBy: "transactions",
       reconcile: () => this.check(),
     });
   }
@@ -101,7 +102,7 @@ export class Recovery {
     for (const isRetry of this.#resting.size === 0 ? [false] : [false, true]) {
       for (const entry of machine.transactions) {
         // Its deadline and the pauses between attempts end without an event.
-        monitor?.activity.stir();
+        monitor?.activity.stir("transactions");
         if (left <= 0) return;
         const lagMs = lags?.get(transactionText(entry.transaction)) ?? 0;
         if (entry.deadlineMs - lagMs > overdueMs) continue;

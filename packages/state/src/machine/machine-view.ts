@@ -387,6 +387,16 @@ export abstract class MachineView {
     return this.state.branches.size > 0 || this.state.decisions.size > 0;
   }
 
+  /** True if this shard may have to ask others how a transaction or a hold has ended. */
+  get mayAwaitOtherShards(): boolean {
+    return this.hasTransactions || this.state.holds.mayHaveOverdueParts;
+  }
+
+  /** A number that grows when the system database or the rules change. It differs between replicas. */
+  get configurationChanges(): number {
+    return this.state.systemChanges + this.rules.list.version;
+  }
+
   /** True if a transaction over shards has yet to store its reply under its idempotency key. */
   get hasPendingReplies(): boolean {
     return this.state.pendingReplies.size > 0;

@@ -235,9 +235,11 @@ export function readOperation(reader: ByteReader, opcode: number = reader.u8()):
  * replica could start. Instead the command gets an error: INDOUBT if it may have changed something.
  */
 export function applyOperation(state: State, operation: Operation): OutcomeValue {
-  // Users and settings must be changeable on a full node too.
-  if (state.context.exhausted !== 0 && operation.database === systemDatabase) {
-    return state.context.exempt(state.context.exhausted, () => applyOperation(state, operation));
+  if (operation.database === systemDatabase) {
+    if (!isRead(operation)) state.systemChanges += 1;
+    // Users and settings must be changeable on a full node too.
+    const { exhausted } = state.context;
+    if (exhausted !== 0) return state.context.exempt(exhausted, () => applyOperation(state, operation));
   }
   let outcome: OutcomeValue;
   try {

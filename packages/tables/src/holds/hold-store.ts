@@ -251,6 +251,11 @@ export class HoldStore implements EndingTable, TrackedEntries {
     return this.#words.word(id, fieldState) === holdOpen;
   }
 
+  /** False if {@link overdueParts} yields nothing. */
+  get mayHaveOverdueParts(): boolean {
+    return this.#overdueParts.size > 0;
+  }
+
   /** Yields the open parts that need an answer from their primary shard. */
   *overdueParts(): Generator<{ readonly name: KeyName; readonly primary: KeyName }, void> {
     for (const id of this.#overdueParts) {
