@@ -240,4 +240,6 @@ export interface CoreOptions<Settings> {
   readonly random: Random;
   readonly settings: Settings;
   readonly restored: RestoredState;
+  /** Makes the entry for a proposed record, so that the driver can keep its encoding with it. Default: a plain object. */
+  readonly entryOf?: (index: LogIndex, term: Term, record: Uint8Array) => Entry;
 }

@@ -18,6 +18,7 @@ interface CoreLog extends Pick<CoreView, "start" | "last" | "lastTerm" | "retain
 export abstract class CoreState<Message> {
   readonly member: MemberId;
   readonly random: Random;
+  readonly entryOf: NonNullable<CoreOptions<unknown>["entryOf"]>;
   readonly outbox: Outbox<Message> = new Outbox();
   abstract readonly log: CoreLog;
   abstract readonly durability: { readonly persisted: LogIndex; readonly completedToken: number };
@@ -29,9 +30,10 @@ export abstract class CoreState<Message> {
   #droppedMessages = 0;
   #reported: Extract<Effect<Message>, { readonly type: "role" }>;
 
-  constructor({ member, random, restored }: CoreOptions<unknown>) {
+  constructor({ member, random, restored, entryOf }: CoreOptions<unknown>) {
     this.member = member;
     this.random = random;
+    this.entryOf = entryOf ?? ((index, term, data) => ({ index, term, kind: "record", data }));
     this.#delivered = restored.start.index;
     this.#reported = { type: "role", role: "follower", term: restored.hardState.term, leader: undefined };
   }

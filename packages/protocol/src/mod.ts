@@ -8,7 +8,7 @@ export { type ReplyEvent, RespReplyParser } from "./resp-reply-parser.ts";
 export { type RequestEvent, RespRequestParser } from "./resp-request-parser.ts";
 export { type RespVersion, RespWriter } from "./resp-writer.ts";
 export { decodeUtf8, encodeUtf8, exactText, unitAt, utf8Length } from "./utf8.ts";
-export { decodeEntry, encodeEntry } from "./peer/entry.ts";
+export { decodeEntry, encodedEntry, encodeEntry } from "./peer/entry.ts";
 export {
   decodeGroupState,
   decodeLogStart,

@@ -124,7 +124,7 @@ export function propose(state: PaxosState, leader: Leader, request: RequestId, r
   const first = moved(state.log.last, 1);
   const term = state.promised;
   const entries: Entry[] = [];
-  for (const data of records) entries.push({ index: moved(first, entries.length), term, kind: "record", data });
+  for (const data of records) entries.push(state.entryOf(moved(first, entries.length), term, data));
   append(state, leader, entries);
   state.outbox.push({ type: "proposed", request, term, first, last: state.log.last });
 }

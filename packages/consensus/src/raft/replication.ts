@@ -26,7 +26,7 @@ export function appendRecords(state: RaftState, leader: Leader, records: readonl
   const first = moved(state.log.last, 1);
   const term = state.term;
   const entries: Entry[] = [];
-  for (const data of records) entries.push({ index: moved(first, entries.length), term, kind: "record", data });
+  for (const data of records) entries.push(state.entryOf(moved(first, entries.length), term, data));
   appendEntries(state, leader, entries);
   return first;
 }

@@ -48,6 +48,12 @@ export function finished(writer: ByteWriter): Uint8Array {
   return writer === scratch ? written.copyOf(bytes) : bytes;
 }
 
+/** Like {@link finished}, for bytes that are kept for long. */
+export function finishedToKeep(writer: ByteWriter): Uint8Array {
+  const bytes = writer.bytes();
+  return writer === scratch ? kept.copyOf(bytes) : bytes;
+}
+
 /** Returns `view`, or a copy if the view is small: otherwise 60 bytes could keep a chunk of 64 KiB in memory. */
 export function keepable(view: Uint8Array): Uint8Array {
   if (view.length >= view.buffer.byteLength * viewPartMin) return view;

@@ -1,11 +1,12 @@
 /**
  * Encoding of log entries, the same in the write-ahead log and in messages: kind, term, content. The index is known
- * from the context.
+ * from the context. A record is encoded once, by the leader that proposes it. Every message and every member's log then
+ * gets a copy of those bytes.
  */
 import type { Entry, LogIndex, Term } from "@quipu/consensus";
 import { ByteReader, type ByteWriter, unreachable } from "@quipu/core";
-import { finished, writerFor } from "./blocks.ts";
-import { decodeWhole, keptBytes, outOfBounds, positive, refuse } from "./fields.ts";
+import { finished, finishedToKeep, keepable, writerFor } from "./blocks.ts";
+import { decodeWhole, outOfBounds, positive, refuse } from "./fields.ts";
 import { configurationBytesMax, configurationCodec } from "./group-state.ts";
 
 /** First byte of an entry. These numbers are on disk: never reuse one. */
@@ -23,7 +24,37 @@ export function entryBytesBound(entry: Entry): number {
   return entry.kind === "configuration" ? entryOverheadBytesMax + configurationBytesMax : entryOverheadBytesMax;
 }
 
+/** The entry of a record, with its encoding. That is private, so that a copy under another term does not inherit it. */
+class EncodedEntry {
+  readonly index: LogIndex;
+  readonly term: Term;
+  readonly kind = "record";
+  readonly data: Uint8Array;
+  readonly #bytes: Uint8Array;
+
+  /** `bytes` end with the record. */
+  constructor(index: LogIndex, term: Term, bytes: Uint8Array, recordBytes: number) {
+    this.index = index;
+    this.term = term;
+    this.data = bytes.subarray(bytes.length - recordBytes);
+    this.#bytes = bytes;
+  }
+
+  static bytesOf(entry: Entry): Uint8Array | undefined {
+    return #bytes in entry ? entry.#bytes : undefined;
+  }
+}
+
+/** Makes the entry for a proposed record, and encodes it. */
+export function encodedEntry(index: LogIndex, term: Term, data: Uint8Array): Entry {
+  const writer = writerFor(entryOverheadBytesMax + data.length);
+  writeEntry(writer, { index, term, kind: "record", data });
+  return new EncodedEntry(index, term, finishedToKeep(writer), data.length);
+}
+
 export function writeEntry(writer: ByteWriter, entry: Entry): void {
+  const encoded = EncodedEntry.bytesOf(entry);
+  if (encoded !== undefined) return writer.raw(encoded);
   if (entry.term === 0) outOfBounds("term of an entry", entry.term);
   writer.u8(entryKind[entry.kind]);
   writer.varint(entry.term);
@@ -44,11 +75,14 @@ export function writeEntry(writer: ByteWriter, entry: Entry): void {
 
 /** A record's data may be a view of the reader's bytes. */
 export function readEntry(reader: ByteReader, index: LogIndex): Entry {
+  const start = reader.position;
   const kind = reader.u8();
   const term = positive.read(reader) as Term;
   switch (kind) {
-    case entryKind.record:
-      return { index, term, kind: "record", data: keptBytes.read(reader) };
+    case entryKind.record: {
+      const recordBytes = reader.skipBytes();
+      return new EncodedEntry(index, term, keepable(reader.source.subarray(start, reader.position)), recordBytes);
+    }
     case entryKind.noop:
       return { index, term, kind: "noop" };
     case entryKind.configuration:
@@ -62,8 +96,10 @@ export function readEntry(reader: ByteReader, index: LogIndex): Entry {
 
 const sharedReader = new ByteReader();
 
-/** Encodes an entry as a record of the write-ahead log, which is stored at `entry.index`. The caller owns the bytes. */
+/** Encodes an entry as a record of the write-ahead log, which is stored at `entry.index`. The bytes are read-only. */
 export function encodeEntry(entry: Entry): Uint8Array {
+  const encoded = EncodedEntry.bytesOf(entry);
+  if (encoded !== undefined) return encoded;
   const writer = writerFor(entryBytesBound(entry));
   writeEntry(writer, entry);
   return finished(writer);

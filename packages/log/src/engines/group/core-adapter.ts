@@ -14,7 +14,7 @@ import {
   type RestoredState,
 } from "@quipu/consensus";
 import type { Random } from "@quipu/core";
-import type { GroupEngine, PaxosPeerMessage, RaftPeerMessage } from "@quipu/protocol";
+import { encodedEntry, type GroupEngine, type PaxosPeerMessage, type RaftPeerMessage } from "@quipu/protocol";
 import type { GroupFailpoints } from "./failpoint.ts";
 import { JournalLayout } from "./journal.ts";
 import { DenseLayout, type LogLayout } from "./log-layout.ts";
@@ -68,7 +68,7 @@ export const raftAdapter: CoreAdapter<RaftMessage> = {
   membersChange: true,
   hasHoles: false,
   makeCore: (member, random, settings, restored, { core: failpoint }) =>
-    new Raft({ member, random, settings: raftSettings(settings), restored, failpoint }),
+    new Raft({ member, random, settings: raftSettings(settings), restored, entryOf: encodedEntry, failpoint }),
   layoutOf: (restored) => new DenseLayout(restored),
   messageBytesMax: (settings) => raftSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "raft", group, message }),
@@ -97,7 +97,14 @@ export const multiPaxosAdapter: CoreAdapter<PaxosMessage> = {
   membersChange: false,
   hasHoles: true,
   makeCore: (member, random, settings, restored, { multiPaxos: failpoint }) =>
-    new MultiPaxos({ member, random, settings: multiPaxosSettings(settings), restored, failpoint }),
+    new MultiPaxos({
+      member,
+      random,
+      settings: multiPaxosSettings(settings),
+      restored,
+      entryOf: encodedEntry,
+      failpoint,
+    }),
   layoutOf: (restored) => new JournalLayout(restored),
   messageBytesMax: (settings) => multiPaxosSettings(settings).messageBytesMax,
   toPeer: (group, message) => ({ type: "paxos", group, message }),
