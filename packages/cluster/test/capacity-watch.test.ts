@@ -9,7 +9,9 @@ const mebibyte = 1024 ** 2;
 
 /** The sizes of the memory, the process and the state are given in MiB. */
 function watched(room?: { usedBytes: number; bytesMax: number }) {
-  const [clock, gate] = [new ManualClock(), new WriteGate()];
+  const clock = new ManualClock();
+  const collectGarbage = vi.fn<() => void>();
+  const gate = new WriteGate({ collectGarbage });
   const readings = {
     memoryBytes: 1000,
     residentBytes: 100,
@@ -22,7 +24,7 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     moveTime: vi.fn<() => void>(),
     machine: { memoryBytes: 0, filterBytes: 0, copyBytes: 0, unfreedBytes: 0 },
   };
-  gate.replicas.add(replica);
+  gate.resources.replicas.add(replica);
   const log = { info: () => undefined, warn: () => undefined, error: () => undefined };
   const read = () =>
     Promise.resolve({
@@ -30,7 +32,6 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
       memoryBytes: readings.memoryBytes * mebibyte,
       residentBytes: readings.residentBytes * mebibyte,
     });
-  const collectGarbage = vi.fn<() => void>();
   const monitor = new ControllerMonitor(clock, () => undefined);
   const watch = new CapacityWatch({
     clock,
@@ -38,7 +39,6 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     log,
     read,
     monitor,
-    collectGarbage,
     datastoreRoom: () => room,
     standbyStates: () => [replica.machine],
   });
@@ -51,7 +51,7 @@ function watched(room?: { usedBytes: number; bytesMax: number }) {
     replica.machine.memoryBytes = stateBytes * mebibyte;
     clock.advance(10_000);
     await watch.check();
-    return gate.shortages;
+    return gate.resources.room.shortages;
   };
   return { gate, monitor, watch, replica, shortagesAt, collectGarbage };
 }
@@ -96,17 +96,17 @@ test("the room of an idle node is what its state may still grow by", async () =>
 test("the copy of a split refuses no keys, is collected when the original is freed, and then counts as free", async () => {
   const { gate, replica, shortagesAt, collectGarbage } = watched();
   await shortagesAt({ residentBytes: 840 }, 500);
-  expect(gate.memory).toMatchObject({ copyBytesMax: expect.closeTo(50 * mebibyte), unfreedBytes: 0 });
+  expect(gate.resources.room.memory).toMatchObject({ copyBytesMax: expect.closeTo(50 * mebibyte), unfreedBytes: 0 });
   replica.machine.copyBytes = 50 * mebibyte;
   expect(await shortagesAt({ residentBytes: 890 })).toBe(0);
   Object.assign(replica.machine, { copyBytes: 0, unfreedBytes: 50 * mebibyte });
   expect(await shortagesAt({})).toBe(0);
   replica.machine.unfreedBytes = 0;
   await shortagesAt({});
-  expect([gate.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([50 * mebibyte, 0]);
+  expect([gate.resources.room.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([50 * mebibyte, 0]);
   await shortagesAt({});
-  expect([gate.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([0, 1]);
-  expect(gate.memory?.shardBytesMax).toBeCloseTo(510 * mebibyte);
+  expect([gate.resources.room.memory?.unfreedBytes, collectGarbage.mock.calls.length]).toEqual([0, 1]);
+  expect(gate.resources.room.memory?.shardBytesMax).toBeCloseTo(510 * mebibyte);
 });
 
 test("a copy and new keys do not take the same room", async () => {
@@ -114,7 +114,7 @@ test("a copy and new keys do not take the same room", async () => {
   const stateOf = (mebibytes: number): Promise<number> =>
     shortagesAt({ memoryBytes: 512, residentBytes: 200 + mebibytes + replica.machine.copyBytes / mebibyte }, mebibytes);
   await stateOf(100);
-  replica.machine.copyBytes = gate.memory?.copyBytesMax ?? 0;
+  replica.machine.copyBytes = gate.resources.room.memory?.copyBytesMax ?? 0;
   // Of the room of 60 MiB, the copy has taken half.
   expect([await stateOf(100), await stateOf(129), await stateOf(131)]).toEqual([0, 0, shortageBits.memory]);
 });
@@ -158,7 +158,7 @@ test("a node whose filters have no room takes idempotency keys again after a del
 
 test("full memory needs attention at once, on a standby too", async () => {
   const { gate, monitor, shortagesAt } = watched();
-  gate.replicas.clear();
+  gate.resources.replicas.clear();
   await shortagesAt({ residentBytes: 900 }, 40);
   expect(monitor.status).toMatchObject([{ name: "capacity", needsAttention: true }]);
 });
@@ -213,7 +213,7 @@ describe("a resting node", () => {
       ...{ memoryBytes: 1000 * mebibyte, residentBytes: 300 * mebibyte, heapBytes: 0, heapBytesMax: 100 },
       ...{ diskBytes: 100_000, freeDiskBytes: 90_000 },
     };
-    gate.replicas.add({
+    gate.resources.replicas.add({
       moveTime: () => undefined,
       machine: { memoryBytes: 100 * mebibyte, filterBytes: 0, copyBytes: 0, unfreedBytes: 0 },
     });
@@ -251,6 +251,6 @@ describe("a resting node", () => {
     await passChecks(3);
     Object.assign(readings, change);
     await passChecks(1);
-    expect(gate.shortages).toBe(shortage);
+    expect(gate.resources.room.shortages).toBe(shortage);
   });
 });

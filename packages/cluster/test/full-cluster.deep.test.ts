@@ -59,9 +59,8 @@ test.each([
 ])(
   "with %i bytes of room, a replica that installs a snapshot has %i old keys beside it",
   async (copyBytesMax, kept) => {
-    const gate = Object.assign(new WriteGate(), {
-      memory: { shardBytesMax: mebibyte, copyBytesMax, unfreedBytes: 0 },
-    });
+    const gate = new WriteGate();
+    gate.resources.report({ memory: { shardBytesMax: mebibyte, copyBytesMax, unfreedBytes: 0 } });
     const cluster = new TestCluster(3, {
       gate,
       settings: { raft: { followerPinBytesMax: 0 }, checkpoints: { intervalMs: 500 } },

@@ -39,7 +39,7 @@ test.each([1, 4])("a closed gate refuses changes and linearizable reads of count
   };
   expect(await ask(add("a"))).toBe("1");
   expect(await ask(all)).toBe("[2 1 1 1 1]");
-  gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
+  gate.close("replaced", new QuipuError("READ_ONLY", "another cluster has taken over"));
   expect(await ask(add("a"))).toBe("!READ_ONLY/definite");
   expect(await ask(all)).toBe("!READ_ONLY/definite");
   const get = { type: "get", database: 0, key: bytes("a") } as const;
@@ -52,7 +52,7 @@ test.each([1, 4])("a closed gate refuses changes and linearizable reads of count
   }
   expect(handler.readableNow()).toBeUndefined();
   expect(await ask(add("nodes", systemDatabase))).toBe("1");
-  gate.replaced = undefined;
+  gate.open("replaced");
   expect(await ask(all)).toBe("[3 2 2 2 2]");
 });
 
@@ -77,10 +77,10 @@ test.each([1, 4])("a closed gate knows when what has passed it is answered (%i s
     operations: ["a", "b", "c", "d", "e"].map((key) => add(key)),
   };
   for (const command of [add("a"), all]) {
-    gate.replaced = undefined;
+    gate.open("replaced");
     const caller = new RecordingCaller();
     handler.submit(caller, 1, { type: "write", command });
-    gate.replaced = new QuipuError("READ_ONLY", "another cluster has taken over");
+    gate.close("replaced", new QuipuError("READ_ONLY", "another cluster has taken over"));
     const closedMs = clock.monotonicMs();
     expect(gate.hasAnsweredUntil(closedMs)).toBe(false);
     await cluster.until(() => gate.hasAnsweredUntil(closedMs));

@@ -1,5 +1,6 @@
 /** Keeps a client with one cluster (docs/design/backup.md#clients-and-successors). */
 import { QuipuError } from "./errors.ts";
+import { Listeners } from "./listeners.ts";
 
 /** The id of a cluster, and the ids of its predecessors. A standby has the lineage of the cluster that it follows. */
 export interface Lineage {
@@ -45,7 +46,7 @@ export function formatPositions(byShard: ReadonlyMap<number, number>): string {
 export class ClusterPin {
   #id: string | undefined;
   readonly #acceptsDataLoss: boolean;
-  readonly #listeners: Set<() => void> = new Set();
+  readonly #listeners: Listeners = new Listeners();
   /** The highest position of each shard that the client has seen in this cluster. */
   #positions: ReadonlyMap<number, number> = new Map();
   /** The evidence that the cluster has lost writes. It stays, because the logs soon grow past those positions again. */
@@ -141,12 +142,11 @@ export class ClusterPin {
   #move(rewind: string | undefined): void {
     this.#positions = new Map();
     this.#rewind = rewind;
-    for (const listener of [...this.#listeners]) listener();
+    this.#listeners.notify();
   }
 
   /** Calls `listener` whenever the client moves on to a successor, or notices a rewind. Returns a function that cancels this. */
   onMove(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
+    return this.#listeners.add(listener);
   }
 }

@@ -36,6 +36,7 @@ export {
   isInt64,
 } from "./int64.ts";
 export { invariant, InvariantViolation, unreachable } from "./invariant.ts";
+export { Listeners } from "./listeners.ts";
 export { type Lsn, lsn } from "./lsn.ts";
 export { nodeVersionMin, nodeVersionProblem } from "./node-version.ts";
 export {

@@ -121,7 +121,6 @@ export class TestCluster {
     this.#disks.set(member, disk);
     const fatal: unknown[] = [];
     const clock = this.#clock(incarnation);
-    const started: { engines?: GroupEngines } = {};
     const opening = WriteAheadLog.open({
       disk,
       directory: "wal",
@@ -129,7 +128,6 @@ export class TestCluster {
       random: new SeededRandom(this.random.uint32()),
       limits,
       onFatal: (error) => fatal.push(error),
-      onSegmentBegun: () => started.engines?.rewritePinned(),
     });
     const wal = await this.until(opening);
     const hub = openPeerHub({ network: this.#network(incarnation), cluster: 7, member });
@@ -152,7 +150,6 @@ export class TestCluster {
       onFatal: (error) => fatal.push(error),
       ...(coreFailpoint !== undefined && { failpoints: { core: coreFailpoint } }),
     });
-    started.engines = engines;
     const parameters = encodeGroupParameters({ group: 1, members: bootstrap === "found" ? this.initialMembers : [] });
     const log = await this.until(engineOf(engines, this.engine).open(parameters));
     invariant(log !== undefined, `member ${member} keeps no part of the log`);

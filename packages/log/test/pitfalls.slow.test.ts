@@ -53,7 +53,8 @@ class Upkeep {
 
   async run(disk: SimulatedDisk): Promise<void> {
     let begun = false;
-    const { wal } = await openLog(disk, tinyLimits, { onSegmentBegun: () => (begun = true) });
+    const { wal } = await openLog(disk, tinyLimits);
+    wal.onSegmentBegun(() => (begun = true));
     await this.#write(wal, { group: 2, hardState: 7, records: this.#records(3) });
     for (let round = 1; round <= 30; round++) {
       await this.#write(wal, { group: 1, hardState: round, records: this.#records(2) });

@@ -44,7 +44,7 @@ export interface OpenedLog {
 export async function openLog(
   disk: SimulatedDisk,
   limits: WriteAheadLogLimits = smallLimits,
-  more: Pick<WriteAheadLogOptions, "failpoint" | "onSegmentBegun" | "onTornTail" | "onRestored"> = {},
+  more: Pick<WriteAheadLogOptions, "failpoint" | "onTornTail" | "onRestored"> = {},
 ): Promise<OpenedLog> {
   const fatal: unknown[] = [];
   const wal = await WriteAheadLog.open({

@@ -223,7 +223,8 @@ describe("pinning", () => {
   /** Group 1 has a few records in the oldest segment, group 2 fills three more. */
   async function pinned(onSegmentBegun?: () => void): Promise<{ disk: SimulatedDisk; wal: WriteAheadLog }> {
     const disk = makeDisk();
-    const { wal } = await openLog(disk, smallLimits, { ...(onSegmentBegun && { onSegmentBegun }) });
+    const { wal } = await openLog(disk, smallLimits);
+    if (onSegmentBegun !== undefined) wal.onSegmentBegun(onSegmentBegun);
     await write(wal, 1, { hardState: Uint8Array.of(1), records: [record(1), record(2), record(3)] });
     await append(wal, 3, [record(1)]);
     for (let i = 1; i <= 40; i++) await append(wal, 2, [record(i, 9000)]);

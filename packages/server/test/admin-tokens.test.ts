@@ -76,7 +76,7 @@ test.each(["stopped", "leaderless"] as const)(
     cluster.shard = shard;
     await settle();
     let applied: unknown;
-    settings.onChange = () => (applied = settings.adminHashes);
+    settings.onChange(() => (applied = settings.adminHashes));
     await edit(next);
     await passTwice();
     const whileAway = [applied, settings.secrets?.["admin-secret"]];

@@ -110,7 +110,7 @@ describe("positions with gaps", () => {
   test("after a pause, a snapshot has to cover the gap, and not all records that the replica has ignored", async () => {
     const common = new CommonLog();
     const two = await new Node(common, 2).start();
-    two.gate.isOut = true;
+    two.gate.close("out", new QuipuError("NOT_READY", "full"));
     // It ignores these records, which arrive together.
     vi.spyOn(two.log, "deliver").mockReturnValue();
     for (const node of [1, 3, 4]) await new Node(common, node).start();
@@ -118,7 +118,8 @@ describe("positions with gaps", () => {
     two.log.deliver();
     const [ignoredUpTo, trimmedUpTo] = [two.replica.deliveredUpTo, two.replica.machine.appliedLsn + 1];
     expect(ignoredUpTo).toBeGreaterThan(trimmedUpTo);
-    [two.log.start, two.gate.isOut] = [trimmedUpTo, false];
+    two.log.start = trimmedUpTo;
+    two.gate.open("out");
     two.clock.advance(100);
     await two.clock.settle();
     expect(two.gaps).toEqual([trimmedUpTo]);

@@ -59,8 +59,6 @@ export interface PromotionWatchOptions {
     /** Undefined while the node does not serve. */
     readonly backup?: { readonly clusterId: string } | undefined;
   };
-  /** Called when the gate has closed. */
-  readonly onReplaced?: () => void;
   readonly gate: WriteGate;
   readonly clock: Clock;
   readonly monitor?: ControllerMonitor | undefined;
@@ -106,15 +104,15 @@ export class PromotionWatch {
 
   #updateGate(): void {
     const [first] = machinesOf(this.#options.node.handler);
-    const { node, gate, onReplaced } = this.#options;
+    const { node, gate } = this.#options;
     const cluster = node.backup?.clusterId;
     // While one shard is loading, the others may serve, so the gate stays as it is.
     if (first === undefined || cluster === undefined) return;
     const sinceMs = replacedSinceMs(cluster, first);
     if (sinceMs === this.#sinceMs) return;
     this.#sinceMs = sinceMs;
-    gate.replaced = sinceMs === undefined ? undefined : replaced(sinceMs);
-    if (sinceMs !== undefined) onReplaced?.();
+    if (sinceMs === undefined) gate.open("replaced");
+    else gate.close("replaced", replaced(sinceMs));
   }
 
   /**
@@ -133,7 +131,10 @@ export class PromotionWatch {
       throw new QuipuError("ABORTED", `another standby has taken over from it at ${since}`);
     };
     await entry.change(this.#options.node.handler, first, { cluster, sinceMs: null });
-    await this.#until(() => this.#options.gate.replaced !== undefined, "this node has not applied the notice yet");
+    await this.#until(
+      () => this.#options.gate.errorOf("replaced") !== undefined,
+      "this node has not applied the notice yet",
+    );
     const closedMs = this.#options.clock.monotonicMs();
     await this.#until(
       () => this.#options.gate.hasAnsweredUntil(closedMs),
@@ -153,7 +154,7 @@ export class PromotionWatch {
 
   /** Lets a replaced cluster accept changes again. Without `force`, it rejects with READ_ONLY. */
   async resume(force: boolean): Promise<string> {
-    if (!force) throw this.#options.gate.replaced ?? new QuipuError("OVERLOADED", "retry");
+    if (!force) throw this.#options.gate.errorOf("replaced") ?? new QuipuError("OVERLOADED", "retry");
     const none = { cluster: this.#options.node.backup?.clusterId ?? "", sinceMs: null };
     await entry.change(this.#options.node.handler, () => none, none);
     this.#updateGate();

@@ -152,7 +152,7 @@ async function openMember(
   const wal = await openWal(options, identity);
   if (typeof wal === "string") return wal;
   const closersBefore = closers.length;
-  closers.push(() => wal.wal.closeWithCopy());
+  closers.push(() => wal.closeWithCopy());
   const { network = noNetwork, cluster, gate } = options;
   const own = openPeerHub({ network, cluster, member: identity.member, mutes: mutedWhileOut(gate) });
   let opening: OpeningChain | undefined;
@@ -163,7 +163,7 @@ async function openMember(
     monitor: options.monitor,
     register,
     tag: options.random.uint32(),
-    durableFrames: () => wal.wal.durableFrames,
+    durableFrames: () => wal.durableFrames,
     isMember: () => identity.present.state === "member",
     members: () => {
       const present = configuration();
@@ -192,9 +192,9 @@ async function openMember(
     return {
       hub,
       opening,
-      files: { wal: wal.wal, metadata },
+      files: { wal, metadata },
       rollbackCheck,
-      suspend: (reason) => wal.wal.suspend(reason),
+      suspend: (reason) => wal.suspend(reason),
     };
   } catch (error) {
     // If the write-ahead log is intact but the data of an engine or chain in it is not, the log also counts as lost.

@@ -42,8 +42,6 @@ export interface CapacityWatchOptions {
   readonly datastoreRoom?: () => ExternalService["room"];
   /** Returns the states of a standby, which has no replicas. */
   readonly standbyStates?: () => readonly MachineSizes[];
-  /** Runs a full garbage collection. */
-  readonly collectGarbage?: () => void;
   /** Gets each measurement. Returns true if the shards can do without this node, and so need not refuse anything for it. */
   readonly isSpared?: (capacities: readonly Capacity[], ceilings: Ceilings) => boolean;
   readonly monitor?: ControllerMonitor | undefined;
@@ -80,8 +78,7 @@ export class CapacityWatch {
 
   constructor(options: CapacityWatchOptions) {
     this.#options = options;
-    this.#account = new MemoryAccount(options.collectGarbage);
-    options.gate.collectGarbage = options.collectGarbage;
+    this.#account = new MemoryAccount(options.gate.resources.collectGarbage);
     this.#controller = new Controller(options, {
       name: "capacity",
       intervalMs: checkIntervalMs,
@@ -147,16 +144,16 @@ export class CapacityWatch {
       shortages = shortageBits.memory | shortageBits.disk;
       this.#controller.alarm(advice.filters);
     }
-    gate.shortages = shortages;
-    gate.diskRoomBytes = this.roomOf("disk");
+    gate.resources.report({ shortages, diskBytes: this.roomOf("disk") });
     if (shortages === 0 || clock.monotonicMs() - this.#reportedMs < shortageMs / 4) return;
     this.#reportedMs = clock.monotonicMs();
-    for (const replica of gate.replicas) replica.moveTime();
+    for (const replica of gate.resources.replicas) replica.moveTime();
   }
 
   #sum(what: keyof MachineSizes): number {
     const { gate, standbyStates } = this.#options;
-    const states = gate.replicas.size > 0 ? [...gate.replicas].map(({ machine }) => machine) : standbyStates?.();
+    const { replicas } = gate.resources;
+    const states = replicas.size > 0 ? [...replicas].map(({ machine }) => machine) : standbyStates?.();
     return (states ?? []).reduce((sum, state) => sum + state[what], 0);
   }
 
@@ -172,7 +169,7 @@ export class CapacityWatch {
       ...{ memoryBytes: this.#sum("memoryBytes"), filterBytes: this.#sum("filterBytes") },
       ...{ copyBytes: this.#sum("copyBytes"), unfreedBytes: this.#sum("unfreedBytes") },
     });
-    this.#options.gate.memory = budget;
+    this.#options.gate.resources.report({ memory: budget });
     const ofFilters = this.#haveFiltersNoRoom(readings) ? readings.residentBytes : 0;
     return this.#capacity("memory", Math.max(usedBytes, ofFilters), limitBytes);
   }

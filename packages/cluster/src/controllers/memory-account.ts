@@ -4,7 +4,7 @@
  *
  *     0 ─────── process and shards ─────── limit ── copy of a split ── its checkpoint ── high-water mark ─────── memory
  */
-import type { MachineSizes, WriteGate } from "@quipu/shard";
+import type { MachineSizes, MemoryBudget } from "@quipu/shard";
 
 /** What the operating system and V8 report, in bytes. */
 export interface MemoryReadings {
@@ -20,7 +20,7 @@ export interface MemoryUse {
   readonly usedBytes: number;
   /** At this size, new keys are refused. */
   readonly limitBytes: number;
-  readonly budget: WriteGate["memory"];
+  readonly budget: MemoryBudget | undefined;
 }
 
 /** The rest of the memory is for clients, checkpoints, splits, and the filters of idempotency keys, which go on growing. */

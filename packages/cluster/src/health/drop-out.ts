@@ -24,8 +24,6 @@ export interface DropOutOptions extends Pick<NodeContext, "clock" | "log" | "nod
   readonly gate?: WriteGate | undefined;
   /** Returns the reports of the other reachable nodes. */
   readonly reports: () => readonly NodeReport[];
-  /** Called when the node has begun to refuse clients. */
-  readonly onAside?: (() => void) | undefined;
   /** Called when the other nodes should get a new report at once. */
   readonly onChange: () => void;
 }
@@ -145,7 +143,6 @@ export class DropOut {
     this.shortage = droppedOut(resource, missing(full, Math.max(0, this.#needs(node)[resource]), 1 / 2));
     const text = `the ${resource} is full: this node is dropping out, and the others will continue without it`;
     this.#options.log.warn({ usedBytes, limitBytes }, text);
-    this.#options.onAside?.();
     this.#handOver(node);
   }
 
@@ -190,7 +187,7 @@ export class DropOut {
   #collectOnce(state: Away): void {
     if (state.resource !== "memory" || state.isCollected || this.#nowMs - state.sinceMs < absenceMsMin / 2) return;
     this.#state = { ...state, isCollected: true };
-    this.#options.gate?.collectGarbage?.();
+    this.#options.gate?.resources.collectGarbage?.();
   }
 
   /** The node still votes on the metadata, so it may be elected there at any time. */
@@ -231,11 +228,11 @@ export class DropOut {
     const { gate } = this.#options;
     this.#state = state;
     if (gate === undefined) return;
-    gate.isOut = state.type === "out";
-    gate.full =
-      state.type === "serving"
-        ? undefined
-        : new QuipuError("NOT_READY", `this node's ${state.resource} is full; use another node`);
+    if (state.type !== "out") gate.open("out");
+    if (state.type === "serving") return gate.open("full");
+    const error = new QuipuError("NOT_READY", `this node's ${state.resource} is full; use another node`);
+    gate.close("full", error);
+    if (state.type === "out") gate.close("out", error);
   }
 
   /** Returns the bytes that it would take to catch up. They are negative if the shards have shrunk. */

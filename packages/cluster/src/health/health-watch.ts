@@ -20,8 +20,6 @@ import { probeDisk } from "./timed-disk.ts";
 
 export interface HealthWatchOptions extends Pick<NodeContext, "clock" | "log" | "machine" | "node"> {
   readonly gate?: WriteGate | undefined;
-  /** Called when the node has stepped aside. */
-  readonly onAside?: (() => void) | undefined;
   /**
    * True if this process ran a node before, which its cluster has evicted. The new node begins aside, because it takes
    * seconds to notice that the process is still starved.
@@ -227,10 +225,12 @@ export class HealthWatch {
   }
 
   #change(aside: Lag | undefined, nowMs: number): void {
-    const [{ log, gate, onAside }, wasAside] = [this.#options, this.#aside !== undefined];
+    const { log, gate } = this.#options;
+    const wasAside = this.#aside !== undefined;
     this.#aside = aside;
     const text = aside && sicknessText(aside, "this node");
-    if (gate !== undefined) gate.sick = aside && new QuipuError("NOT_READY", `${text}; use another node`);
+    if (aside === undefined) gate?.open("sick");
+    else gate?.close("sick", new QuipuError("NOT_READY", `${text}; use another node`));
     if (wasAside === (aside !== undefined)) return;
     if (aside === undefined) {
       this.#returnedMs = nowMs;
@@ -238,6 +238,5 @@ export class HealthWatch {
     }
     this.#calmMs = nowMs - this.#returnedMs < backoffResetMs ? Math.min(3 * this.#calmMs, calmMsMax) : calmMsMin;
     log.warn({}, `${text}: handing its leaderships and clients over to other nodes`);
-    onAside?.();
   }
 }

@@ -15,7 +15,7 @@ import {
   membersOf,
   nodeOf,
 } from "@quipu/consensus";
-import { type Clock, invariant, QuipuError, type Random, sleep } from "@quipu/core";
+import { type Clock, invariant, Listeners, QuipuError, type Random, sleep } from "@quipu/core";
 import {
   type Chain,
   type ConsensusGroup,
@@ -54,7 +54,6 @@ import { isDeparting } from "../topology/node-registry.ts";
 import { staysOn } from "../topology/placement.ts";
 import { type InitialTopology, Topology } from "../topology/topology.ts";
 import type { ClusterLogs, ShardLogs } from "./cluster-logs.ts";
-import type { OpenWal } from "./node-wal.ts";
 import type { OnlyVoterRegister } from "./only-voter.ts";
 import { nextInitialMembers, replicasLink } from "./placed-members.ts";
 import { ShardChain } from "./shard-chain.ts";
@@ -89,7 +88,7 @@ export interface ClusterChainOptions {
 
 /** The open files of a node on which its groups and chains are stored. */
 export interface ChainFiles {
-  readonly wal: OpenWal;
+  readonly wal: WriteAheadLog;
   /** This node's own metadata file. */
   readonly file: MetadataStore;
   readonly identity: IdentityRegister;
@@ -228,7 +227,7 @@ class ClusterChain {
     const { identity, onlyVoter, wal } = files;
     this.singleNode = new SingleNodeTracker(hub.member);
     this.engines = groupEngines({
-      wal: wal.wal,
+      wal,
       hub,
       clock,
       random,
@@ -252,8 +251,7 @@ class ClusterChain {
       failpoints,
       observe: observeGroup,
     });
-    wal.onSegmentBegun = (): void => this.engines.rewritePinned();
-    this.#local = localInCluster(wal.wal, hub.member, (shard) => this.#plan("local", shard));
+    this.#local = localInCluster(wal, hub.member, (shard) => this.#plan("local", shard));
   }
 
   /** Sets the stores that were opened on the metadata group. */
@@ -515,8 +513,7 @@ function localInCluster(
 class SingleNodeTracker {
   readonly #own: MemberId;
   #isAlone = true;
-  /** Called once, when the first other node appears and before it can write to a log. */
-  onFirst: () => void = () => undefined;
+  readonly #listeners = new Listeners();
 
   constructor(own: MemberId) {
     this.#own = own;
@@ -529,6 +526,11 @@ class SingleNodeTracker {
     return this.#isAlone;
   }
 
+  /** Calls `listener` when the first other node appears, before that can write to a log. Returns its removal. */
+  onFirstOther(listener: () => void): () => void {
+    return this.#listeners.add(listener);
+  }
+
   /**
    * Must be called with every configuration in the log of every group. A node that has not joined its group yet has an
    * empty one.
@@ -537,6 +539,6 @@ class SingleNodeTracker {
     const members = membersOf(configuration);
     if (!this.#isAlone || (members.length === 1 && members[0] === this.#own)) return;
     this.#isAlone = false;
-    this.onFirst();
+    this.#listeners.notify();
   }
 }

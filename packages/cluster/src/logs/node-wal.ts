@@ -25,35 +25,24 @@ export interface WalOptions {
   readonly failpoints?: { readonly log?: LogFailpoint };
 }
 
-export interface OpenWal {
-  readonly wal: WriteAheadLog;
-  /**
-   * Called when the write-ahead log begins a new segment file. It does nothing until the owner sets it, after the log
-   * is open.
-   */
-  onSegmentBegun: () => void;
-}
-
 /**
  * Opens this member's write-ahead log, or returns a description of its damage. For a new member, moves any existing log
  * aside.
  */
-export async function openWal(options: WalOptions, identity: IdentityRegister): Promise<OpenWal | string> {
+export async function openWal(options: WalOptions, identity: IdentityRegister): Promise<WriteAheadLog | string> {
   const { disk, failpoints } = options;
   const isNew = identity.present.state === "new";
   const isThere = await isUsed(disk, clusterWalDirectory);
   // No chain names this log: a member stores no metadata of the cluster while it is new.
   if (isNew && isThere) await setAside(disk, clusterWalDirectory);
   if (!isNew && !isThere) return `${clusterWalDirectory}/ is gone`;
-  const holder = { onSegmentBegun: (): void => undefined };
   try {
     const wal = await WriteAheadLog.open({
       ...clusterWal(options),
-      onSegmentBegun: () => holder.onSegmentBegun(),
       onRestored: options.onLogRestored,
       failpoint: failpoints?.log,
     });
-    if (isNew || wal.groups().length > 0) return Object.assign(holder, { wal });
+    if (isNew || wal.groups().length > 0) return wal;
     await wal.close();
     return `${clusterWalDirectory}/ contains no group`;
   } catch (error) {

@@ -29,7 +29,7 @@ import {
   type ShardSet,
   type ShardStatus,
   VoidedCommands,
-  type WriteGate,
+  type MemoryBudget,
 } from "@quipu/shard";
 import { type CounterMachine, featureLevelMax, featureLevelMin } from "@quipu/state";
 import type { LogBackend } from "../backends/log-backend.ts";
@@ -350,7 +350,7 @@ export class ClusterNode {
       );
     if (this.#log !== undefined) {
       const { singleNode, metadata } = this.#log.opening;
-      singleNode.onFirst = (): void => shards.share();
+      this.#controllers.push({ close: singleNode.onFirstOther(() => shards.share()) });
       this.#controllers.push(
         this.#followRecoveries(context, votersClocks),
         new LeaderSpread({ ...context, hub, metadata }),
@@ -658,12 +658,12 @@ export class ClusterNode {
 
   /** True while the node drops out, because its disk or its memory is full. */
   get isFull(): boolean {
-    return this.#options.gate?.full !== undefined;
+    return this.#options.gate?.errorOf("full") !== undefined;
   }
 
   /** The bytes that the disk takes before new entries are refused. Infinity if unknown. */
   get diskRoomBytes(): number {
-    return this.#options.gate?.diskRoomBytes ?? Infinity;
+    return this.#options.gate?.resources.room.diskBytes ?? Infinity;
   }
 
   /** Resolves to this node's copy of a shard that may have lost its majority. Must not be called before the logs are open. */
@@ -674,8 +674,8 @@ export class ClusterNode {
   }
 
   /** Undefined if unknown. */
-  get memory(): WriteGate["memory"] {
-    return this.#options.gate?.memory;
+  get memory(): MemoryBudget | undefined {
+    return this.#options.gate?.resources.room.memory;
   }
 
   diskBytesOf(shard: number): number {

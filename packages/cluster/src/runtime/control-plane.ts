@@ -28,7 +28,7 @@ export interface ControlPlaneOptions
   extends
     NodeContext,
     Pick<AdminOptions, "waitingFor">,
-    Pick<HealthWatchOptions, "onAside" | "wasEvicted">,
+    Pick<HealthWatchOptions, "wasEvicted">,
     Pick<StartModeOptions, "cluster" | "shards"> {
   /** The version of Quipu, for reports. */
   readonly version: string;

@@ -57,7 +57,8 @@ export class RemovalWatch {
     const isDrained = node.topology?.draining.includes(nodeOf(view.member)) === true;
     this.#hasLeft = (isDrained || this.#hasLeft) && !view.isMember;
     const text = this.#hasLeft ? `${name} was removed from the cluster` : this.text;
-    this.#gate.removed = text === undefined ? undefined : new QuipuError("NOT_READY", `${text}; use another node`);
+    if (text === undefined) this.#gate.open("removed");
+    else this.#gate.close("removed", new QuipuError("NOT_READY", `${text}; use another node`));
     if (!isDrained || this.#hasLeft) return this.close();
     const reconcile = (): void => this.#closeGate(name, node);
     this.#whileDrained ??= new Controller(this.#context, {

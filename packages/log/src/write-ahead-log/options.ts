@@ -58,11 +58,6 @@ export interface WriteAheadLogOptions {
   readonly onTornTail?: ((torn: TornTail) => void) | undefined;
   /** Called at start if the log was damaged, and the copy from its last stop has replaced it. Nothing is lost. */
   readonly onRestored?: ((damage: string) => void) | undefined;
-  /**
-   * Called after the first commit in a new segment: the time to check which groups pin the oldest ones
-   * (`pinningGroups`, `pinnedBytes`) and to checkpoint, trim or rewrite them.
-   */
-  readonly onSegmentBegun?: () => void;
   /** Tests only. */
   readonly failpoint?: LogFailpoint | undefined;
 }

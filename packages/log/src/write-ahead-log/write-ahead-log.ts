@@ -4,7 +4,7 @@
  * The writes of a turn form one frame, with one write and one sync. While a sync runs, those of several turns do.
  * At most one frame is ever unsynced; recovery relies on it.
  */
-import { type Disk, type DiskFile, invariant, QuipuError, type Random, TurnTask } from "@quipu/core";
+import { type Disk, type DiskFile, invariant, Listeners, QuipuError, type Random, TurnTask } from "@quipu/core";
 import type { LogFailpoint } from "./failpoint.ts";
 import { frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
 import { addGroups, FrameBuilder } from "./frame-builder.ts";
@@ -56,7 +56,7 @@ export class WriteAheadLog {
   readonly #limits: WriteAheadLogLimits;
   readonly #onFatal: (error: unknown) => void;
   readonly #failpoint: LogFailpoint | undefined;
-  readonly #onSegmentBegun: () => void;
+  readonly #segmentListeners = new Listeners();
   readonly #tables: LogTables;
   readonly #queue: WriteQueue;
   readonly #preparer: SegmentPreparer;
@@ -96,7 +96,6 @@ export class WriteAheadLog {
     this.#directory = options.directory;
     this.#random = options.random;
     this.#onFatal = options.onFatal;
-    this.#onSegmentBegun = options.onSegmentBegun ?? ((): void => undefined);
     this.#failpoint = options.failpoint;
     this.#limits = limits;
     this.#tables = recovered.tables;
@@ -172,6 +171,14 @@ export class WriteAheadLog {
   /** One past the last durable record of `group`. */
   nextIndex(group: number): number {
     return this.#tables.groups.get(group)?.nextIndex ?? 1;
+  }
+
+  /**
+   * Calls `listener` after the first commit in each new segment: the time to check which groups pin the oldest ones
+   * (`pinningGroups`, `pinnedBytes`) and to checkpoint, trim or rewrite them. Returns a function that removes it.
+   */
+  onSegmentBegun(listener: () => void): () => void {
+    return this.#segmentListeners.add(listener);
   }
 
   /** Total size of all segments. */
@@ -368,7 +375,7 @@ export class WriteAheadLog {
     void this.#betweenFrames(async () => {
       if (this.#damaged.has(this.#active()) && !(await this.#beginNext())) return;
       this.#unlinking = this.#unlinking.then(() => this.#unlinkUnneeded());
-      if (this.#state === "open") this.#onSegmentBegun();
+      if (this.#state === "open") this.#segmentListeners.notify();
     });
     return damage;
   }
@@ -487,7 +494,7 @@ export class WriteAheadLog {
     if (!hasBegun) this.#refuse();
     if (!this.#queue.empty) await this.#commitQueue();
     if (this.#refusal !== undefined) this.#failRefused(this.#refusal);
-    if (hasBegun && this.#state === "open") this.#onSegmentBegun();
+    if (hasBegun && this.#state === "open") this.#segmentListeners.notify();
   }
 
   #commitQueue(): Pending {

@@ -3,7 +3,7 @@
  * restart (docs/design/security.md#replacing-secrets).
  */
 import { createHash } from "node:crypto";
-import type { Clock } from "@quipu/core";
+import { type Clock, Listeners } from "@quipu/core";
 import { Controller, type ControllerMonitor, longRestMs } from "@quipu/shard";
 import type { Log } from "../process/log.ts";
 
@@ -24,7 +24,7 @@ export interface FileChange {
 export abstract class SecretFiles {
   /** The setting that names the files, for messages. */
   abstract readonly setting: string;
-  readonly #listeners = new Set<() => void>();
+  readonly #listeners = new Listeners();
 
   /** Reads the files. Returns undefined if they have what is in use, and throws if they cannot be read. */
   abstract findChange(nowMs: number): FileChange | undefined;
@@ -36,12 +36,11 @@ export abstract class SecretFiles {
 
   /** Calls `listener` whenever new content is in use. Returns a function that removes the listener. */
   onRenewal(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
+    return this.#listeners.add(listener);
   }
 
   protected renewed(): void {
-    for (const listener of this.#listeners) listener();
+    this.#listeners.notify();
   }
 }
 

@@ -118,7 +118,6 @@ class ClusterRuntime implements NodeRuntime {
       node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       scans: () => this.#scans?.coverage.report,
-      onAside: options.onAside,
       wasEvicted: options.wasEvicted,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
@@ -362,7 +361,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get replaced(): QuipuError | undefined {
-    return this.#options.gate?.replaced;
+    return this.#options.gate?.errorOf("replaced");
   }
 
   get backup(): NodeRuntime["backup"] {

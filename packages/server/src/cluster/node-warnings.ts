@@ -5,7 +5,7 @@
 import { type ClusterNode, keyTextOf, type NodeOptions } from "@quipu/cluster";
 import type { Clock } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
-import { ControllerMonitor, type DivergenceReport } from "@quipu/shard";
+import { type Activity, ControllerMonitor, type ControllerStatus, type DivergenceReport } from "@quipu/shard";
 import type { Configuration } from "../config/settings.ts";
 import { type RuntimeOptions, warnOfTornTail } from "../runtime/runtime-start.ts";
 
@@ -63,11 +63,12 @@ export function tellIgnoredSettings(log: Log, node: ClusterNode, { shards, repli
 }
 
 /** Returns a monitor that logs when a controller has been failing for long, and when it works again. */
-export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log): ControllerMonitor {
-  return new ControllerMonitor(clock, ({ name: controller, needsAttention, lastError: error }) => {
+export function loggingMonitor(clock: Pick<Clock, "monotonicMs">, log: Log, activity?: Activity): ControllerMonitor {
+  const onChange = ({ name: controller, needsAttention, lastError: error }: ControllerStatus): void => {
     if (!needsAttention) log.info({ controller }, "background task recovered");
     else log.warn({ controller, error }, "background task keeps failing; will retry");
-  });
+  };
+  return new ControllerMonitor(clock, onChange, activity);
 }
 
 /** Describes which side has the wrong state when replicas have diverged. */

@@ -166,7 +166,7 @@ function gateWith(stepsMax: number | undefined): WriteGate {
       "INVALID_CONFIGURATION",
       `requestSteps must be an integer from ${min} to ${max}, not ${stepsMax}`,
     );
-  return Object.assign(new WriteGate(), { stepsMax });
+  return new WriteGate({ stepsMax: () => stepsMax });
 }
 
 interface EmbeddedNode {

@@ -2,7 +2,7 @@
 import { type Clock, type Random, version } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { slotCount } from "@quipu/routing";
-import type { KeyEvents, RequestHandler } from "@quipu/shard";
+import type { KeyEvents, RequestHandler, WriteGate } from "@quipu/shard";
 import { waitingForOf } from "../admin/node-health.ts";
 import type { SharedClients } from "../clients/shared-clients.ts";
 import type { Configuration } from "../config/settings.ts";
@@ -22,7 +22,7 @@ export interface RespServersSetup {
   /** Undefined if the node has no archive. */
   readonly history: HistoryReader | undefined;
   readonly events: KeyEvents;
-  readonly aside: NonNullable<RespServerOptions["aside"]>;
+  readonly gate: WriteGate;
   /** Called for each port as soon as it is open, so that it is closed even if the other one fails. */
   readonly onOpen: (server: RespServer) => void;
 }
@@ -32,19 +32,17 @@ export interface RespServers {
   readonly cluster: RespServer;
   /** Makes both ports accept commands. Call it when the runtime serves. */
   serve(): void;
-  /** Calls {@link RespServer.endPinned} for both ports. */
-  readonly endPinned: () => void;
 }
 
 /** Opens both RESP ports. Clients are told to wait until {@link RespServers.serve} is called. */
 export async function openRespServers(setup: RespServersSetup): Promise<RespServers> {
-  const { runtime, configuration, history, events, aside } = setup;
+  const { runtime, configuration, history, events, gate } = setup;
   const { respPort, clusterPort, tls } = configuration;
   const options: RespServerOptions = {
     tls,
     version,
     loading: () => waitingForOf(runtime.status()) ?? "its state",
-    aside,
+    aside: () => gate.aside,
     clients: setup.clients,
     lineage: () => runtime.lineage,
     positions: () => runtime.positions,
@@ -57,12 +55,17 @@ export async function openRespServers(setup: RespServersSetup): Promise<RespServ
   const view = (): RedisClusterView => runtime.redisCluster?.() ?? redisClusterOfOne(setup, port);
   const cluster = await openServer(setup, clusterPort, { ...options, cluster: view });
   port = cluster.port;
+  // Clients that are pinned to a cluster have to check it again when one takes the place of another.
+  const endPinned = (): void => {
+    for (const server of [plain, cluster]) server.endPinned();
+  };
+  runtime.onPromotion?.(endPinned);
+  gate.onClose((reason) => {
+    if (reason === "replaced") endPinned();
+  });
   return {
     plain,
     cluster,
-    endPinned: () => {
-      for (const server of [plain, cluster]) server.endPinned();
-    },
     serve: () => {
       plain.serve(runtime.handler);
       cluster.serve(runtime.redisClusterHandler?.() ?? runtime.handler);

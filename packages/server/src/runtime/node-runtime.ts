@@ -89,6 +89,8 @@ export interface NodeRuntime {
   readonly positions?: ClientPositions | undefined;
   /** The replicas whose changes clients can watch. Undefined while the node does not serve. */
   readonly watched: WatchedShards | undefined;
+  /** Calls `listener` when a standby has become a cluster of its own, before it serves a request as that. */
+  onPromotion?(listener: () => void): void;
   /** True if this node leads the shard. */
   leads(shard: number): boolean;
   /** In a datastore, resolves when other nodes serve the shards that only this one has, or after some seconds. */

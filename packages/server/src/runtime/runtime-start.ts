@@ -4,7 +4,7 @@
  */
 import { machineMemoryBytes } from "@quipu/platform/process/machine";
 import { type ExposurePort, notReady, type SharedSettingsPort } from "@quipu/cluster";
-import { lsn, QuipuError } from "@quipu/core";
+import { Listeners, lsn, QuipuError } from "@quipu/core";
 import type { TornTail } from "@quipu/log";
 import type { DirectoryWatch } from "@quipu/platform/data-directory/directory-watch";
 import type { NodePorts } from "@quipu/platform/ports/node-ports";
@@ -39,14 +39,10 @@ export interface RuntimeOptions {
   readonly watch: DirectoryWatch;
   /** Refuses changes after this cluster's standby was promoted, or this node was removed. */
   readonly gate?: WriteGate;
-  /** Called when the node steps aside, because it is sick or full. */
-  readonly onAside?: () => void;
   /** True if this process ran a node before, which its cluster has evicted. */
   readonly wasEvicted?: boolean | undefined;
   /** If set, a clock that is ahead of the data by no more than this is trusted at once. */
   readonly clockTrustedAheadMs?: number | undefined;
-  /** Called when a standby has become a cluster of its own, before it serves a request as that. */
-  readonly onPromoted?: () => void;
   /** Absent if the node is embedded in an application. */
   readonly settings?: RuntimeSettings;
   /** Set by a standby for the node that it becomes. */
@@ -91,7 +87,7 @@ export class RuntimeStart {
   /** A readable description of what the node is waiting for. Undefined if it is not waiting. */
   waitingFor: string | undefined;
   #hasServed = false;
-  #onHandler: (handler: RequestHandler) => void = () => undefined;
+  readonly #handlerListeners = new Listeners<RequestHandler>();
   #served: () => void = () => undefined;
   #failed: (error: unknown) => void = () => undefined;
 
@@ -119,15 +115,15 @@ export class RuntimeStart {
     this.#hasServed = true;
     this.handler.target = handler;
     this.waitingFor = undefined;
-    if (handler !== undefined) this.#onHandler(handler);
+    if (handler !== undefined) this.#handlerListeners.notify(handler);
     this.#served();
   }
 
-  /** Returns a second stable handler, whose target `derive` makes of each target of the first. Call it only once. */
+  /** Returns a second stable handler, whose target `derive` makes of each target of the first. */
   derived(derive: (handler: RequestHandler) => RequestHandler): RequestHandler {
     const derived = this.#newHandler();
-    this.#onHandler = (handler) => (derived.target = derive(handler));
-    if (this.handler.target !== undefined) this.#onHandler(this.handler.target);
+    this.#handlerListeners.add((handler) => (derived.target = derive(handler)));
+    if (this.handler.target !== undefined) derived.target = derive(this.handler.target);
     return derived;
   }
 

@@ -6,7 +6,7 @@
 import { statSync } from "node:fs";
 import { BackupFiles } from "@quipu/backup";
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
-import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, Listeners, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf, longRestMs } from "@quipu/shard";
 import { openLocation } from "../backup/location.ts";
@@ -59,8 +59,7 @@ interface TokenEdit {
 
 export class SettingsController implements RuntimeSettings {
   own: OwnSettings;
-  /** Called when {@link values} or {@link adminHashes} has changed. */
-  onChange: () => void = () => undefined;
+  readonly #listeners = new Listeners();
   readonly #configuration: Configuration;
   readonly #clock: Pick<Clock, "setTimer">;
   readonly #log: Log;
@@ -74,7 +73,7 @@ export class SettingsController implements RuntimeSettings {
   #warnings: readonly SettingWarning[] = [];
   /** The edits that the cluster has not stored yet, the oldest first. On this node they are in effect already. */
   #edits: readonly TokenEdit[] = [];
-  /** The {@link adminHashes} at the last call of {@link onChange}. */
+  /** The {@link adminHashes} at the last call of the listeners. */
   #announced: readonly string[] | undefined;
   readonly #stopListening: (() => void) | undefined;
   #loop: Controller | undefined;
@@ -87,6 +86,16 @@ export class SettingsController implements RuntimeSettings {
     this.#log = log;
     this.own = ownSettingsOf(configuration);
     this.#stopListening = configuration.adminSecrets?.onRenewal(() => this.#noteEdit());
+  }
+
+  /** Calls `listener` whenever {@link values} or {@link adminHashes} has changed. */
+  onChange(listener: () => void): void {
+    this.#listeners.add(listener);
+  }
+
+  /** The cluster's setting for the steps of a request. Undefined until the node knows it. */
+  get stepsMax(): number | undefined {
+    return this.#present && this.get("request-steps");
   }
 
   /** The cluster's settings or, until the node knows them, its own. */
@@ -280,7 +289,7 @@ export class SettingsController implements RuntimeSettings {
 
   #announce(): void {
     this.#announced = this.adminHashes;
-    this.onChange();
+    this.#listeners.notify();
   }
 
   #warn(): void {

@@ -19,7 +19,7 @@ import {
   shardStatus,
   type Readiness,
 } from "@quipu/cluster";
-import { type Lineage, type PeerStatus, QuipuError } from "@quipu/core";
+import { type Lineage, Listeners, type PeerStatus, QuipuError } from "@quipu/core";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { type DataDirectory, takeDataDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -144,6 +144,7 @@ class StandbyRuntime implements NodeRuntime {
   #promoted: NodeRuntime | undefined;
   /** True once clients reach the promoted runtime. */
   #isPrimary = false;
+  readonly #promotionListeners = new Listeners();
   #announced: { readonly endpoints: NodeEndpoints; readonly readiness: Readiness } | undefined;
 
   constructor(options: RuntimeOptions, parts: NoticeOptions) {
@@ -157,7 +158,7 @@ class StandbyRuntime implements NodeRuntime {
       ...parts,
       serve: (handler) => this.#serve(handler, options),
       onWaiting: (what) => (start.waitingFor = what),
-      stepsMax: () => options.gate?.stepsMax,
+      stepsMax: () => options.gate?.resources.stepsMax,
       notReady: () => start.refusal(),
       openNode: () => this.#openPromoted({ ...options, closers }),
       onFatal: (error) => (start.hasServed ? options.onFatal(error) : start.fail(error)),
@@ -188,8 +189,12 @@ class StandbyRuntime implements NodeRuntime {
     if (this.#announced !== undefined) runtime.announce(this.#announced.endpoints, this.#announced.readiness);
     await runtime.serving;
     this.#isPrimary = true;
-    options.onPromoted?.();
+    this.#promotionListeners.notify();
     return runtime.handler;
+  }
+
+  onPromotion(listener: () => void): void {
+    this.#promotionListeners.add(listener);
   }
 
   async operate(request: ClusterRequest): Promise<ClusterAnswer> {

@@ -7,7 +7,7 @@
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { SystemEntry } from "@quipu/cluster";
-import { type Clock, namePattern, QuipuError } from "@quipu/core";
+import { type Clock, Listeners, namePattern, QuipuError } from "@quipu/core";
 import {
   Controller,
   type ControllerMonitor,
@@ -87,7 +87,7 @@ const timesDifferMs = 1_000;
 
 export class Users {
   #adminHashes: readonly string[];
-  readonly #listeners = new Set<() => void>();
+  readonly #listeners = new Listeners();
   /** The stored users. Undefined until the state is loaded. */
   #stored: readonly StoredUser[] | undefined;
   #storedText = "";
@@ -109,7 +109,7 @@ export class Users {
   useAdminHashes(hashes: readonly string[]): void {
     this.#adminHashes = hashes;
     this.changes += 1;
-    for (const listener of this.#listeners) listener();
+    this.#listeners.notify();
   }
 
   /** True if clients have to send a token. */
@@ -147,7 +147,7 @@ export class Users {
     this.#stored = stored;
     this.#storedText = text;
     this.#byHash = new Map(stored.flatMap((user) => user.tokenHashes.map((hash) => [hash, user])));
-    for (const listener of this.#listeners) listener();
+    this.#listeners.notify();
   }
 
   /**
@@ -155,8 +155,7 @@ export class Users {
    * function that removes the listener.
    */
   onChange(listener: () => void): () => void {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
+    return this.#listeners.add(listener);
   }
 
   /**

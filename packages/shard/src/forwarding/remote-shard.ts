@@ -141,7 +141,7 @@ export class RemoteShard implements ShardHandler {
     this.#link = new ServiceLink({ shard, link, clock, random, replicas, onReport: (report) => state.heard(report) });
     this.summary = new RemoteSummary(this.#link, state, () => this.stampNowMs(), clock);
     this.#applier = new Applier(this.#commands, () => clock.monotonicMs(), writeTimes);
-    const stepsMax = (): number => options.gate?.stepsMax ?? defaultLimits.requestStepsMax;
+    const stepsMax = (): number => options.gate?.resources.stepsMax ?? defaultLimits.requestStepsMax;
     this.#batches = new BatchQueue(limits, random.uint32(), { isShared: true }, stepsMax);
     const late = (text: string): QuipuError => notInTime({ isLeaderless: () => state.isLeaderless }, text);
     this.#batcher = new Batcher({

@@ -9,12 +9,12 @@ type Options = Pick<ShardOptions, "gate" | "clock">;
  * state may be larger.
  */
 export function isTight(machine: CounterMachine, { gate }: Options): boolean {
-  return 3 * machine.memoryBytes > (gate?.memory?.copyBytesMax ?? Infinity);
+  return 3 * machine.memoryBytes > (gate?.resources.room.memory?.copyBytesMax ?? Infinity);
 }
 
 /** Gives up the machine's keys, a part in each turn of the event loop. */
 export async function discardKeys(machine: CounterMachine, options: Options): Promise<void> {
   const [wasTight, steps] = [isTight(machine, options), machine.discardKeys()];
   while (steps.next().done !== true) await new Promise<void>((resolve) => options.clock.endOfTurn(resolve));
-  if (wasTight) options.gate?.collectGarbage?.();
+  if (wasTight) options.gate?.resources.collectGarbage?.();
 }

@@ -65,7 +65,7 @@ export class Replica implements ReplicaHandler {
   readonly #log: VirtualLog;
   readonly #clock: Clock;
   readonly #gate: ReplicaOptions["gate"];
-  readonly #stepsMax = (): number => this.#gate?.stepsMax ?? this.machine.limits.requestStepsMax;
+  readonly #stepsMax = (): number => this.#gate?.resources.stepsMax ?? this.machine.limits.requestStepsMax;
   readonly #newLogClock: () => LogClock;
   #logClock: LogClock;
   readonly #votersClocks: VotersClocks | undefined;
@@ -107,7 +107,7 @@ export class Replica implements ReplicaHandler {
     this.#log = options.log;
     this.#clock = options.clock;
     this.#gate = options.gate;
-    this.#gate?.replicas.add(this);
+    this.#gate?.resources.replicas.add(this);
     this.#raiseIncarnation = options.raiseIncarnation;
     const isShared = options.isShared === true;
     this.#sharing = { isShared };
@@ -121,7 +121,7 @@ export class Replica implements ReplicaHandler {
     this.#hashedUpTo = options.machine.appliedLsn;
     this.#markVoided =
       options.failpoint === "own-shortage-decides"
-        ? (_, record) => withShortages(record, this.#gate?.shortages ?? 0)
+        ? (_, record) => withShortages(record, this.#gate?.resources.room.shortages ?? 0)
         : options.markVoided;
     this.#onSplit = options.onSplit;
     this.#onMerge = options.onMerge;
@@ -282,7 +282,7 @@ export class Replica implements ReplicaHandler {
 
   readableNow(): CounterMachine | undefined {
     if (this.#feed.isDropping || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
-    if (this.#gate?.replaced !== undefined || this.#gate?.aside !== undefined) return undefined;
+    if (this.#gate?.readRefusal !== undefined) return undefined;
     const tail = this.#log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
@@ -473,7 +473,7 @@ export class Replica implements ReplicaHandler {
   }
 
   get #loadingTurnMs(): number {
-    return Math.max(1, loadingTurnMs / (this.#gate?.replicas.size || 1));
+    return Math.max(1, loadingTurnMs / (this.#gate?.resources.replicas.size || 1));
   }
 
   /** Pauses until the next turn, or leaves the log alone for `pollMs`. */
@@ -576,7 +576,13 @@ export class Replica implements ReplicaHandler {
     this.#batcher.proposer.submit(
       batch,
       stampMs,
-      { level, epoch: this.machine.epoch, shortages: this.#gate?.shortages ?? 0, stepsMax: this.#stepsMax(), hash },
+      {
+        level,
+        epoch: this.machine.epoch,
+        shortages: this.#gate?.resources.room.shortages ?? 0,
+        stepsMax: this.#stepsMax(),
+        hash,
+      },
       this.#logClock,
     );
   }
@@ -601,7 +607,7 @@ export class Replica implements ReplicaHandler {
     const state = this.#state;
     if (state.type === "stopped") return;
     this.#state = { type: "stopped", reason: error };
-    this.#gate?.replicas.delete(this);
+    this.#gate?.resources.replicas.delete(this);
     this.#ticker.stop();
     this.#feed.close();
     this.#batcher.stop(error);

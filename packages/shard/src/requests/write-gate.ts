@@ -1,12 +1,24 @@
 /**
- * Decides if clients may change data through this node (docs/design/backup.md#standby). The gate closes when a standby
- * has been promoted in place of this cluster, or this node was removed from its cluster. Steps of transactions that
- * have begun still pass, and so do changes of the cluster's own data. A replaced cluster also refuses linearizable reads,
- * because its successor has newer values.
+ * Decides if clients may use this node. The gate is closed while there is a {@link ClosingReason}. Steps of transactions
+ * that have begun still pass, and so do changes of the cluster's own data.
  */
-import type { QuipuError } from "@quipu/core";
-import { type Command, type CounterMachine, isRead, isSlotChange, isStep, systemDatabase } from "@quipu/state";
+import { Listeners, type QuipuError } from "@quipu/core";
+import { type Command, isRead, isSlotChange, isStep, systemDatabase } from "@quipu/state";
 import type { Caller, HandlerRequest, ReadRequest } from "./caller.ts";
+import { NodeResources, type NodeResourcesOptions } from "./node-resources.ts";
+
+/** If there are several reasons, clients get the error of the first. All but "removed" stop linearizable reads too. */
+export type ClosingReason =
+  /** A standby was promoted in place of this cluster, and has newer values (docs/design/backup.md#standby). */
+  | "replaced"
+  /** This node was removed from its cluster. Without the gate, changes would time out as INDOUBT. */
+  | "removed"
+  /** This node stands aside, and the others serve its clients (docs/design/health.md). */
+  | "sick"
+  /** The same, from the moment when its memory or disk is full until it has caught up again. */
+  | "full"
+  /** The part of "full" during which its replicas apply and fetch nothing. */
+  | "out";
 
 /** A part of the node that works on requests which have passed the gate. */
 export interface Admitted {
@@ -14,55 +26,69 @@ export interface Admitted {
   owesSince(ms: number): boolean;
 }
 
-/** What the memory of a node takes, in the estimates of {@link CounterMachine.memoryBytes}. */
-export interface MemoryBudget {
-  /** The size that its shards may have together. */
-  readonly shardBytesMax: number;
-  /** The size of a second copy that it can hold for a while, even if it is full. */
-  readonly copyBytesMax: number;
-  /** The part of that which is taken: by the copies of splits, and by keys that have left but are not freed yet. */
-  readonly unfreedBytes: number;
-}
-
-export type MachineSizes = Pick<CounterMachine, "memoryBytes" | "filterBytes" | "copyBytes" | "unfreedBytes">;
-
 export class WriteGate {
+  /** The limits for the requests that pass. */
+  readonly resources: NodeResources;
   /** The parts of the node that have unanswered requests. Each part adds and removes itself. */
   readonly admitted: Set<Admitted> = new Set();
-  /** The `shortageBits` that the node's replicas report in their records. The state machines do the refusing. */
-  shortages = 0;
-  /** The setting for the steps of a request, which the node's records carry. Undefined for the state machine's default. */
-  stepsMax: number | undefined;
-  /** The bytes that the disk takes before it is short. Infinity if unknown. */
-  diskRoomBytes: number = Infinity;
-  /** Undefined if unknown. */
-  memory: MemoryBudget | undefined;
-  /** Lets new entries use the memory of dropped ones at once. It pauses the process. */
-  collectGarbage: (() => void) | undefined;
-  /** The replicas of the node, which add and remove themselves. An idle one has to write a record to report anything. */
-  readonly replicas: Set<{ moveTime(): void; readonly machine: MachineSizes }> = new Set();
-  /** The error for clients after a standby has been promoted in place of this cluster. */
-  replaced: QuipuError | undefined;
-  /**
-   * The error for clients after this node was removed from its cluster. Without it, their changes would time out as
-   * INDOUBT.
-   */
-  removed: QuipuError | undefined;
-  /** The error for clients while this node stands aside because it is sick. It applies to linearizable reads too. */
-  sick: QuipuError | undefined;
-  /** The same from the moment when this node drops out because it is full, until it has caught up again. */
-  full: QuipuError | undefined;
-  /** True while its replicas apply and fetch nothing. */
-  isOut = false;
+  readonly #errors: Record<ClosingReason, QuipuError | undefined> = {
+    replaced: undefined,
+    removed: undefined,
+    sick: undefined,
+    full: undefined,
+    out: undefined,
+  };
+  /** The first of `#errors`, which every request reads. */
+  #refusal: QuipuError | undefined;
+  readonly #closings = new Listeners<ClosingReason>();
 
-  /** The error for changes and linearizable reads that other nodes would serve. */
-  get aside(): QuipuError | undefined {
-    return this.sick ?? this.full;
+  constructor(resources: NodeResourcesOptions = {}) {
+    this.resources = new NodeResources(resources);
+  }
+
+  /** Refuses clients with `error`, until {@link open} is called with the same reason. */
+  close(reason: ClosingReason, error: QuipuError): void {
+    const isNew = this.#errors[reason] === undefined;
+    this.#set(reason, error);
+    if (isNew) this.#closings.notify(reason);
+  }
+
+  open(reason: ClosingReason): void {
+    this.#set(reason, undefined);
+  }
+
+  #set(reason: ClosingReason, error: QuipuError | undefined): void {
+    this.#errors[reason] = error;
+    this.#refusal = this.#errors.replaced ?? this.#errors.removed ?? this.aside;
+  }
+
+  /** Calls `listener` whenever a reason begins to apply. Returns a function that removes it. */
+  onClose(listener: (reason: ClosingReason) => void): () => void {
+    return this.#closings.add(listener);
+  }
+
+  /** Returns the error for clients if the reason applies. */
+  errorOf(reason: ClosingReason): QuipuError | undefined {
+    return this.#errors[reason];
   }
 
   /** The error for changes, or undefined if the gate is open. */
   get refusal(): QuipuError | undefined {
-    return this.replaced ?? this.removed ?? this.aside;
+    return this.#refusal;
+  }
+
+  /** The error for linearizable reads. */
+  get readRefusal(): QuipuError | undefined {
+    return this.#refusal && (this.#errors.replaced ?? this.aside);
+  }
+
+  /** The error for changes and linearizable reads that other nodes would serve. */
+  get aside(): QuipuError | undefined {
+    return this.#errors.sick ?? this.#errors.full ?? this.#errors.out;
+  }
+
+  get isOut(): boolean {
+    return this.#errors.out !== undefined;
   }
 
   /**
@@ -76,7 +102,7 @@ export class WriteGate {
   /** Returns {@link refusal} if the gate stops this request, otherwise undefined. */
   refusalOf(request: HandlerRequest): QuipuError | undefined {
     if (this.refusal === undefined) return undefined;
-    const ofReads = this.replaced ?? this.aside;
+    const ofReads = this.readRefusal;
     switch (request.type) {
       case "localReply":
       case "readAfter":

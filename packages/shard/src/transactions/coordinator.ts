@@ -77,7 +77,7 @@ export interface CoordinatorOptions {
   readonly rankOf?: (shard: number) => number;
   readonly limits?: Partial<CoordinatorLimits>;
   /** Has the steps of the scripts that this node runs for several shards. */
-  readonly gate?: Pick<WriteGate, "stepsMax"> | undefined;
+  readonly gate?: Pick<WriteGate, "resources"> | undefined;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }
@@ -108,7 +108,7 @@ export class Coordinator implements TransactionRunner {
     this.#tidying = new Tidying(this.#steps, options.clock, this.#limits);
     const { clock, random, rankOf = () => 0 } = options;
     const machineLimits = (): MachineLimits | undefined => options.shards.handler(0).machine?.limits;
-    this.#scripts = new SharedScripts(clock, random, machineLimits, () => options.gate?.stepsMax);
+    this.#scripts = new SharedScripts(clock, random, machineLimits, () => options.gate?.resources.stepsMax);
     this.#batches = new SharedTransactions(clock, (command, settle, user) => this.#runAlone(command, settle, user));
     this.#recovery = new Recovery({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });
     this.#holdParts = new HoldParts({ steps: this.#steps, clock, random, rankOf, monitor: options.monitor });

@@ -32,6 +32,7 @@ import {
   ControllerMonitor,
   type RequestHandler,
   KeyEvents,
+  type MemoryBudget,
   type ReplicaHandler,
   WriteGate,
 } from "@quipu/shard";
@@ -93,7 +94,7 @@ export class WholeNode implements NodeUnderTest {
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
     });
-    if (swarm.plansShards) this.#gate.memory = budgetOf(options, () => this.#node);
+    if (swarm.plansShards) this.#gate.resources.report({ memory: budgetOf(options, () => this.#node) });
     if (swarm.shortages === 0) return;
     const percentOf = (resource: "memory" | "disk"): number =>
       clock.monotonicMs() < this.#shortUntilMs[resource]
@@ -376,7 +377,7 @@ export class WholeNode implements NodeUnderTest {
 function budgetOf(
   { swarm: { isCrowded, grows, shards }, hasMoreMemory }: IncarnationOptions,
   node: () => ClusterNode | undefined,
-): WriteGate["memory"] {
+): MemoryBudget {
   return {
     copyBytesMax: 1_024,
     unfreedBytes: 0,

@@ -29,10 +29,6 @@ export interface GroupEngines {
   made(): readonly number[];
   /** Removes a group that is in no chain any more, or never will be. Idempotent; the group must not be opened again. */
   discardGroup(group: number): Promise<void>;
-  /**
-   * Rewrites the logs of groups that keep old segments of the write-ahead log alive: call it when a new segment begins.
-   */
-  rewritePinned(): void;
   /** True if all groups are quiesced. */
   isQuiesced(): boolean;
   /** Number of ticks skipped because the process was suspended for a while. */
@@ -84,6 +80,10 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     return ticksUntilSilence > restTicks ? restTicks : Math.max(1, Math.min(restTicks - 1, ticksUntilSilence));
   };
   const ticks: Ticks = startTicks(clock, settings, onTick, ticksToWait);
+  // Groups that keep old segments of the write-ahead log alive write their logs again.
+  const stopRewriting = wal.onSegmentBegun(() => {
+    for (const group of wal.pinningGroups()) groups.get(group)?.rewrite();
+  });
   const engineOf = (engine: GroupEngine): LogletEngine => ({
     prepare: (request) => preparations.prepare(engine, request),
     open: async (parameters) => groups.open(engine, decodeGroupParameters(parameters)),
@@ -96,13 +96,11 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     groups: () => groups.all(),
     made: () => wal.groups(),
     discardGroup: (group) => groups.discard(group),
-    rewritePinned(): void {
-      for (const group of wal.pinningGroups()) groups.get(group)?.rewrite();
-    },
     isQuiesced: () => groups.isQuiesced,
     pauses: () => ticks.pauses(),
     close(): Promise<void> {
       ticks.stop();
+      stopRewriting();
       preparations.close();
       groups.close();
       return Promise.resolve();
