@@ -52,6 +52,7 @@ export {
   type PeerMessageType,
 } from "./peer/peer-hub.ts";
 export { RpcClient } from "./rpc/client.ts";
+export { Forwarder } from "./rpc/forwarder.ts";
 export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
 export { RpcServer } from "./rpc/server.ts";
 export { groupEngines, type GroupEngines, startTicks, type TickSettings } from "./engines/group/engine.ts";

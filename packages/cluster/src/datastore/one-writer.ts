@@ -7,12 +7,12 @@
  * does not answer, the outcome is unknown, and the replica appends the record again under the same id.
  */
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { type Appended, type Loglet, type LogletEngine, RpcServer, type Subscription, type Tail } from "@quipu/log";
+import { type Clock, QuipuError, type Random } from "@quipu/core";
+import { type Loglet, type LogletEngine, RpcServer } from "@quipu/log";
 import type { ServiceAppend, ServiceAppendOutcome } from "@quipu/protocol";
 import type { ShardLink } from "@quipu/shard";
 import { crc32 } from "node:zlib";
-import { appendStream, ServiceAppends } from "./service-appends.ts";
+import { appendStream, ForwardingLoglet } from "./forwarding-loglet.ts";
 
 export interface OneWriterOptions {
   readonly shard: number;
@@ -29,10 +29,13 @@ export interface OneWriterOptions {
 /** The maximum number of streams that the writer remembers. Each replica has one for each segment. */
 const streamsMax = 512;
 
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
+
 /** Sends appends to the datastore through the shard's leader, and performs them if this node is the leader. */
 export class OneWriter {
   readonly #options: OneWriterOptions;
-  readonly #logs: Map<number, SingleWriterLoglet> = new Map();
+  readonly #logs: Map<number, ForwardingLoglet> = new Map();
   readonly #server: RpcServer<readonly Uint8Array[], ServiceAppendOutcome>;
 
   constructor(options: OneWriterOptions) {
@@ -40,9 +43,9 @@ export class OneWriter {
     this.#server = new RpcServer({ mode: appendStream, random: options.random, clientsMax: streamsMax });
     const { link } = options;
     link.handle("serviceAppend", (from, message) => this.#onAppend(from, message));
-    link.handle("serviceAppendReply", (from, message) => this.#logs.get(message.log)?.appends.onReply(from, message));
+    link.handle("serviceAppendReply", (from, { log, rpc }) => this.#logs.get(log)?.onReply(from, rpc));
     link.handle("serviceBatch", (_from, { log, batch, token }) =>
-      this.#logs.get(log)?.inner.batches?.receive(batch, new TextDecoder().decode(token)),
+      this.#logs.get(log)?.inner.batches?.receive(batch, decoder.decode(token)),
     );
   }
 
@@ -60,9 +63,19 @@ export class OneWriter {
 
   /** Wraps one open loglet in the same way. `parameters` identify it on all nodes. */
   add(inner: Loglet, parameters: string): Loglet {
+    const { shard, link, clock, random, leader } = this.#options;
     const number = crc32(parameters);
-    const log = new SingleWriterLoglet(inner, this.#appendsTo(inner, number), () => {
-      if (this.#logs.get(number) === log) this.#logs.delete(number);
+    const log = new ForwardingLoglet({
+      inner,
+      clock,
+      random,
+      member: link.member,
+      leader,
+      isReachable: (member) => link.peers().includes(member),
+      send: (to, rpc) => link.send(to, { type: "serviceAppend", shard, log: number, rpc }),
+      onClose: () => {
+        if (this.#logs.get(number) === log) this.#logs.delete(number);
+      },
     });
     this.#logs.set(number, log);
     if (inner.batches === undefined) return log;
@@ -73,19 +86,8 @@ export class OneWriter {
 
   #passOn(log: number, batch: Uint8Array, token: string): void {
     const { shard, link } = this.#options;
-    const message = { type: "serviceBatch", shard, log, batch, token: new TextEncoder().encode(token) } as const;
+    const message = { type: "serviceBatch", shard, log, batch, token: encoder.encode(token) } as const;
     for (const peer of link.peers()) link.send(peer, message);
-  }
-
-  #appendsTo(inner: Loglet, log: number): ServiceAppends {
-    const { shard, link, clock, random, leader } = this.#options;
-    return new ServiceAppends({
-      ...{ inner, clock, random },
-      member: link.member,
-      leader,
-      isReachable: (member) => link.peers().includes(member),
-      send: (to, rpc) => link.send(to, { type: "serviceAppend", shard, log, rpc }),
-    });
   }
 
   #onAppend(from: MemberId, { log, rpc }: ServiceAppend): void {
@@ -107,63 +109,4 @@ export class OneWriter {
 function outcomeOf(error: unknown): ServiceAppendOutcome {
   if (!(error instanceof QuipuError)) return { kind: "unknown" };
   return { kind: error.code === "LOG_SEALED" ? "sealed" : error.outcome === "definite" ? "failed" : "unknown" };
-}
-
-/**
- * A loglet in a datastore whose appends go through the leader. This node reads, seals and trims it directly.
- */
-class SingleWriterLoglet implements Loglet {
-  readonly inner: Loglet;
-  readonly appends: ServiceAppends;
-  readonly #onClose: () => void;
-
-  constructor(inner: Loglet, appends: ServiceAppends, onClose: () => void) {
-    this.inner = inner;
-    this.appends = appends;
-    this.#onClose = onClose;
-  }
-
-  get engine(): string {
-    return this.inner.engine;
-  }
-
-  get needsRollover(): boolean {
-    return this.inner.needsRollover === true;
-  }
-
-  get problem(): string | undefined {
-    return this.inner.problem;
-  }
-
-  get isLeaderless(): boolean {
-    return this.inner.isLeaderless === true;
-  }
-
-  append(records: readonly Uint8Array[]): Promise<Appended> {
-    return this.appends.append(records);
-  }
-
-  /** The log of a cluster that a standby has replaced still answers, and an evicted node has not been told of that. */
-  async tail(): Promise<Tail> {
-    const [tail] = await Promise.all([this.inner.tail(), this.inner.batches?.beforeTurn()]);
-    return tail;
-  }
-
-  read(from: Lsn, onDelivery: Parameters<Loglet["read"]>[1]): Subscription {
-    return this.inner.read(from, onDelivery);
-  }
-
-  trim(upTo: Lsn): Promise<void> {
-    return this.inner.trim(upTo);
-  }
-
-  seal(): Promise<void> {
-    return this.inner.seal();
-  }
-
-  async close(): Promise<void> {
-    this.#onClose();
-    this.appends.close();
-    await this.inner.close();
-  }
 }

@@ -9,10 +9,10 @@ import type { LogIndex, MemberId, Term } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { type ForwardedOperation, type ForwardOutcome, type ForwardReply, peerEntriesMax } from "@quipu/protocol";
 import type { Appended } from "../../loglet.ts";
-import { RpcClient } from "../../rpc/client.ts";
+import { Forwarder } from "../../rpc/forwarder.ts";
 import type { Delivery } from "./delivery.ts";
 import { forwardStream } from "./forward-receiver.ts";
-import type { Answer, GroupHost } from "./group-host.ts";
+import type { GroupHost } from "./group-host.ts";
 import {
   appendedAt,
   closedError,
@@ -30,19 +30,17 @@ interface Placed extends Proposal {
   readonly operation: Operation;
 }
 
-/** The ordered stream of this member's operations to the leader of one term. */
-interface Forwarder {
+/** The leader of one term. */
+interface Leader {
+  readonly member: MemberId;
   readonly term: Term;
-  readonly client: RpcClient<Operation, ForwardedOperation, ForwardOutcome>;
-  readonly leader: MemberId;
 }
 
 export class Appends {
   readonly #host: GroupHost;
   readonly #delivery: Delivery;
-  /** Operations not given to any leader yet, in call order. */
-  #waiting: Operation[] = [];
-  #forwarder: Forwarder | undefined;
+  /** Has the operations that no leader has placed yet. */
+  readonly #forwarder: Forwarder<Operation, ForwardedOperation, ForwardOutcome, Leader>;
   /** The last term whose leader has answered that it has stepped down. */
   #deposedTerm: Term | undefined;
   /** Operations in the log of some leader. A later leader may still replace them. */
@@ -58,6 +56,19 @@ export class Appends {
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
     this.#delivery = delivery;
+    const { settings, random } = host;
+    this.#forwarder = new Forwarder({
+      mode: forwardStream(settings),
+      random,
+      nowMs: () => host.nowTicks * settings.tickMs,
+      routeOf: () => this.#route(),
+      timeoutMsOf: ({ deadlineTicks }) => (deadlineTicks - host.nowTicks) * settings.tickMs,
+      send: ({ member, term }, rpc) => host.hub.send(member, { type: "forward", group: host.group, term, rpc }),
+      offerHere: (operation) => this.#propose(operation),
+      onReply: (operation, outcome, { term }) => this.#onOutcome(operation, outcome, term),
+      onLost: (operation, why) => this.#lose(operation, `the leader ${why}`),
+      onRefused: ({ term }) => (this.#deposedTerm = term),
+    });
   }
 
   get isIdle(): boolean {
@@ -80,20 +91,14 @@ export class Appends {
 
   /** Gives waiting operations to the leader. Must run inside a job. */
   pump(): void {
-    const { role, term, leader } = this.#host.leadership;
-    if (this.#forwarder !== undefined && this.#forwarder.term !== term) {
-      this.#forwarder.client.end("changed");
-      this.#forwarder = undefined;
-    }
+    if (this.#forwarder.leader?.term !== this.#host.leadership.term) this.#forwarder.leave("changed");
+    this.#forwarder.pump();
     const { sealedAt } = this.#delivery;
     if (sealedAt !== undefined) this.#endWaiting(sealedAt);
-    if (this.#waiting.length === 0) return;
-    if (role === "leader") this.#proposeWaiting();
-    else if (leader !== undefined) this.#forwardWaiting(leader);
   }
 
   onReply(from: MemberId, reply: ForwardReply): void {
-    if (from === this.#forwarder?.leader) this.#forwarder.client.receive(reply.rpc);
+    this.#forwarder.receive(from, reply.rpc);
     this.pump();
   }
 
@@ -120,23 +125,23 @@ export class Appends {
     const { nowTicks, isAbandoned } = this.#host;
     if (isAbandoned) return this.#endAll(sealedError, () => unknownError("the log has moved on to its next segment"));
     const late = ({ deadlineTicks }: Operation): boolean => deadlineTicks <= nowTicks;
-    this.#forwarder?.client.tick();
+    this.#forwarder.tick();
     for (const placed of this.#placed.filter(({ operation }) => late(operation))) {
       this.#placed.splice(this.#placed.indexOf(placed), 1);
       this.#end(placed.operation).reject(unknownError("it was not committed in time"));
     }
     for (const operation of this.#sealsAgain.splice(0)) {
       if (late(operation)) this.#end(operation).reject(unknownError("the seal was not committed in time"));
-      else this.#waiting.push(operation);
+      else this.#forwarder.push(operation);
     }
     // The list is in call order, so the oldest operation expires first.
-    while (this.#waiting[0] !== undefined && late(this.#waiting[0])) {
+    while (this.#forwarder.next !== undefined && late(this.#forwarder.next)) {
       const { leader } = this.#host.leadership;
       const error =
         leader === undefined
           ? noLeaderError("the append timed out")
           : overloaded("the append timed out because the leader accepted none; nothing was changed, retry later");
-      this.#end(this.#waiting.shift() as Operation).reject(error);
+      this.#end(this.#forwarder.shift() as Operation).reject(error);
     }
     this.pump();
   }
@@ -147,8 +152,8 @@ export class Appends {
 
   /** Rejects all operations: with `inDoubt` if a leader may have them, and otherwise with `refused`. */
   #endAll(refused: () => QuipuError, inDoubt: () => QuipuError): void {
-    const forwarded = this.#forwarder?.client.abandon() ?? [];
-    for (const operation of [...this.#waiting.splice(0), ...this.#sealsAgain.splice(0)])
+    const forwarded = this.#forwarder.takeUnanswered();
+    for (const operation of [...this.#forwarder.takeWaiting(), ...this.#sealsAgain.splice(0)])
       this.#end(operation).reject(refused());
     for (const operation of [...this.#placed.splice(0).map((placed) => placed.operation), ...forwarded])
       this.#end(operation).reject(inDoubt());
@@ -175,7 +180,7 @@ export class Appends {
       const deadlineTicks = this.#host.nowTicks + this.#host.settings.appendDeadlineTicks;
       this.#count++;
       this.#bytes += bytes;
-      this.#waiting.push({ content, bytes, deadlineTicks, resolve, reject });
+      this.#forwarder.push({ content, bytes, deadlineTicks, resolve, reject });
       this.#host.run(() => this.pump());
     });
   }
@@ -187,65 +192,32 @@ export class Appends {
     return operation;
   }
 
-  #proposeWaiting(): void {
-    // A step may end the leadership, or return answers that seal the log.
-    while (this.#host.leadership.role === "leader" && this.#blockedTicks !== this.#host.nowTicks) {
-      const operation = this.#waiting[0];
-      if (operation === undefined) return;
-      this.#host.ask(
-        (request) => inputOf(operation.content, request),
-        (answer) => this.#onAnswer(operation, answer),
-      );
-      if (this.#waiting[0] === operation) return;
-    }
+  #route(): Leader | "here" | undefined {
+    const { role, term, leader } = this.#host.leadership;
+    if (this.#delivery.sealedAt !== undefined) return undefined;
+    if (role === "leader") return this.#blockedTicks === this.#host.nowTicks ? undefined : "here";
+    // A term has only one leader. If it has stepped down, wait for the next one to announce itself.
+    return leader === undefined || term === this.#deposedTerm ? undefined : { member: leader, term };
   }
 
-  #onAnswer(operation: Operation, answer: Answer): void {
-    const outcome = outcomeOf(answer);
-    if (outcome === undefined) {
-      this.#blockedTicks = this.#host.nowTicks;
-      return;
-    }
-    this.#waiting.shift();
-    if (outcome.kind === "proposed") this.#place(operation, outcome);
-    else this.#refuse(operation, outcome.reason);
-  }
-
-  #forwardWaiting(leader: MemberId): void {
-    const { leadership, nowTicks, settings } = this.#host;
-    const { term } = leadership;
-    // A term has only one leader. Wait for the next one to announce itself.
-    if (term === this.#deposedTerm) return;
-    if (this.#forwarder === undefined || this.#forwarder.client.hasEnded)
-      this.#forwarder = this.#forwardTo(leader, term);
-    const { client } = this.#forwarder;
-    while (this.#waiting.length > 0 && client.hasRoom) {
-      const operation = this.#waiting.shift() as Operation;
-      client.call(operation, operation.content, (operation.deadlineTicks - nowTicks) * settings.tickMs);
-    }
-  }
-
-  #forwardTo(leader: MemberId, term: Term): Forwarder {
-    const { hub, group, settings, random } = this.#host;
-    const client: Forwarder["client"] = new RpcClient({
-      mode: forwardStream(settings),
-      random,
-      nowMs: () => this.#host.nowTicks * settings.tickMs,
-      send: (rpc) => hub.send(leader, { type: "forward", group, term, rpc }),
-      onReply: (operation, outcome) => {
-        if (outcome.kind === "refused") this.#refuse(operation, outcome.reason);
-        else if (outcome.term === term && fits(operation, outcome)) this.#place(operation, outcome);
-        else this.#lose(operation, "the leader's response does not match it");
+  /** A core answers a proposal in the same step. */
+  #propose(operation: Operation): void {
+    this.#host.ask(
+      (request) => inputOf(operation.content, request),
+      (answer) => {
+        const outcome = outcomeOf(answer);
+        if (outcome === undefined) return void (this.#blockedTicks = this.#host.nowTicks);
+        this.#forwarder.shift();
+        if (outcome.kind === "proposed") this.#place(operation, outcome);
+        else this.#refuse(operation, outcome.reason);
       },
-      onLost: (operation, why) => this.#lose(operation, `the leader ${why}`),
-      // The leader has stepped down and never proposed these operations. They go to the next leader first.
-      onRefused: (operations) => {
-        this.#deposedTerm = term;
-        this.#waiting = [...operations, ...this.#waiting];
-        client.end("changed");
-      },
-    });
-    return { term, leader, client };
+    );
+  }
+
+  #onOutcome(operation: Operation, outcome: ForwardOutcome, term: Term): void {
+    if (outcome.kind === "refused") this.#refuse(operation, outcome.reason);
+    else if (outcome.term === term && fits(operation, outcome)) this.#place(operation, outcome);
+    else this.#lose(operation, "the leader's response does not match it");
   }
 
   #place(operation: Operation, { term, first, last }: Proposal): void {
@@ -315,7 +287,7 @@ export class Appends {
 
   /** The log is sealed, so waiting appends are certainly not in it. */
   #endWaiting(sealedAt: LogIndex): void {
-    for (const operation of [...this.#waiting.splice(0), ...this.#sealsAgain.splice(0)]) {
+    for (const operation of [...this.#forwarder.takeWaiting(), ...this.#sealsAgain.splice(0)]) {
       const ended = this.#end(operation);
       if (operation.content.kind === "append") ended.reject(sealedError());
       else ended.resolve(appendedAt({ first: sealedAt, last: sealedAt }));

@@ -1,0 +1,213 @@
+/**
+ * A loglet in a datastore whose appends go through the shard's leader, if that is another node and does its job. This
+ * node reads, seals and trims it directly.
+ */
+import type { MemberId } from "@quipu/consensus";
+import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Appended, Forwarder, type Loglet, type OrderedStream, type Subscription, type Tail } from "@quipu/log";
+import type { ServiceAppend, ServiceAppendOutcome, ServiceAppendReply } from "@quipu/protocol";
+
+export interface ForwardingLogletOptions {
+  readonly inner: Loglet;
+  readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
+  readonly random: Random;
+  readonly member: MemberId;
+  /** Returns the member that writes for all nodes. Undefined if none is known; each node then writes directly. */
+  readonly leader: () => MemberId | undefined;
+  readonly isReachable: (member: MemberId) => boolean;
+  readonly send: (to: MemberId, rpc: ServiceAppend["rpc"]) => void;
+  readonly onClose: () => void;
+}
+
+/** The timeout for the leader's reply: several times as long as a service takes on a busy machine. */
+const answerMsMax = 3_000;
+/** The time for which a node writes directly after the leader has left an append unanswered. */
+const bypassMs = 30_000;
+/** The interval of the check for timeouts and for a change of the leader. */
+const checkIntervalMs = 100;
+/** The maximum number of appends without an outcome. A replica has only a few records in flight. */
+const appendsMax = 1024;
+
+/** The stream of one node's appends to the leader. */
+export const appendStream: OrderedStream<readonly Uint8Array[]> = {
+  type: "stream",
+  // Far more than a replica has in flight.
+  window: 64,
+  windowBytesMax: 8 * 1024 * 1024,
+  // Longer than a service usually takes, and short enough for several attempts.
+  resendMs: 500,
+  // 5 MB/s: repeated appends must not fill a slow link.
+  resendBytesMax: 512 * 1024,
+  bytesOf: (records) => records.reduce((sum, record) => sum + record.length, 0),
+};
+
+interface Append {
+  /** The number of this call of `append`, from 1. */
+  readonly order: number;
+  readonly content: readonly Uint8Array[];
+  readonly resolve: (appended: Appended) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class ForwardingLoglet implements Loglet {
+  readonly inner: Loglet;
+  readonly #options: ForwardingLogletOptions;
+  readonly #forwarder: Forwarder<Append, readonly Uint8Array[], ServiceAppendOutcome, { readonly member: MemberId }>;
+  /** The number of appends that this node is writing directly. */
+  #direct = 0;
+  #calls = 0;
+  /** The `order` of the latest append that a leader has put into the log. */
+  #appended = 0;
+  /** The `order` of the latest one that it has refused. This node writes up to there, and gets the service's own error. */
+  #refused = 0;
+  /** The leader that has last failed to answer, and the time until which it is not asked. */
+  #silent: { readonly member: MemberId; readonly untilMs: number } | undefined;
+  #cancelCheck: (() => void) | undefined;
+
+  constructor(options: ForwardingLogletOptions) {
+    this.#options = options;
+    this.inner = options.inner;
+    const { clock, random, send } = options;
+    this.#forwarder = new Forwarder({
+      mode: appendStream,
+      random,
+      nowMs: () => clock.monotonicMs(),
+      routeOf: ({ order }) => {
+        const member = order > this.#refused ? this.#otherWriter() : undefined;
+        if (member === undefined) return "here";
+        return this.#direct === 0 ? { member } : undefined;
+      },
+      timeoutMsOf: () => answerMsMax,
+      send: ({ member }, rpc) => send(member, rpc),
+      offerHere: ({ order, content, resolve, reject }) => {
+        this.#forwarder.shift();
+        // If a later append is already in the log, a retry would break the order.
+        if (order < this.#appended) reject(new QuipuError("OVERLOADED", "the leader rejected the append"));
+        else this.#write(content).then(resolve, reject);
+      },
+      onReply: (append, outcome) => this.#onOutcome(append, outcome),
+      onLost: ({ reject }, why) => reject(unknown(why)),
+      onRefused: (_, appends) => (this.#refused = Math.max(this.#refused, ...appends.map(({ order }) => order))),
+      onTimeout: ({ member }) => (this.#silent = { member, untilMs: clock.monotonicMs() + bypassMs }),
+    });
+  }
+
+  get engine(): string {
+    return this.inner.engine;
+  }
+
+  get needsRollover(): boolean {
+    return this.inner.needsRollover === true;
+  }
+
+  get problem(): string | undefined {
+    return this.inner.problem;
+  }
+
+  get isLeaderless(): boolean {
+    return this.inner.isLeaderless === true;
+  }
+
+  append(records: readonly Uint8Array[]): Promise<Appended> {
+    const count = this.#forwarder.size + this.#direct;
+    if (count >= appendsMax) return Promise.reject(new QuipuError("OVERLOADED", `${count} appends are in progress`));
+    if (this.#forwarder.size === 0 && this.#otherWriter() === undefined) return this.#write(records);
+    return new Promise((resolve, reject) => {
+      this.#forwarder.push({ order: ++this.#calls, content: records, resolve, reject });
+      this.#forwarder.pump();
+      this.#checkLater();
+    });
+  }
+
+  onReply(from: MemberId, rpc: ServiceAppendReply["rpc"]): void {
+    this.#forwarder.receive(from, rpc);
+    this.#forwarder.pump();
+  }
+
+  /** The log of a cluster that a standby has replaced still answers, and an evicted node has not been told of that. */
+  async tail(): Promise<Tail> {
+    const [tail] = await Promise.all([this.inner.tail(), this.inner.batches?.beforeTurn()]);
+    return tail;
+  }
+
+  read(from: Lsn, onDelivery: Parameters<Loglet["read"]>[1]): Subscription {
+    return this.inner.read(from, onDelivery);
+  }
+
+  trim(upTo: Lsn): Promise<void> {
+    return this.inner.trim(upTo);
+  }
+
+  seal(): Promise<void> {
+    return this.inner.seal();
+  }
+
+  async close(): Promise<void> {
+    this.#options.onClose();
+    this.#cancelCheck?.();
+    const closed = (outcome: "definite" | "unknown"): QuipuError =>
+      new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
+    for (const { reject } of this.#forwarder.takeUnanswered()) reject(closed("unknown"));
+    for (const { reject } of this.#forwarder.takeWaiting()) reject(closed("definite"));
+    await this.inner.close();
+  }
+
+  /** Returns the node to which appends go. Undefined if this node has to write them itself. */
+  #otherWriter(): MemberId | undefined {
+    const { leader, member, isReachable, clock } = this.#options;
+    const writer = leader();
+    if (writer === undefined || writer === member) return undefined;
+    const isSilent = writer === this.#silent?.member && clock.monotonicMs() < this.#silent.untilMs;
+    return isSilent || !isReachable(writer) ? undefined : writer;
+  }
+
+  #write(records: readonly Uint8Array[]): Promise<Appended> {
+    const appended = this.inner.append(records);
+    this.#direct += 1;
+    appended.then(this.#written, this.#written);
+    return appended;
+  }
+
+  readonly #written = (): void => {
+    this.#direct -= 1;
+    if (this.#forwarder.size > 0) this.#forwarder.pump();
+  };
+
+  #onOutcome({ order, resolve, reject }: Append, outcome: ServiceAppendOutcome): "declined" | void {
+    switch (outcome.kind) {
+      case "appended":
+        this.#appended = Math.max(this.#appended, order);
+        return resolve({ first: lsn(outcome.first), last: lsn(outcome.last) });
+      case "sealed":
+        return reject(new QuipuError("LOG_SEALED", "the log is sealed"));
+      case "failed":
+        this.#refused = Math.max(this.#refused, order);
+        return "declined";
+      case "unknown":
+        return reject(unknown("does not know the outcome"));
+    }
+  }
+
+  #checkLater(): void {
+    if (this.#cancelCheck !== undefined || this.#forwarder.size === 0) return;
+    this.#cancelCheck = this.#options.clock.setTimer(checkIntervalMs, () => this.#check(), "periodic");
+  }
+
+  /** A leader that is replaced usually still answers, so it has until this check. */
+  #check(): void {
+    this.#cancelCheck = undefined;
+    const asked = this.#forwarder.leader?.member;
+    if (asked !== (this.#options.leader() ?? asked)) this.#forwarder.leave("was replaced");
+    else if (asked !== undefined && !this.#options.isReachable(asked)) this.#forwarder.leave("is unreachable");
+    else this.#forwarder.tick();
+    this.#forwarder.pump();
+    this.#checkLater();
+  }
+}
+
+function unknown(why: string): QuipuError {
+  return new QuipuError(
+    "LOG_APPEND_UNKNOWN",
+    `the append may still appear in the log: the node that writes to it ${why}`,
+  );
+}
