@@ -35,6 +35,8 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly cluster: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;
+  /** True if no frames are sent to the node. Its round trip is then measured only a few times a minute. */
+  readonly isIdle?: boolean;
   /** The reason why the node is unreachable: the last refusal or failure. Cleared when a link is up again. */
   readonly problem: string | undefined;
 }
@@ -56,8 +58,6 @@ export interface PeerLinksOptions {
   readonly admit?: (hello: PeerSelf) => string | undefined;
   /** Returns true if this node or the named one is just starting or stopping, so that a missing link is no problem. */
   readonly isInTransit?: (name: string) => boolean;
-  /** Returns true while nothing happens in the cluster. Links are then pinged from their other end, which is cheaper. */
-  readonly isResting?: () => boolean;
   /**
    * True if the names in `peers` only stand for addresses, at which any node may answer. Used by a node that joins a
    * cluster.

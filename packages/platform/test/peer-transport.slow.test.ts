@@ -187,9 +187,9 @@ describe("bad input closes one connection", () => {
       seen.push(frame[0] as number);
       return frame[0] !== 66;
     });
-    const before = n2.ups;
+    const before = n1.ups;
     n2.transport.network.send(1, Uint8Array.of(66));
-    await until(() => n2.ups > before);
+    await until(() => n1.ups > before);
     n2.transport.network.send(1, Uint8Array.of(67));
     await until(() => seen.includes(67));
     expect(reasons(n1)).toContain("sent a datagram with a wrong checksum");
@@ -341,30 +341,4 @@ test("a node is reported as down when its port refuses, but not when it only ren
   await n2.transport.close();
   await until(() => down.length > 0);
   expect(down).toEqual([3]);
-});
-
-test("a node that begins to rest does not report a slow round trip of its previous rest", async () => {
-  const slowMs = 1e6;
-  let [isResting, isSlow, addedMs] = [true, false, 0];
-  const clock = new NodeClock();
-  const monotonicMs = clock.monotonicMs.bind(clock);
-  const settings = { beatMs: 20, silenceMs: 600_000 };
-  const n1 = await startNode("n1", { member: 1, clock, settings, isResting: () => isResting });
-  const n2 = await startNode("n2", { member: 2, settings, isResting: () => isResting });
-  clock.monotonicMs = (): number => monotonicMs() + (addedMs += isSlow ? slowMs : 0);
-  introduce({ n1, n2 });
-  const untilRoundTrip = (holds: (ms: number) => boolean): Promise<unknown> =>
-    until(() => {
-      n1.transport.network.send(2, Uint8Array.of(1));
-      n2.transport.network.send(1, Uint8Array.of(1));
-      const ms = n1.status("n2")?.roundTripMs;
-      return ms !== undefined && holds(ms);
-    });
-  await untilRoundTrip(() => true);
-  isSlow = true;
-  await untilRoundTrip((ms) => ms >= slowMs);
-  [isSlow, isResting] = [false, false];
-  await untilRoundTrip((ms) => ms < slowMs);
-  isResting = true;
-  expect(n1.status("n2")?.roundTripMs).toBeLessThan(slowMs);
 });

@@ -27,6 +27,7 @@ export class LinkDelays {
       Math.min(before.get(name) ?? distanceMsMax, roundTripMs);
     this.#distancesMs = new Map(peers.map((peer) => [peer.name, distanceOf(peer)]));
     const delaysMs = peers
+      .filter(({ isIdle }) => isIdle !== true)
       .flatMap((peer) => (peer.roundTripMs === undefined ? [] : Math.max(0, peer.roundTripMs - 2 * distanceOf(peer))))
       .sort((left, right) => left - right);
     // The lower quartile: slow links to a few peers are the trouble of those peers.

@@ -66,7 +66,6 @@ export class ClusterPeers {
         peers: new Map([...peers].filter(([name]) => name !== own)),
         onControl: (from, message) => this.#control.receive(from, message),
         onReachable: (name, isReachable) => this.#onReachable(name, isReachable),
-        isResting: () => this.#options.monitor?.activity.isResting === true,
         admit: (hello) => this.#registryController.refusalOf(hello),
         isInTransit: (name) => this.#registryController.isInTransit(name),
       },

@@ -58,6 +58,11 @@ export function versionProblem(own: LinkHello, other: LinkHello): string | undef
   return `no common version: ${other.name} speaks ${range(other)}, ${own.name} speaks ${range(own)}`;
 }
 
+/** From version 3 on, the dialler accepts datagrams too, and expects that a pong waits for one. */
+export function isDuplex(own: LinkHello, other: LinkHello): boolean {
+  return Math.min(own.versionMax, other.versionMax) >= 3;
+}
+
 /** Returns why these two nodes must not connect, or undefined if they may. */
 export function mismatchOf(own: LinkHello, other: LinkHello): string | undefined {
   // All nodes may have the same --join, so a joining node also asks itself.

@@ -1,21 +1,26 @@
 /** All connections that other nodes opened: unauthenticated ones, and one link for each node name. */
 import type { Socket } from "node:net";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
+import { isDuplex, printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf } from "./tls.ts";
 
+export interface IncomingContext extends LinkContext {
+  /** Returns when that process was last heard on the connection that this node has opened to it. */
+  heardOnDialledMs(hello: LinkHello): number;
+  /** Called when the link of a node has opened, been replaced or closed. */
+  incomingChanged(name: string): void;
+}
+
 export class IncomingLinks {
   readonly #owner: IncomingOwner;
-  readonly #onAdmitted: (name: string, socket: Socket) => void;
   readonly #unauthenticated = new Set<IncomingLink>();
   readonly #byName = new Map<string, IncomingLink>();
   /** The links that are being replaced, each with the monotonic time at which it is closed at the latest. */
   readonly #retiring = new Map<IncomingLink, number>();
 
-  constructor(context: LinkContext, onAdmitted: (name: string, socket: Socket) => void) {
-    this.#onAdmitted = onAdmitted;
+  constructor(context: IncomingContext) {
     this.#owner = {
       ...context,
       admitIncoming: (link) => this.#admit(link),
@@ -79,10 +84,10 @@ export class IncomingLinks {
     if (hello === undefined) return "no hello";
     const present = this.#byName.get(hello.name);
     const { clock, settings } = this.#owner;
-    if (present !== undefined && present.hello?.process !== hello.process) {
-      const silentMs = clock.monotonicMs() - present.connection.heardMs;
-      if (silentMs < settings.aliveMs) {
-        return `another process is running as ${hello.name}: ${present.hello?.process ?? 0}, from ${present.address}`;
+    if (present?.hello !== undefined && present.hello.process !== hello.process) {
+      const heardMs = Math.max(present.connection.heardMs, this.#owner.heardOnDialledMs(present.hello));
+      if (clock.monotonicMs() - heardMs < settings.aliveMs) {
+        return `another process is running as ${hello.name}: ${present.hello.process}, from ${present.address}`;
       }
     }
     this.#byName.set(hello.name, link);
@@ -90,7 +95,6 @@ export class IncomingLinks {
     // A node that replaces its connection closes the old one itself, after the last frames on it.
     if (present?.hello?.process === hello.process) this.#retire(present);
     else present?.connection.end("the same node reconnected");
-    this.#onAdmitted(hello.name, link.connection.socket);
     return undefined;
   }
 
@@ -98,11 +102,13 @@ export class IncomingLinks {
     this.#unauthenticated.delete(link);
     this.#retiring.delete(link);
     const name = link.hello?.name;
-    if (name !== undefined && this.#byName.get(name) === link) this.#byName.delete(name);
+    if (name === undefined || this.#byName.get(name) !== link) return;
+    this.#byName.delete(name);
+    this.#owner.incomingChanged(name);
   }
 }
 
-interface IncomingOwner extends LinkContext {
+interface IncomingOwner extends IncomingContext {
   /**
    * Called for a node that is authenticated and that {@link LinkContext.refusalOf} accepts. Returns a reason to refuse
    * it anyway, or undefined.
@@ -146,20 +152,20 @@ class IncomingLink {
         return this.#onHello(payload);
       case linkKind.proof:
         return this.#onProof(payload);
-      case linkKind.datagram: {
-        const isGood = this.#owner.onDatagram(this.hello?.member ?? 0, payload);
-        return isGood ? undefined : this.refuse("sent a datagram with a wrong checksum");
-      }
-      case linkKind.control: {
-        const fault = this.#owner.onControl(this.hello?.name ?? "", payload);
-        return fault === undefined ? undefined : this.refuse(`sent ${fault}`);
-      }
+      case linkKind.datagram:
+        return this.#refuseFor(this.#owner.onDatagram(this.hello?.member ?? 0, payload));
+      case linkKind.control:
+        return this.#refuseFor(this.#owner.onControl(this.hello?.name ?? "", payload));
       case linkKind.refusal:
       case linkKind.renewal:
         return this.connection.end("the other node closed the link");
       default:
         return this.refuse(`sent a frame of kind ${kind} that only an acceptor sends`);
     }
+  }
+
+  #refuseFor(fault: string | undefined): void {
+    if (fault !== undefined) this.refuse(`sent ${fault}`);
   }
 
   #onHello(payload: Uint8Array): void {
@@ -188,6 +194,7 @@ class IncomingLink {
     const refusal = this.#owner.refusalOf(this.#own, hello) ?? this.#owner.admitIncoming(this);
     if (refusal !== undefined) return this.refuse(refusal);
     this.connection.post(linkKind.welcome);
-    this.connection.open(this.#owner.trafficOf(hello.name));
+    this.connection.open(this.#owner.trafficOf(hello.name), isDuplex(this.#own, hello));
+    this.#owner.incomingChanged(hello.name);
   }
 }

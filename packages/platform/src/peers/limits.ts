@@ -2,17 +2,11 @@
 import { controlBytesMax, peerFrameBytesMax } from "@quipu/protocol";
 
 export interface PeerSettings {
-  /**
-   * Interval between the heartbeats of a link. They cost one small write per pair of nodes, independent of the number
-   * of groups.
-   */
+  /** Interval at which the links are checked, and at which the round trip of those in use is measured. */
   readonly beatMs: number;
-  /** A link without any input for this long (six heartbeats) is closed. This also ends half-open connections. */
+  /** A link that sends but receives nothing for this long (six beats) is closed. This also ends half-open connections. */
   readonly silenceMs: number;
-  /**
-   * An idle link (no frames since the last heartbeat) sends only every n-th heartbeat, because a large cluster has many
-   * idle links.
-   */
+  /** An idle connection is pinged only at every n-th beat, because a large cluster has many. */
   readonly idleBeats: number;
   /**
    * Timeout of a handshake. Between machines, it takes a few round trips; a slower connection only occupies a slot.
@@ -20,7 +14,7 @@ export interface PeerSettings {
    */
   readonly handshakeMs: number;
   /**
-   * If an accepted link has received something within this time, it is alive, and another process with the same node
+   * If a process has sent something within this time, it is alive, and another process with the same node
    * name is refused.
    */
   readonly aliveMs: number;
@@ -41,7 +35,7 @@ export interface PeerSettings {
 export const defaultPeerSettings: PeerSettings = {
   beatMs: 500,
   silenceMs: 3000,
-  idleBeats: 8,
+  idleBeats: 40,
   handshakeMs: 3000,
   aliveMs: 2000,
   backoffMsMin: 50,

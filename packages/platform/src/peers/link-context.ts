@@ -25,9 +25,10 @@ export interface LinkContext extends ConnectionServices {
   /** Returns why a node with this identity is refused although it has the secret, or undefined. */
   refusalOf(own: LinkHello, other: LinkHello): string | undefined;
   trafficOf(name: string): Traffic;
+  /** Delivers a control message. Returns what is wrong with it, or undefined. */
   onControl(name: string, payload: Uint8Array): string | undefined;
-  /** Returns false if the datagram is damaged. */
-  onDatagram(member: number, frame: Uint8Array): boolean;
+  /** Delivers a datagram. Returns what is wrong with it, or undefined. */
+  onDatagram(member: number, frame: Uint8Array): string | undefined;
 }
 
 interface Refusal {

@@ -1,11 +1,10 @@
 /**
- * This node's link to another node: connects, authenticates, sends everything for that node, and connects again after a
- * failure. Each node sends only over the connection that it opened, so two nodes never have to agree which of two
- * connections to keep.
+ * The connection that this node opens to another one: connects, authenticates, and connects again after a failure. The
+ * other node counts as reachable while it is open.
  */
 import type { PeerAddress } from "@quipu/core";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
-import { printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
+import { isDuplex, printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
 import { PeerConnection } from "./peer-connection.ts";
 import { bindingOf, dialPeer } from "./tls.ts";
@@ -109,7 +108,8 @@ export class OutgoingLink {
     const attempts = [this.#attempt, this.#retiring?.attempt];
     const wasOpen = this.connection !== undefined;
     // Clear them first, so that the close does not count as a failure.
-    this.#attempt = this.#retiring = undefined;
+    this.#attempt = undefined;
+    this.#retiring = undefined;
     for (const attempt of attempts) attempt?.connection.end(reason);
     if (wasOpen) this.#owner.outgoingChanged(this, false);
   }
@@ -144,6 +144,7 @@ export class OutgoingLink {
   }
 
   #onFrame(attempt: Attempt, kind: number, payload: Uint8Array): void {
+    if (kind === linkKind.datagram || kind === linkKind.control) return this.#deliver(attempt, kind, payload);
     if (attempt !== this.#attempt && attempt !== this.#retiring?.attempt) return;
     switch (kind) {
       case linkKind.hello:
@@ -159,13 +160,16 @@ export class OutgoingLink {
         return attempt.connection.isOpen ? this.renew() : attempt.connection.end("renewed within the handshake");
       case linkKind.relink:
         return this.relink();
-      case linkKind.control: {
-        const fault = this.#owner.onControl(this.name, payload);
-        return fault === undefined ? undefined : attempt.connection.refuse(`sent ${fault}`);
-      }
-      default:
-        return attempt.connection.refuse(`sent a frame of kind ${kind} that only a dialer sends`);
     }
+  }
+
+  /** The parser passes these kinds only after the handshake. A replaced connection still brings its last ones. */
+  #deliver({ connection, hello }: Attempt, kind: number, payload: Uint8Array): void {
+    const fault =
+      kind === linkKind.datagram
+        ? this.#owner.onDatagram(hello?.member ?? 0, payload)
+        : this.#owner.onControl(this.name, payload);
+    if (fault !== undefined) connection.refuse(`sent ${fault}`);
   }
 
   #onHello(attempt: Attempt, payload: Uint8Array): void {
@@ -199,10 +203,10 @@ export class OutgoingLink {
         ? undefined
         : `${hello.name} answers at the address of ${this.name}`);
     if (refusal !== undefined) return connection.refuse(refusal);
-    connection.open(this.#owner.trafficOf(this.name));
+    connection.open(this.#owner.trafficOf(this.name), isDuplex(own, hello));
     const replaced = this.#retiring?.attempt;
     this.#retiring = undefined;
-    replaced?.connection.end("replaced");
+    replaced?.connection.end("replaced", "draining");
     this.hello = hello;
     this.#lostMember = this.#quickAttemptsLeft = 0;
     this.problem = undefined;

@@ -1,6 +1,6 @@
 /**
- * One TCP or TLS connection to another node, opened by either side: frames in both directions, heartbeats, and the
- * reason why it ended.
+ * One TCP or TLS connection to another node, opened by either side: frames in both directions, pings, and the reason
+ * why it ended.
  */
 import type { Socket } from "node:net";
 import { type Clock, type Traffic, TurnTask } from "@quipu/core";
@@ -16,7 +16,7 @@ import { goodbyeMs, type PeerSettings } from "./limits.ts";
 import { beginsTls, describeFailure, onlyOtherUsesTls } from "./tls.ts";
 
 export interface ConnectionOwner {
-  /** Called for every frame except heartbeats. */
+  /** Called for every frame except pings and pongs. */
   onFrame(kind: number, payload: Uint8Array): void;
   /** The other side violated the protocol. Answer with {@link PeerConnection.refuse}. */
   onFault(reason: string): void;
@@ -27,40 +27,48 @@ export interface ConnectionOwner {
 export interface ConnectionServices {
   readonly clock: Clock;
   readonly settings: PeerSettings;
-  /** See {@link PeerLinksOptions.isResting}. */
-  readonly isResting?: (() => boolean) | undefined;
 }
 
 const nothing = new Uint8Array(0);
+
+/** A connection that is in use is pinged if it has been silent at this many beats. The first may have come at once. */
+const suspectBeats = 2;
 
 export class PeerConnection {
   readonly socket: Socket;
   readonly startedMs: number;
   /** The monotonic time at which the last bytes arrived. */
   heardMs: number;
-  /** The monotonic time at which this side last sent a ping. */
-  lastPingMs: number = -Infinity;
+  /** True if both sides read datagrams from it, and let pongs wait for them. */
+  isDuplex = false;
+  /** The last round trip, and the monotonic time at which it ended. */
+  roundTripMs: number | undefined;
+  measuredMs: number = -Infinity;
+  /** The bytes that were written between the last two beats. */
+  bytesOfLastBeat = 0;
   /** Counts this connection alone, until {@link PeerConnection.open} adds it to the totals of a node. */
-  traffic: Traffic = newTraffic();
+  #traffic: Traffic = newTraffic();
   readonly #services: ConnectionServices;
   readonly #owner: ConnectionOwner;
   readonly #parser = new LinkFrameParser();
   readonly #batch = new FrameBatch();
   readonly #sending: TurnTask;
-  /** Heartbeats since the last bytes arrived. Not milliseconds, because a paused process receives nothing. */
+  /** A "draining" connection sends nothing, but delivers the frames that are still on their way. */
+  #state: "live" | "draining" | "closed" = "live";
+  /**
+   * The beats since the last bytes arrived, at which some were expected. Not milliseconds, because a paused process
+   * receives nothing.
+   */
   #silentBeats = 0;
-  /** True if a datagram or control message was sent or received since the last heartbeat. */
-  #isUsed = true;
-  /** True if a datagram was sent since the last heartbeat, and if one was received. */
-  #hasSent = false;
-  #hasReceived = false;
-  #beatsUnused = 0;
-  #roundTripMs: number | undefined;
+  #beatsSinceDatagram = Infinity;
+  #beatsSincePing = Infinity;
+  #bytesSinceBeat = 0;
+  /** True if the next write begins a round trip. */
+  #owesPing = false;
+  /** The other side's clock minus this one's, according to a ping that the next write answers. */
+  #owedPongOffsetMs: number | undefined;
   /** The time of the first ping since the last pong. */
   #pingedMs: number | undefined;
-  #isClosed = false;
-  /** The monotonic time at which this node closed its sending side. It sends nothing afterwards. */
-  #endedMs: number | undefined;
   #socketError: string | undefined;
 
   constructor(socket: Socket, services: ConnectionServices, owner: ConnectionOwner) {
@@ -73,17 +81,23 @@ export class PeerConnection {
     socket.setNoDelay(true);
     socket.on("data", (chunk: Buffer) => this.#received(chunk));
     socket.on("error", (error) => (this.#socketError ??= describeFailure(error)));
-    socket.on("close", () => this.#closed(this.#socketError ?? "the other side closed the connection"));
-  }
-
-  /** The time of the last round trip, or of the one in progress if that is longer. */
-  get roundTripMs(): number | undefined {
-    if (this.#roundTripMs === undefined || this.#pingedMs === undefined) return this.#roundTripMs;
-    return Math.max(this.#roundTripMs, this.#services.clock.monotonicMs() - this.#pingedMs);
+    socket.on("close", () => this.#leave("closed", this.#socketError ?? "the other side closed the connection"));
   }
 
   get isOpen(): boolean {
-    return this.#parser.isOpen && !this.#isClosed && this.#endedMs === undefined;
+    return this.#parser.isOpen && this.#state === "live";
+  }
+
+  /** True if this node has sent datagrams lately. */
+  get isInUse(): boolean {
+    return this.#beatsSinceDatagram <= 2;
+  }
+
+  /** The least time that the round trip in progress takes, or 0. */
+  get overdueMs(): number {
+    if (this.#pingedMs === undefined) return 0;
+    const { clock, settings } = this.#services;
+    return Math.max(0, clock.monotonicMs() - this.#pingedMs - (this.isDuplex ? settings.beatMs : 0));
   }
 
   /** Bytes that wait in this process; the operating system may hold more. */
@@ -92,28 +106,21 @@ export class PeerConnection {
   }
 
   /** Called when both sides are authenticated. */
-  open(traffic: Traffic): void {
-    traffic.bytesSent += this.traffic.bytesSent;
-    traffic.bytesReceived += this.traffic.bytesReceived;
-    traffic.framesSent += this.traffic.framesSent;
-    traffic.framesReceived += this.traffic.framesReceived;
-    this.traffic = traffic;
+  open(traffic: Traffic, isDuplex: boolean): void {
+    traffic.bytesSent += this.#traffic.bytesSent;
+    traffic.bytesReceived += this.#traffic.bytesReceived;
+    traffic.framesSent += this.#traffic.framesSent;
+    traffic.framesReceived += this.#traffic.framesReceived;
+    this.#traffic = traffic;
+    this.isDuplex = isDuplex;
     this.#parser.isOpen = true;
-  }
-
-  /** Notes that a frame was sent or received, to tell busy links from idle ones. */
-  #use(kind: number): void {
-    if (kind === linkKind.datagram || kind === linkKind.control) this.#isUsed = true;
   }
 
   /** Queues a frame without waiting. The connection owns the payload from then on. */
   post(kind: number, payload: Uint8Array = nothing): void {
-    if (this.#isClosed || this.#endedMs !== undefined) return;
-    this.#use(kind);
-    this.#hasSent ||= kind === linkKind.datagram;
-    this.#batch.add(kind, payload);
-    this.traffic.framesSent++;
-    this.traffic.bytesSent += linkHeaderBytes + payload.length;
+    if (this.#state !== "live") return;
+    if (kind === linkKind.datagram) this.#beatsSinceDatagram = 0;
+    this.#add(kind, payload);
     this.#sending.request();
   }
 
@@ -123,13 +130,48 @@ export class PeerConnection {
    */
   offer(kind: number, payload: Uint8Array, queuedBytesMax: number): void {
     const queuedBytes = this.queuedBytes;
-    if (queuedBytes > 0 && queuedBytes + payload.length > queuedBytesMax) this.traffic.framesDropped++;
+    if (queuedBytes > 0 && queuedBytes + payload.length > queuedBytesMax) this.#traffic.framesDropped++;
     else this.post(kind, payload);
   }
 
+  /** Measures the round trip. */
+  ping(): void {
+    this.#owesPing = true;
+    this.#beatsSincePing = 0;
+    this.#sendOwed();
+  }
+
+  /** While datagrams flow, a ping or pong waits for the next one, or the next beat, and so costs no packet. */
+  #sendOwed(): void {
+    if (!this.isDuplex || this.#beatsSinceDatagram > 1) this.#sending.request();
+  }
+
+  #add(kind: number, payload: Uint8Array): void {
+    this.#batch.add(kind, payload);
+    this.#traffic.framesSent++;
+    this.#traffic.bytesSent += linkHeaderBytes + payload.length;
+  }
+
   #flush(): void {
-    if (this.#isClosed) this.#batch.clear();
-    else this.#batch.writeTo(this.socket);
+    if (this.#state !== "live" || !this.socket.writable) return this.#batch.clear();
+    if (this.#owesPing || this.#owedPongOffsetMs !== undefined) this.#addOwed();
+    this.#bytesSinceBeat += this.#batch.bytes;
+    this.#batch.writeTo(this.socket);
+  }
+
+  /** A pong returns the time of its ping plus the time that it has waited here, so the wait is not measured. */
+  #addOwed(): void {
+    const { clock, settings } = this.#services;
+    const nowMs = clock.monotonicMs();
+    if (this.#owesPing) {
+      this.#pingedMs ??= nowMs;
+      this.#add(linkKind.ping, encodeTime(nowMs));
+    }
+    // Limit the answers: a node that sends pings but never reads must not fill our memory.
+    if (this.#owedPongOffsetMs !== undefined && this.socket.writableLength < settings.queuedBytesMax)
+      this.#add(linkKind.pong, encodeTime(nowMs + this.#owedPongOffsetMs));
+    this.#owesPing = false;
+    this.#owedPongOffsetMs = undefined;
   }
 
   /** Sends the reason to the other side, and closes. */
@@ -139,89 +181,97 @@ export class PeerConnection {
   }
 
   /** Sends all waiting frames and closes. Calls the owner's `onClosed` at once. */
-  end(reason: string): void {
-    if (this.#isClosed) return;
-    if (this.socket.connecting) {
-      this.destroy(reason);
+  end(reason: string, state: "draining" | "closed" = "closed"): void {
+    if (this.#state !== "live" || this.socket.connecting) {
+      if (this.#state !== "closed") this.destroy(reason);
       return;
     }
     this.#flush();
-    this.#endedMs = this.#services.clock.monotonicMs();
-    this.#closed(reason);
+    this.#leave(state, reason);
+    // The socket is still read: unread, the other side's last bytes would reset the connection before ours arrive.
     this.socket.end();
-    // Read and drop the other side's last bytes: unread, they would reset the connection before our last bytes arrive.
-    this.socket.resume();
     const cancel = this.#services.clock.setTimer(goodbyeMs, () => this.socket.destroy());
     this.socket.on("close", cancel);
   }
 
   /** Closes at once; waiting frames are lost. */
   destroy(reason: string): void {
-    this.#closed(reason);
+    this.#leave("closed", reason);
     this.socket.destroy();
   }
 
-  /** Called at each heartbeat, after all available input was read. */
+  /** Called at each beat, after all available input was read. */
   beat(nowMs: number): void {
     const { silenceMs, beatMs, idleBeats } = this.#services.settings;
-    this.#beatsUnused = this.#isUsed ? 0 : this.#beatsUnused + 1;
-    this.#isUsed = false;
-    if (this.#beatsUnused % idleBeats !== 0) return;
-    this.#silentBeats++;
-    if (this.#silentBeats > silenceMs / beatMs) {
+    if (this.#owesPing || this.#owedPongOffsetMs !== undefined) this.#sending.request();
+    this.bytesOfLastBeat = this.#bytesSinceBeat;
+    this.#bytesSinceBeat = 0;
+    this.#beatsSinceDatagram++;
+    this.#beatsSincePing++;
+    if (this.bytesOfLastBeat > 0 || this.#pingedMs !== undefined) this.#silentBeats++;
+    if (this.#silentBeats > silenceMs / beatMs)
       this.destroy(`received nothing for ${Math.round(nowMs - this.heardMs)} ms`);
-      return;
-    }
-    // One side's pings are enough. Those of a busy sender would measure its own queue. Those of a resting sender cost
-    // nothing, because they share a packet with its node heartbeat.
-    const leavesToOther = this.#services.isResting?.() === true ? this.#hasReceived : this.#hasSent;
-    this.#hasSent = this.#hasReceived = false;
-    // A node that was paused skips its next heartbeat, but answers a ping at once.
-    if (leavesToOther && this.#silentBeats <= 2) return;
-    const payload = Buffer.allocUnsafe(8);
-    payload.writeDoubleLE(nowMs);
-    this.#pingedMs ??= nowMs;
-    this.lastPingMs = nowMs;
-    this.post(linkKind.ping, payload);
+    else if (this.#silentBeats >= suspectBeats || this.#beatsSincePing >= idleBeats) this.ping();
+  }
+
+  /** When another connection to the same process falls silent, this one has to answer within the same time. */
+  shareSilence(other: PeerConnection): void {
+    if (other.#silentBeats !== suspectBeats || this.#silentBeats >= suspectBeats) return;
+    this.#silentBeats = suspectBeats;
+    this.ping();
   }
 
   #received(chunk: Buffer): void {
     if (this.#isClosed) return;
     this.heardMs = this.#services.clock.monotonicMs();
     this.#silentBeats = 0;
-    const isFirst = this.traffic.bytesReceived === 0;
-    this.traffic.bytesReceived += chunk.length;
+    const isFirst = this.#traffic.bytesReceived === 0;
+    this.#traffic.bytesReceived += chunk.length;
     const parser = this.#parser;
     parser.push(chunk);
     while (parser.next()) {
-      this.traffic.framesReceived++;
-      // Limit the answers: a node that sends pings but never reads must not fill our memory.
-      if (parser.kind === linkKind.ping)
-        this.offer(linkKind.pong, parser.payload, this.#services.settings.queuedBytesMax);
-      else if (parser.kind === linkKind.pong) this.#pong(parser.payload);
-      else {
-        this.#use(parser.kind);
-        this.#hasReceived ||= parser.kind === linkKind.datagram;
-        this.#owner.onFrame(parser.kind, parser.payload);
-      }
+      this.#traffic.framesReceived++;
+      if (parser.kind === linkKind.ping) this.#onPing(decodeTime(parser.payload));
+      else if (parser.kind === linkKind.pong) this.#onPong(decodeTime(parser.payload));
+      else this.#owner.onFrame(parser.kind, parser.payload);
       if (this.#isClosed) return;
     }
     if (parser.fault === undefined) return;
     this.#owner.onFault(isFirst && beginsTls(chunk) ? onlyOtherUsesTls : `sent ${parser.fault}`);
   }
 
-  #pong(payload: Uint8Array): void {
-    const sentMs = new DataView(payload.buffer, payload.byteOffset, payload.length).getFloat64(0, true);
-    const roundTripMs = this.heardMs - sentMs;
-    this.#pingedMs = undefined;
-    if (roundTripMs >= 0) this.#roundTripMs = roundTripMs;
+  #onPing(sentMs: number): void {
+    this.#owedPongOffsetMs = sentMs - this.heardMs;
+    this.#sendOwed();
   }
 
-  #closed(reason: string): void {
-    if (this.#isClosed) return;
-    this.#isClosed = true;
-    this.#owner.onClosed(reason);
+  #onPong(sentMs: number): void {
+    this.#pingedMs = undefined;
+    if (!Number.isFinite(sentMs)) return;
+    // The two clocks differ in speed, so a wait may seem a little longer than it was.
+    this.roundTripMs = Math.max(0, this.heardMs - sentMs);
+    this.measuredMs = this.heardMs;
   }
+
+  get #isClosed(): boolean {
+    return this.#state === "closed";
+  }
+
+  #leave(state: "draining" | "closed", reason: string): void {
+    const wasLive = this.#state === "live";
+    this.#state = state;
+    if (wasLive) this.#owner.onClosed(reason);
+  }
+}
+
+function encodeTime(ms: number): Uint8Array {
+  const payload = Buffer.allocUnsafe(8);
+  payload.writeDoubleLE(ms);
+  return payload;
+}
+
+function decodeTime(payload: Uint8Array): number {
+  return new DataView(payload.buffer, payload.byteOffset, payload.length).getFloat64(0, true);
 }
 
 export function newTraffic(): Traffic {

@@ -31,7 +31,7 @@ import { UnauthenticatedConnections } from "../connections/unauthenticated.ts";
 import { listenOn } from "../process/listen-failure.ts";
 import type { Log } from "../process/log.ts";
 import { mismatchOf } from "./handshake.ts";
-import { IncomingLinks } from "./incoming-links.ts";
+import { type IncomingContext, IncomingLinks } from "./incoming-links.ts";
 import {
   unauthenticatedMaxWithin,
   controlHeadroomBytes,
@@ -40,7 +40,8 @@ import {
   type PeerSettings,
   secretBytesMin,
 } from "./limits.ts";
-import { type LinkContext, type PeerSecrets, RefusalLog } from "./link-context.ts";
+import { type PeerSecrets, RefusalLog } from "./link-context.ts";
+import { LinkPair } from "./link-pair.ts";
 import { OutgoingLink, type OutgoingOwner } from "./outgoing-link.ts";
 import { newTraffic } from "./peer-connection.ts";
 import { createPeerServer, describeFailure, type PeerTlsSettings } from "./tls.ts";
@@ -71,10 +72,12 @@ export class PeerTransport implements PeerLinks {
    */
   readonly #unauthenticated = new UnauthenticatedConnections();
   readonly #process: number;
-  readonly #context: OutgoingOwner;
+  readonly #context: OutgoingOwner & IncomingContext;
   readonly #incoming: IncomingLinks;
   readonly #outgoing = new Map<string, OutgoingLink>();
-  readonly #byMember = new Map<number, OutgoingLink>();
+  /** The reachable nodes, by name and by member. */
+  readonly #pairs = new Map<string, LinkPair>();
+  readonly #byMember = new Map<number, LinkPair>();
   #members: readonly number[] = [];
   readonly #traffic = new Map<string, Traffic>();
   #self: PeerSelf;
@@ -102,10 +105,7 @@ export class PeerTransport implements PeerLinks {
     };
     this.#process = random.uint32() + random.below(0x1_0000) * 0x1_0000_0000;
     this.#context = this.#newContext();
-    this.#incoming = new IncomingLinks(this.#context, (name, socket) => {
-      this.#unauthenticated.loggedIn(socket);
-      this.#outgoing.get(name)?.nudge();
-    });
+    this.#incoming = new IncomingLinks(this.#context);
     this.#server = createPeerServer(options.tls, this.#settings.handshakeMs, {
       onSocket: (socket) => this.#incoming.take(socket),
       onTlsFailure: (error, socket) => {
@@ -124,10 +124,7 @@ export class PeerTransport implements PeerLinks {
         this.#onDown = onDown;
         this.#listenAs(member, onFrame);
       },
-      send: (to, frame) => {
-        const connection = this.#byMember.get(to)?.connection;
-        connection?.offer(linkKind.datagram, frame, this.#settings.queuedBytesMax);
-      },
+      send: (to, frame) => this.#byMember.get(to)?.main.offer(linkKind.datagram, frame, this.#settings.queuedBytesMax),
       peers: () => this.#members,
     };
   }
@@ -176,11 +173,15 @@ export class PeerTransport implements PeerLinks {
       const reason = link.hello === undefined ? undefined : this.#refusalOf(own, link.hello);
       if (reason !== undefined) link.refuse(reason);
     }
+    for (const { hello, connection } of [...this.#outgoing.values()]) {
+      const reason = hello === undefined || connection === undefined ? undefined : this.#refusalOf(own, hello);
+      if (reason !== undefined) connection?.refuse(reason);
+    }
   }
 
   /** Sends a control message; it may be lost. Without an own link to the node, uses the one that the node opened. */
   sendControl(name: string, payload: Uint8Array): void {
-    const connection = this.#outgoing.get(name)?.connection ?? this.#incoming.get(name)?.connection;
+    const connection = this.#pairs.get(name)?.main ?? this.#incoming.get(name)?.connection;
     connection?.offer(linkKind.control, payload, this.#settings.queuedBytesMax + controlHeadroomBytes);
   }
 
@@ -229,7 +230,7 @@ export class PeerTransport implements PeerLinks {
     const { clock, log } = this.#options;
     this.#server.on("error", (error) => log.warn({ reason: error.message }, "the peer port failed"));
     const { beatMs } = this.#settings;
-    // Run heartbeats after all waiting input was read, and skip them if this process was paused: a late timer does not
+    // Run beats after all waiting input was read, and skip them if this process was paused: a late timer does not
     // mean that other nodes were silent.
     this.#stopTicks = startTicks(clock, { tickMs: beatMs, pauseMs: beatMs }, () => this.#beat()).stop;
     for (const source of [this.#options.secrets, this.#options.tls]) {
@@ -252,6 +253,7 @@ export class PeerTransport implements PeerLinks {
     const nowMs = this.#options.clock.monotonicMs();
     this.#incoming.beat(nowMs);
     for (const link of this.#outgoing.values()) link.beat(nowMs);
+    for (const pair of this.#pairs.values()) pair.beat();
   }
 
   #listenAs(member: number, onFrame: (from: number, frame: Uint8Array) => boolean | void): void {
@@ -273,27 +275,39 @@ export class PeerTransport implements PeerLinks {
     });
   }
 
-  #newContext(): OutgoingOwner {
+  #newContext(): OutgoingOwner & IncomingContext {
     const { clock, random, secrets, tls, log, onReachable, acceptsAnyName = false } = this.#options;
-    const context: LinkContext = {
+    return {
       clock,
+      random,
       secrets,
       tls,
       settings: this.#settings,
       acceptsAnyName,
-      isResting: this.#options.isResting,
       refusals: new RefusalLog(log, clock, this.#options.isInTransit),
       newHello: () => this.#newHello(),
       refusalOf: (own, other) => this.#refusalOf(own, other),
       trafficOf: (name) => this.#trafficOf(name),
       onControl: (name, payload) => this.#onControl(name, payload),
-      onDatagram: (member, frame) => member === 0 || this.#onFrame?.(member, frame) !== false,
+      onDatagram: (member, frame) =>
+        member !== 0 && this.#onFrame?.(member, frame) === false ? "a datagram with a wrong checksum" : undefined,
+      onDown: (member) => this.#onDown?.(member),
+      heardOnDialledMs: ({ name, process }) => {
+        const link = this.#outgoing.get(name);
+        return (link?.hello?.process === process ? link.connection?.heardMs : undefined) ?? -Infinity;
+      },
+      outgoingChanged: (link, isReachable) => {
+        this.#findPairs();
+        onReachable?.(link.name, isReachable);
+      },
+      incomingChanged: (name) => {
+        this.#findPairs();
+        const accepted = this.#incoming.get(name);
+        if (accepted === undefined) return;
+        this.#unauthenticated.loggedIn(accepted.connection.socket);
+        this.#outgoing.get(name)?.nudge();
+      },
     };
-    const outgoingChanged = (link: OutgoingLink, isReachable: boolean): void => {
-      this.#findMembers();
-      onReachable?.(link.name, isReachable);
-    };
-    return { ...context, random, outgoingChanged, onDown: (member) => this.#onDown?.(member) };
   }
 
   #newHello(): LinkHello {
@@ -342,31 +356,32 @@ export class PeerTransport implements PeerLinks {
     return traffic;
   }
 
-  #findMembers(): void {
+  #findPairs(): void {
+    this.#pairs.clear();
     this.#byMember.clear();
-    for (const link of this.#outgoing.values()) {
-      const member = link.connection === undefined ? 0 : (link.hello?.member ?? 0);
-      if (member !== 0) this.#byMember.set(member, link);
+    for (const { name, connection, hello } of this.#outgoing.values()) {
+      if (connection === undefined || hello === undefined) continue;
+      const pair = new LinkPair(this.#self.name, connection, hello, this.#incoming.get(name));
+      this.#pairs.set(name, pair);
+      if (hello.member !== 0) this.#byMember.set(hello.member, pair);
     }
     this.#members = [...this.#byMember.keys()].sort((left, right) => left - right);
   }
 
   #statusOf(link: OutgoingLink): PeerStatus {
-    const { name, address, problem, connection } = link;
-    const accepted = this.#incoming.get(name);
-    const hello = link.connection === undefined ? (accepted?.hello ?? link.hello) : link.hello;
-    // A busy connection has pings only from the side that has accepted it, and that of a resting node only from the other.
-    const isAcceptedNewer = (accepted?.connection.lastPingMs ?? -Infinity) >= (connection?.lastPingMs ?? -Infinity);
-    const pinging = isAcceptedNewer ? accepted?.connection : connection;
+    const { name, address, problem } = link;
+    const pair = this.#pairs.get(name);
+    const hello = pair === undefined ? (this.#incoming.get(name)?.hello ?? link.hello) : link.hello;
     return {
       name,
       address,
-      reachable: connection !== undefined,
+      reachable: pair !== undefined,
       node: hello?.node,
       member: hello?.member,
       cluster: hello?.cluster,
-      queuedBytes: connection?.queuedBytes ?? 0,
-      roundTripMs: connection && (pinging?.roundTripMs ?? connection.roundTripMs),
+      queuedBytes: pair?.main.queuedBytes ?? 0,
+      roundTripMs: pair?.roundTripMs,
+      isIdle: pair?.main.isInUse !== true,
       problem,
       ...this.#trafficOf(name),
     };

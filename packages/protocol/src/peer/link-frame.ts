@@ -12,7 +12,7 @@ import { peerFrameBytesMax } from "./peer-limits.ts";
 
 /** Versions of the stream that this code supports; both sides use the highest common one. */
 export const linkVersionMin = 2;
-export const linkVersionMax = 2;
+export const linkVersionMax = 3;
 
 /** These numbers are on the wire: never reuse one. Kinds below 16 are used before both sides are authenticated. */
 export const linkKind = {
@@ -46,7 +46,7 @@ export const proofsMax = 2;
 export const refusalBytesMax = 512;
 /** JSON of a control message: names and numbers of one cluster, no user data. */
 export const controlBytesMax: number = 16 * 1024;
-/** A float64: the sender's time, which the answer repeats. */
+/** A float64: the sender's time, which the answer returns, plus the time that the answer has waited. */
 export const beatBytes = 8;
 
 const checksumBytes = 4;
