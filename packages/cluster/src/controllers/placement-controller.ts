@@ -6,8 +6,8 @@
  * new segment if the current group cannot add or remove a member: the groups of some engines have fixed members, and a
  * node never returns to a group that it has left for good ("renounced").
  */
-import { type Configuration, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
-import type { PeerHub } from "@quipu/log";
+import { type Configuration, type CoreView, isJoint, type MemberId, membersOf, nodeOf } from "@quipu/consensus";
+import type { ConsensusGroup, PeerHub } from "@quipu/log";
 import { Controller, longRestMs } from "@quipu/shard";
 import type { LogView } from "../logs/log-view.ts";
 import { nextInitialMembers } from "../logs/placed-members.ts";
@@ -43,6 +43,8 @@ export class PlacementController {
   readonly #leadsSinceMs: Map<number, number> = new Map();
   /** The segment that was found to have the right members for a placement. Each change of members gives a new placement. */
   readonly #checked: WeakMap<Placement, LogView["segment"]> = new WeakMap();
+  /** The newest configuration of each group, as it was first seen. */
+  readonly #configured: WeakMap<ConsensusGroup, Pick<CoreView, "configuration" | "configurationIndex">> = new WeakMap();
   /** The cluster's members and the time since which they have been known as committed. Undefined during a change. */
   #members: { readonly configuration: Configuration; readonly sinceMs: number } | undefined;
 
@@ -134,7 +136,7 @@ export class PlacementController {
       shard,
       leader: nodeOf(self),
       chainVersion: log.chain().version,
-      at: { group: groupOf(segment) ?? 0, index: group?.inspect().configurationIndex ?? 0 },
+      at: { group: groupOf(segment) ?? 0, index: group === undefined ? 0 : this.#configurationIndexOf(group) },
       group: isCommitted ? { voters: voters.map(nodeOf), members: members.map(nodeOf) } : undefined,
       // A leaving node is no member any more, but it may still have data for the others.
       running: [self, ...peers].filter((each) => cluster.includes(each) || leaving.includes(nodeOf(each))).map(nodeOf),
@@ -143,6 +145,18 @@ export class PlacementController {
       gone: leaving.filter((node) => !present.includes(node)),
       hasApplied: applied >= segment.base - 1,
     };
+  }
+
+  /**
+   * Each trim moves a configuration up to the new start of the log. Following that would write the placement again at
+   * every checkpoint, and so wake all nodes. A change of members makes a new object, even if it restores earlier members.
+   */
+  #configurationIndexOf(group: ConsensusGroup): number {
+    const { configuration, configurationIndex } = group.inspect();
+    const first = this.#configured.get(group);
+    if (first?.configuration === configuration) return first.configurationIndex;
+    this.#configured.set(group, { configuration, configurationIndex });
+    return configurationIndex;
   }
 
   async #renewSegment(shard: number, placement: Placement, view: LogView): Promise<void> {
