@@ -19,11 +19,22 @@ export class ManualClock implements Clock {
 
   setTimer(delayMs: number, callback: () => void): () => void {
     const timer = { atMs: this.nowMs + delayMs, callback };
-    this.#timers.splice(this.#timers.findLastIndex(({ atMs }) => atMs <= timer.atMs) + 1, 0, timer);
+    this.#timers.splice(this.#countUpTo(timer.atMs), 0, timer);
     return () => {
-      const at = this.#timers.indexOf(timer);
+      const at = this.#timers.lastIndexOf(timer, this.#countUpTo(timer.atMs) - 1);
       if (at >= 0) this.#timers.splice(at, 1);
     };
+  }
+
+  /** Counts the timers that are due by this time. A cluster of a hundred nodes has thousands. */
+  #countUpTo(atMs: number): number {
+    let low = 0;
+    for (let high = this.#timers.length; low < high;) {
+      const middle = (low + high) >>> 1;
+      if ((this.#timers[middle]?.atMs ?? Infinity) <= atMs) low = middle + 1;
+      else high = middle;
+    }
+    return low;
   }
 
   endOfTurn(callback: () => void, stage?: Stage): void {

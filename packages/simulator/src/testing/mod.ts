@@ -6,3 +6,4 @@ export { clockOfProcess, EventClock, RunningClock } from "./clocks.ts";
 export { announceSplit, skipShardNumbers } from "./splits.ts";
 export { DatastoreCluster } from "./datastore-cluster.ts";
 export { ModelEnsemble } from "../external/model-service.ts";
+export { additionsPerSecond, type Count, CountedCluster, countNames, type Routing } from "./counted-cluster.ts";

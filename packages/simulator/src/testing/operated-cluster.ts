@@ -12,7 +12,7 @@ import {
   Evicted,
   type DatastoreMember,
 } from "@quipu/cluster";
-import { type Clock, type Network, QuipuError, SeededRandom } from "@quipu/core";
+import { type Clock, type Network, type PeerLinks, type PeerLinksOptions, QuipuError, SeededRandom } from "@quipu/core";
 import { ControllerMonitor, WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
@@ -123,7 +123,7 @@ export class OperatedCluster extends PlacedCluster {
     const host = this.host(number);
     const incarnation = { alive: true };
     const aheadMs = this.aheadMsByHost.get(number) ?? 0;
-    const clock = { ...clockOfProcess(this.clock, incarnation), wallMs: () => this.clock.wallMs() + aheadMs };
+    const clock = { ...this.clockOf(number, incarnation), wallMs: () => this.clock.wallMs() + aheadMs };
     const isInitial = this.#initialMembers.includes(number);
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const monitor = this.monitor ?? new ControllerMonitor(clock, () => undefined);
@@ -146,8 +146,7 @@ export class OperatedCluster extends PlacedCluster {
       // The control plane logs an error only for a bug.
       log: { info: () => undefined, warn: () => undefined, error: (fields) => void host.fatal.push(fields) },
       machine: {
-        openLinks: (options) =>
-          Promise.resolve(this.#ports.open({ node: number, incarnation, beforeSend: () => undefined }, options)),
+        openLinks: (options) => Promise.resolve(this.openLinks(number, incarnation, options)),
         ownHosts: () => [],
         measure: () => usage,
         cpuMs: () => 0,
@@ -201,6 +200,14 @@ export class OperatedCluster extends PlacedCluster {
     return control;
   }
 
+  protected clockOf(_number: number, incarnation: ProcessIncarnation): Clock {
+    return clockOfProcess(this.clock, incarnation);
+  }
+
+  protected openLinks(number: number, incarnation: ProcessIncarnation, options: PeerLinksOptions): PeerLinks {
+    return this.#ports.open({ node: number, incarnation, beforeSend: () => undefined }, options);
+  }
+
   protected begin(control: ControlPlane, host: TestHost): Promise<void> {
     return control.startMode.begin(host.disk);
   }
@@ -228,8 +235,7 @@ export class OperatedCluster extends PlacedCluster {
   /** Returns the network of a node, restricted to the nodes to which it has a link. */
   #linkedNetwork(number: number, linked: ReadonlySet<number>): Network {
     const network = this.network(this.host(number));
-    const isLinked = (member: number): boolean =>
-      this.hosts.some((host) => host.member === member && linked.has(host.number));
+    const isLinked = (member: number): boolean => linked.has(this.listener(member)?.number ?? 0);
     return {
       ...network,
       peers: () => network.peers().filter(isLinked),

@@ -68,6 +68,8 @@ export class TestCluster {
   /** Start nodes without a network, like a server without a list of others. */
   isAlone = false;
   readonly #heldFrames: HeldFrames[] = [];
+  /** The hosts by the member as which they listen. A test may start a copy of a node. */
+  readonly #listeners = new Map<number, readonly TestHost[]>();
   #seed = 1;
 
   constructor(hosts: number, options: Partial<ClusterNodeOptions> = {}, initialMembers: number = hosts) {
@@ -216,6 +218,11 @@ export class TestCluster {
     return this.hosts.find((host) => !host.isCut && leads(host))?.number ?? 0;
   }
 
+  /** Returns the running host that listens as this member. */
+  protected listener(member: number): TestHost | undefined {
+    return this.#listeners.get(member)?.find((host) => host.member === member && host.onFrame !== undefined);
+  }
+
   protected network(host: TestHost): Network {
     const incarnation = {};
     return {
@@ -224,6 +231,10 @@ export class TestCluster {
         host.member = member;
         host.onFrame = onFrame;
         host.incarnation = incarnation;
+        this.#listeners.set(
+          member,
+          this.hosts.filter((each) => each.member === member),
+        );
       },
       peers: () =>
         this.hosts
@@ -237,7 +248,7 @@ export class TestCluster {
         const copy = frame.slice();
         const travel = (): void => void this.clock.setTimer(networkMs, arrive);
         const arrive = (): void => {
-          const other = this.hosts.find(({ member, onFrame }) => member === to && onFrame !== undefined);
+          const other = this.listener(to);
           if (other === undefined || other.isCut || !this.passes(host.number, other.number, copy)) return;
           if (!this.#heldFrames.some((held) => held.take(copy, travel))) other.onFrame?.(from, copy);
         };
