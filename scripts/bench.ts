@@ -11,7 +11,7 @@ import { benchmarkClusterProtocols } from "./bench/groups/cluster-protocols.ts";
 import { benchmarkClusterFailover } from "./bench/groups/cluster-failover.ts";
 import { benchmarkClusterPostgres, benchmarkClusterSdk } from "./bench/groups/cluster-sdk.ts";
 import { benchmarkClients, benchmarkLatency } from "./bench/groups/clients.ts";
-import { benchmarkOrdinary } from "./bench/groups/ordinary.ts";
+import { benchmarkIdle, benchmarkOrdinary, benchmarkSlowDisk } from "./bench/groups/ordinary.ts";
 import { benchmarkOutbox } from "./bench/groups/outbox.ts";
 import { benchmarkCpu } from "./bench/groups/cpu.ts";
 import { benchmarkEngineSwitch } from "./bench/groups/engine-switch.ts";
@@ -19,7 +19,7 @@ import { benchmarkPaxos, benchmarkServices } from "./bench/groups/engines.ts";
 import { benchmarkDatastore, benchmarkDatastoreNodes, benchmarkDatastoreStart } from "./bench/groups/datastore.ts";
 import { benchmarkForwarding } from "./bench/groups/forwarding.ts";
 import { benchmarkFullCluster, benchmarkFullDatastore } from "./bench/groups/full-cluster.ts";
-import { benchmarkGrowth, benchmarkPlannedGrowth } from "./bench/groups/growth.ts";
+import { benchmarkDatastoreGrowth, benchmarkGrowth } from "./bench/groups/growth.ts";
 import { benchmarkBounds, benchmarkOnce } from "./bench/groups/guarantees.ts";
 import { benchmarkHandOvers } from "./bench/groups/hand-overs.ts";
 import { benchmarkHistory } from "./bench/groups/history.ts";
@@ -35,13 +35,11 @@ import { benchmarkOpenHolds } from "./bench/groups/open-holds.ts";
 import { benchmarkIncrements, benchmarkReads } from "./bench/groups/redis-loads.ts";
 import { benchmarkStandbyLag } from "./bench/groups/standby-lag.ts";
 import { benchmarkGroups } from "./bench/groups/many-groups.ts";
-import { benchmarkScale } from "./bench/groups/scale.ts";
 import { benchmarkSickNodes, sickRows } from "./bench/groups/sick-nodes.ts";
 import type { BenchServer, SingleServers } from "./bench/groups/single-servers.ts";
 import { benchmarkLargeSplit, benchmarkShardSteps } from "./bench/groups/shard-steps.ts";
 import { benchmarkSteps } from "./bench/groups/steps.ts";
 import { benchmarkStart } from "./bench/groups/start.ts";
-import { benchmarkDatastoreThroughput, benchmarkThroughput } from "./bench/groups/throughput.ts";
 import { benchmarkTls } from "./bench/groups/tls.ts";
 import { benchmarkTransactionCosts } from "./bench/groups/transaction-costs.ts";
 import { benchmarkBudgetEnds, benchmarkBudgets } from "./bench/groups/budgets.ts";
@@ -81,7 +79,9 @@ const groups = {
   "cluster-sdk": [benchmarkClusterSdk, "the SDK on a cluster vs. etcd, ZooKeeper and Redis with replicas"],
   "cluster-postgres": [benchmarkClusterPostgres, "the SDK on a cluster vs. rows in PostgreSQL"],
   "cluster-cpu": [benchmarkClusterCpu, "CPU time of a cluster per increment"],
-  ordinary: [benchmarkOrdinary, "three nodes that are idle or get 200 and 2,000 adds a second vs. bare Node.js"],
+  ordinary: [benchmarkOrdinary, "three nodes at 5, 200 and 2,000 adds a second vs. bare Node.js; also on PostgreSQL"],
+  "ordinary-idle": [benchmarkIdle, "three idle nodes vs. etcd"],
+  "ordinary-slow-disk": [benchmarkSlowDisk, "three nodes with slow syncs vs. bare Node.js (needs a C compiler)"],
   "cluster-failover": [benchmarkClusterFailover, "time without a write when a node is killed"],
   "sick-nodes": [benchmarkSickNodes, "a hung, slow or full disk, a starved process and a bad link vs. etcd"],
   "hand-overs": [benchmarkHandOvers, "changes of leader in a healthy cluster at full load"],
@@ -89,14 +89,11 @@ const groups = {
   "shard-steps": [benchmarkShardSteps, "time without a write while a shard is split or moved"],
   "large-split": [benchmarkLargeSplit, "the split of a shard with two million counters"],
   "large-merge": [benchmarkLargeMerge, "the merge of two shards with a million counters each"],
-  growth: [benchmarkGrowth, "CPU time and records for an addition on three, six and nine nodes"],
-  "growth-planned": [benchmarkPlannedGrowth, "the same with the planner's shards; one caller vs. Redis"],
-  throughput: [benchmarkThroughput, "additions of three, six and nine nodes, each with the same share of a core"],
-  "throughput-datastore": [benchmarkDatastoreThroughput, "the same on PostgreSQL"],
+  growth: [benchmarkGrowth, "three nodes grow to nine under load; nine nodes vs. three separate clusters"],
+  "growth-datastore": [benchmarkDatastoreGrowth, "the same on PostgreSQL"],
   "full-cluster": [benchmarkFullCluster, "keys and memory of three full nodes that become six, and then nine"],
   "full-datastore": [benchmarkFullDatastore, "the same on PostgreSQL"],
   moves: [benchmarkMoves, "a million counters move; a node joins and gets its share"],
-  scale: [benchmarkScale, "1, 3 and 5 nodes vs. what the cost model predicts"],
   "engine-paxos": [benchmarkPaxos, "Multi-Paxos vs. Raft"],
   datastore: [benchmarkDatastore, "a cluster on PostgreSQL vs. plain SQL (targets were missed when last measured)"],
   "datastore-nodes": [benchmarkDatastoreNodes, "commits and statements of its nodes, and their replacement"],
@@ -144,7 +141,7 @@ const described = Object.entries(groups).map(([name, [, what]]) => [name, what] 
 const help = `Usage: npm run bench -- [--only NAME[,NAME]] [--write] [OPTIONS]
 
   --only   which groups (default: all)
-${described.map(([name, what]) => `             ${name.padEnd(18)} ${what}`).join("\n")}
+${described.map(([name, what]) => `             ${name.padEnd(19)} ${what}`).join("\n")}
   --write  writes the tables into docs/benchmarks.md; needs an idle machine.
            Without --only, it runs all groups of that page, which takes hours
   --pairs  interleaved pairs per figure (default 7)
@@ -157,8 +154,8 @@ For sick-nodes and hand-overs, which take none of the last three:
   --systems  ${sickSystems.map(({ name }) => name).join(",")} (default: all)
   --minutes  of hand-overs, for each system (default 10)
 
-For ordinary, which always has three nodes, and needs a C compiler:
-  --beside   the directory of another built checkout, whose idle nodes are measured too
+For the groups of ordinary and growth, which take no --nodes:
+  --beside   the directory of another built checkout, whose nodes are measured too
 
 Needs Linux' /proc and what scripts/install-peers.sh installs: Redis, etcd, ZooKeeper and PostgreSQL.
 `;

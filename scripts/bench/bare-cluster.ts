@@ -1,12 +1,8 @@
 /** Three processes that do only what any replicated counter must (bare-node.ts): the floor for a cluster in Node.js. */
-import { once } from "node:events";
-import { connect } from "node:net";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { freePort, freePorts, ServerProcess, TemporaryDirectory } from "@quipu/processes";
 import { build } from "esbuild";
-import type { CountingClient } from "./clients/counting-client.ts";
-import { incrCommand } from "./fixed-rate.ts";
 import type { Peer } from "./peers/services.ts";
 
 const source = fileURLToPath(new URL("./bare-node.ts", import.meta.url));
@@ -40,17 +36,5 @@ export async function startBareCluster(
       await Promise.all(nodes.map((node) => node.stop("SIGKILL")));
       directory.remove();
     },
-  };
-}
-
-/** A client of the leader, for one call at a time. */
-export function openBare([port = 0]: readonly number[]): Pick<CountingClient, "increment" | "close"> {
-  const socket = connect({ port, host: "127.0.0.1", noDelay: true });
-  return {
-    async increment(key) {
-      socket.write(incrCommand(key));
-      await once(socket, "data");
-    },
-    close: () => Promise.resolve(void socket.destroy()),
   };
 }

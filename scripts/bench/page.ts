@@ -40,11 +40,6 @@ export function hasSection(group: string): boolean {
   return sectionOf(group).test(readFileSync(page, "utf8"));
 }
 
-/** Returns the tables of one group. */
-export function readSection(group: string): string {
-  return sectionOf(group).exec(readFileSync(page, "utf8"))?.[0] ?? "";
-}
-
 /** Replaces the tables of one group by everything that was printed since the last call. */
 export function writeSection(group: string, commit: string): void {
   const flags = process.argv

@@ -13,7 +13,7 @@ export interface BenchOptions {
   readonly systems: readonly string[] | undefined;
   /** The duration of `hand-overs`. */
   readonly minutes: number;
-  /** The directory of another built checkout, with whose idle nodes `ordinary` compares ours. */
+  /** The directory of another built checkout, whose nodes the groups of `ordinary` and `growth` measure too. */
   readonly beside: string | undefined;
 }
 

@@ -9,7 +9,7 @@ import { openPostgresJobs, openQuipuJobs } from "../clients/jobs.ts";
 import type { ClientKind } from "../clients/open-client.ts";
 import { FailoverLoad } from "../failover-load.ts";
 import { fill, sixteenByteKey } from "../fill.ts";
-import { type LoadReport, runLoad } from "../load-report.ts";
+import { runLoad } from "../load-report.ts";
 import { interleaved, spread } from "../pairs.ts";
 import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
 import { type Peer, startPostgresWithReplica } from "../peers/services.ts";
@@ -18,26 +18,24 @@ import { jobsPerSecond } from "./budgets.ts";
 
 const callers = 64;
 const secondsPerRun = 3;
-/** A single caller needs this long for the few thousand calls after which V8 has compiled their code. */
-const aloneWarmUp = { warmUpSeconds: 8 };
 
 export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions): Promise<void> {
   const seconds = secondsPerRun * scale;
   await onPostgres(async (postgres, start) => {
     const quipu = await start(nodes);
-    const load = (client: ClientKind, { ports }: Peer, count: number, keys: number): Promise<LoadReport> =>
-      runLoad({ client, ports, callers: count, keys, choice: "zipf", seconds, ...(count === 1 ? aloneWarmUp : {}) });
-    const compare = (count: number, keys: number, figure: "requestsPerSecond" | "p50Ms") =>
+    const rate = async (client: ClientKind, { ports }: Peer, keys: number): Promise<number> =>
+      (await runLoad({ client, ports, callers, keys, choice: "zipf", seconds })).requestsPerSecond;
+    const compare = (keys: number) =>
       interleaved(
         pairs,
-        async () => (await load("sdk", quipu, count, keys))[figure],
-        async () => (await load("postgres", postgres, count, keys))[figure],
+        () => rate("sdk", quipu, keys),
+        () => rate("postgres", postgres, keys),
       );
     // V8 compiles the code of three nodes on the cores that also run the load. Until then, they do half as much.
     await runLoad({ client: "sdk", ports: quipu.ports, callers, keys: 1, seconds: 20 });
     heading(`SDK on ${quipu.name}, ${callers} callers, the same ${postgres.name} below`, "plain SQL");
-    row("one counter", await compare(callers, 1, "requestsPerSecond"), "≥ 25");
-    row("1,000 zipfian counters", await compare(callers, 1000, "requestsPerSecond"), "≥ 6");
+    row("one counter", await compare(1), "≥ 25");
+    row("1,000 zipfian counters", await compare(1000), "≥ 6");
     const customers = { count: 100_000, isTagged: true };
     const [ours, theirs] = [
       await openQuipuJobs(quipu.ports, customers),
@@ -46,9 +44,6 @@ export async function benchmarkDatastore({ pairs, scale, nodes }: BenchOptions):
     const jobs = (client: typeof theirs) => () => jobsPerSecond(client, customers.count, seconds);
     row("jobs: hold and settle four counters", await interleaved(pairs, jobs(ours), jobs(theirs)), "≥ 3");
     await Promise.all([ours.close(), theirs.close()]);
-    const single = await compare(1, 1000, "p50Ms");
-    print("\n| one caller, p50, ms | Quipu | one UPDATE | ratio | target |\n|---|--:|--:|--:|--:|");
-    print(`| | ${withRange(single.ours, 2)} | ${withRange(single.theirs, 2)} | ${atMost(single.ratio, 2)} |`);
   });
 }
 

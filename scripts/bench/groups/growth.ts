@@ -1,226 +1,235 @@
 /**
- * Groups `growth` and `growth-planned`: the processor time of all nodes for one addition, as a cluster gets more nodes. One machine cannot
- * show more throughput, but this cost says whether more machines would.
+ * Groups `growth` and `growth-datastore`: three nodes grow to nine under load, and are then compared with three separate
+ * clusters. Those share nothing but the machine, so they show the most that nine nodes can do on it.
  */
+import { setTimeout as pause } from "node:timers/promises";
 import { SeededRandom } from "@quipu/core";
-import { slotCount } from "@quipu/routing";
-import { openBare, startBareCluster } from "../bare-cluster.ts";
+import { type Checkout, checkoutsOf } from "../checkouts.ts";
 import type { CountingClient } from "../clients/counting-client.ts";
 import { openQuipu } from "../clients/quipu.ts";
 import { openRedis } from "../clients/redis.ts";
 import { interleaved, spread } from "../pairs.ts";
-import { type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
-import { startRedisWithReplicas } from "../peers/services.ts";
-import { cpuSecondsOf } from "../process-usage.ts";
-import { type BenchOptions, print, verdict, withRange } from "../report.ts";
-import { measureWindow } from "../scale/window.ts";
+import { type Engine, type QuipuCluster, startCluster } from "../peers/quipu-cluster.ts";
+import { startPostgresWithReplica } from "../peers/services.ts";
+import { type BenchOptions, heading, print, row } from "../report.ts";
 
-const callersPerNode = 64;
-const keyCount = 100_000;
-/** The interval of checkpoints, so that every run has one. Such long runs leave time for few pairs. */
+const smallNodes = 3;
+const largeNodes = 9;
+const callersPerNode = 128;
+/** With the same keys for all, the nodes of a larger cluster would have smaller tables and checkpoints. */
+const keysPerNode = 10_000;
+/** Until V8 has compiled a node's code, an addition costs several times more. All nodes share the cores for that. */
+const warmUpSecondsPerNode = 7;
+/** With plain clients, only the code that forwards is still cold. */
+const forwardingWarmUpSeconds = 10;
+/** The interval of checkpoints, so that every run has one. */
 const secondsPerRun = 5;
-const pairsMax = 3;
-/** Each node compiles its code for about ten seconds of processor time. Until then, an addition costs several times more. */
-const warmUpSecondsPerNode = 15;
-/** The planner measures for ten seconds after a split. A layout that lasts longer under load is its last. */
-const steadySeconds = 12;
-const planningSecondsMax = 240;
+/** New connections first find the leaders. */
+const leadInSeconds = 1;
+const windowSeconds = 15;
+/** The planner measures for ten seconds after a step. A layout that lasts for two windows is its last. */
+const steadySeconds = 2 * windowSeconds;
+const growthSecondsMax = 600;
 
-type Kind = "SDK" | "ioredis on any node";
+type Kind = "SDK" | "plain Redis clients on any node";
 
-export async function benchmarkGrowth(options: BenchOptions): Promise<void> {
-  printHead();
-  await withCluster(3, "one each", options, async (three) => {
-    // Clusters that share only the machine grow perfectly. So their ratios are the floors of those of six and nine nodes.
-    await withCluster(3, "one each", options, async (second) => {
-      await compare("SDK", [three, second], three, undefined, options);
-      await withCluster(3, "one each", options, (third) =>
-        compare("SDK", [three, second, third], three, undefined, options),
-      );
-      // Only the code that forwards is still cold.
-      for (const each of [three, second]) await warmUp("ioredis on any node", each, options.scale / 2);
-      // With six shards, a node's record for each has half the commands. So it has with half the callers.
-      await compare("ioredis on any node", [three, second], three, undefined, options, callersPerNode / 2);
-      await withCluster(6, "one each", options, async (six) => {
-        await compare("SDK", [six], three, 1.2, options);
-        await compare("SDK", [six], [three, second], 1.1, options);
-        await warmUp("ioredis on any node", six, options.scale / 2);
-        await compare("ioredis on any node", [six], three, 1.5, options);
-        await compareRecords(six, three, options);
-      });
-    });
-    await withCluster(9, "one each", options, (nine) => compare("SDK", [nine], three, 1.3, options));
-  });
+/** Starts three nodes with this many shards. */
+type Start = (shards: number) => Promise<QuipuCluster>;
+
+export function benchmarkGrowth(options: BenchOptions): Promise<void> {
+  return measureCheckouts("built-in replication", () => undefined, options);
 }
 
-export async function benchmarkPlannedGrowth(options: BenchOptions): Promise<void> {
-  await withCluster(3, "one", options, async (three) => {
-    await compareOneCaller(three, options);
-    printHead();
-    // If no node of six leads more than a quarter, its records have at most half the commands of these three nodes.
-    await compare("SDK", [three], three, undefined, options, callersPerNode / 2);
-    // The same, with six nodes on the machine.
-    await withCluster(3, "one", options, (second) =>
-      compare("SDK", [three, second], three, undefined, options, callersPerNode / 2),
-    );
-    await withCluster(6, "planned", options, (six) => compare("SDK", [six], three, 1.7, options));
-  });
-}
-
-function printHead(): void {
-  print("\n### Processor time of all nodes for one addition, in µs: median (range)\n");
-  print("| client | cluster | µs | beside | µs | ratio | target |\n|---|---|--:|---|--:|--:|--:|");
-}
-
-/** Calls `use` with a warm cluster whose shards stay as they are. */
-async function withCluster(
-  nodes: number,
-  shards: "one" | "one each" | "planned",
-  { scale }: BenchOptions,
-  use: (cluster: QuipuCluster) => Promise<void>,
-): Promise<void> {
-  const cluster = await startCluster(nodes);
+export async function benchmarkDatastoreGrowth(options: BenchOptions): Promise<void> {
+  const postgres = await startPostgresWithReplica();
+  let schemas = 0;
+  const nextEngine = (): Engine => ({ name: "postgresql", ports: postgres.ports, schema: `quipu${schemas++}` });
   try {
-    if (shards === "one each") await cluster.giveEachNodeAShard();
-    await warmUp("SDK", cluster, scale);
-    if (shards === "planned") await loadUntilSteady(cluster);
-    await cluster.settle(3);
-    await use(cluster);
+    await measureCheckouts("PostgreSQL", nextEngine, options);
   } finally {
-    await cluster.stop();
+    await postgres.stop();
   }
 }
 
-async function warmUp(kind: Kind, cluster: QuipuCluster, scale: number): Promise<void> {
-  await microsecondsEach(kind, cluster, cluster.names.length * warmUpSecondsPerNode * scale);
-}
-
-async function loadUntilSteady(cluster: QuipuCluster): Promise<void> {
-  let before = "";
-  for (let seconds = 0; seconds < planningSecondsMax; seconds += steadySeconds) {
-    await microsecondsEach("SDK", cluster, steadySeconds);
-    const layout = JSON.stringify(
-      (await cluster.shards()).map(({ slots, replicas, leader }) => [slots, replicas, leader]),
-    );
-    if (layout === before) return;
-    before = layout;
-  }
-  throw new Error(`the planner still changes the shards after ${planningSecondsMax} s`);
-}
-
-/** The clusters of `large` are loaded at the same time, with `callers` for each node. */
-async function compare(
-  kind: Kind,
-  large: readonly [QuipuCluster, ...QuipuCluster[]],
-  small: QuipuCluster | readonly [QuipuCluster, ...QuipuCluster[]],
-  target: number | undefined,
-  { pairs, scale }: BenchOptions,
-  callers: number = callersPerNode,
+/** One checkout follows the other, because each has 18 nodes, and its own control. */
+async function measureCheckouts(
+  log: string,
+  nextEngine: () => Engine | undefined,
+  options: BenchOptions,
 ): Promise<void> {
-  const runOn = (clusters: readonly QuipuCluster[], count?: number) => async () =>
-    spread(await Promise.all(clusters.map((each) => microsecondsEach(kind, each, secondsPerRun * scale, count))))
-      .median;
-  const base = "ports" in small ? ([small] as const) : small;
-  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), runOn(large, callers), runOn(base));
-  const what = await describeAll(large);
-  const name = callers === callersPerNode ? what : `${what}, ${callers} callers for each node`;
-  const figures = [name, withRange(ours, 1), await describeAll(base), withRange(theirs, 1), withRange(ratio, 2)];
-  print(`| ${kind} | ${figures.join(" | ")} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
-}
-
-/** Prints a row with the records for 1,000 additions in the place of the times. Each record is applied by three replicas. */
-async function compareRecords(large: QuipuCluster, small: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
-  const countOn = (cluster: QuipuCluster) => async (): Promise<number> => {
-    const seconds = secondsPerRun * scale;
-    const [{ recordsApplied, commands }] = await Promise.all([
-      measureWindow(cluster, { callers: 0, keys: 0 }, seconds / 2),
-      microsecondsEach("ioredis on any node", cluster, seconds),
-    ]);
-    return (1000 * recordsApplied) / 3 / commands;
-  };
-  const { ours, theirs, ratio } = await interleaved(Math.min(pairs, pairsMax), countOn(large), countOn(small));
-  const figures = [await describe(large), withRange(ours, 1), await describe(small), withRange(theirs, 1)];
-  const judged = [withRange(ratio, 2), verdict(ratio.median, 1.2)];
-  print(`| ioredis on any node: records for 1,000 additions, not µs | ${[...figures, ...judged].join(" | ")} |`);
-}
-
-async function describeAll(clusters: readonly [QuipuCluster, ...QuipuCluster[]]): Promise<string> {
-  return clusters.length > 1 ? `${clusters.length} separate clusters at once` : await describe(clusters[0]);
-}
-
-async function compareOneCaller(three: QuipuCluster, { pairs, scale }: BenchOptions): Promise<void> {
-  const [redis, bare] = [await startRedisWithReplicas(0), await startBareCluster()];
-  const row = async (what: string, open: () => Promise<OneCaller> | OneCaller, target?: number): Promise<void> => {
-    const { ours, theirs, ratio } = await interleaved(
-      pairs,
-      async () => medianMs(await open(), 2 * scale),
-      () => medianMs(openRedis(redis.ports), scale / 2),
-    );
-    const figures = [ours, theirs, ratio].map((each) => withRange(each, 2)).join(" | ");
-    print(`| ${what} | ${figures} | ${target === undefined ? "–" : verdict(ratio.median, target)} |`);
-  };
-  try {
-    print("\n### One caller, p50 in ms: median (range)\n");
-    print("| three processes | ms | one Redis with fsync | ratio | target |\n|---|--:|--:|--:|--:|");
-    await row("Quipu", () => openQuipu(three.ports), 2.5);
-    await row("the floor: they only pass bytes on and sync them", () => openBare(bare.ports));
-  } finally {
-    await bare.stop();
-    await redis.stop();
-  }
-}
-
-type OneCaller = Pick<CountingClient, "increment" | "close">;
-
-/** Closes the client afterwards. */
-async function medianMs(client: OneCaller, seconds: number): Promise<number> {
-  const timesMs: number[] = [];
-  try {
-    for (const endMs = performance.now() + seconds * 1000; performance.now() < endMs;) {
-      const startMs = performance.now();
-      await client.increment("alone");
-      timesMs.push(performance.now() - startMs);
+  for (const checkout of checkoutsOf(options)) {
+    const clusters: QuipuCluster[] = [];
+    const start: Start = async (shards) => {
+      const cluster = await startCluster(smallNodes, nextEngine(), shards, [], checkout.launch);
+      clusters.push(cluster);
+      return cluster;
+    };
+    try {
+      await measure(start, log, checkout, options);
+    } finally {
+      for (const cluster of clusters) await cluster.stop();
     }
-  } finally {
-    await client.close();
   }
-  return spread(timesMs).median;
 }
 
-/** Includes the largest share of the keys that a node leads, because a cluster in which one does all is cheap, too. */
-export async function describe(cluster: QuipuCluster): Promise<string> {
-  const shards = await cluster.shards();
-  const ledBy = (name: string): number =>
-    shards
-      .flatMap(({ leader, slots }) => (leader === name ? slots : []))
-      .reduce((sum, { first, last }) => sum + last - first + 1, 0);
-  const percent = Math.round((100 * Math.max(...cluster.names.map(ledBy))) / slotCount);
-  return `nodes: ${cluster.names.length}, shards: ${shards.length}, busiest leader: ${percent} %`;
+async function measure(start: Start, log: string, { suffix }: Checkout, options: BenchOptions): Promise<void> {
+  const { pairs, scale } = options;
+  const large = await start(largeNodes);
+  const rates = await growUnderLoad(large, scale);
+  heading(`Three nodes grow to nine under load, using ${log}${suffix}`, "afterward");
+  printGrowth(rates, scale);
+  print(`\nThe last step came after ${rates.length - Math.ceil(steadySeconds * scale)} s. ${await describe(large)}`);
+
+  const separate: QuipuCluster[] = [];
+  while (separate.length < largeNodes / smallNodes) separate.push(await start(smallNodes));
+  await rateOf("SDK", separate, largeNodes * warmUpSecondsPerNode * scale);
+  // The planner would take the pauses between the runs for a lack of load.
+  for (const cluster of [large, ...separate]) await cluster.pausePlanner();
+
+  const compare = async (kind: Kind, target: string): Promise<void> => {
+    const run = (clusters: readonly QuipuCluster[]) => () => rateOf(kind, clusters, secondsPerRun * scale);
+    row(kind, await interleaved(pairs, run([large]), run(separate)), target);
+  };
+  heading(`Nine nodes, using ${log}${suffix}`, "three separate clusters");
+  await compare("SDK", "≥ 0.9");
+  for (const clusters of [[large], separate])
+    await rateOf("plain Redis clients on any node", clusters, forwardingWarmUpSeconds * scale);
+  await compare("plain Redis clients on any node", "≥ 0.6");
 }
 
-const random = new SeededRandom(7);
-
-/** The callers run in this process, so that they stay warm from run to run. */
-async function microsecondsEach(
-  kind: Kind,
-  cluster: QuipuCluster,
-  seconds: number,
-  callersEach: number = callersPerNode,
-): Promise<number> {
-  const { ports } = cluster;
-  const clients = kind === "SDK" ? [await openQuipu(ports)] : ports.map((port) => openRedis([port]));
-  const cpuSecondsBefore = await cpuSecondsOf(cluster.pids());
-  const endMs = performance.now() + seconds * 1000;
-  let additions = 0;
-  const callers = clients.flatMap((client) =>
-    Array.from({ length: (callersEach * ports.length) / clients.length }, async () => {
-      for (; performance.now() < endMs; additions++) await client.increment(`c:${random.below(keyCount)}`);
-    }),
-  );
+/**
+ * Adds nodes to a warm cluster, under the load for all of them. Resolves to the rate in each second, from the start of the
+ * new nodes until the shards have stayed in their places for `steadySeconds`.
+ */
+async function growUnderLoad(cluster: QuipuCluster, scale: number): Promise<readonly number[]> {
+  const load = new Load([
+    { client: await openQuipu(cluster.ports), nodes: largeNodes, keys: largeNodes * keysPerNode },
+  ]);
+  const rates: number[] = [];
+  let isSteady = false;
+  const sample = async (): Promise<void> => {
+    while (!isSteady) rates.push(await load.rateDuring(1));
+  };
+  const grow = async (): Promise<void> => {
+    try {
+      await cluster.addNodes(largeNodes - smallNodes);
+      await untilSteady(cluster, steadySeconds * scale);
+    } finally {
+      isSteady = true;
+    }
+  };
   try {
-    await Promise.all(callers);
+    await load.rateDuring(smallNodes * warmUpSecondsPerNode * scale);
+    await Promise.all([sample(), grow()]);
+    return rates;
   } finally {
-    for (const client of clients) await client.close();
+    isSteady = true;
+    await load.stop();
   }
-  return (((await cpuSecondsOf(cluster.pids())) - cpuSecondsBefore) * 1e6) / additions;
+}
+
+/** Waits until every node has a part of the shards, and no shard has changed its slots or replicas for `seconds`. */
+async function untilSteady(cluster: QuipuCluster, seconds: number): Promise<void> {
+  const deadlineMs = performance.now() + 1_000 * growthSecondsMax;
+  let before = "";
+  let sinceMs = performance.now();
+  while (performance.now() < deadlineMs) {
+    const shards = await cluster.shards();
+    // The first shard stays on all nodes.
+    const placed = shards.filter(({ shard }) => shard !== 0);
+    const isSpread =
+      placed.every(({ replicas }) => replicas.length <= smallNodes) &&
+      cluster.names.every((name) => placed.some(({ replicas }) => replicas.includes(name)));
+    const isChanging = shards.some(({ move, split, merge }) => (move ?? split ?? merge) !== null);
+    const layout = JSON.stringify(shards.map(({ slots, replicas }) => [slots, replicas]));
+    if (!isSpread || isChanging || layout !== before) sinceMs = performance.now();
+    else if (performance.now() - sinceMs >= 1_000 * seconds) return;
+    before = layout;
+    await pause(1_000);
+  }
+  throw new Error(`the shards are not spread over all nodes after ${growthSecondsMax} s. ${await describe(cluster)}`);
+}
+
+function printGrowth(rates: readonly number[], scale: number): void {
+  const seconds = Math.ceil(windowSeconds * scale);
+  const meanFrom = (first: number): number =>
+    rates.slice(first, first + seconds).reduce((sum, rate) => sum + rate) / seconds;
+  const means = Array.from({ length: rates.length - seconds + 1 }, (_, first) => meanFrom(first));
+  const worst = Math.min(...means);
+  const afterward = means.at(-1) ?? Number.NaN;
+  const summary = { ours: spread([worst]), theirs: spread([afterward]), ratio: spread([worst / afterward]) };
+  row(`SDK, the worst ${seconds} s, from second ${means.indexOf(worst)}`, summary, "≥ 0.6");
+}
+
+/** A cluster in which few nodes do all the work is fast on one machine too, so the reader must see the layout. */
+async function describe(cluster: QuipuCluster): Promise<string> {
+  const shards = await cluster.shards();
+  const leaders = new Set(shards.map(({ leader }) => leader));
+  return `There are ${shards.length} shards, led by ${leaders.size} nodes.`;
+}
+
+/** Loads the clusters at the same time, and resolves to their additions per second together. */
+async function rateOf(kind: Kind, clusters: readonly QuipuCluster[], seconds: number): Promise<number> {
+  const targets: Target[] = [];
+  for (const { ports } of clusters) {
+    const keys = keysPerNode * ports.length;
+    if (kind === "SDK") targets.push({ client: await openQuipu(ports), nodes: ports.length, keys });
+    else targets.push(...ports.map((port) => ({ client: openRedis([port]), nodes: 1, keys })));
+  }
+  const load = new Load(targets);
+  try {
+    await load.rateDuring(leadInSeconds);
+    return await load.rateDuring(seconds);
+  } finally {
+    await load.stop();
+  }
+}
+
+/** A client, which gets the callers of this many nodes. */
+interface Target {
+  readonly client: CountingClient;
+  readonly nodes: number;
+  readonly keys: number;
+}
+
+/** Callers that add to random counters without a pause. They run in this process, so they stay warm from run to run. */
+class Load {
+  readonly #targets: readonly Target[];
+  readonly #callers: Promise<unknown>;
+  readonly #random = new SeededRandom(7);
+  #additions = 0;
+  #isStopping = false;
+
+  constructor(targets: readonly Target[]) {
+    this.#targets = targets;
+    const callers = targets.flatMap((target) =>
+      Array.from({ length: callersPerNode * target.nodes }, () => this.#call(target)),
+    );
+    this.#callers = Promise.all(callers);
+  }
+
+  /** Resolves to the additions per second. Rejects as soon as one fails. */
+  async rateDuring(seconds: number): Promise<number> {
+    const before = this.#additions;
+    const startMs = performance.now();
+    await Promise.race([pause(1_000 * seconds), this.#callers]);
+    return (1_000 * (this.#additions - before)) / (performance.now() - startMs);
+  }
+
+  /** Closes the clients too. */
+  async stop(): Promise<void> {
+    this.#isStopping = true;
+    try {
+      await this.#callers;
+    } finally {
+      for (const { client } of this.#targets) await client.close();
+    }
+  }
+
+  async #call({ client, keys }: Target): Promise<void> {
+    while (!this.#isStopping) {
+      await client.increment(`c:${this.#random.below(keys)}`);
+      this.#additions++;
+    }
+  }
 }

@@ -6,7 +6,6 @@ import { ChildServer, LocalCluster, type LocalClusterOptions } from "@quipu/conn
 import { freePort } from "@quipu/platform/process/free-port";
 import { askRedis, TemporaryDirectory } from "@quipu/processes";
 import { slotCount } from "@quipu/routing";
-import { resume, suspend } from "../suspension.ts";
 import type { Peer } from "./services.ts";
 
 const wholeTimeoutMs = 60_000;
@@ -40,16 +39,19 @@ export function datastoreUrlOf({ name, ports = [], schema = "quipu" }: Engine): 
   return `postgres://postgres@${endpointsOf(ports)}/postgres?schema=${schema}`;
 }
 
-/**
- * Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. `launch`
- * is only for a cluster with its own log.
- */
+/** The program of the nodes, and its environment. */
+export type Launch = Pick<LocalClusterOptions, "environment"> & { readonly program?: readonly [string] };
+
+/** Prepares the server of a node that joins the cluster. */
+type PrepareJoiner = (name: string) => Promise<ChildServer>;
+
+/** Starts a cluster, or a server without peers if `nodes` is 1. `settings` are further arguments for each node. */
 export async function startCluster(
   nodes = 3,
   engine?: Engine,
   shards = 1,
   settings: readonly string[] = [],
-  launch: Pick<LocalClusterOptions, "program" | "environment"> = {},
+  launch: Launch = {},
 ): Promise<QuipuCluster> {
   const directory = new TemporaryDirectory("bench");
   const extraArguments = [
@@ -62,33 +64,41 @@ export async function startCluster(
     ...[...settings, "--log-level", "warn"],
   ];
   const servers = new Map<string, ChildServer>();
-  if (engine?.ports !== undefined) {
-    for (const name of Array.from({ length: nodes }, (_, at) => `n${at + 1}`)) {
-      const own = ["--peer-port", String(await freePort()), ...(engine.hasNames === false ? [] : ["--name", name])];
-      const options = { dataDirectory: path.join(directory.path, name), startTimeoutMs: wholeTimeoutMs };
-      servers.set(name, await ChildServer.prepare({ ...options, extraArguments: [...extraArguments, ...own] }));
-    }
-  } else if (nodes === 1) {
-    servers.set("n1", await ChildServer.prepare({ dataDirectory: path.join(directory.path, "n1"), extraArguments }));
-  } else {
-    const initial = Math.min(nodes, initialMembersMax);
-    const cluster = await LocalCluster.prepare({
-      directory: directory.path,
-      nodes: initial,
-      extraArguments,
+  const prepareServer = (name: string, own: readonly string[]): Promise<ChildServer> =>
+    ChildServer.prepare({
       ...launch,
+      dataDirectory: path.join(directory.path, name),
+      startTimeoutMs: wholeTimeoutMs,
+      extraArguments: [...extraArguments, ...own],
     });
-    while (cluster.nodes.length < nodes) await cluster.prepareJoiner();
+  let prepareJoiner: PrepareJoiner = () => Promise.reject(new Error("a server without peers takes no further nodes"));
+  if (engine?.ports !== undefined) {
+    prepareJoiner = async (name) =>
+      prepareServer(name, [
+        "--peer-port",
+        String(await freePort()),
+        ...(engine.hasNames === false ? [] : ["--name", name]),
+      ]);
+  } else if (nodes === 1) {
+    servers.set("n1", await prepareServer("n1", []));
+  } else {
+    const cluster = await LocalCluster.prepare({
+      ...launch,
+      directory: directory.path,
+      nodes: Math.min(nodes, initialMembersMax),
+      startTimeoutMs: wholeTimeoutMs,
+      extraArguments,
+    });
     for (const { name, server } of cluster.nodes) servers.set(name, server);
+    prepareJoiner = async () => (await cluster.prepareJoiner()).server;
   }
   const on = engine === undefined ? "" : ` on ${engine.name}`;
   const name = nodes === 1 ? `Quipu, a single process${on}` : `Quipu, ${nodes} nodes${on}`;
-  const cluster = new QuipuCluster(name, directory, servers);
+  const cluster = new QuipuCluster(name, directory, servers, prepareJoiner);
   try {
     // Start them together: a cluster is bootstrapped only when all its listed nodes run.
-    const all = [...servers.values()];
-    await Promise.all(all.slice(0, initialMembersMax).map((server) => server.restart()));
-    for (const server of all.slice(initialMembersMax)) await server.restart();
+    await Promise.all([...servers.values()].map((server) => server.restart()));
+    await cluster.addNodes(nodes - servers.size);
     await cluster.untilWhole();
   } catch (error) {
     await cluster.stop();
@@ -100,12 +110,19 @@ export async function startCluster(
 export class QuipuCluster implements Peer {
   readonly name: string;
   readonly #directory: TemporaryDirectory;
-  readonly #servers: ReadonlyMap<string, ChildServer>;
+  readonly #servers: Map<string, ChildServer>;
+  readonly #prepareJoiner: PrepareJoiner;
 
-  constructor(name: string, directory: TemporaryDirectory, servers: ReadonlyMap<string, ChildServer>) {
+  constructor(
+    name: string,
+    directory: TemporaryDirectory,
+    servers: ReadonlyMap<string, ChildServer>,
+    prepareJoiner: PrepareJoiner,
+  ) {
     this.name = name;
     this.#directory = directory;
-    this.#servers = servers;
+    this.#servers = new Map(servers);
+    this.#prepareJoiner = prepareJoiner;
   }
 
   get ports(): readonly number[] {
@@ -141,15 +158,16 @@ export class QuipuCluster implements Peer {
     await this.#server(name).stop(signal);
   }
 
-  /** Stops all processes, so that they take no processor time from another cluster. */
-  suspend(): void {
-    suspend(this);
-  }
-
-  /** Resolves when all nodes serve again. */
-  async resume(): Promise<void> {
-    resume(this);
-    await this.untilWhole();
+  /** Starts further nodes at the same time; resolves when they serve. */
+  async addNodes(count: number): Promise<void> {
+    const added: ChildServer[] = [];
+    while (added.length < count) {
+      const name = `n${this.#servers.size + 1}`;
+      const server = await this.#prepareJoiner(name);
+      this.#servers.set(name, server);
+      added.push(server);
+    }
+    await Promise.all(added.map((server) => server.restart()));
   }
 
   /** The leader that all running nodes name; undefined while they do not agree. */
@@ -234,6 +252,10 @@ export class QuipuCluster implements Peer {
       if (performance.now() > deadlineMs) throw new Error(`${this.name}: the planner has not placed the shards`);
       await pause(lookPauseMs);
     }
+    await this.pausePlanner();
+  }
+
+  async pausePlanner(): Promise<void> {
     await this.#request({ type: "planner", isPaused: true }, this.names[0] ?? "");
   }
 
@@ -243,7 +265,7 @@ export class QuipuCluster implements Peer {
    */
   async giveEachNodeAShard(replicas = 3): Promise<void> {
     const { names } = this;
-    await this.#request({ type: "planner", isPaused: true }, names[0] ?? "");
+    await this.pausePlanner();
     const start = (share: number): number => Math.max(1, Math.round((share * slotCount) / names.length));
     const moves: Promise<void>[] = [];
     for (let share = names.length > replicas ? 0 : 1; share < names.length; share++) {
