@@ -5,6 +5,7 @@
 import { QuipuError } from "@quipu/core";
 import pg, { type ClientBase, type QueryResultRow } from "pg";
 import { type Connection, endpointOf, openConnection } from "./connection.ts";
+import { Deadline } from "./deadline.ts";
 import {
   conflicts,
   connectFailure,
@@ -34,7 +35,7 @@ export interface FromServer {
  */
 type Lane = "own" | "blobs" | "others";
 
-type Send<Row> = (client: ClientBase) => Promise<readonly Row[]>;
+type Send<Row> = (client: ClientBase) => Promise<{ readonly rows: readonly Row[] }>;
 
 type Answer<Row> =
   | { readonly ok: true; readonly rows: readonly Row[] }
@@ -44,7 +45,14 @@ interface Server {
   readonly endpoint: string;
   readonly address: PostgresqlServer;
   /** The connections that run no statement, the most recently used last. The lanes limit their number. */
-  readonly idle: { readonly connection: Connection; readonly stopTimer: () => void }[];
+  readonly idle: Pooled[];
+}
+
+interface Pooled {
+  readonly connection: Connection;
+  readonly credentials: Credentials;
+  /** Ends its statement, or closes it while it has none. */
+  readonly deadline: Deadline;
 }
 
 /** The secrets with which a connection is opened. */
@@ -52,10 +60,13 @@ interface Credentials extends PostgresqlTls {
   readonly passwords: readonly string[] | undefined;
 }
 
-function areSame(old: Credentials | undefined, { passwords, ca, cert, key }: Credentials): boolean {
-  return (
-    old?.passwords?.join("\n") === passwords?.join("\n") && old?.ca === ca && old?.cert === cert && old?.key === key
-  );
+function areSame(old: Credentials, { passwords, ca, cert, key }: Credentials): boolean {
+  return old.passwords?.join("\n") === passwords?.join("\n") && old.ca === ca && old.cert === cert && old.key === key;
+}
+
+function discard({ connection, deadline }: Pooled): void {
+  deadline.cancel();
+  connection.close();
 }
 
 const requestTimeoutMsDefault = 5_000;
@@ -81,7 +92,6 @@ export class PostgresqlClient {
   #current = 0;
   readonly #shared = new SharedConnections(connectionsMax - 2);
   #serverClock: { readonly offsetMs: number; readonly atMs: number } | undefined;
-  readonly #openedWith = new WeakMap<ClientBase, Credentials>();
   /** The password that a server refused last. The other one is tried first. */
   #refusedPassword: string | undefined;
   #isClosed = false;
@@ -108,7 +118,7 @@ export class PostgresqlClient {
     values: readonly unknown[],
     lane: Lane = "others",
   ): Promise<readonly Row[]> {
-    const send: Send<Row> = async (client) => (await client.query<Row>(text, [...values])).rows;
+    const send: Send<Row> = (client) => client.query<Row>(text, [...values]);
     return lane === "own" ? this.#run(kind, send) : this.#shared.use(lane, () => this.#run(kind, send));
   }
 
@@ -149,33 +159,31 @@ export class PostgresqlClient {
   /** Closes the idle connections. The others are closed when their statements end. */
   close(): void {
     this.#isClosed = true;
-    for (const { connection, stopTimer } of this.#servers.flatMap(({ idle }) => idle.splice(0))) {
-      stopTimer();
-      connection.close();
-    }
+    for (const pooled of this.#servers.flatMap(({ idle }) => idle.splice(0))) discard(pooled);
   }
 
   get #credentials(): Credentials {
     return { ...this.#options.tls?.(), passwords: this.#options.passwords?.() };
   }
 
-  /** Returns a connection that was opened with the present secrets, and closes those that were not. */
-  async #connect({ address, idle }: Server): Promise<Connection> {
-    const credentials = this.#credentials;
+  /** Returns an idle connection that was opened with the present secrets, and closes those that were not. */
+  #reuse({ idle }: Server): Pooled | undefined {
     for (let last = idle.pop(); last !== undefined; last = idle.pop()) {
-      const { connection, stopTimer } = last;
-      stopTimer();
-      if (!connection.isLost && areSame(this.#openedWith.get(connection), credentials)) return connection;
-      connection.close();
+      if (!last.connection.isLost && areSame(last.credentials, this.#credentials)) return last;
+      discard(last);
     }
+    return undefined;
+  }
+
+  async #connect({ address }: Server): Promise<Pooled> {
+    const credentials = this.#credentials;
     const { passwords = [] } = credentials;
     const untried = passwords[0] === this.#refusedPassword ? passwords.toReversed() : [...passwords];
     for (;;) {
       const password = untried.shift();
       try {
         const connection = await openConnection(address, { ...credentials, password, name: "quipu", connectTimeoutMs });
-        this.#openedWith.set(connection, credentials);
-        return connection;
+        return { connection, credentials, deadline: new Deadline(this.#options.clock) };
       } catch (error) {
         if (!refusesPassword(error) || untried.length === 0) throw error;
         this.#refusedPassword = password;
@@ -183,26 +191,30 @@ export class PostgresqlClient {
     }
   }
 
-  #release({ idle }: Server, connection: Connection): void {
-    if (this.#isClosed || connection.isLost || connection.isUnreplicated) return connection.close();
-    idle.push({ connection, stopTimer: this.#options.clock.setTimer(idleTimeoutMs, () => connection.close()) });
+  #release({ idle }: Server, pooled: Pooled): void {
+    const { connection, deadline } = pooled;
+    if (this.#isClosed || connection.isLost || connection.isUnreplicated) return discard(pooled);
+    deadline.set(this.#options.clock.monotonicMs() + idleTimeoutMs, () => connection.close());
+    idle.push(pooled);
   }
 
+  /** With an idle connection, the statement has left when this returns. */
   async #attempt<Row extends FromServer>(server: Server, send: Send<Row>, timeoutMs: number): Promise<Answer<Row>> {
     const { clock } = this.#options;
-    let connection: Connection;
+    let pooled: Pooled;
     try {
-      connection = await this.#connect(server);
+      pooled = this.#reuse(server) ?? (await this.#connect(server));
     } catch (error) {
       return { ok: false, failure: connectFailure(server.endpoint, error) };
     }
-    let stopTimer = clock.setTimer(timeoutMs, () => {
+    const { connection, deadline } = pooled;
+    const sentAtMs = clock.monotonicMs();
+    deadline.set(sentAtMs + timeoutMs, () => {
       void connection.cancelStatement();
-      stopTimer = clock.setTimer(cancelTimeoutMs, () => connection.close());
+      deadline.set(clock.monotonicMs() + cancelTimeoutMs, () => connection.close());
     });
     try {
-      const sentAtMs = clock.monotonicMs();
-      const rows = await send(connection);
+      const { rows } = await send(connection);
       if (connection.isUnreplicated) return { ok: false, failure: unreplicated(server.endpoint) };
       if (rows[0]?.standby === true) {
         // After a failover, the same name leads to the new primary, but only on a new connection.
@@ -218,8 +230,7 @@ export class PostgresqlClient {
       if (!isAlive || failure.state === readOnly) connection.close();
       return { ok: false, failure };
     } finally {
-      stopTimer();
-      this.#release(server, connection);
+      this.#release(server, pooled);
     }
   }
 
@@ -240,14 +251,14 @@ function copyOut(
   client: ClientBase,
   first: string,
   query: string,
-): Promise<(FromServer & { value: Uint8Array | undefined })[]> {
+): Promise<{ readonly rows: readonly (FromServer & { readonly value: Uint8Array | undefined })[] }> {
   return new Promise((resolve, reject) => {
     let value: Uint8Array | undefined;
     const copy = new pg.Query(`${first}; COPY (${query}) TO STDOUT (FORMAT binary)`);
     let row: FromServer = {};
     copy.on("row", (selected: FromServer) => (row = selected));
     copy.on("error", reject);
-    copy.on("end", () => resolve([{ ...row, value }]));
+    copy.on("end", () => resolve({ rows: [{ ...row, value }] }));
     const handleCopyData = ({ chunk }: { readonly chunk: Buffer }): void => {
       // Shorter messages have no row. The driver reuses the memory of a chunk.
       if (chunk.length >= copyValueOffset) value = Buffer.from(chunk.subarray(copyValueOffset));

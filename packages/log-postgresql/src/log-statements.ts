@@ -1,23 +1,13 @@
 /** The two statements that all logs of a node share: one appends, and one reads heads. */
+import { hash } from "node:crypto";
 import type { Clock } from "@quipu/core";
+import type { LogAppend, LogHead } from "@quipu/log";
 import type { FromServer, PostgresqlClient } from "./client.ts";
 import { SharedStatement } from "./sharing.ts";
 import { confirmed, isReplicated, type Tables, wallMs } from "./tables.ts";
 
-/** A statement is full at this many logs. */
-const logsMax = 2_000;
-/** A statement is full at this size, which takes a small part of its timeout. */
-const bytesMax = 8 * 1024 * 1024;
-
-interface Append {
-  readonly log: string;
-  readonly number: number;
-  readonly tail: number;
-  readonly chain: Buffer;
-  readonly bytes: Uint8Array;
-  /** The chained checksum of the previous batch. */
-  readonly before: Buffer;
-}
+/** The size of a chained checksum: 128 bits, like the ids of batches. */
+export const chainBytes = 16;
 
 interface HeadRequest {
   readonly log: string;
@@ -40,45 +30,62 @@ interface HeadRow extends FromServer {
 }
 
 export interface LogStatements {
-  /** Answers true if the batch was written, and false if its log is sealed or has another head. */
-  readonly appends: SharedStatement<Append, boolean>;
+  /** See `ExternalService.appendAll`. */
+  readonly appendAll: (appends: readonly LogAppend[]) => Promise<readonly (LogHead | undefined)[]>;
   readonly heads: SharedStatement<HeadRequest, HeadRow>;
 }
 
 export function logStatements(client: PostgresqlClient, tables: Tables, clock: Clock): LogStatements {
+  const appendText = `SELECT * FROM ${tables.append}($1, $2, $3, $4, $5, $6, $7, $8)`;
   return {
-    appends: new SharedStatement<Append, boolean>(
-      clock,
-      (appends) => appendAll(client, tables, appends),
-      ({ bytes }) => Math.max(1 / logsMax, bytes.length / bytesMax),
-    ),
-    heads: new SharedStatement<HeadRequest, HeadRow>(
-      clock,
-      (requests) => readHeads(client, tables, requests),
-      () => 1 / logsMax,
-    ),
+    appendAll: (appends) => appendAll(client, tables.schema, appendText, appends),
+    heads: new SharedStatement(clock, (requests) => readHeads(client, tables, requests)),
   };
 }
 
-/** All nodes lock and insert in the order of the logs' names, so they cannot deadlock. */
 async function appendAll(
   client: PostgresqlClient,
-  { schema, append }: Tables,
-  appends: readonly Append[],
-): Promise<readonly boolean[]> {
-  const sorted = appends.toSorted((a, b) => (a.log === b.log ? a.number - b.number : a.log < b.log ? -1 : 1));
-  const columns = (["log", "number", "tail", "before", "chain"] as const).map((name) => sorted.map((a) => a[name]));
-  const batches = sorted.map(({ bytes }) => bytes);
-  const values = [schema, ...columns, batches.map(({ length }) => length), Buffer.concat(batches)];
-  type Row = FromServer & { readonly written: readonly boolean[] };
-  const [row] = await client.run<Row>(
+  schema: string,
+  text: string,
+  appends: readonly LogAppend[],
+): Promise<readonly (LogHead | undefined)[]> {
+  // All nodes lock and insert in the order of the logs' names, so they cannot deadlock.
+  const rows = appends.map((append, place) => ({ append, place, chain: chainAfter(append) }));
+  rows.sort(({ append: a }, { append: b }) =>
+    a.name === b.name ? a.at.nextBatch - b.at.nextBatch : a.name < b.name ? -1 : 1,
+  );
+  // Names have only letters, digits and hyphens, and tokens are hexadecimal, so nothing needs escaping.
+  const array = (element: (row: (typeof rows)[number]) => string | number): string => `{${rows.map(element).join()}}`;
+  const values = [
+    schema,
+    array(({ append }) => `"${append.name}"`),
+    array(({ append }) => append.at.nextBatch),
+    array(({ append }) => append.tail),
+    array(({ append }) => `"\\\\x${append.at.token}"`),
+    array(({ chain }) => `"\\\\x${chain}"`),
+    array(({ append }) => append.batch.length),
+    Buffer.concat(rows.map(({ append }) => append.batch)),
+  ];
+  const [result] = await client.run<FromServer & { readonly written: readonly boolean[] }>(
     "write",
-    `SELECT * FROM ${append}($1, $2, $3, $4, $5, $6, $7, $8)`,
+    text,
     values,
     "own",
   );
-  const written = new Set(sorted.filter((_, i) => row?.written[i]));
-  return appends.map((each) => written.has(each));
+  const heads: (LogHead | undefined)[] = appends.map(() => undefined);
+  for (const [i, { append, place, chain }] of rows.entries()) {
+    if (result?.written[i] !== true) continue;
+    const { log, at, batch, tail } = append;
+    const head = { ...at, nextBatch: at.nextBatch + 1, tail, token: chain };
+    log.learn?.(head, batch);
+    heads[place] = head;
+  }
+  return heads;
+}
+
+/** Returns the checksum of the log with this batch, in hexadecimal. */
+function chainAfter({ at, batch }: LogAppend): string {
+  return hash("sha256", Buffer.concat([Buffer.from(at.token, "hex"), batch])).slice(0, 2 * chainBytes);
 }
 
 /**

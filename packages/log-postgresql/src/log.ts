@@ -3,7 +3,6 @@
  * chained checksum of the previous batch. So it fails if another writer came first, and also on a server whose log has
  * a different history.
  */
-import { createHash } from "node:crypto";
 import { type Lsn, lsn, QuipuError } from "@quipu/core";
 import { type ExternalLog, KnownBatch, type LogHead, LogRewound, type Mark } from "@quipu/log";
 import type { FromServer, PostgresqlClient } from "./client.ts";
@@ -16,8 +15,6 @@ import type { Vacuum } from "./vacuum.ts";
 const readBatchesMax = 512;
 /** The maximum number of batches that one statement removes: a few milliseconds of work. */
 const removedMax = 5_000;
-/** The size of a chained checksum: 128 bits, like the ids of batches. */
-export const chainBytes = 16;
 
 interface BatchRow extends FromServer {
   readonly number: string | null;
@@ -58,14 +55,8 @@ export class PostgresqlLog implements ExternalLog {
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
     const { shared, name } = this.#options;
-    const before = Buffer.from(at.token, "hex");
-    const chain = createHash("sha256").update(before).update(batch).digest().subarray(0, chainBytes);
-    if (!(await shared.appends.ask({ log: name, number: at.nextBatch, tail, chain, bytes: batch, before })))
-      return undefined;
-    const token = chain.toString("hex");
-    this.#known.learn({ number: at.nextBatch, chain: token });
-    const { firstBatch, trimmedUpTo } = this.#trimmed;
-    return { ...at, nextBatch: at.nextBatch + 1, tail, firstBatch, trimmedUpTo, token };
+    const [head] = await shared.appendAll([{ log: this, name, at, batch, tail }]);
+    return head && { ...head, ...this.#trimmed };
   }
 
   async read(from: number, bytesMax: number): Promise<readonly Uint8Array[]> {

@@ -4,8 +4,8 @@ import { invariant, QuipuError } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, MetadataStore, ServiceSite } from "@quipu/log";
 import pg from "pg";
 import { type FromServer, PostgresqlClient } from "./client.ts";
-import { chainBytes, PostgresqlLog } from "./log.ts";
-import { type LogStatements, logStatements } from "./log-statements.ts";
+import { PostgresqlLog } from "./log.ts";
+import { chainBytes, type LogStatements, logStatements } from "./log-statements.ts";
 import type { PostgresqlOptions } from "./options.ts";
 import { claimSchema, hasTables, replicationOf } from "./schema.ts";
 import { readSite } from "./site.ts";
@@ -34,6 +34,7 @@ class Service implements PostgresqlService {
   readonly valueBytesMax: number;
   readonly registers: MetadataStore;
   readonly blobs: BlobStore;
+  readonly appendAll: LogStatements["appendAll"];
   isReplicated: boolean | undefined;
   readonly #options: PostgresqlOptions;
   readonly #client: PostgresqlClient;
@@ -54,6 +55,7 @@ class Service implements PostgresqlService {
     this.#client = new PostgresqlClient(options);
     this.#tables = tablesIn(schema);
     this.#shared = logStatements(this.#client, this.#tables, options.clock);
+    this.appendAll = this.#shared.appendAll;
     this.#vacuum = new Vacuum(options, this.#tables);
     this.description = `postgresql ${this.#client.where}, schema ${schema}`;
     this.valueBytesMax = valueBytesMax;

@@ -1,40 +1,29 @@
 /** How the logs of a node share statements and connections. */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, TurnTask } from "@quipu/core";
+import { unsentAfter } from "@quipu/log";
 
 interface Waiting<Result> {
   readonly resolve: (result: Result) => void;
   readonly reject: (error: unknown) => void;
 }
 
-/**
- * If `error` says that the server is unreachable, returns the error for the calls that waited behind the failed
- * statement. They were not sent, and should not each wait for a timeout of their own.
- */
-function unsentAfter(error: unknown): QuipuError | undefined {
-  const isAway = error instanceof QuipuError && (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN");
-  return isAway ? new QuipuError("NOQUORUM", error.message, { cause: error }) : undefined;
-}
+/** A statement is full at this many requests. */
+const requestsMax = 2_000;
 
 /**
  * Runs one statement at a time, for all requests that came in one turn of the event loop or while the previous
  * statement was in flight. A request never joins a statement that was already sent.
  */
 export class SharedStatement<Request, Result> {
-  readonly #clock: Clock;
+  readonly #sending: TurnTask;
   readonly #run: (requests: readonly Request[]) => Promise<readonly Result[]>;
-  readonly #shareOf: (request: Request) => number;
   readonly #waiting: (Waiting<Result> & { readonly request: Request })[] = [];
   #isBusy = false;
 
-  /** `run` returns the results in the order of the requests. `shareOf` says how much of a statement a request fills. */
-  constructor(
-    clock: Clock,
-    run: (requests: readonly Request[]) => Promise<readonly Result[]>,
-    shareOf: (request: Request) => number,
-  ) {
-    this.#clock = clock;
+  /** `run` returns the results in the order of the requests. */
+  constructor(clock: Clock, run: (requests: readonly Request[]) => Promise<readonly Result[]>) {
+    this.#sending = new TurnTask(clock, "store", () => void this.#send());
     this.#run = run;
-    this.#shareOf = shareOf;
   }
 
   ask(request: Request): Promise<Result> {
@@ -47,13 +36,11 @@ export class SharedStatement<Request, Result> {
   #schedule(): void {
     if (this.#isBusy || this.#waiting.length === 0) return;
     this.#isBusy = true;
-    this.#clock.endOfTurn(() => void this.#send());
+    this.#sending.request();
   }
 
   async #send(): Promise<void> {
-    let filled = 0;
-    const count = this.#waiting.findIndex(({ request }) => (filled += this.#shareOf(request)) >= 1) + 1;
-    const sent = this.#waiting.splice(0, count === 0 ? this.#waiting.length : count);
+    const sent = this.#waiting.splice(0, requestsMax);
     try {
       const results = await this.#run(sent.map(({ request }) => request));
       for (const [i, { resolve }] of sent.entries()) resolve(results[i] as Result);

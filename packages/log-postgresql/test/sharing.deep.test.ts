@@ -1,6 +1,6 @@
 /** The logs of a node share statements and connections. */
 import { type Clock, lsn, SeededRandom } from "@quipu/core";
-import { externalEngine, type ExternalLog } from "@quipu/log";
+import { externalEngine, type ExternalLog, type LogAppend, type Loglet } from "@quipu/log";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
@@ -19,6 +19,19 @@ function open(schema: string, options: Partial<NodeOptions> = {}): PostgresqlSer
 function openLogs(service: PostgresqlService, count: number): Promise<ExternalLog[]> {
   const names = Array.from({ length: count }, (_, i) => `log-${i}`);
   return Promise.all(names.map((name) => service.createLog(name).then(() => service.openLog(name))));
+}
+
+function appendAll(service: PostgresqlService, appends: readonly LogAppend[]) {
+  return (service.appendAll as NonNullable<typeof service.appendAll>)(appends);
+}
+
+/** Opens loglets that are named `log-0`, `log-1` and so on. */
+async function openLoglets(service: PostgresqlService, count: number, time: Clock = clock): Promise<Loglet[]> {
+  await openLogs(service, count);
+  const engine = externalEngine({ service, clock: time, random: new SeededRandom(1), settings: { pollMs: 1e9 } });
+  const logs = await Promise.all(Array.from({ length: count }, (_, i) => engine.open(`{"log":"log-${i}"}`)));
+  for (const log of logs) onTestFinished(() => log.close());
+  return logs;
 }
 
 /** Returns a function that counts the statements that this process has sent since. */
@@ -67,13 +80,17 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
   afterAll(() => server?.stop());
 
   test("one statement reads all heads, and one appends to all logs; a conflict or a seal fails no other", async () => {
-    const logs = await openLogs(open(newSchema()), 50);
+    const service = open(newSchema());
+    const logs = await openLogs(service, 50);
     const statements = countStatements();
     const heads = await Promise.all(logs.map(async (log) => ({ log, head: await log.head() })));
     expect(statements()).toBe(1);
     await logs[7]?.seal();
     for (const { log, head } of heads.slice(20, 21)) await log.append(head, bytes("first"), lsn(2));
-    const appended = await Promise.all(heads.map(({ log, head }, i) => log.append(head, bytes(`${i}`), lsn(i + 2))));
+    const appended = await appendAll(
+      service,
+      heads.map(({ log, head }, i) => ({ log, name: `log-${i}`, at: head, batch: bytes(`${i}`), tail: lsn(i + 2) })),
+    );
     expect(statements()).toBe(4);
     expect(appended.map((head) => head?.tail)).toEqual(logs.map((_, i) => (i === 7 || i === 20 ? undefined : i + 2)));
     const tails = await Promise.all(logs.map(async (log) => (await log.head()).tail));
@@ -83,31 +100,49 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
 
   test("appends that come while a statement is in flight share the next one", async () => {
     const schema = newSchema();
-    const logs = await openLogs(open(schema), 10);
+    const logs = await openLoglets(open(schema), 10);
     const release = await hold(`SELECT FROM "${schema}".logs WHERE log = 'log-0' FOR UPDATE`);
     const appended = [];
     for (const log of logs) {
-      appended.push(log.append(await log.head(), bytes("x"), lsn(2)));
+      appended.push(log.append([bytes("x")]));
       await untilBlocked(1);
     }
     await release();
-    expect(await Promise.all(appended)).not.toContain(undefined);
+    expect(await Promise.all(appended)).toEqual(logs.map(() => ({ first: 1, last: 1 })));
     expect(await ask(primary, `SELECT DISTINCT xmin::text FROM "${schema}".batches WHERE number = 1`)).toHaveLength(2);
   });
 
   test("two nodes that append to the same logs in opposite orders do not deadlock", async () => {
     const schema = newSchema();
-    const nodes = [await openLogs(open(schema), 3), (await openLogs(open(schema), 3)).toReversed()];
-    const appends = await Promise.all(nodes.flat().map(async (log) => ({ log, head: await log.head() })));
+    const nodes: { service: PostgresqlService; appends: LogAppend[] }[] = [];
+    for (const service of [open(schema), open(schema)]) {
+      const appends = (await openLogs(service, 3)).map(async (log, i) => {
+        return { log, name: `log-${i}`, at: await log.head(), batch: bytes(`${nodes.length}`), tail: lsn(2) };
+      });
+      nodes.push({ service, appends: await Promise.all(nodes.length === 0 ? appends : appends.toReversed()) });
+    }
     // Unordered statements would each insert their first row, and wait here for the second.
     const release = await hold(`SELECT FROM "${schema}".logs WHERE log = 'log-1' FOR UPDATE`);
-    const appended = Promise.all(appends.map(({ log, head }, i) => log.append(head, bytes(`${i}`), lsn(2))));
+    const appended = Promise.all(nodes.map(({ service, appends }) => appendAll(service, appends)));
     await untilBlocked(2);
     const statements = countStatements();
     await release();
-    expect((await appended).filter((head) => head !== undefined)).toHaveLength(3);
+    expect((await appended).flat().filter((head) => head !== undefined)).toHaveLength(3);
     // The loser of a deadlock would have sent its statement again.
     expect(statements()).toBe(0);
+  });
+
+  test("an append costs one statement, one turn and no timer", async () => {
+    const time = { ...clock };
+    const [log] = (await openLoglets(open(newSchema(), { clock: time }), 1, time)) as [Loglet];
+    await log.append([bytes("first")]);
+    const statements = countStatements();
+    const timers = vi.spyOn(time, "setTimer");
+    const turns = vi.spyOn(time, "endOfTurn");
+    for (let i = 0; i < 100; i++) await log.append([bytes("x")]);
+    expect(statements()).toBe(100);
+    expect(turns.mock.calls.map(([, stage]) => stage)).toEqual(Array.from({ length: 100 }, () => "store"));
+    expect(timers.mock.calls).toEqual([]);
   });
 
   test("an idle node sends one statement for each tick, whenever its logs were opened", async () => {

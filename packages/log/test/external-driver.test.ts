@@ -4,7 +4,7 @@
  */
 import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { expect, test } from "vitest";
-import { batchBytesMax, checksumSeed, decodeBatch, drawId, encodeBatch } from "../src/engines/external/batch.ts";
+import { batchBytesMax, checksumSeed, decodeBatch, drawBatchId, encodeBatch } from "../src/engines/external/batch.ts";
 import type { ExternalEngineOptions, ExternalLog, ExternalService, LogDelivery, LogHead, Loglet } from "../src/mod.ts";
 import { TestService } from "./external-harness.ts";
 
@@ -49,7 +49,7 @@ function logOf({ cluster }: TestService): ReturnType<typeof cluster.log> {
 test("a batch comes back as it was, and no byte of it can be changed or lost, nor can it move to another log", () => {
   const seed = checksumSeed("a log");
   const records = [record(""), record("a"), new Uint8Array(300)];
-  const batch = { id: drawId(new SeededRandom(1)), number: 7, first: 2 ** 40, records };
+  const batch = { id: drawBatchId(new SeededRandom(1)), number: 7, first: 2 ** 40, records };
   const bytes = encodeBatch(batch, seed);
   expect(bytes.length).toBeLessThanOrEqual(batchBytesMax(records));
   expect(decodeBatch(bytes, seed)).toEqual(batch);

@@ -88,6 +88,7 @@ export class ClusterService {
         }),
       onRemoval: checkComplete,
       hasStandby: swarm.losesBatches,
+      sharesAppends: swarm.losesBatches || random.chance(1, 3),
       ...(swarm.isOverLimit ? { room: { usedBytes: 1, bytesMax: 1 } } : {}),
     });
   }

@@ -11,6 +11,7 @@ import {
   type ExternalService,
   isMetadataLog,
   KnownBatch,
+  type LogAppend,
   type LogHead,
   LogRewound,
   type ServiceSite,
@@ -73,6 +74,8 @@ export interface ModelServiceOptions {
    * {@link ModelEnsemble.failOver}.
    */
   readonly hasStandby?: boolean;
+  /** True if one request can append to several logs, as in PostgreSQL. */
+  readonly sharesAppends?: boolean;
 }
 
 /** The process at the other end of a connection. */
@@ -155,6 +158,12 @@ export class ModelEnsemble {
     return bytes;
   }
 
+  append({ name, at, batch, tail }: Omit<LogAppend, "log">): LogHead | undefined {
+    const head = this.log(name).append(at, batch, tail);
+    if (head !== undefined) this.options.onBatch?.(name, batch);
+    return head;
+  }
+
   checkSpace(log: string, more: number): void {
     const isOverLimit = !isMetadataLog(log) && this.usedBytes + more > (this.options.bytesMax ?? Infinity);
     if (this.isFull || isOverLimit) throw new QuipuError("LOG_FULL", "model: no space");
@@ -207,6 +216,21 @@ class ModelService implements ExternalService {
 
   site(): Promise<ServiceSite> {
     return Promise.resolve(this.ensemble.site);
+  }
+
+  get appendAll(): ExternalService["appendAll"] {
+    return this.ensemble.options.sharesAppends === true ? (appends) => this.#appendAll(appends) : undefined;
+  }
+
+  async #appendAll(appends: readonly LogAppend[]): Promise<readonly (LogHead | undefined)[]> {
+    const { ensemble } = this;
+    const heads = await this.call("write", () => {
+      for (const { name, batch } of appends) ensemble.checkSpace(name, batch.length);
+      // As in PostgreSQL, a missing log only fails its condition.
+      return appends.map((append) => (ensemble.logs.has(append.name) ? ensemble.append(append) : undefined));
+    });
+    for (const [at, { log, batch }] of appends.entries()) if (heads[at] !== undefined) log.learn?.(heads[at], batch);
+    return heads;
   }
 
   get hasChains(): boolean {
@@ -325,9 +349,7 @@ class ModelHandle implements ExternalLog {
     invariant(batch.length <= this.#service.valueBytesMax, `a batch of ${batch.length} bytes`);
     const head = await this.#service.call("write", () => {
       this.#service.ensemble.checkSpace(this.#name, batch.length);
-      const appended = this.#log.append(at, batch, tail);
-      if (appended !== undefined) this.#service.ensemble.options.onBatch?.(this.#name, batch);
-      return appended;
+      return this.#service.ensemble.append({ name: this.#name, at, batch, tail });
     });
     return head === undefined ? undefined : this.#shown(head);
   }

@@ -14,10 +14,12 @@
 import { ByteReader, ByteWriter, DecodeError, type QuipuError, type Random, versionError } from "@quipu/core";
 import { crc32 } from "node:zlib";
 
+/** 128 random bits, so ids do not repeat. The first word is the same in all batches of a writer. */
+type BatchId = readonly [writer: number, number, number, number];
+
 /** One batch, stored in the log or about to be written. */
 export interface Batch {
-  /** 128 random bits in hexadecimal. */
-  readonly id: string;
+  readonly id: BatchId;
   /** Counts the batches of a log, from 1. */
   readonly number: number;
   /** Position of `records[0]`. */
@@ -30,7 +32,6 @@ const version = 1;
 /** "QLB". */
 const letters = 0x42_4c_51;
 const magic = (version << 24) | letters;
-const idWords = 4;
 /** Magic, checksum, id and the three numbers at their maximum length. */
 const headerBytesMax = 4 + 4 + 16 + 3 * 8;
 /** The maximum overhead per record, in bytes. */
@@ -47,14 +48,16 @@ function recordBytesMax(record: Uint8Array): number {
   return lengthBytesMax + record.length;
 }
 
-/** 128 random bits in hexadecimal, so ids do not repeat. The first 32 bits are `writer`, if given. */
-export function drawId(random: Random, writer: string = drawWord(random)): string {
-  return writer + Array.from({ length: idWords - 1 }, () => drawWord(random)).join("");
+export function drawBatchId(random: Random, writer: number = random.uint32()): BatchId {
+  return [writer, random.uint32(), random.uint32(), random.uint32()];
 }
 
-/** Eight hexadecimal digits that identify a writer. */
-export function drawWord(random: Random): string {
-  return random.uint32().toString(16).padStart(8, "0");
+export function isSameId(left: BatchId, right: BatchId): boolean {
+  return left.every((word, at) => word === right[at]);
+}
+
+export function hexOf(id: BatchId): string {
+  return id.map((word) => word.toString(16).padStart(8, "0")).join("");
 }
 
 /** Initial value of the checksums of a log. */
@@ -66,7 +69,7 @@ export function encodeBatch(batch: Batch, seed: number): Uint8Array {
   const writer = new ByteWriter(batchBytesMax(batch.records));
   writer.u32(magic);
   writer.u32(0);
-  for (let word = 0; word < idWords; word++) writer.u32(Number.parseInt(batch.id.slice(8 * word, 8 * word + 8), 16));
+  for (const word of batch.id) writer.u32(word);
   writer.varint(batch.number);
   writer.varint(batch.first);
   writer.varint(batch.records.length);
@@ -77,14 +80,14 @@ export function encodeBatch(batch: Batch, seed: number): Uint8Array {
 }
 
 /** Returns the id of a batch that is known to be intact. */
-export function idOfBatch(bytes: Uint8Array): string {
+export function idOfBatch(bytes: Uint8Array): BatchId {
   const reader = new ByteReader();
   reader.reset(bytes.subarray(8));
   return readId(reader);
 }
 
-function readId(reader: ByteReader): string {
-  return Array.from({ length: idWords }, () => reader.u32().toString(16).padStart(8, "0")).join("");
+function readId(reader: ByteReader): BatchId {
+  return [reader.u32(), reader.u32(), reader.u32(), reader.u32()];
 }
 
 /** Throws {@link DecodeError} if {@link encodeBatch} did not produce the bytes for this log. */
@@ -98,7 +101,8 @@ export function decodeBatch(bytes: Uint8Array, seed: number): Batch {
   const first = reader.varint();
   const count = reader.varint();
   if (count === 0 || count > reader.remaining) throw new DecodeError(`${count} records`);
-  const lengths = Array.from({ length: count }, () => reader.varint());
+  const lengths: number[] = [];
+  while (lengths.length < count) lengths.push(reader.varint());
   let at = reader.position;
   const records = lengths.map((length) => bytes.subarray(at, (at += length)));
   if (at !== bytes.length) throw new DecodeError(`the content ends at byte ${at} of ${bytes.length}`);
@@ -110,7 +114,8 @@ export function batchVersionError(what: string, bytes: Uint8Array, seed: number)
   if (bytes.length < 8) return undefined;
   const reader = new ByteReader();
   reader.reset(bytes);
-  const [start, checksum] = [reader.u32(), reader.u32()];
+  const start = reader.u32();
+  const checksum = reader.u32();
   const found = start >>> 24;
   const isLater = (start & 0xff_ff_ff) === letters && found > version && checksum !== crc32(bytes.subarray(8), seed);
   return isLater ? versionError(`${what} has format`, found, version) : undefined;

@@ -1,7 +1,8 @@
 /** Loglets in a datastore: a service that the user already runs. One driver serves all kinds. */
 import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Loglet, LogletEngine } from "../../loglet.ts";
-import { drawId } from "./batch.ts";
+import { type AppendAll, AppendQueue } from "./append-queue.ts";
+import { drawBatchId, hexOf } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { isUnreachable } from "./follower.ts";
 import { LogRewound, type MarkStore } from "./known-batch.ts";
@@ -46,6 +47,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   const ticks = new PollTicks(clock, settings.pollMs);
   const throttle = new Throttle(service, clock);
+  const sharedQueue = service.appendAll && new AppendQueue(service.appendAll, clock, settings);
   /** The actions are idempotent, so an attempt without an answer is simply retried. */
   const untilReached = async <Result>(action: () => Promise<Result>): Promise<Result> => {
     const pauses = new Pauses(clock);
@@ -61,7 +63,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
   };
   return {
     async prepare(): Promise<string> {
-      const log = drawId(random);
+      const log = hexOf(drawBatchId(random));
       await untilReached(() => service.createLog(log));
       return JSON.stringify({ log });
     },
@@ -79,7 +81,16 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
         throw error;
       });
       return new ExternalLoglet({
-        ...{ log, head, name, clock, random, settings, ticks, failpoint, onRewind },
+        log,
+        head,
+        name,
+        clock,
+        random,
+        settings,
+        ticks,
+        failpoint,
+        onRewind,
+        queue: sharedQueue ?? new AppendQueue(appendEach, clock, settings),
         engine: service.engine,
         describe,
         valueBytesMax: service.valueBytesMax,
@@ -96,6 +107,9 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
     },
   };
 }
+
+const appendEach: AppendAll = (appends) =>
+  Promise.all(appends.map(({ log, at, batch, tail }) => log.append(at, batch, tail)));
 
 /** Every service accepts these names as part of a key. */
 const namePattern = /^[0-9A-Za-z-]{1,64}$/;

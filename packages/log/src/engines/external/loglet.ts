@@ -1,8 +1,9 @@
 /** A log on an external service as a loglet. Positions are dense, from 1. */
 import { type Clock, invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended, BatchExchange, LogDelivery, Loglet, Subscription, Tail } from "../../loglet.ts";
-import { Appends } from "./appends.ts";
+import type { AppendQueue } from "./append-queue.ts";
 import { checksumSeed } from "./batch.ts";
+import { BatchWriter } from "./batch-writer.ts";
 import { Follower, isUnreachable } from "./follower.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { LogRewound } from "./known-batch.ts";
@@ -27,6 +28,7 @@ export interface ExternalLogletOptions {
   readonly random: Random;
   readonly settings: ExternalEngineSettings;
   readonly ticks: PollTicks;
+  readonly queue: AppendQueue;
   readonly throttle: Throttle | undefined;
   readonly failpoint: ExternalFailpoint | undefined;
   readonly onDamage: (error: QuipuError) => void;
@@ -44,7 +46,7 @@ export class ExternalLoglet implements Loglet {
   };
   readonly #options: ExternalLogletOptions;
   readonly #follower: Follower;
-  readonly #appends: Appends;
+  readonly #appends: BatchWriter;
   /** The number of waiting callers of `tail`. */
   #tails = 0;
   /** This handle has seen the service delete all batches below this number. */
@@ -61,7 +63,7 @@ export class ExternalLoglet implements Loglet {
       onFailure: (error) => this.#fail(error),
     });
     this.#follower = follower;
-    this.#appends = new Appends({
+    this.#appends = new BatchWriter({
       ...options,
       follower,
       exchange: this.batches,

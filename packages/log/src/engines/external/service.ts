@@ -70,9 +70,24 @@ export interface ExternalService {
   createLog(log: string): Promise<void>;
   /** Rejects with LOG_CORRUPT if the log does not exist. */
   openLog(log: string): Promise<ExternalLog>;
+  /**
+   * Like {@link ExternalLog.append} for several logs, in one request. A failed condition affects no other append, and an
+   * error applies to all. The driver has one such request in flight. The service calls {@link ExternalLog.learn} for each
+   * new head.
+   */
+  readonly appendAll?: ((appends: readonly LogAppend[]) => Promise<readonly (LogHead | undefined)[]>) | undefined;
   /** Removes every key of the log. Idempotent. */
   removeLog(log: string): Promise<void>;
   close(): Promise<void>;
+}
+
+/** The arguments of {@link ExternalLog.append}, with the handle and the name of its log. */
+export interface LogAppend {
+  readonly log: ExternalLog;
+  readonly name: string;
+  readonly at: LogHead;
+  readonly batch: Uint8Array;
+  readonly tail: Lsn;
 }
 
 export interface ServiceSite {
@@ -137,7 +152,7 @@ export interface ExternalLog {
    * idempotent; a concurrent trim may win.
    */
   trim(firstBatch: number, trimmedUpTo: Lsn): Promise<void>;
-  /** Notes a head that the service has confirmed to a peer after `batch`, so that this handle notices if it is lost. */
+  /** Notes a head after `batch` that was confirmed to a peer or to `appendAll`, so that this handle notices its loss. */
   learn?(head: LogHead, batch: Uint8Array): void;
   /**
    * Calls `onHint` when the head may have changed, with its `nextBatch` if the service reports it. Hints may be missed,

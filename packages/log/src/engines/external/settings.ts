@@ -6,6 +6,12 @@ export interface ExternalEngineSettings {
   /** The maximum number of appends without an outcome; `appendsBytesMax` limits the size of those that wait. */
   readonly appendsMax: number;
   readonly appendsBytesMax: number;
+  /** A request that appends to several logs is full at this many, or at `requestBytesMax`. */
+  readonly requestLogsMax: number;
+  readonly requestBytesMax: number;
+  /** After an answer to several callers of a log, the next request waits for this share of a request's duration. */
+  readonly lingerShare: number;
+  readonly lingerMsMax: number;
   /** The maximum number of unanswered calls of `tail()`. */
   readonly tailsMax: number;
   /** While the service is unreachable, an append, tail or seal fails after this time. */
@@ -39,6 +45,13 @@ export const externalEngineSettings: ExternalEngineSettings = {
   // As in the raft engine: a replica has a few records in flight, and several shards may share a service.
   appendsMax: 4096,
   appendsBytesMax: 64 * mebibyte,
+  // Such a request takes a small part of its timeout.
+  requestLogsMax: 2_000,
+  requestBytesMax: 8 * mebibyte,
+  // Timers are exact to a millisecond, so a service that answers within 4 ms gets no wait.
+  lingerShare: 0.25,
+  // Enough for clients in the same region to send again.
+  lingerMsMax: 5,
   tailsMax: 16_384,
   // Longer than an election of etcd or ZooKeeper, and well below the 10 s that a replica gives a request, so that
   // callers get a definite error for what was not done.

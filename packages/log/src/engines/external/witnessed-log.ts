@@ -4,7 +4,7 @@
  * whenever the service may have been replaced: at the start, after a failed request, and after a silence.
  */
 import { type Clock, DecodeError, type Lsn } from "@quipu/core";
-import { checksumSeed, decodeBatch, idOfBatch } from "./batch.ts";
+import { checksumSeed, decodeBatch, hexOf, idOfBatch } from "./batch.ts";
 import { KnownBatch, LogRewound, type MarkStore } from "./known-batch.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 
@@ -42,7 +42,7 @@ export class WitnessedLog implements ExternalLog {
 
   async append(at: LogHead, batch: Uint8Array, tail: Lsn): Promise<LogHead | undefined> {
     const head = await this.#checked(() => this.#log.append(at, batch, tail));
-    if (head !== undefined) this.#known.learn({ number: at.nextBatch, chain: idOfBatch(batch) });
+    if (head !== undefined) this.#known.learn({ number: at.nextBatch, chain: hexOf(idOfBatch(batch)) });
     return head;
   }
 
@@ -59,7 +59,7 @@ export class WitnessedLog implements ExternalLog {
   learn(head: LogHead, batch: Uint8Array): void {
     this.#log.learn?.(head, batch);
     // In doubt, the older batch is the better witness: this one may be of another history.
-    if (!this.#isInDoubt) this.#known.learn({ number: head.nextBatch - 1, chain: idOfBatch(batch) });
+    if (!this.#isInDoubt) this.#known.learn({ number: head.nextBatch - 1, chain: hexOf(idOfBatch(batch)) });
   }
 
   seal(): Promise<void> {
@@ -100,7 +100,7 @@ export class WitnessedLog implements ExternalLog {
   #idOf(bytes: Uint8Array | undefined, number: number): string | undefined {
     try {
       const batch = bytes && decodeBatch(bytes, checksumSeed(this.#options.name));
-      return batch?.number === number ? batch.id : undefined;
+      return batch?.number === number ? hexOf(batch.id) : undefined;
     } catch (error) {
       if (error instanceof DecodeError) return undefined;
       throw error;
