@@ -49,19 +49,23 @@ async function appendAll(
   text: string,
   appends: readonly LogAppend[],
 ): Promise<readonly (LogHead | undefined)[]> {
+  const rows = appends.map((append, place) => {
+    const before = Buffer.from(append.at.token, "hex");
+    const chain = hash("sha256", Buffer.concat([before, append.batch])).slice(0, 2 * chainBytes);
+    return { append, place, before, chain };
+  });
   // All nodes lock and insert in the order of the logs' names, so they cannot deadlock.
-  const rows = appends.map((append, place) => ({ append, place, chain: chainAfter(append) }));
   rows.sort(({ append: a }, { append: b }) =>
     a.name === b.name ? a.at.nextBatch - b.at.nextBatch : a.name < b.name ? -1 : 1,
   );
-  // Names have only letters, digits and hyphens, and tokens are hexadecimal, so nothing needs escaping.
+  // Names have only letters, digits and hyphens, so nothing needs escaping.
   const array = (element: (row: (typeof rows)[number]) => string | number): string => `{${rows.map(element).join()}}`;
   const values = [
     schema,
     array(({ append }) => `"${append.name}"`),
     array(({ append }) => append.at.nextBatch),
     array(({ append }) => append.tail),
-    array(({ append }) => `"\\\\x${append.at.token}"`),
+    array(({ before }) => `"\\\\x${before.toString("hex")}"`),
     array(({ chain }) => `"\\\\x${chain}"`),
     array(({ append }) => append.batch.length),
     Buffer.concat(rows.map(({ append }) => append.batch)),
@@ -81,11 +85,6 @@ async function appendAll(
     heads[place] = head;
   }
   return heads;
-}
-
-/** Returns the checksum of the log with this batch, in hexadecimal. */
-function chainAfter({ at, batch }: LogAppend): string {
-  return hash("sha256", Buffer.concat([Buffer.from(at.token, "hex"), batch])).slice(0, 2 * chainBytes);
 }
 
 /**
