@@ -41,6 +41,8 @@ export interface DiskFile {
   readNow(into: Uint8Array, position: number): number;
   /** Writes `bytes` at `position`; resolves to the number of bytes written, which may be smaller (a short write). */
   write(bytes: Uint8Array, position: number): Promise<number>;
+  /** Like {@link DiskFile.write}, but blocks the thread. Only to overwrite a few bytes, which stay in the page cache. */
+  writeNow(bytes: Uint8Array, position: number): number;
   /** Makes every completed write of this file durable (fdatasync, including the file size). */
   sync(): Promise<void>;
   /**

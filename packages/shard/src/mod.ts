@@ -44,7 +44,7 @@ export type { ShardStatus } from "./lifecycle/shard-phase.ts";
 export { Shard } from "./lifecycle/shard.ts";
 export { Applier } from "./replica/applier.ts";
 export { HeldReads } from "./replica/held-reads.ts";
-export { type BusyKey, type BusySlot, KeySampler, SlotSampler } from "./replica/samplers.ts";
+export { type BusyKey, type BusySlot, Sampler } from "./replica/samplers.ts";
 export { LogClock, type VotersClocks } from "./replica/log-clock.ts";
 export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";

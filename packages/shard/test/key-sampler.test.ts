@@ -3,7 +3,7 @@ import { lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test } from "vitest";
-import { KeySampler } from "../src/replica/samplers.ts";
+import { Sampler } from "../src/replica/samplers.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);
 
@@ -15,53 +15,53 @@ function recordOf(database: number, keys: readonly string[]): Uint8Array {
 
 test("the busiest counters are found among many, with their shares, and forgotten when others are busier", () => {
   let nowMs = 0;
-  const sampler = new KeySampler({ monotonicMs: () => nowMs });
+  const sampler = new Sampler({ monotonicMs: () => nowMs });
   const run = (hot: string, records: number): void => {
     for (let record = 0; record < records; record++) {
       nowMs += 60;
       const quiet = Array.from({ length: 20 }, (_, index) => `quiet ${hot} ${record * 20 + index}`);
-      sampler.applied(recordOf(3, [...Array.from({ length: 30 }, () => hot), ...quiet]));
+      sampler.applied(0, recordOf(3, [...Array.from({ length: 30 }, () => hot), ...quiet]));
     }
   };
   run("first", 500);
-  const [first, second] = sampler.busiest(2);
+  const [first, second] = sampler.keys.busiest(2);
   expect(first).toMatchObject({ database: 3, key: bytes("first") });
   expect(first?.share).toBeCloseTo(0.6, 1);
   expect(second?.share).toBeLessThan(0.01);
   // An hour later. Weights have begun anew several times.
   nowMs += 3_600_000;
   run("second", 100);
-  expect(sampler.busiest(1)).toMatchObject([{ key: bytes("second") }]);
-  expect(sampler.busiest(1)[0]?.share).toBeCloseTo(0.6, 1);
+  expect(sampler.keys.busiest(1)).toMatchObject([{ key: bytes("second") }]);
+  expect(sampler.keys.busiest(1)[0]?.share).toBeCloseTo(0.6, 1);
 });
 
 test("a sample takes only the first keys of a command with thousands", () => {
-  const sampler = new KeySampler({ monotonicMs: () => 0 });
+  const sampler = new Sampler({ monotonicMs: () => 0 });
   const builder = new RecordBuilder();
   builder.command({ type: "delete", database: 0, keys: Array.from({ length: 5_000 }, (_, at) => bytes(`${at}`)) });
-  sampler.applied(builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
-  expect(sampler.busiest(1)[0]?.share).toBe(1 / 256);
+  sampler.applied(0, builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
+  expect(sampler.keys.busiest(1)[0]?.share).toBe(1 / 256);
 });
 
 test("names of holds and locks are no counters, and take nothing from their shares", () => {
-  const sampler = new KeySampler({ monotonicMs: () => 0 });
+  const sampler = new Sampler({ monotonicMs: () => 0 });
   const builder = new RecordBuilder();
   const at = { database: 0, key: bytes("cart") } as const;
   const terms = { owner: null, upTo: false, spread: null } as const;
   const amounts = [{ key: bytes("mug"), delta: -1 }];
   builder.command({ type: "hold", ...at, ...terms, lifetimeMs: 1_000, amounts });
-  sampler.applied(builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
-  expect(sampler.busiest(9)).toEqual([{ database: 0, key: bytes("mug"), share: 1 }]);
+  sampler.applied(0, builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
+  expect(sampler.keys.busiest(9)).toEqual([{ database: 0, key: bytes("mug"), share: 1 }]);
 });
 
 test.each([1, 100])("the first change after a pause counts no more than the others, in bursts of %i × 4", (times) => {
   let nowMs = 0;
-  const sampler = new KeySampler({ monotonicMs: () => nowMs });
+  const sampler = new Sampler({ monotonicMs: () => nowMs });
   const [quiet, busy] = [recordOf(0, ["quiet"]), recordOf(0, ["busy"])];
   for (let round = 0; round < 100; round++, nowMs += 200) {
-    for (let at = 0; at < 4 * times; at++, nowMs += 0.1) sampler.applied(at < times ? quiet : busy);
+    for (let at = 0; at < 4 * times; at++, nowMs += 0.1) sampler.applied(0, at < times ? quiet : busy);
   }
-  expect(sampler.busiest(2)).toMatchObject([
+  expect(sampler.keys.busiest(2)).toMatchObject([
     { key: bytes("busy"), share: expect.closeTo(0.75, 1) },
     { key: bytes("quiet"), share: expect.closeTo(0.25, 1) },
   ]);
@@ -69,16 +69,16 @@ test.each([1, 100])("the first change after a pause counts no more than the othe
 
 test("a minute after its last change, a counter is not busy", () => {
   let nowMs = 0;
-  const sampler = new KeySampler({ monotonicMs: () => nowMs });
-  sampler.applied(recordOf(0, ["a"]));
+  const sampler = new Sampler({ monotonicMs: () => nowMs });
+  sampler.applied(0, recordOf(0, ["a"]));
   nowMs += 30_000;
-  expect(sampler.busiest(1)).toHaveLength(1);
+  expect(sampler.keys.busiest(1)).toHaveLength(1);
   nowMs += 30_000;
-  expect(sampler.busiest(1)).toEqual([]);
+  expect(sampler.keys.busiest(1)).toEqual([]);
 });
 
 test("refusals and reads are no changes, but a hold and a vote are", () => {
-  const sampler = new KeySampler({ monotonicMs: () => 0 });
+  const sampler = new Sampler({ monotonicMs: () => 0 });
   const machine = new CounterMachine();
   const on = (key: string) => ({ database: 0, key: bytes(key) });
   const hold = (id: string, key: string): Command => {
@@ -109,7 +109,7 @@ test("refusals and reads are no changes, but a hold and a vote are", () => {
     builder.command(command);
     const record = builder.finish({ node: 1, incarnation: 1, number: index + 1 }, 1_000);
     machine.apply(lsn(index + 1), record);
-    if (index > 0) sampler.applied(record, machine);
+    if (index > 0) sampler.applied(0, record, machine);
   }
-  expect(sampler.busiest(9)).toEqual(["a", "b", "c"].map((key) => ({ ...on(key), share: 1 / 3 })));
+  expect(sampler.keys.busiest(9)).toEqual(["a", "b", "c"].map((key) => ({ ...on(key), share: 1 / 3 })));
 });

@@ -333,6 +333,14 @@ class SimulatedFile implements DiskFile {
     return this.#operate("write", position, bytes.length, (fault) => this.#write(bytes, position, fault));
   }
 
+  writeNow(bytes: Uint8Array, position: number): number {
+    invariant(!this.#closed, `write on the closed file ${this.#path}`);
+    if (this.#disk.hasCrashed) return bytes.length;
+    return this.#disk.begin({ type: "write", path: this.#path, position, length: bytes.length }, (fault) =>
+      this.#write(bytes, position, fault),
+    );
+  }
+
   #write(bytes: Uint8Array, position: number, fault: DiskFault | undefined): number {
     let length = fault?.type === "shortWrite" ? Math.min(fault.bytes, bytes.length) : bytes.length;
     const growth = position + length - this.#content.size;
@@ -365,10 +373,7 @@ class SimulatedFile implements DiskFile {
   writeAndSync(bytes: Uint8Array, position: number): number | Promise<number> {
     if (!this.#disk.blocks()) return this.#writeAndSyncLater(bytes, position);
     const path = this.#path;
-    invariant(!this.#closed, `write on the closed file ${path}`);
-    const written = this.#disk.begin({ type: "write", path, position, length: bytes.length }, (fault) =>
-      this.#write(bytes, position, fault),
-    );
+    const written = this.writeNow(bytes, position);
     // After a power cut in a fault rule, the call never returns.
     if (this.#disk.hasCrashed) return new Promise(() => undefined);
     if (written < bytes.length) return written;

@@ -129,6 +129,10 @@ class FaultFile implements DiskFile {
     return this.#inner.write(bytes, position);
   }
 
+  writeNow(bytes: Uint8Array, position: number): number {
+    return this.#inner.writeNow(bytes, position);
+  }
+
   async sync(): Promise<void> {
     while (this.#ports.disk === "hung") await pause(10);
     this.#requireHealth();

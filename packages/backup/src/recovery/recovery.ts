@@ -144,7 +144,10 @@ function readOnly(disk: Disk): Disk {
       const file = await (create === "no" ? disk.open(path, { create }) : refuse(path));
       const write = (): never => refuse(path);
       return {
-        ...{ write, writeAndSync: write, sync: write },
+        write,
+        writeNow: write,
+        writeAndSync: write,
+        sync: write,
         read: (into, position) => file.read(into, position),
         readNow: (into, position) => file.readNow(into, position),
         size: () => file.size(),

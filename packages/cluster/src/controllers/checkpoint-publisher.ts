@@ -43,6 +43,8 @@ const defaultSettings: PublishingSettings = {
   checkIntervalMs: 250,
 };
 
+/** The interval while the node rests. It is short, because no event announces damage that a replica or a scrub has found. */
+const restMs = 1_000;
 /**
  * The log after which a large checkpoint is replaced, as a share of its size. The node that has published it uploads only
  * its new files. Another node has other files, and may have to upload all of them.
@@ -97,8 +99,13 @@ export class CheckpointPublisher {
   constructor(options: CheckpointPublisherOptions) {
     this.#options = options;
     this.#settings = { ...defaultSettings, ...options.settings };
-    const { checkIntervalMs: intervalMs } = this.#settings;
-    this.#loop = new Controller(options, { name: "publishing", intervalMs, reconcile: () => this.#reconcile() });
+    this.#loop = new Controller(options, {
+      name: "publishing",
+      intervalMs: this.#settings.checkIntervalMs,
+      restMs,
+      wokenBy: "load",
+      reconcile: () => this.#reconcile(),
+    });
   }
 
   /** Stops the controller. It does not wait for the datastore, which may be away. */

@@ -6,7 +6,7 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, clusterNodesMax, type Logger, QuipuError, sleep, waitUntil, withTimeout } from "@quipu/core";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import {
   changeDatastoreNode,
   type EnterNode,
@@ -116,13 +116,15 @@ export class Membership {
     this.member = memberOfNode(options.self);
     this.#scrubbedMs = options.clock.monotonicMs();
     this.#awayMs = options.hasWaited ? options.clock.monotonicMs() : -Infinity;
+    // A change of the topology, of a link or of this node's health ends the rest.
     const every = (name: string, intervalMs: number, reconcile: () => Promise<void>): Controller =>
-      new Controller(options, { name, intervalMs, reconcile });
+      new Controller(options, { name, intervalMs, restMs: longRestMs, reconcile });
+    const checkpoints = { name: "metadata checkpoints", intervalMs: 1_000, reconcile: () => this.#checkpoint() };
     this.#loops = [
       every("membership", checkIntervalMs, () => this.#stayIn()),
       every("evictions", checkIntervalMs, () => this.#watchOthers()),
-      every("orphans", 10 * checkIntervalMs, () => this.#placeOrphans()),
-      every("metadata checkpoints", 10 * checkIntervalMs, () => this.#checkpoint()),
+      every("orphans", 1_000, () => this.#placeOrphans()),
+      new Controller(options, checkpoints),
     ];
   }
 

@@ -9,6 +9,7 @@ export function timedDisk(disk: Disk, { time }: CallTimes): Disk {
     read: (into, position) => file.read(into, position),
     readNow: (into, position) => file.readNow(into, position),
     write: (bytes, position) => file.write(bytes, position),
+    writeNow: (bytes, position) => file.writeNow(bytes, position),
     sync: () => file.sync(),
     size: () => file.size(),
     close: () => file.close(),

@@ -14,14 +14,13 @@ import {
   EventLink,
   EventService,
   EventSources,
-  KeySampler,
   refuseAll,
   type ReplicaEvent,
+  Sampler,
   Shard,
   type ShardHandler,
   type ShardOptions,
   type ShardSet,
-  SlotSampler,
   type ShardLink,
   stopping,
   type ReturnedRequest,
@@ -93,8 +92,7 @@ export class NodeShards implements ShardSet {
   recordBytesApplied = 0;
   readonly #eventService: EventService;
   readonly #options: NodeShardsOptions;
-  readonly #sampler: SlotSampler;
-  readonly #keySampler: KeySampler;
+  readonly #sampler: Sampler;
   readonly #state: ShardsOnNode;
   // The objects on which the effects act. Where a request goes depends only on the state.
   readonly #shards = new Map<number, Shard>();
@@ -120,8 +118,7 @@ export class NodeShards implements ShardSet {
     this.#state = startingShards(map, new Map([...logs.keys()].map((shard) => [shard, !options.isElsewhere(shard)])));
     this.#map = this.#state.map;
     this.#clusterMap = map;
-    this.#sampler = new SlotSampler(common.clock);
-    this.#keySampler = new KeySampler(common.clock);
+    this.#sampler = new Sampler(common.clock);
     this.events = this.#newEvents();
     this.#eventService = new EventService(this.events.sources, this.events.peers.link, common.clock);
     for (const [shard, log] of logs) this.#shards.set(shard, this.#newShard(shard, log));
@@ -399,12 +396,12 @@ export class NodeShards implements ShardSet {
 
   /** For each shard with a local replica, the slot that gets a large share of its changes. */
   get busiestSlots(): readonly BusySlot[] {
-    return this.#sampler.busiest;
+    return this.#sampler.slots.busiest;
   }
 
   /** Returns the busiest keys of all shards with a local replica. */
   busiestKeys(countMax: number): readonly BusyKey[] {
-    return this.#keySampler.busiest(countMax);
+    return this.#sampler.keys.busiest(countMax);
   }
 
   /** Returns the local replica of the shard, which must exist. */
@@ -609,9 +606,7 @@ export class NodeShards implements ShardSet {
         if (machine.mayAwaitOtherShards) activity?.stir("transactions");
         if (machine.configurationChanges !== configurationChanges) activity?.alert();
         configurationChanges = machine.configurationChanges;
-        this.#keySampler.applied(record, machine);
-        // A single node has no other node to give a busy slot to, so it does not sample slots.
-        if (common.isAlone?.() !== true) this.#sampler.applied(shard, record);
+        this.#sampler.applied(shard, record, machine);
       },
     });
     return created;

@@ -6,8 +6,8 @@
  * it looks as if it had never been written. So the frame's number and checksum are written here soon after it. A log
  * that ends before this frame has lost acknowledged changes, and the start reports it (recovery.ts).
  *
- * This is not part of a commit. The file is written several times per second during commits, which is enough if the
- * process is killed, and synced when commits pause, at least about once a second, and at a clean shutdown.
+ * No commit waits for the disk here. The file is written to the page cache within a tenth of a second, which is enough
+ * if the process is killed. It is synced when commits pause, at least about once a second, and at a clean shutdown.
  */
 import { crc32 } from "node:zlib";
 import { type Clock, type Disk, DiskError, type DiskFile } from "@quipu/core";
@@ -31,8 +31,12 @@ const slotPositions = [0, 4096] as const;
 const fileBytes = 8192;
 
 const writeMs = 100;
-/** Maximum number of writes without a pause before one is synced. */
-const unsyncedMax = 10;
+/** The interval of the checks for a pause. It is the node's beat, so they cost no wake-up. */
+const beatMs = 250;
+/** So many commits of a beat write their end at once, which is cheaper than a timer. Further ones share a later write. */
+const promptWritesMax = 3;
+/** The most beats without a pause before the file is synced. */
+const unsyncedBeatsMax = 4;
 
 export class SyncedEndFile {
   readonly #file: DiskFile;
@@ -44,9 +48,12 @@ export class SyncedEndFile {
   #number = 0;
   #checksum = 0;
   #writtenNumber = 0;
-  #unsynced = 0;
-  #cancelTimer: (() => void) | undefined;
-  #writing: Promise<void> | undefined;
+  #syncedNumber = 0;
+  #promptWrites = 0;
+  #cancelWrite: (() => void) | undefined;
+  /** Undefined while the last end is synced. */
+  #cancelBeat: (() => void) | undefined;
+  #syncing: Promise<void> | undefined;
   /** Set after an error: nothing more is written. An outdated end stays correct. */
   #isOver = false;
 
@@ -78,62 +85,78 @@ export class SyncedEndFile {
     if (newer !== undefined) {
       opened.#number = newer.frameNumber;
       opened.#checksum = newer.frameChecksum;
-      await opened.#write(true);
+      await opened.#sync();
     }
     return opened;
   }
 
-  /** Records that a frame has become durable. This runs for every commit, so it only assigns two fields. */
+  /** Records that a frame has become durable. This runs for every commit. */
   advance(number: number, checksum: number): void {
     this.#number = number;
     this.#checksum = checksum;
-    if (this.#cancelTimer === undefined) this.#writeLater();
+    if (this.#isOver || this.#cancelWrite !== undefined) return;
+    if (this.#cancelBeat === undefined) this.#awaitBeat(1);
+    if (this.#promptWrites++ < promptWritesMax) return this.#write();
+    const write = (): void => {
+      this.#cancelWrite = undefined;
+      this.#write();
+    };
+    this.#cancelWrite = this.#clock.setTimer(writeMs, write, "periodic");
   }
 
   /** Closes the file. If `isWhole`, the log has not failed, so the last end is correct and is synced first. */
   async close(isWhole: boolean): Promise<void> {
-    await this.#writing;
-    this.#cancelTimer?.();
-    if (isWhole) await this.#write(true);
+    await this.#syncing;
+    this.#cancelWrite?.();
+    this.#cancelBeat?.();
+    if (isWhole) await this.#sync();
     this.#isOver = true;
     await this.#file.close();
   }
 
-  #writeLater(): void {
-    this.#cancelTimer = this.#clock.setTimer(
-      writeMs,
-      () => {
-        const isPause = this.#number === this.#writtenNumber;
-        this.#writing = this.#write(isPause || this.#unsynced >= unsyncedMax).then(() => {
-          this.#writing = undefined;
-          if (isPause && this.#number === this.#writtenNumber) this.#cancelTimer = undefined;
-          else if (!this.#isOver) this.#writeLater();
-        });
-      },
-      "periodic",
-    );
+  /** `beats` counts those since the last sync, including the awaited one. */
+  #awaitBeat(beats: number): void {
+    const numberBefore = this.#number;
+    const onBeat = (): void => {
+      this.#promptWrites = 0;
+      const isPause = beats > 1 && this.#number === numberBefore;
+      if (!isPause && beats < unsyncedBeatsMax) return this.#awaitBeat(beats + 1);
+      this.#syncing = this.#sync().then(() => {
+        this.#syncing = undefined;
+        this.#cancelBeat = undefined;
+        if (this.#isOver || this.#number === this.#syncedNumber) return;
+        this.#write();
+        this.#awaitBeat(1);
+      });
+    };
+    this.#cancelBeat = this.#clock.setTimer(beatMs, onBeat, "periodic");
   }
 
-  async #write(sync: boolean): Promise<void> {
-    if (this.#isOver) return;
+  #write(): void {
+    // During a sync, one slot is on its way to the disk, and the other must stay intact.
+    if (this.#isOver || this.#syncing !== undefined || this.#number === this.#writtenNumber) return;
+    this.#encode();
     try {
-      if (this.#number !== this.#writtenNumber) {
-        const number = this.#number;
-        this.#encode();
-        for (let at = 0; at < slotBytes;) {
-          const written = await this.#file.write(this.#bytes.subarray(at), slotPositions[this.#slot] + at);
-          if (written === 0) throw new DiskError("EIO", syncedEndName, "write any further to");
-          at += written;
-        }
-        this.#writtenNumber = number;
-        this.#unsynced += 1;
+      for (let at = 0; at < slotBytes;) {
+        const written = this.#file.writeNow(this.#bytes.subarray(at), slotPositions[this.#slot] + at);
+        if (written === 0) throw new DiskError("EIO", syncedEndName, "write any further to");
+        at += written;
       }
-      if (!sync || this.#unsynced === 0) return;
-      await this.#file.sync();
-      this.#unsynced = 0;
-      this.#slot = this.#slot === 0 ? 1 : 0;
+      this.#writtenNumber = this.#number;
     } catch {
       // The log uses the same disk, and reports the problem itself.
+      this.#isOver = true;
+    }
+  }
+
+  async #sync(): Promise<void> {
+    this.#write();
+    if (this.#isOver || this.#writtenNumber === this.#syncedNumber) return;
+    try {
+      await this.#file.sync();
+      this.#syncedNumber = this.#writtenNumber;
+      this.#slot = this.#slot === 0 ? 1 : 0;
+    } catch {
       this.#isOver = true;
     }
   }

@@ -117,6 +117,10 @@ class NodeDiskFile implements DiskFile {
     );
   }
 
+  writeNow(bytes: Uint8Array, position: number): number {
+    return this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
+  }
+
   async sync(): Promise<void> {
     const startMs = this.#nowMs();
     await this.#syncInPool();
@@ -127,7 +131,7 @@ class NodeDiskFile implements DiskFile {
     const startMs = this.#nowMs();
     // This write goes to the page cache and takes microseconds. If the device's queue is full, the sync waits, not the
     // write.
-    const written = this.#now("write", () => fs.writeSync(this.#open("write"), bytes, 0, bytes.length, position));
+    const written = this.writeNow(bytes, position);
     if (written < bytes.length) return written;
     if (written >= bulkWriteBytesMin) return this.sync().then(() => written);
     if (!this.#syncPolicy.inline) return this.#syncInPool().then(() => this.#committed(startMs, written));

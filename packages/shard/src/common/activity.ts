@@ -63,7 +63,13 @@ export class Activity {
 
   /** Records a change of the cluster, or trouble. The node stays awake for the steps that follow it after a wait. */
   alert(): void {
-    this.#roundsLeft = Math.max(this.#alertRounds, roundsMin);
+    this.#roundsLeft = this.#alertRounds;
+    this.alertBriefly();
+  }
+
+  /** Records what may be the beginning of trouble, and leaves nothing to do once it has passed. */
+  alertBriefly(): void {
+    this.#roundsLeft = Math.max(this.#roundsLeft, roundsMin);
     this.wake();
   }
 

@@ -31,7 +31,7 @@ export interface ControllerOptions {
   readonly intervalMs: number | (() => number);
   /**
    * The interval while the node rests. Give it only if all work follows from events that alert the node's {@link Activity},
-   * or from `wokenBy`: after such an event, the next pass comes within `intervalMs`. A watch over something outside the
+   * or from `wokenBy`: after such an event, the next pass comes at once. A watch over something outside the
    * process has none, unless it may be that late.
    */
   readonly restMs?: number | undefined;
@@ -126,19 +126,8 @@ export class Controller {
   }
 
   #rest(activity: Activity, restMs: number, stimulus: Stimulus | undefined): void {
-    const endThen = (next: () => void) => (): void => {
-      this.#cancelTimer?.();
-      next();
-    };
-    const cancelTimer = this.#context.clock.setTimer(
-      restMs,
-      endThen(() => this.#run()),
-      "periodic",
-    );
-    const cancelWait = activity.untilWoken(
-      endThen(() => this.#schedule()),
-      stimulus,
-    );
+    const cancelTimer = this.#context.clock.setTimer(restMs, () => this.#run(), "periodic");
+    const cancelWait = activity.untilWoken(() => this.hasten(), stimulus);
     this.#cancelTimer = (): void => {
       cancelTimer();
       cancelWait();
@@ -146,6 +135,7 @@ export class Controller {
   }
 
   #run(): void {
+    this.#cancelTimer?.();
     this.#cancelTimer = undefined;
     this.#running = this.attempt(this.#options.reconcile).then(() => this.#schedule());
   }

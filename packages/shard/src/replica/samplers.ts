@@ -23,10 +23,46 @@ const newPeriod = (): Period => ({ keys: new Map(), total: 0 });
 
 type AppliedState = Pick<CounterMachine, "appliedLsn" | "lastChangeOf" | "read" | "hasTransactions">;
 
-/** Estimates which counters of a node's shards change most often, for operators. */
-export class KeySampler {
+/** Reads some of the records that a node applies. */
+export class Sampler {
+  readonly keys: BusyKeys;
+  readonly slots: BusySlots;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #sampling = new RecordSampling();
+
+  constructor(clock: Pick<Clock, "monotonicMs">) {
+    this.#clock = clock;
+    this.keys = new BusyKeys(clock);
+    this.slots = new BusySlots(clock.monotonicMs());
+  }
+
+  /** Called with each record that a replica of this node has applied. Its `state` tells which commands were refused. */
+  applied(shard: number, record: Uint8Array, state?: AppliedState): void {
+    const nowMs = this.#clock.monotonicMs();
+    const weight = this.#sampling.weightOf(record, nowMs);
+    if (weight === 0) return;
+    const slotWeight = weight * this.slots.weightAt(nowMs);
+    const sampled = this.slots.of(shard, readRecordId(record)?.epoch ?? 0);
+    const period = this.keys.periodToChange();
+    eachKeyIn(record, operationsMax, (key, times, database, isCounter, source) => {
+      const slot = keySlot(key);
+      sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + slotWeight * times);
+      sampled.total += slotWeight * times;
+      sampled.samples += 1;
+      if (!isCounter || (source !== undefined && isRead(source.operation))) return;
+      if (state !== undefined && !hasChanged(state, { database, key }, source)) return;
+      const name = String.fromCharCode(database) + stringOfBytes(key);
+      period.keys.set(name, (period.keys.get(name) ?? 0) + weight * times);
+      period.total += weight * times;
+    });
+    if (period.keys.size > keysMax) forgetQuiet(period.keys, keysMax / 2);
+    if (sampled.slots.size > slotsMax) forgetQuiet(sampled.slots, slotsMax / 2);
+  }
+}
+
+/** Estimates which counters of a node's shards change most often, for operators. */
+class BusyKeys {
+  readonly #clock: Pick<Clock, "monotonicMs">;
   #present = newPeriod();
   #previous = newPeriod();
   #periodNumber = 0;
@@ -37,20 +73,10 @@ export class KeySampler {
     this.#clock = clock;
   }
 
-  /** Called with each record that a replica of this node has applied. Its `state` tells which commands were refused. */
-  applied(record: Uint8Array, state?: AppliedState): void {
-    const weight = this.#sampling.weightOf(record, this.#clock.monotonicMs());
-    if (weight === 0) return;
-    const period = this.#advance();
+  /** Returns the present period, for a new sample. */
+  periodToChange(): Period {
     this.#sorted = undefined;
-    eachKeyIn(record, operationsMax, (key, times, database, isCounter, source) => {
-      if (!isCounter || (source !== undefined && isRead(source.operation))) return;
-      if (state !== undefined && !hasChanged(state, { database, key }, source)) return;
-      period.total += weight * times;
-      const name = String.fromCharCode(database) + stringOfBytes(key);
-      period.keys.set(name, (period.keys.get(name) ?? 0) + weight * times);
-    });
-    if (period.keys.size > keysMax) forgetQuiet(period.keys, keysMax / 2);
+    return this.#advance();
   }
 
   /** Returns up to `countMax` keys, the busiest first. */
@@ -117,41 +143,31 @@ export interface BusySlot {
 }
 
 /** Estimates which slots of a node's shards get the most commands. A refused command is work too, so it counts. */
-export class SlotSampler {
-  readonly #clock: Pick<Clock, "monotonicMs">;
-  readonly #sampling = new RecordSampling();
+class BusySlots {
   readonly #shards: Map<number, SampledShard> = new Map();
   /** The time at which a sample has weight 1. Later ones weigh more, so that old ones need not be decayed. */
   #originMs: number;
 
-  constructor(clock: Pick<Clock, "monotonicMs">) {
-    this.#clock = clock;
-    this.#originMs = clock.monotonicMs();
+  constructor(nowMs: number) {
+    this.#originMs = nowMs;
   }
 
-  /** Called with each record that a replica of this node has applied. */
-  applied(shard: number, record: Uint8Array): void {
-    const nowMs = this.#clock.monotonicMs();
-    const records = this.#sampling.weightOf(record, nowMs);
-    if (records === 0) return;
-    if (2 ** ((nowMs - this.#originMs) / halfLifeMs) > weightMax) {
-      this.#shards.clear();
-      this.#originMs = nowMs;
-    }
-    const weight = records * 2 ** ((nowMs - this.#originMs) / halfLifeMs);
-    // The busiest slot may have left the shard in a split.
-    const epoch = readRecordId(record)?.epoch ?? 0;
-    if (epoch > (this.#shards.get(shard)?.epoch ?? 0)) this.#shards.delete(shard);
-    const sampled = this.#shards.get(shard) ?? { epoch, slots: new Map<number, number>(), total: 0, samples: 0 };
-    eachKeyIn(record, operationsMax, (key, times) => {
-      const slot = keySlot(key);
-      sampled.slots.set(slot, (sampled.slots.get(slot) ?? 0) + weight * times);
-      sampled.total += weight * times;
-      sampled.samples += 1;
-    });
-    if (sampled.samples === 0) return;
+  /** Returns the weight of a sample that is taken now. */
+  weightAt(nowMs: number): number {
+    const weight = 2 ** ((nowMs - this.#originMs) / halfLifeMs);
+    if (weight <= weightMax) return weight;
+    this.#shards.clear();
+    this.#originMs = nowMs;
+    return 1;
+  }
+
+  /** Returns the samples of a shard. They start over with each epoch, because the busiest slot may have left in a split. */
+  of(shard: number, epoch: number): SampledShard {
+    const known = this.#shards.get(shard);
+    if (known !== undefined && epoch <= known.epoch) return known;
+    const sampled = { epoch, slots: new Map<number, number>(), total: 0, samples: 0 };
     this.#shards.set(shard, sampled);
-    if (sampled.slots.size > slotsMax) forgetQuiet(sampled.slots, slotsMax / 2);
+    return sampled;
   }
 
   /** The busiest slot of each shard that has one. */
