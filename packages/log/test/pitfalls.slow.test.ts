@@ -195,22 +195,18 @@ describe("etcd 14685 (defragmentation), 17780 (compaction): upkeep that a crash 
 
 /**
  * Writes three frames of one record, and one of several sectors that begins at `from`, whose sync has not returned. If
- * `noted`, the log has had time to record the synced end of the earlier frames.
+ * `noted`, the synced end of the earlier frames has reached the disk.
  */
 async function withLastFrame(noted = true): Promise<{ disk: SimulatedDisk; from: number; to: number }> {
   const whole = makeDisk();
   const { wal } = await openLog(whole, tinyLimits);
   const used = (): number => Math.ceil((whole.bytes(first).findLastIndex((byte) => byte !== 0) + 1) / 512) * 512;
-  const write = (records: readonly Uint8Array[]): Promise<unknown> =>
-    noted
-      ? append(wal, 1, records)
-      : new Promise<void>((resolve, reject) => {
-          wal.append(1, records, (error) => (error === undefined ? resolve() : reject(error)));
-        });
+  const write = (records: readonly Uint8Array[]): Promise<unknown> => append(wal, 1, records);
   for (let number = 1; number <= 3; number++) await write([record(number, 40)]);
   const from = used();
   const disk = await beforeLastSync(whole, first, () => write([record(4, 700), record(5, 700)]));
   await wal.close();
+  if (!noted) disk.overwrite("wal/wal-synced", 0, new Uint8Array(disk.bytes("wal/wal-synced").length));
   expect(disk.bytes("wal/wal-synced").some((byte) => byte !== 0)).toBe(noted);
   return { disk, from, to: used() };
 }

@@ -421,12 +421,13 @@ export class Batcher implements Admitted {
     if (this.#cancelWatch !== undefined || this.#stoppedBecause !== undefined) return;
     this.#gate?.admitted.add(this);
     // Check only periodically: an exact timer for each batch would cost more than it is worth.
-    this.#cancelWatch = this.#clock.setTimer(this.#limits.requestDeadlineMs / 4, () => {
+    const check = (): void => {
       this.#cancelWatch = undefined;
       this.#giveUpLate();
       if (this.#isDrained) this.#gate?.admitted.delete(this);
       else this.#watchDeadlines();
-    });
+    };
+    this.#cancelWatch = this.#clock.setTimer(this.#limits.requestDeadlineMs / 4, check, "periodic");
   }
 
   /**
