@@ -64,6 +64,8 @@ class World {
       isLinkedWithAll: () => true,
       nextHops: () => [],
       tick: () => undefined,
+      beat: () => undefined,
+      forget: () => undefined,
       statistics: () => ({ passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 }),
     };
   }

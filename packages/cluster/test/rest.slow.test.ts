@@ -11,8 +11,9 @@ import { z } from "zod";
 
 const nodes = [1, 2, 3];
 
-async function resting(hosts = 3, shards = 2): Promise<OperatedCluster> {
+async function resting(hosts = 3, shards = 2, hasBeats = false): Promise<OperatedCluster> {
   const cluster = new OperatedCluster(hosts, { shards, settings: { checkpoints: { intervalMs: 5_000 } } });
+  cluster.hasBeats = hasBeats;
   await cluster.startAll();
   await cluster.count(1, cluster.keyOf(shards - 1));
   await cluster.run(42_000);
@@ -107,7 +108,7 @@ test.each([0, 100, 200])("a silence is noticed as fast as by a busy node (%i ms 
 });
 
 test.each([20, 70, 120, 170, 220])("no common beat ends a silence that began %i ms after one", async (afterMs) => {
-  const cluster = await resting(3, 1);
+  const cluster = await resting(3, 1, true);
   const { clock } = cluster;
   const leader = nodes.find((node) => cluster.leads(0, node)) ?? 0;
   const follower = cluster.host((leader % 3) + 1);

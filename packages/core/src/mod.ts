@@ -100,4 +100,5 @@ export {
 export { version } from "./version.ts";
 export { type NodePart, nodeParts, type Sickness, sicknessText } from "./sickness.ts";
 export { isVersionError, requireSupported, versionError, type VersionRange } from "./versions.ts";
+export { Beats } from "./beat.ts";
 export { Turn, TurnTask } from "./turn.ts";

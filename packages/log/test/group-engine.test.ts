@@ -5,7 +5,7 @@ import { bootstrapConfiguration, type LogIndex, type MemberId, term } from "@qui
 import { lsn } from "@quipu/core";
 import { encodeGroupState } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
-import { startTicks } from "../src/engines/group/engine.ts";
+import { startTicks } from "../src/engines/group/ticks.ts";
 import { decodeGroupParameters, encodeGroupParameters, type GroupWrite, type Loglet } from "../src/mod.ts";
 import { bytesOf, Reading, TestCluster } from "./group-harness.ts";
 

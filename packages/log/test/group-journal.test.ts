@@ -302,7 +302,7 @@ class Member {
       engine: "multi-paxos",
       settings,
       failpoint: undefined,
-      runWithoutWaking: (job: () => void) => job(),
+      run: (job: () => void) => job(),
     };
     const { state, journal } = this.disk.read();
     const hooks = {

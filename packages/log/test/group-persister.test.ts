@@ -242,7 +242,7 @@ const ignore = { durable: (): void => undefined, failed: (): void => undefined }
 
 function hostOf(): GroupHost {
   const host = { group: 1, engine: "raft", settings: { ...groupSettings, persistRetryTicks: 1 }, failpoint: undefined };
-  return { ...host, runWithoutWaking: (job: () => void) => job() } as unknown as GroupHost;
+  return { ...host, run: (job: () => void) => job() } as unknown as GroupHost;
 }
 
 test("merged, refused and tried again: the disk is always as after some of the persists in order, all at the end", () => {

@@ -2,7 +2,7 @@
  * Time still advances in a process whose timers are always late: elections, heartbeats and deadlines continue, slowly.
  */
 import { expect, test } from "vitest";
-import { startTicks } from "../src/engines/group/engine.ts";
+import { startTicks } from "../src/engines/group/ticks.ts";
 
 /** Every timer is `lateMs` too late. */
 function ticksWithin(totalMs: number, lateMs: (timer: number) => number): number {

@@ -109,6 +109,7 @@ describe("where two members cannot hear each other", () => {
     for (let tick = 0; tick < ticks; tick++) {
       hub.send(memberId(2), nodeHeartbeat);
       arrive(2, ofPeer);
+      hub.beat();
       hub.tick(everyTick, 1);
     }
     const said = sent.filter(([to, bytes]) => to === 2 && decodePeerFrame(bytes)?.message.type === "links");

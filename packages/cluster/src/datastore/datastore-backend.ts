@@ -69,7 +69,7 @@ export const datastoreReplicaLimits: Partial<ReplicaLimits> = {
 const putBack = "Put the deleted data back, or restore a backup into an empty datastore";
 const incarnationKey = "incarnation";
 const incarnationSchema = z.number().int().min(1).max(0xffff_ffff);
-/** The ticks of the routes between nodes. A relay is found after a second of silence. */
+/** The routes between nodes get a tick with each beat. A relay is found after a second of silence. */
 const routeTicks = { tickMs: 250, pauseMs: 1_000 };
 const silenceTicks = 4;
 /** The longest wait of a starting node for the eviction of nodes that have the only replicas of a shard. */
@@ -96,7 +96,10 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const network = amongMembers(options.network, datastore);
     const mutes = mutedWhileOut(options.gate);
     this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member, mutes });
-    this.#ticks = startTicks(clock, routeTicks, (count) => this.hub.tick(silenceTicks, count));
+    this.#ticks = startTicks(clock, routeTicks, (count) => {
+      this.hub.tick(silenceTicks, count);
+      this.hub.beat();
+    });
     this.#links = new ShardLinks(this.hub);
     datastore.shareMetadata(this.#links.of(metadataShard));
     this.opened = this.#open();

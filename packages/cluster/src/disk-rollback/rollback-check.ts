@@ -283,6 +283,14 @@ class ConfirmedHub implements PeerHub {
     this.#hub.tick(silenceTicks, count);
   }
 
+  beat(): void {
+    this.#hub.beat();
+  }
+
+  forget(member: MemberId): void {
+    this.#hub.forget(member);
+  }
+
   send(to: MemberId, message: PeerMessage): void {
     if (to === this.member || this.#isConfirmed(to)) this.#hub.send(to, message);
   }

@@ -56,6 +56,10 @@ export interface PeerHub {
   nextHops(member: MemberId): readonly MemberId[];
   /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
   tick(silenceTicks: number, count: number): void;
+  /** Tells the near members which members this one hears, unless other messages since the last beat confirm that. */
+  beat(): void;
+  /** Reports that nothing was heard from the member for as long as `tick` allows. Ticks alone may notice that a beat later. */
+  forget(member: MemberId): void;
   /**
    * Sends a message, as a best effort. A message to this member itself is also delivered, without the network, and
    * never before this returns.
@@ -135,6 +139,14 @@ class FramingPeerHub implements PeerHub {
 
   tick(silenceTicks: number, count: number): void {
     this.#routes.tick(silenceTicks, count);
+  }
+
+  beat(): void {
+    this.#routes.beat();
+  }
+
+  forget(member: MemberId): void {
+    this.#routes.forget(member);
   }
 
   send(to: MemberId, message: PeerMessage): void {

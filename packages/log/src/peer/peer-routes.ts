@@ -2,7 +2,7 @@
  * Finds the route to each other member. If two nodes cannot reach each other but a third reaches both, the third relays
  * their messages, so the layers above see a complete network (docs/design/peers.md#relays).
  *
- * Several times per second, each node tells every other one directly which nodes it hears. A node can reach exactly
+ * On its beat, each node tells every other one directly which nodes it hears. A node can reach exactly
  * those that report hearing it. A frame takes at most one relay, so frames cannot loop.
  *
  * While nothing changes, any other message confirms the last report, and full reports are rare.
@@ -37,14 +37,15 @@ export class PeerRoutes {
   /** The relay for each member that cannot be reached directly. Empty in normal operation. */
   #relays: ReadonlyMap<MemberId, MemberId> = new Map();
   #nowTicks = 0;
-  #reportedTicks = 0;
+  /** True if a report has changed or expired since this member made its own. */
+  #hasChanged = false;
   /** The last report that this member sent. */
   #lastReport: Links = { type: "links", hears: [], reaches: [] };
   /** Number of times the latest change must still be reported: as many as may be lost. */
   #newsLeft = reportsPerSilence;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
-  /** Members that were sent a message since the last report was due. */
+  /** Members that were sent a message since the last beat. */
   readonly #receivers: Set<MemberId> = new Set();
 
   constructor(options: PeerRoutesOptions) {
@@ -91,17 +92,7 @@ export class PeerRoutes {
     if (links === undefined) return true;
     // In a large cluster no node knows the links of all pairs.
     if (this.near !== undefined) return links.hears.every((other) => links.reaches.includes(other));
-    const all = new Set([
-      self,
-      ...[...this.#heard].flatMap(
-        ([
-          other,
-          {
-            links: { hears },
-          },
-        ]) => [other, ...hears],
-      ),
-    ]);
+    const all = new Set([self, ...[...this.#heard].flatMap(([other, heard]) => [other, ...heard.links.hears])]);
     all.delete(member);
     return [...all].every((other) => links.hears.includes(other) && links.reaches.includes(other));
   }
@@ -112,11 +103,20 @@ export class PeerRoutes {
     if (count > 1)
       for (const heard of this.#heard.values()) if (heard.atTicks === this.#nowTicks) heard.atTicks += count - 1;
     this.#nowTicks += count;
-    if (this.#nowTicks - this.#reportedTicks < Math.floor(silenceTicks / reportsPerSilence)) return;
-    this.#reportedTicks = this.#nowTicks;
     for (const [member, { atTicks }] of this.#heard) {
-      if (this.#nowTicks - atTicks > silenceTicks) this.#heard.delete(member);
+      if (this.#nowTicks - atTicks > silenceTicks) this.forget(member);
     }
+    // A change does not wait for the beat.
+    if (this.#hasChanged) this.beat();
+  }
+
+  /** Drops the report of a member that has fallen silent. */
+  forget(member: MemberId): void {
+    if (this.#heard.delete(member)) this.#hasChanged = true;
+  }
+
+  beat(): void {
+    this.#hasChanged = false;
     this.#reportLinks();
     this.#findRelays();
   }
@@ -134,7 +134,13 @@ export class PeerRoutes {
 
   /** Stores a report. Only for reports that arrived directly. */
   onLinks(from: MemberId, links: Links): void {
+    const known = this.#heard.get(from);
     this.#heard.set(from, { links, atTicks: this.#nowTicks });
+    if (known !== undefined && isSame(known.links, links)) return;
+    this.#hasChanged = true;
+    // The sender has lost or regained this member. The next tick may be a whole beat away.
+    if (known !== undefined && known.links.hears.includes(this.#options.member) !== this.reaches(from))
+      this.#findRelays();
   }
 
   /**

@@ -51,6 +51,8 @@ export interface AgreementOptions {
 const roundMs = 1_000;
 /** After this many rounds without a change, all reachable replicas have the hashes, and the shard counts as idle. */
 const eagerRounds = 10;
+/** The same, if a majority has already confirmed the newest state. */
+const confirmedRounds = 2;
 /** The interval at which an idle shard repeats its hashes. It is long because hundreds of shards may be idle. */
 const idleRoundMs = 30_000;
 /** Each hash is sent in this many messages, because messages can get lost. */
@@ -180,7 +182,8 @@ export class Agreement {
     if (replica === undefined) return;
     const { appliedLsn } = replica.machine;
     replica.idleRounds = appliedLsn === replica.roundPosition ? replica.idleRounds + 1 : 0;
-    const isSettled = replica.idleRounds >= eagerRounds && this.#verdict.type === "agreed";
+    const rounds = this.#agreedUpTo >= appliedLsn ? confirmedRounds : eagerRounds;
+    const isSettled = replica.idleRounds >= rounds && this.#verdict.type === "agreed";
     this.#roundLater(isSettled ? idleRoundMs : roundMs);
     // The shard is idle, so all replicas that have applied everything are at this position too.
     if (appliedLsn === replica.roundPosition && this.#recentHashes.newestOwn < appliedLsn)

@@ -12,7 +12,15 @@ import {
   Evicted,
   type DatastoreMember,
 } from "@quipu/cluster";
-import { type Clock, type Network, type PeerLinks, type PeerLinksOptions, QuipuError, SeededRandom } from "@quipu/core";
+import {
+  Beats,
+  type Clock,
+  type Network,
+  type PeerLinks,
+  type PeerLinksOptions,
+  QuipuError,
+  SeededRandom,
+} from "@quipu/core";
 import { ControllerMonitor, WriteGate } from "@quipu/shard";
 import { addressOf, nameOf, PeerPorts } from "../cluster/peer-ports.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
@@ -41,6 +49,8 @@ export class OperatedCluster extends PlacedCluster {
   readonly featureLevelsByHost: Map<number, number> = new Map();
   /** What the next process on a host exposes to the network. */
   readonly exposuresByHost: Map<number, ExposurePort> = new Map();
+  /** Gives the next processes the beats of a server. Otherwise a periodic timer is as exact as any other. */
+  hasBeats = false;
   /** The time by which the wall clock of the next process on a host is ahead. */
   readonly aheadMsByHost: Map<number, number> = new Map();
   /** The monitor of the nodes that start from now on. By default, each has its own. */
@@ -200,8 +210,16 @@ export class OperatedCluster extends PlacedCluster {
     return control;
   }
 
-  protected clockOf(_number: number, incarnation: ProcessIncarnation): Clock {
-    return clockOfProcess(this.clock, incarnation);
+  protected clockOf(number: number, incarnation: ProcessIncarnation): Clock {
+    const clock = clockOfProcess(this.clock, incarnation);
+    if (!this.hasBeats) return clock;
+    const isResting = (): boolean => this.host(number).node?.monitor?.activity.isResting === true;
+    // The ticks of no two neighbors fall on the same moment.
+    const beats = new Beats(clock, (end) => (20 + 105 * number) % end, isResting);
+    return {
+      ...clock,
+      setTimer: (delayMs, callback, kind) => (kind === "periodic" ? beats : clock).setTimer(delayMs, callback),
+    };
   }
 
   protected openLinks(number: number, incarnation: ProcessIncarnation, options: PeerLinksOptions): PeerLinks {

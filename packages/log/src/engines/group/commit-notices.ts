@@ -9,7 +9,7 @@ import { type Clock, TurnTask } from "@quipu/core";
 import type { CoreAdapter, CoreMessage } from "./core-adapter.ts";
 
 /** The number of commits in one tick from which a group is busy: the next records then come within about 12 ms. */
-const busyCommitsMin = 4;
+export const busyCommitsMin = 4;
 /** A tick that comes this long after the last commit finds the group idle. */
 const idleMs = 15;
 

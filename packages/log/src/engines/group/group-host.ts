@@ -67,11 +67,9 @@ export interface GroupHost {
   entry(index: LogIndex): Entry | undefined;
   /**
    * Runs `job` at once, or after the one that is running. A core takes one input, and all effects of that input are
-   * carried out before the next one. Wakes the group.
+   * carried out before the next one.
    */
   run(job: () => void): void;
-  /** Like {@link run}, but does not wake a quiesced group. */
-  runWithoutWaking(job: () => void): void;
   /** Gives the core an input and carries out the effects. Must run inside a job. */
   step(input: LocalInput): void;
   /** Like {@link step}, for a request. Its answer comes during this step or a later one. */

@@ -58,7 +58,7 @@ export interface ConsensusGroup {
    * an election timeout.
    */
   readonly namedLeadership: Leadership;
-  /** True while the group is idle and its time stands still. */
+  /** True while the group has little to do and its time stands still. */
   readonly isQuiesced: boolean;
   inspect(): CoreView;
   entry(index: LogIndex): Entry | undefined;
@@ -83,7 +83,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly restored: RestoredState;
   readonly writer: GroupWriter;
   readonly hub: PeerHub;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "sentTo" | "silentTicks">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "isDown" | "needsGroupHeartbeats" | "silentTicks">;
   readonly clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "setTimer">;
   readonly random: Random;
   readonly settings: GroupSettings;
@@ -91,6 +91,8 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly failpoint: GroupFailpoint | undefined;
   readonly observe: ((group: number, group_: ConsensusGroup) => void) | undefined;
   readonly onConfiguration: ((configuration: Configuration, group: number) => void) | undefined;
+  /** Called when the quiesced group runs a job. It needs a tick with the next beat, to see whether the work has ended. */
+  readonly onUsed: () => void;
   /** Called when the group woke up and needs every tick again. */
   readonly onWoken: () => void;
 }
@@ -121,6 +123,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   readonly #onFatal: (error: unknown) => void;
   readonly #observe: GroupOptions<Message>["observe"];
   readonly #onConfiguration: GroupOptions<Message>["onConfiguration"];
+  readonly #onUsed: () => void;
   readonly #onWoken: () => void;
   readonly #clock: GroupOptions<Message>["clock"];
   readonly #nodeHeartbeats: GroupOptions<Message>["nodeHeartbeats"];
@@ -161,6 +164,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#onFatal = options.onFatal;
     this.#observe = options.observe;
     this.#onConfiguration = options.onConfiguration;
+    this.#onUsed = options.onUsed;
     this.#onWoken = options.onWoken;
     this.#clock = options.clock;
     this.#nodeHeartbeats = options.nodeHeartbeats;
@@ -182,7 +186,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.barriers = new Barriers(this, this.delivery);
     this.#forwards = new ForwardReceiver(this);
     this.#notices = new CommitNotices(adapter, options.clock, ({ to, message }) => {
-      this.#nodeHeartbeats.sentTo(to);
       this.hub.send(to, adapter.toPeer(this.group, message));
     });
     this.#repeated = new RepeatedAnswers(adapter);
@@ -226,6 +229,10 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     return this.quiesce.isQuiesced;
   }
 
+  get needsTicks(): boolean {
+    return this.#isOpen && this.quiesce.needsTicks;
+  }
+
   get isOpen(): boolean {
     return this.#isOpen;
   }
@@ -243,26 +250,21 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     return this.#core.startAt(index);
   }
 
-  run(job: () => void): void {
-    if (this.quiesce.isQuiesced) this.wake();
-    this.quiesce.stir();
-    this.runWithoutWaking(job);
-  }
-
-  /** Ends the group's quiescence. `by` is the member whose message wakes it. */
+  /** Ends the group's quiescence, or postpones it. `by` is the member whose message wakes it. */
   wake(by?: MemberId): void {
+    this.quiesce.stir();
+    if (!this.isQuiesced) return;
     const ticks = this.quiesce.wake(by);
     this.#onWoken();
-    if (ticks === 0) return;
     const { leader } = this.#leadership;
-    if (leader !== undefined && this.#nodeHeartbeats.isDown(leader)) return replaceLeader(this, this.#clock, leader);
-    this.runWithoutWaking(() => {
-      for (let tick = 0; tick < ticks; tick++) this.step({ type: "tick" });
-    });
+    const isDown = leader !== undefined && this.quiesce.hasLostPremise && this.#nodeHeartbeats.isDown(leader);
+    if (isDown) replaceLeader(this, this.#clock, leader);
+    else this.run(() => this.#tickCore(ticks));
   }
 
-  runWithoutWaking(job: () => void): void {
+  run(job: () => void): void {
     if (!this.#isOpen) return;
+    if (this.isQuiesced) this.#onUsed();
     if (this.#isRunning) {
       this.#jobs.push(job);
       return;
@@ -298,6 +300,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       this.barriers.onDelivered();
     }
     if (moved || leadership !== this.#leadership) this.#changes.check();
+    if (leadership !== this.#leadership || sealedAt !== this.delivery.sealedAt) this.wake();
     if (leadership === this.#leadership) return;
     this.run(() => this.appends.pump());
     this.run(() => this.barriers.onLeadership());
@@ -313,19 +316,20 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#notices.awaits(member, index);
   }
 
-  tick(): void {
-    if (this.quiesce.isQuiesced) {
-      if (!this.quiesce.doze(() => this.#controller.mustExpel)) return;
-      this.wake();
-    }
-    this.runWithoutWaking(() => {
-      if (this.quiesce.tick(this.delivery.delivered)) return this.#trimming.giveUpOn(this.quiesce.absent);
+  /** `count` ticks have passed on the node. */
+  tick(count: number): void {
+    if (this.quiesce.isBusy(this.delivery.delivered, count)) this.wake();
+    else if (this.isQuiesced && (this.#controller.mustExpel || this.quiesce.mayPromote)) this.wake();
+    this.run(() => {
+      if (this.isQuiesced) return this.#trimming.tick();
+      this.quiesce.tick();
+      if (this.isQuiesced) return this.#trimming.giveUpOn(this.quiesce.absent);
       this.#nowTicks++;
       const repeated = this.#repeated.take();
       if (repeated !== undefined) this.#notices.send(repeated);
       this.#notices.tick();
       this.#persister.tick();
-      this.step({ type: "tick" });
+      this.#tickCore(this.quiesce.coreTicks());
       this.appends.tick();
       this.barriers.tick();
       this.#changes.tick();
@@ -334,19 +338,25 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     });
   }
 
+  #tickCore(count: number): void {
+    for (let tick = 0; tick < count; tick++) this.step({ type: "tick" });
+  }
+
   receive(from: MemberId, message: GroupMessage): void {
-    if (this.quiesce.isQuiesced && this.quiesce.isEndedBy(message)) this.wake(from);
+    if (this.quiesce.hear(from, message) && this.isQuiesced) this.wake(from);
     if (this.#jobs.length >= this.settings.waitingInputsMax) return;
-    this.runWithoutWaking(() => this.#receive(from, message));
+    this.run(() => this.#receive(from, message));
   }
 
   changeMembers(voters: readonly MemberId[], learners: readonly MemberId[]): Promise<void> {
+    this.wake();
     if (this.#adapter.membersChange) return this.#changes.change(voters, learners);
     const why = `the members of a group of engine ${this.engine} never change: begin another segment of the log`;
     return Promise.reject(new QuipuError("INVALID_CONFIGURATION", why));
   }
 
   transferLeadership(to: MemberId): void {
+    this.wake();
     this.run(() => this.step({ type: "transferLeadership", to }));
   }
 
@@ -386,7 +396,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   /** Rewrites the log into the newest segment, if it is small, so that the oldest segment can be removed. */
   rewrite(): void {
     if (logBytesOf(this.#core.inspect()) > this.settings.rewriteBytesMax) return;
-    this.runWithoutWaking(() => {
+    this.run(() => {
       const { start, last } = this.#core.inspect();
       const entries: Entry[] = [];
       for (let index = start.index + 1; index <= last; index++) {
@@ -433,7 +443,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         this.appends.onReply(from, message);
         return;
       case "barrier":
-        this.quiesce.stir();
         this.barriers.onBarrier(from, message);
         return;
       case "barrierReply":
@@ -449,10 +458,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         this.quiesce.onQuiesce(from, message);
         return;
       case "quiesceReply":
-        this.quiesce.onReply(from, message);
-        return;
       case "wake":
-        this.quiesce.stir();
         return;
       default:
         unreachable(message);

@@ -16,6 +16,7 @@ import type { GroupParameters } from "./parameters.ts";
 import { replaceLeader } from "./quick-election.ts";
 import { bootstrapStart, corrupt, initialWrite, joiningStart, type RestoredGroup, restoreGroup } from "./restore.ts";
 import { type GroupSettings, raftSettings } from "./settings.ts";
+import type { Ticks } from "./ticks.ts";
 
 /**
  * The number of discarded groups that are remembered. Group numbers only grow, so the oldest are no longer requested.
@@ -25,16 +26,7 @@ const goneMax = 4096;
 /** No new group is prepared once the write-ahead log has this share of its maximum number of groups. */
 const madeShareMax = 7 / 8;
 
-/** Number of node heartbeats that may be lost before a node counts as dead. */
-const nodeHeartbeatsPerSilence = 4;
-
-/** The timer of the ticks, which waits for several at once while all groups are quiesced. */
-export interface TickTimer {
-  /** Ends a wait for several ticks, so that the next one comes on time. */
-  readonly hasten: () => void;
-  /** Returns the number of ticks that have passed in the current wait. */
-  readonly pending: () => number;
-}
+type TickTimer = Pick<Ticks, "hasten" | "pending">;
 
 export class NodeGroups {
   readonly nodeHeartbeats: NodeHeartbeats;
@@ -46,7 +38,7 @@ export class NodeGroups {
   #ascending: readonly AnyGroup[] | undefined;
   /** Groups to wake, in order. The order is the same on all nodes, so that replicas of a group wake together. */
   readonly #due: Set<AnyGroup> = new Set();
-  /** Groups that get every tick. The others, perhaps hundreds, get one occasionally. */
+  /** Groups that get the next tick: they are awake, or had work. The others, perhaps hundreds, get one occasionally. */
   readonly #wakeful: Set<AnyGroup> = new Set();
   /** The ticks since all groups got one. */
   #ticks = 0;
@@ -63,30 +55,34 @@ export class NodeGroups {
     this.#timer = timer;
     this.#options = options;
     this.#settings = settings;
-    const silenceTicks = raftSettings(settings).electionTicks;
     this.nodeHeartbeats = new NodeHeartbeats({
       hub: options.hub,
       clock: options.clock,
-      everyTicks: Math.max(1, Math.floor(silenceTicks / nodeHeartbeatsPerSilence)),
-      silenceTicks,
+      silenceTicks: raftSettings(settings).electionTicks,
       pendingTicks: timer.pending,
-      onGone: (member) => this.#wakeLater((group) => group.quiesce.needs(member)),
+      onGone: () => this.#wakeLater((group) => group.quiesce.hasLostPremise),
       onBack: (member) => this.#wakeLater((group) => group.quiesce.missed(member)),
     });
     options.hub.handleDown((member) => {
       this.nodeHeartbeats.markDown(member);
-      // The others follow when they wake.
-      for (const group of this.all()) if (!group.quiesce.isQuiesced) replaceLeader(group, options.clock, member);
+      for (const group of this.all()) if (!group.isQuiesced) replaceLeader(group, options.clock, member);
+      // The others do the same when they wake.
+      this.#wakeDue();
     });
   }
 
-  /** True if no group needs every tick. */
   get isQuiesced(): boolean {
-    for (const group of this.#wakeful) if (group.isOpen && !group.quiesce.isAgreed) return false;
+    for (const group of this.#wakeful) if (group.isOpen && !group.isQuiesced) return false;
     return this.#due.size === 0;
   }
 
-  /** `count` ticks have passed. A group gets only one of them, because it was quiesced until the last. */
+  /** True if a group needs the next tick on time. */
+  get needsTicks(): boolean {
+    for (const group of this.#wakeful) if (group.needsTicks) return true;
+    return this.#due.size > 0;
+  }
+
+  /** `count` ticks have passed. A core gets only one of them, because it was quiesced until the last. */
   tick(count: number): void {
     this.nodeHeartbeats.tick(count);
     this.#wakeDue();
@@ -94,18 +90,17 @@ export class NodeGroups {
     if (this.#ticks >= this.#settings.joinTicks) {
       this.#ticks = 0;
       const { hub } = this.#options;
-      hub.keepNear(
-        nearMembers(
-          hub.member,
-          this.all().map(({ configuration }) => configuration),
-        ),
-      );
-      this.#tickAll();
-    } else for (const group of this.#wakeful) group.tick();
+      const all = this.all();
+      const configurations = all.map(({ configuration }) => configuration);
+      hub.keepNear(nearMembers(hub.member, configurations));
+      for (const group of all) this.#wakeful.add(group);
+    }
+    for (const group of this.#wakeful) group.tick(count);
+    for (const group of this.#wakeful) if (!group.needsTicks) this.#wakeful.delete(group);
   }
 
   #wakeLater(which: (group: AnyGroup) => boolean): void {
-    for (const group of this.all()) if (which(group)) this.#due.add(group);
+    for (const group of this.all()) if (group.isQuiesced && which(group)) this.#due.add(group);
     if (this.#due.size > 0) this.#timer.hasten();
   }
 
@@ -117,25 +112,21 @@ export class NodeGroups {
     let count = 0;
     for (const group of this.#due) {
       this.#due.delete(group);
-      if (!group.quiesce.isQuiesced) continue;
+      if (!group.isQuiesced) continue;
       group.wake();
       if (++count >= this.#settings.wakesPerTick) return;
     }
   }
 
-  #addWakeful(group: number): void {
+  #onUsed(group: number): void {
     const driven = this.#groups.get(group);
     if (driven !== undefined) this.#wakeful.add(driven);
-    this.#timer.hasten();
-    this.#options.onWoken?.();
   }
 
-  #tickAll(): void {
-    this.#wakeful.clear();
-    for (const group of this.all()) {
-      group.tick();
-      if (!group.quiesce.isAgreed) this.#wakeful.add(group);
-    }
+  #onWoken(group: number): void {
+    this.#onUsed(group);
+    this.#timer.hasten();
+    this.#options.onWoken?.();
   }
 
   /** Returns the group, or undefined if it is not open on this node. */
@@ -237,7 +228,7 @@ export class NodeGroups {
     const driven =
       engine === "raft" ? this.#driven(group, restored, raftAdapter) : this.#driven(group, restored, multiPaxosAdapter);
     this.#groups.set(group, driven);
-    this.#addWakeful(group);
+    this.#onWoken(group);
     this.#ascending = undefined;
     leadIfAlone(driven);
     return driven;
@@ -267,7 +258,8 @@ export class NodeGroups {
       failpoint: failpoints.engine,
       observe: this.#options.observe,
       onConfiguration: this.#options.onConfiguration,
-      onWoken: () => this.#addWakeful(group),
+      onUsed: () => this.#onUsed(group),
+      onWoken: () => this.#onWoken(group),
     });
   }
 

@@ -1,7 +1,6 @@
 /**
- * Detects live processes. Each pair of near nodes exchanges one small message periodically, in place of the heartbeats
- * of all quiesced groups. It says nothing about any group; a quiesced group only learns that it may stay quiesced.
- * Between nodes that share a busy group, its messages replace most of these heartbeats.
+ * Detects live processes. On each beat, a node sends one small message to each near node, in place of the heartbeats of
+ * all quiesced groups. It says nothing about any group; a quiesced group only learns that it may stay quiesced.
  */
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
@@ -13,8 +12,6 @@ export interface NodeHeartbeatOptions {
   readonly clock: Pick<Clock, "wallMs">;
   /** Returns the number of ticks that have passed since the last call of `tick`. */
   readonly pendingTicks: () => number;
-  /** Interval between two node heartbeats. */
-  readonly everyTicks: number;
   /** A node that is silent for this long counts as dead. */
   readonly silenceTicks: number;
   /** Called when the member was silent for too long, or a new process replaced it. */
@@ -28,8 +25,11 @@ interface Heard {
   atTicks: number;
 }
 
-/** Every so many heartbeats are sent on a busy link too, because only they tell that the process is a new one. */
-const busyLinkEvery = 4;
+/**
+ * Incarnations begin here, which the milliseconds of a wall clock reach after 4,000 years. A lower one belongs to version
+ * 1.0, whose groups wake for each record.
+ */
+const incarnationMin = randomIdEnd / 2;
 
 export class NodeHeartbeats {
   readonly #options: NodeHeartbeatOptions;
@@ -42,16 +42,11 @@ export class NodeHeartbeats {
   /** The tick since which each silent member has been silent. */
   readonly #silentSince: Map<MemberId, number> = new Map();
   readonly #down = new Set<MemberId>();
-  /** The tick in which a group last sent each member a message. */
-  readonly #sentTicks: Map<MemberId, number> = new Map();
   #nowTicks = 0;
-  /** The tick of the last heartbeats, and their number so far. */
-  #beatTicks = 0;
-  #beats = 0;
 
   constructor(options: NodeHeartbeatOptions) {
     this.#options = options;
-    this.#incarnation = Math.floor(options.clock.wallMs()) % randomIdEnd;
+    this.#incarnation = incarnationMin + (Math.floor(options.clock.wallMs()) % incarnationMin);
     options.hub.handle("nodeHeartbeat", (from, { incarnation }) => this.#onNodeHeartbeat(from, incarnation));
   }
 
@@ -84,9 +79,9 @@ export class NodeHeartbeats {
     return this.#down.has(member);
   }
 
-  /** Records that the core of a group has sent the member a message. */
-  sentTo(member: MemberId): void {
-    this.#sentTicks.set(member, this.#nowTicks);
+  /** True if the member's process expects the heartbeats of each group that has traffic. */
+  needsGroupHeartbeats(member: MemberId): boolean {
+    return (this.incarnationOf(member) ?? incarnationMin) < incarnationMin;
   }
 
   /** Records that a message for a group has come from the member, whether this node has the group or not. */
@@ -108,27 +103,17 @@ export class NodeHeartbeats {
 
   /** Advances time by `count` ticks. */
   tick(count: number): void {
-    const { hub, everyTicks, silenceTicks } = this.#options;
     this.#nowTicks += count;
-    if (this.#nowTicks - this.#beatTicks >= everyTicks) {
-      if (++this.#beats % busyLinkEvery === 0) this.#sentTicks.clear();
-      this.#beat(hub.near().filter((peer) => this.#nowTicks - (this.#sentTicks.get(peer) ?? -Infinity) > everyTicks));
-    }
     for (const [member, { atTicks }] of this.#heard) {
-      if (this.#nowTicks - atTicks > silenceTicks) this.#lose(member, atTicks);
+      if (this.#nowTicks - atTicks <= this.#options.silenceTicks) continue;
+      this.#options.hub.forget(member);
+      this.#lose(member, atTicks);
     }
   }
 
-  /** Sends the heartbeats now, unless that was just done: the next tick will come late. */
-  beforeRest(): void {
-    if (this.#beatTicks === this.#nowTicks && this.#sentTicks.size === 0) return;
-    this.#sentTicks.clear();
-    this.#beat(this.#options.hub.near());
-  }
-
-  #beat(peers: readonly MemberId[]): void {
-    this.#beatTicks = this.#nowTicks;
-    for (const peer of peers) this.#options.hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
+  beat(): void {
+    const { hub } = this.#options;
+    for (const peer of hub.near()) hub.send(peer, { type: "nodeHeartbeat", incarnation: this.#incarnation });
   }
 
   #onNodeHeartbeat(from: MemberId, incarnation: number): void {

@@ -46,7 +46,7 @@ export class Persister<Message> {
   #onDurable: { readonly token: number; readonly action: () => void }[] = [];
   #lastToken = 0;
   #durableToken = 0;
-  readonly #source = (): void => this.#host.runWithoutWaking(() => this.#writeWaiting());
+  readonly #source = (): void => this.#host.run(() => this.#writeWaiting());
 
   constructor(host: GroupHost, writer: GroupWriter, hooks: PersisterHooks<Message>, layout: LogLayout) {
     this.#host = host;
@@ -160,7 +160,7 @@ export class Persister<Message> {
     this.#busy = true;
     const done = (error: QuipuError | undefined): void => {
       // Does not wake the group: a quiesced group has no writes in flight except a rewrite of its log.
-      this.#host.runWithoutWaking(() => {
+      this.#host.run(() => {
         this.#busy = false;
         if (error === undefined) planned.done();
         ended(error);

@@ -1,44 +1,24 @@
 /**
- * Quiesces an idle group (docs/design/consensus.md#quiescence): time stops on all its members, so there are no
- * heartbeats, elections or other ticks. The leader proposes quiescence once all members have the whole log, and
- * quiesces when all have agreed. A request to any member wakes it, and a member that wakes also wakes its leader.
+ * Quiesces a group that has little to do (docs/design/consensus.md#quiescence): its members get no ticks, and the
+ * heartbeats of their nodes stand in for the group's. Records and reads pass through a quiesced group, because they need
+ * no ticks unless a message is lost. Work that does not end, and any other event, wakes it.
  *
  * To a core, quiescence looks like slow time, and no core relies on time for safety: votes and quorums are counted as
  * always. A leader that was cut off while quiesced is in the same position as one that was cut off a moment ago: it
  * answers no reads, because a read barrier needs replies from a quorum that were sent after the request.
  */
-import {
-  type CoreView,
-  isJoint,
-  isQuorum,
-  type MemberId,
-  type PaxosMessage,
-  type RaftMessage,
-  type Term,
-} from "@quipu/consensus";
-import { unreachable } from "@quipu/core";
-import type { Quiescence as QuiesceMessage, QuiesceReply } from "@quipu/protocol";
+import { type CoreView, isJoint, isQuorum, type MemberId, membersOf } from "@quipu/consensus";
+import type { Quiescence as QuiesceMessage } from "@quipu/protocol";
+import { busyCommitsMin } from "./commit-notices.ts";
+import type { CoreMessage } from "./core-adapter.ts";
 import type { GroupHost, GroupMessage, Leadership } from "./group-host.ts";
 import { learnersToPromote } from "./next-members.ts";
 import type { NodeHeartbeats } from "./node-heartbeats.ts";
 import { raftSettings } from "./settings.ts";
 
-type State =
-  | { readonly type: "awake" }
-  /**
-   * The leader waits for the members' answers. Its time has already stopped, because its heartbeats would wake them.
-   */
-  | {
-      readonly type: "asking";
-      readonly term: Term;
-      readonly missing: Set<MemberId>;
-      readonly absent: readonly MemberId[];
-      elapsedTicks: number;
-    }
-  | Quiesced;
-
-interface Quiesced {
-  readonly type: "quiesced";
+/** What a member relied on when it quiesced. */
+interface Premise {
+  readonly leadership: Leadership;
   readonly leader: MemberId;
   /** On a follower: identifies the process of its leader. */
   readonly incarnation: number | undefined;
@@ -48,41 +28,55 @@ interface Quiesced {
 
 export interface QuiescenceOptions {
   readonly host: GroupHost;
-  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf">;
+  readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "needsGroupHeartbeats">;
   /** True if this member has no work in progress. */
   readonly isIdle: () => boolean;
 }
 
-/** Replies, which need no answer from a core. */
-const answers: ReadonlySet<(RaftMessage | PaxosMessage)["type"]> = new Set([
-  "heartbeatReply",
+/** The messages of records and reads, and replies, which need no answer from a core. */
+const routine: ReadonlySet<CoreMessage["type"]> = new Set([
+  "appendEntries",
   "appendAccepted",
-  "paxosHeartbeatReply",
+  "heartbeatReply",
+  "accept",
   "accepted",
+  "chosen",
+  "paxosHeartbeatReply",
   "electionReply",
 ]);
 
-const awake: State = { type: "awake" };
+/** Work that is in progress at this many ticks in a row may have lost a message. At fewer, it is often just other work. */
+const stalledTicks = 3;
+
+/**
+ * A core catches up by this many ticks in each tick. All at once, it would stand for election after a shorter pause of its
+ * leader than in a group that is awake, because the last node heartbeat may be a whole beat older than the pause.
+ */
+const missedTicksEach = 3;
 
 export class Quiescence {
   readonly #host: GroupHost;
-  readonly #nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf">;
+  readonly #nodeHeartbeats: QuiescenceOptions["nodeHeartbeats"];
   readonly #isIdle: () => boolean;
   readonly #electionTicks: number;
-  /**
-   * The time that the leader waits for agreement. Together with a heartbeat interval, it stays below a follower's
-   * election timeout.
-   */
-  readonly #askTicks: number;
+  readonly #heartbeatTicks: number;
   readonly #quiesceAfterTicks: number;
-  #state: State = awake;
-  #attempts = 0;
-  /** Ticks since the last request to this member, or the last change of its log or leader. */
-  #quietTicks = 0;
-  #leadership: Leadership | undefined;
+  #isQuiesced = false;
+  /** That of the last quiescence. */
+  #premise: Premise | undefined;
+  /** The group's time stands still while it is quiesced, so this is also the tick in which it woke. */
+  #quiescedTicks = -Infinity;
+  /** The part of the last election timeout in which the core got no ticks. */
+  #missedTicks = 0;
+  /** The last tick in which the group had a reason to be awake. */
+  #stirredTicks = 0;
+  /** The last tick in which the leader's core was heard. */
+  #ledTicks = 0;
+  /** The number of ticks in a row that found work in progress. */
+  #workingTicks = 0;
+  /** The delivered position at the last tick, and the read barrier of the last heartbeat. */
   #delivered = 0;
-  /** The group's time stands still while it is quiesced, so this tick comes only after it has woken. */
-  #correctsUntilTicks = 0;
+  #barrier = 0;
 
   constructor({ host, nodeHeartbeats, isIdle }: QuiescenceOptions) {
     const { electionTicks, heartbeatTicks } = raftSettings(host.settings);
@@ -90,92 +84,117 @@ export class Quiescence {
     this.#nodeHeartbeats = nodeHeartbeats;
     this.#isIdle = isIdle;
     this.#electionTicks = electionTicks;
-    this.#askTicks = Math.max(1, Math.floor((electionTicks - heartbeatTicks) / 2));
+    this.#heartbeatTicks = heartbeatTicks;
     // A leadership transfer has succeeded or failed by then.
     this.#quiesceAfterTicks = Math.max(host.settings.quiesceAfterTicks, electionTicks + 1);
   }
 
   /** True if time has stopped for this member. */
   get isQuiesced(): boolean {
-    return this.#state !== awake;
+    return this.#isQuiesced;
   }
 
-  /** The members without which this leader quiesces, because their nodes are unreachable. */
+  /** True if this member is awake, or the last tick found work in progress. */
+  get needsTicks(): boolean {
+    return !this.#isQuiesced || this.#workingTicks > 0;
+  }
+
+  /** The members without which this leader is quiesced, because their nodes are unreachable. */
   get absent(): readonly MemberId[] {
-    return this.#state.type === "awake" ? [] : this.#state.absent;
+    return this.#isQuiesced ? (this.#premise?.absent ?? []) : [];
   }
 
-  /** Resets the idle time because this member got a request. */
+  /** Notes a message. Returns true if it is one that wakes a quiesced member. */
+  hear(from: MemberId, message: GroupMessage): boolean {
+    if (message.type !== "raft" && message.type !== "paxos") return message.type === "wake" || message.type === "join";
+    if (from === this.#host.leadership.leader) this.#ledTicks = this.#host.nowTicks;
+    const inner = message.message;
+    if (inner.type !== "heartbeat" && inner.type !== "paxosHeartbeat") return !routine.has(inner.type);
+    // A heartbeat for a read has a new barrier. Any other shows that the leader is awake.
+    const isForRead = inner.barrier !== this.#barrier;
+    this.#barrier = inner.barrier;
+    return !isForRead;
+  }
+
+  /** Looks at the work of the last `count` ticks. Returns true if it is too much or too slow for a quiesced group. */
+  isBusy(delivered: number, count: number): boolean {
+    const hasManyRecords = delivered - this.#delivered >= busyCommitsMin * count;
+    this.#delivered = delivered;
+    if (hasManyRecords && this.#host.leadership.role === "leader") return true;
+    const isDone = this.#isIdle() && isSettled(this.#host.inspect(), this.#isQuiesced ? this.absent : undefined);
+    this.#workingTicks = isDone ? 0 : this.#workingTicks + 1;
+    return this.#workingTicks >= stalledTicks;
+  }
+
+  /** True if this member leads, and learners are to become voters. That can begin without a message. */
+  get mayPromote(): boolean {
+    const { configuration, group, settings, leadership } = this.#host;
+    if (leadership.role !== "leader" || !settings.promoteLearners) return false;
+    const learners = configuration.learners.filter((member) => !settings.yields(member)).length;
+    if (learners === 0) return false;
+    const isPlaced = settings.placementOf(group) !== undefined;
+    return isPlaced || learnersToPromote(configuration.voters.length, learners, settings.votersMax()) > 0;
+  }
+
+  /** Called before each tick of a member that is awake. A leader may quiesce, and then its core must not get the tick. */
+  tick(): void {
+    const { nowTicks, leadership } = this.#host;
+    if (leadership.role === "leader") {
+      if (nowTicks - this.#stirredTicks >= this.#quiesceAfterTicks && this.#workingTicks === 0) this.#announce();
+    } else if (leadership.leader !== undefined && nowTicks - this.#ledTicks >= 2 * this.#heartbeatTicks) {
+      // The leader may have quiesced without this member.
+      this.#wakeOthers([leadership.leader]);
+    }
+  }
+
+  /** Keeps the group awake for a while. */
   stir(): void {
-    this.#quietTicks = 0;
-  }
-
-  /** True if `message` gives a quiesced member work to do. */
-  isEndedBy(message: GroupMessage): boolean {
-    switch (message.type) {
-      case "raft":
-      case "paxos":
-        // A late reply does not wake a member that has just agreed to quiesce, or a leader that is waiting for
-        // agreement. Once all have agreed, a reply means that a member is awake: a delayed heartbeat reached it after
-        // it quiesced.
-        return !answers.has(message.message.type) || this.#isLeaderQuiesced;
-      case "quiesce":
-      case "quiesceReply":
-      case "checkpointed":
-        return false;
-      case "forward":
-      case "forwardReply":
-      case "barrier":
-      case "barrierReply":
-      case "join":
-      case "wake":
-        return true;
-      default:
-        return unreachable(message);
-    }
-  }
-
-  /**
-   * Called before each tick of a member that is awake, inside a job. Returns true if the core must not get the tick:
-   * the group is about to quiesce, and a heartbeat sent after the proposal would wake the other members.
-   */
-  tick(delivered: number): boolean {
-    const { leadership } = this.#host;
-    this.#quietTicks++;
-    if (leadership !== this.#leadership || delivered !== this.#delivered) {
-      this.#leadership = leadership;
-      this.#delivered = delivered;
-      this.#quietTicks = 0;
-    }
-    const mayAsk = leadership.role === "leader" && this.#quietTicks >= this.#quiesceAfterTicks && this.#isIdle();
-    if (mayAsk) this.#ask();
-    return this.isQuiesced;
-  }
-
-  /** True if this member is quiesced and not waiting for agreement, so that it needs a tick only occasionally. */
-  get isAgreed(): boolean {
-    return this.#state.type === "quiesced";
-  }
-
-  /** Handles a tick of a quiesced member. Returns true if it must wake. */
-  doze(isNeeded: () => boolean): boolean {
-    const state = this.#state;
-    if (state.type === "asking") return ++state.elapsedTicks > this.#askTicks;
-    return isNeeded() || (this.#isLeaderQuiesced && this.#mayPromote);
+    this.#stirredTicks = this.#host.nowTicks;
   }
 
   /**
    * Ends quiescence, because of a message from `by` or an event on this node. Returns the number of ticks that the core
-   * must get at once: an election timeout if the leader's process is gone, otherwise 0.
+   * must get at once.
    */
   wake(by: MemberId | undefined): number {
-    const state = this.#state;
-    this.#state = awake;
-    this.#quietTicks = 0;
-    if (state.type !== "quiesced" || state.leader === this.#host.member) return 0;
-    if (this.#isGone(state)) return this.#electionTicks;
-    if (by !== state.leader) this.#host.hub.send(state.leader, { type: "wake", group: this.#host.group });
-    return 0;
+    const { configuration, leadership, member } = this.#host;
+    this.#isQuiesced = false;
+    this.#ledTicks = this.#host.nowTicks;
+    if (this.#premise?.leader === member) this.#wakeOthers(membersOf(configuration));
+    // All voters, so that their timeouts begin together if the leader does not answer.
+    else if (by === undefined && !this.hasLostPremise) this.#wakeOthers(configuration.voters);
+    // A heartbeat is due at once, because a follower may already be waiting for it.
+    if (leadership.role === "leader") return this.#heartbeatTicks;
+    // The message may ask for a vote, which a core refuses unless it knows that its leader is silent.
+    return by !== undefined && this.hasLostPremise ? this.#takeMissedTicks(Infinity) : 0;
+  }
+
+  /** Returns the number of ticks that the core gets for one of the group. It catches up if a silence began in its sleep. */
+  coreTicks(): number {
+    if (this.#missedTicks === 0) return 1;
+    if (this.hasLostPremise) return 1 + this.#takeMissedTicks(missedTicksEach);
+    return this.#takeMissedTicks(1);
+  }
+
+  #takeMissedTicks(most: number): number {
+    const taken = Math.min(most, this.#missedTicks);
+    this.#missedTicks -= taken;
+    return taken;
+  }
+
+  /** True if the process of this follower's leader is gone, or the nodes of this leader's quorum are. */
+  get hasLostPremise(): boolean {
+    const { leadership, configuration } = this.#host;
+    if (this.#premise?.leadership !== leadership) return false;
+    if (leadership.role === "leader") return !isQuorum(configuration, (member) => !this.#isAbsent(member));
+    return this.#nodeHeartbeats.incarnationOf(this.#premise.leader) !== this.#premise.incarnation;
+  }
+
+  /** Returns true if this quiesced leader must wake for `back`, whose node has returned. */
+  missed(back: MemberId): boolean {
+    const { leadership, configuration } = this.#host;
+    if (leadership.role !== "leader" || !membersOf(configuration).includes(back)) return false;
+    return this.absent.includes(back) || this.#nodeHeartbeats.needsGroupHeartbeats(back);
   }
 
   /**
@@ -183,98 +202,60 @@ export class Quiescence {
    * heartbeats do. After it wakes, it needs up to two election timeouts to catch up.
    */
   corrected(view: CoreView): CoreView {
-    if (this.#host.nowTicks >= this.#correctsUntilTicks || view.role !== "leader") return view;
+    if (this.#host.nowTicks >= this.#quiescedTicks + 2 * this.#electionTicks || view.role !== "leader") return view;
     const progress = view.progress.map((each) => (this.#isAbsent(each.member) ? { ...each, active: false } : each));
     return { ...view, progress };
   }
 
-  /** Returns true if this member must wake because the node of `gone` has failed. */
-  needs(gone: MemberId): boolean {
-    const state = this.#state;
-    if (state.type !== "quiesced") return false;
-    if (state.leader !== this.#host.member) return state.leader === gone;
-    // A leader without a quorum must find out that it has lost it.
-    return !isQuorum(this.#host.configuration, (member) => !this.#isAbsent(member));
-  }
-
-  /** Returns true if `back`, whose node has returned, may lack entries of this group. */
-  missed(back: MemberId): boolean {
-    return this.#state.type === "quiesced" && this.#state.absent.includes(back);
-  }
-
-  /** Handles the leader's proposal to quiesce. */
-  onQuiesce(from: MemberId, { group, term, attempt, last }: QuiesceMessage): void {
-    const { hub } = this.#host;
-    const view = this.#host.inspect();
+  /** Handles the leader's notice that it has quiesced. */
+  onQuiesce(from: MemberId, { group, term, attempt }: QuiesceMessage): void {
+    const { hub, leadership } = this.#host;
     const incarnation = this.#nodeHeartbeats.incarnationOf(from);
-    const isFollower = view.role === "follower" && view.leader === from && view.term === term;
-    const hasAll = view.last === last && isSettled(view);
-    if (!isFollower || !hasAll || incarnation === undefined || !this.#isIdle()) return;
-    this.#state = { type: "quiesced", leader: from, incarnation, absent: [] };
-    hub.send(from, { type: "quiesceReply", group, term, attempt });
+    if (leadership.leader !== from || leadership.term !== term || incarnation === undefined) return;
+    this.#quiesce({ leadership, leader: from, incarnation, absent: [] });
+    // A leader of version 1.0 waits for consent.
+    if (this.#nodeHeartbeats.needsGroupHeartbeats(from)) hub.send(from, { type: "quiesceReply", group, term, attempt });
   }
 
-  onReply(from: MemberId, { term, attempt }: QuiesceReply): void {
-    const state = this.#state;
-    if (state.type !== "asking" || state.term !== term || attempt !== this.#attempts) return;
-    state.missing.delete(from);
-    if (state.missing.size === 0) this.#quiesce(state.absent);
-  }
-
-  #ask(): void {
-    const { hub, group } = this.#host;
+  /** Quiesces this leader and tells the members, if each has the whole log or is absent. */
+  #announce(): void {
+    const { hub, group, leadership, member: leader } = this.#host;
     const view = this.#host.inspect();
-    const { last, term } = view;
-    const absent = view.progress.filter(({ member, active }) => !active && this.#isAbsent(member));
-    const isEverywhere = view.progress.every((progress) => {
-      return absent.includes(progress) || (progress.active && progress.match === last);
-    });
-    if (!isSettled(view) || !isEverywhere) return;
-    if (this.#mayChange(view)) return;
-    const missing = new Set(view.progress.filter((one) => !absent.includes(one)).map(({ member }) => member));
-    const absentMembers = absent.map(({ member }) => member);
-    if (!isQuorum(view.configuration, (member) => !absentMembers.includes(member))) return;
-    this.#attempts++;
-    this.#state = { type: "asking", term, missing, absent: absentMembers, elapsedTicks: 0 };
-    for (const member of missing) hub.send(member, { type: "quiesce", group, term, attempt: this.#attempts, last });
-    if (missing.size === 0) this.#quiesce(absentMembers);
+    const { last, term, configuration, progress } = view;
+    const absent = progress
+      .filter(({ member, active }) => !active && this.#isAbsent(member))
+      .map(({ member }) => member);
+    const present = progress.filter(({ member }) => !absent.includes(member));
+    if (!isSettled(view, absent) || this.mayPromote) return;
+    if (present.some(({ member, active }) => !active || this.#nodeHeartbeats.needsGroupHeartbeats(member))) return;
+    if (!isQuorum(configuration, (member) => !absent.includes(member))) return;
+    this.#quiesce({ leadership, leader, incarnation: undefined, absent });
+    for (const { member } of present) hub.send(member, { type: "quiesce", group, term, attempt: 1, last });
   }
 
-  #quiesce(absent: readonly MemberId[]): void {
-    this.#state = { type: "quiesced", leader: this.#host.member, incarnation: undefined, absent };
-    this.#correctsUntilTicks = this.#host.nowTicks + 2 * this.#electionTicks;
+  #quiesce(premise: Premise): void {
+    this.#isQuiesced = true;
+    this.#premise = premise;
+    this.#quiescedTicks = this.#host.nowTicks;
+    this.#missedTicks = this.#electionTicks;
   }
 
-  /**
-   * True if the group still has changes ahead that need ticks: learners become voters, and a sealed log is discarded.
-   */
-  #mayChange({ configuration, configurationIndex, committed, sealedAt }: CoreView): boolean {
-    return this.#mayPromote || isJoint(configuration) || configurationIndex > committed || sealedAt !== undefined;
-  }
-
-  /** True if learners are to become voters. That can begin without a message, for example when a full node has room again. */
-  get #mayPromote(): boolean {
-    const { configuration, group, settings } = this.#host;
-    const learners = configuration.learners.filter((member) => !settings.yields(member)).length;
-    if (learners === 0 || !settings.promoteLearners) return false;
-    const isPlaced = settings.placementOf(group) !== undefined;
-    return isPlaced || learnersToPromote(configuration.voters.length, learners, settings.votersMax()) > 0;
-  }
-
-  get #isLeaderQuiesced(): boolean {
-    return this.#state.type === "quiesced" && this.#state.leader === this.#host.member;
+  #wakeOthers(members: readonly MemberId[]): void {
+    const { hub, group } = this.#host;
+    for (const member of members) if (member !== hub.member) hub.send(member, { type: "wake", group });
   }
 
   #isAbsent(member: MemberId): boolean {
     return member !== this.#host.member && this.#nodeHeartbeats.incarnationOf(member) === undefined;
   }
-
-  #isGone({ leader, incarnation }: Quiesced): boolean {
-    return this.#nodeHeartbeats.incarnationOf(leader) !== incarnation;
-  }
 }
 
-/** True if everything in the member's log is committed and durable. */
-function isSettled({ last, committed, delivered, persisted }: CoreView): boolean {
-  return committed === last && delivered === last && persisted >= last;
+/**
+ * True if the member's whole log is committed and durable, and neither sealed nor between two configurations. If `absent`
+ * is given, a leader's other members must have the log too.
+ */
+function isSettled(view: CoreView, absent: readonly MemberId[] | undefined): boolean {
+  const { last, delivered, sealedAt, configuration, progress } = view;
+  if (delivered < last || sealedAt !== undefined || isJoint(configuration)) return false;
+  return absent === undefined || progress.every(({ member, match }) => match === last || absent.includes(member));
 }

@@ -70,7 +70,7 @@ export interface GroupSettings {
   readonly waitingInputsMax: number;
   /** Size of one chunk for a reader that is catching up. */
   readonly readBytesMax: number;
-  /** A group that is idle for this long is quiesced. At least an election timeout. */
+  /** A group that has had little to do for this long is quiesced. At least an election timeout. */
   readonly quiesceAfterTicks: number;
   /** The number of groups that wake per tick after the node of their leader has failed. */
   readonly wakesPerTick: number;
@@ -204,7 +204,7 @@ export const groupSettings: GroupSettings = {
   announceTicks: 4,
   // 10 s: several elections in a row.
   prepareDeadlineTicks: 200,
-  // Five heartbeats in the shortest election timeout, as between nodes. Each wakes two processes for every follower.
+  // Five heartbeats in the shortest election timeout. Each wakes two processes for every follower.
   core: { heartbeatTicks: 2 },
   multiPaxosCore: {},
 };

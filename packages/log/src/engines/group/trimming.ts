@@ -14,6 +14,9 @@ import type { GroupHost } from "./group-host.ts";
  */
 const membersMax = 256;
 
+/** A position is reported twice, because a message may be lost. A group that is awake goes on repeating it. */
+const reportsOfEach = 2;
+
 /** What an entry takes in memory beyond the size that the core counts: the object and its slot in the log. */
 const entryMemoryBytes = 96;
 
@@ -33,6 +36,8 @@ export class Trimming {
   /** The log began after this index at the last check. */
   #trimmed: number;
   #reportedTicks = 0;
+  /** The number of times that `#own` is still to be reported, even if the group is quiesced. */
+  #reportsLeft = 0;
 
   constructor(host: GroupHost, delivery: Delivery) {
     this.#host = host;
@@ -49,7 +54,7 @@ export class Trimming {
   checkpointed(upTo: LogIndex): void {
     if (upTo <= this.#own) return;
     this.#own = upTo;
-    this.#report(this.#host.hub.near());
+    this.#reportsLeft = reportsOfEach;
     this.#trim();
   }
 
@@ -91,10 +96,15 @@ export class Trimming {
     return agreed;
   }
 
-  /** Repeats this member's report for members that missed it, and trims entries that followers no longer need. */
+  /**
+   * Reports this member's position, and trims entries that followers no longer need. A quiesced group calls it on the
+   * node's beat, so that the report needs no packet of its own.
+   */
   tick(): void {
-    if (this.#host.nowTicks - this.#reportedTicks < this.#host.settings.checkpointRepeatTicks) return;
-    const { hub, configuration } = this.#host;
+    const { hub, configuration, nowTicks, settings } = this.#host;
+    if (this.#reportsLeft > 0) this.#reportsLeft--;
+    else if (nowTicks - this.#reportedTicks < settings.checkpointRepeatTicks) return;
+    this.#reportedTicks = nowTicks;
     const members = membersOf(configuration);
     // For a sealed log, report even 0: before the other members discard the log they wait for every live member.
     if (this.#delivery.sealedAt !== undefined) this.#report(hub.near());
@@ -103,7 +113,6 @@ export class Trimming {
   }
 
   #report(peers: readonly MemberId[]): void {
-    this.#reportedTicks = this.#host.nowTicks;
     const { hub, group } = this.#host;
     for (const peer of peers) hub.send(peer, { type: "checkpointed", group, upTo: this.#own });
   }
