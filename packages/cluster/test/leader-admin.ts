@@ -23,7 +23,7 @@ export function leaderAdmin(cluster: TestCluster, draft?: Draft): AdminContext {
   if (node === undefined) throw new Error("the cluster currently has no leader");
   return new AdminContext({
     ...{ node, clock: cluster.clock, kind: "cluster" },
-    draft: () => draft,
+    planning: () => ({ draft: () => draft, prepareForNode: () => Promise.resolve() }),
     askLeader: (request) => execute(request as LeaderRequest, leaderAdmin(cluster, draft)),
     peers: { nameOf: () => undefined, ask: () => undefined },
   });

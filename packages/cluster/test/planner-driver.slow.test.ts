@@ -78,7 +78,8 @@ class PlannedCluster extends PlacedCluster {
       serving: this.serving(shard),
       leader: undefined,
     });
-    return { nodes, shards: new Map([0, 1, 2].map((shard) => [shard, seen(shard)])) };
+    const service = { commandsPerSecond: 0, laggingNodes: 0 };
+    return { nodes, service, shards: new Map([0, 1, 2].map((shard) => [shard, seen(shard)])) };
   }
 }
 

@@ -18,8 +18,8 @@ export interface AdminOptions {
   readonly node: ClusterNode;
   readonly kind: NodeKind;
   readonly clock: Clock;
-  /** Returns the planner's model of the cluster. Undefined on a single node, and until all nodes have reported. */
-  readonly draft: () => Draft | undefined;
+  /** Returns the planner. Undefined on a single node, and until this node serves. */
+  readonly planning: () => AdminPlanning | undefined;
   /** Sends a request to the current leader. */
   readonly askLeader: (request: { readonly type: string }) => Promise<ClusterAnswer>;
   readonly peers: AdminPeers;
@@ -27,6 +27,14 @@ export interface AdminOptions {
   readonly waitingFor?: (() => string | undefined) | undefined;
   /** See `ExposurePort.risk`. */
   readonly risk?: string | undefined;
+}
+
+/** The leader's access to the planner. */
+interface AdminPlanning {
+  /** Returns the planner's model of the cluster. Undefined until all nodes have reported. */
+  draft(): Draft | undefined;
+  /** Resolves when the shards are ready for one more node, or when that takes too long. */
+  prepareForNode(): Promise<void>;
 }
 
 /** The leader's access to the members of the cluster. */
@@ -57,7 +65,7 @@ export class AdminContext {
   readonly node: ClusterNode;
   readonly kind: NodeKind;
   readonly clock: Clock;
-  readonly draft: AdminOptions["draft"];
+  readonly planning: AdminOptions["planning"];
   readonly askLeader: AdminOptions["askLeader"];
   readonly waitingFor: AdminOptions["waitingFor"];
   readonly risk: AdminOptions["risk"];
@@ -67,11 +75,11 @@ export class AdminContext {
   /** True while a change of members or of the engine is in progress. */
   #isChanging = false;
 
-  constructor({ node, kind, clock, draft, askLeader, waitingFor, risk, peers }: AdminOptions) {
+  constructor({ node, kind, clock, planning, askLeader, waitingFor, risk, peers }: AdminOptions) {
     this.node = node;
     this.kind = kind;
     this.clock = clock;
-    this.draft = draft;
+    this.planning = planning;
     this.askLeader = askLeader;
     this.waitingFor = waitingFor;
     this.risk = risk;

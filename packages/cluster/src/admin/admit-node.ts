@@ -1,12 +1,9 @@
 /** Adds a joining node to the node registry, and tells it its number and the other nodes. */
 import { nodeOf } from "@quipu/consensus";
-import { formatAddress, invariant, isSameAddress, labelsMax, type PeerAddress, QuipuError } from "@quipu/core";
+import { formatAddress, invariant, isSameAddress, labelsMax, type PeerAddress } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { z } from "zod";
 import { joinReplyNodesMax } from "../metadata/bootstrap-messages.ts";
-import { isSettled } from "../planner/draft.ts";
-import { expectsNodes } from "../planner/memory.ts";
-import { systemShard } from "../planner/planner-input.ts";
 import { writesOf } from "../topology/change.ts";
 import { mayBeRunning } from "../topology/node-life.ts";
 import { nodeNamed } from "../topology/node-registry.ts";
@@ -51,7 +48,7 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     if (!admin.node.isServing) throw notReady(admin.waitingFor?.());
     requireFeatureLevel(admin.topology.state, request.featureLevelMax, request.featureLevelMin);
     requireSameShards(request, admin.node.shards.map);
-    await placeShardsOfFullNodes(request, admin);
+    if (await addsNode(request, admin)) await admin.planning()?.prepareForNode();
     const { name: asked, address, labels } = request;
     const from = await addressOfLostNamesake(request, admin);
     const { registry } = await admin.topology.change({ type: "admitNode", name: asked, address, labels, from });
@@ -88,30 +85,13 @@ async function addressOfLostNamesake(request: AdmitRequest, admin: AdminContext)
   return address;
 }
 
-/**
- * Places the shards of a full cluster on their present nodes, so that a new node does not copy them all. The planner
- * itself waits for a starting node. And if it placed them earlier, three nodes could no longer become two.
- */
-async function placeShardsOfFullNodes({ name, address, labels }: AdmitRequest, admin: AdminContext): Promise<void> {
-  const [{ topology, clock }, draft] = [admin, admin.draft()];
-  if (draft === undefined || !expectsNodes(draft) || topology.planning.isPaused) return;
+/** Returns true if the admission adds a node, and throws if it will be refused. No other may change the shards. */
+async function addsNode({ name, address, labels }: AdmitRequest, { topology }: AdminContext): Promise<boolean> {
   await topology.sync();
-  // An admission that is refused, or adds no node, must change nothing.
   const { state } = topology;
-  if (name !== null && nodeNamed(state.registry, name) !== undefined) return;
+  if (name !== null && nodeNamed(state.registry, name) !== undefined) return false;
   const { registry } = writesOf(state, { type: "admitNode", name, address, labels });
-  if (registry?.nodes.length !== draft.nodes.length + 1) return;
-  const reason = "its nodes are nearly full, and a new node is joining";
-  for (const planned of draft.shards) {
-    const { shard, placement, nodes } = planned;
-    if (shard === systemShard || placement !== undefined || !isSettled(draft, planned)) continue;
-    await topology
-      .change({ type: "moveShard", shard, nodes, expected: [], reason, nowMs: clock.wallMs() })
-      .catch((error: unknown) => {
-        // A shard that cannot move now is copied, and placed later.
-        if (!(error instanceof QuipuError)) throw error;
-      });
-  }
+  return registry?.nodes.length === state.nodes.length + 1;
 }
 
 /**

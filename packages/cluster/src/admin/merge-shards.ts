@@ -31,7 +31,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
     // A large merge takes longer than a request may wait, so the operator repeats the request.
     const { merges = [], merged = [] } = node.topology?.map ?? {};
     const earlier = [...merges, ...merged].find(({ source, target }) => source === shard && target === into);
-    const { id } = earlier ?? (await requestMerge(node, shard, into, admin.draft()));
+    const { id } = earlier ?? (await requestMerge(node, shard, into, admin.planning()?.draft()));
     const isOver = (): boolean => {
       const map = node.topology?.map;
       if (map === undefined || map.lastMergeId < id || map.merges.some((merge) => merge.id === id)) return false;

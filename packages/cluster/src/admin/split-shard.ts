@@ -74,7 +74,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
 
 /** Throws if a node has no memory for the split. */
 function requireRoom(admin: AdminContext, shard: number, wanted: readonly SlotSpan[]): void {
-  const draft = admin.draft();
+  const draft = admin.planning()?.draft();
   const parent = draft?.shards.find((each) => each.shard === shard);
   if (draft === undefined || parent === undefined) return;
   const { slots, lack } = pieceThatFits(draft, parent, wanted);

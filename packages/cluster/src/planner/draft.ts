@@ -32,6 +32,8 @@ export interface Plan {
   readonly steps: readonly PlannerStep[];
   /** Notes for operators on what cannot be done at present, or not as configured, and why. */
   readonly remarks: readonly string[];
+  /** The number of steps that count against {@link PlannerInput.balanceStepsMax}. */
+  readonly balanceSteps: number;
 }
 
 /**

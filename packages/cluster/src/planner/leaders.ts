@@ -25,25 +25,27 @@ const gainMin = 0.1;
  */
 const shareAtOnce = 8;
 
-/** Adds the steps that move leaders off draining nodes and balance them. */
-export function planLeaders(draft: Draft): void {
-  for (const shard of draft.shards)
-    if (!shard.hasStepOrIsBusy && shard.placement !== undefined) leaveDraining(draft, shard);
-  const atOnce = Math.ceil(draft.shards.length / shareAtOnce);
-  for (let handed = 0; handed < atOnce && evenOut(draft); handed++);
+/**
+ * Moves leaders off draining nodes, even if their replicas cannot leave yet, so that clients do not notice the shutdown.
+ */
+export function leaveDrainingNodes(draft: Draft): void {
+  for (const shard of draft.shards) {
+    const { leader, placement, hasStepOrIsBusy } = shard;
+    if (hasStepOrIsBusy || placement === undefined) continue;
+    if (leader === undefined || draft.availabilityOf(leader) !== "draining") continue;
+    const target = smallest(leaderCandidates(draft, shard), (node) => [
+      (node.leaderLoad + leaderWork(shard)) / node.size,
+    ]);
+    if (target !== undefined) handOver(draft, shard, target, `${draft.nameOf(leader)} is draining`);
+  }
 }
 
-/**
- * Moves the shard's leader off a draining node, even if the replica cannot leave yet, so that clients do not notice the
- * shutdown.
- */
-function leaveDraining(draft: Draft, shard: DraftShard): void {
-  if (shard.leader === undefined || draft.availabilityOf(shard.leader) !== "draining") return;
-  const target = smallest(leaderCandidates(draft, shard), (node) => [
-    (node.leaderLoad + leaderWork(shard)) / node.size,
-  ]);
-  if (target === undefined) return;
-  handOver(draft, shard, target, `${draft.nameOf(shard.leader)} is draining`);
+/** Plans up to `changesMax` changes that balance the leaders, and returns their number. A chain counts as one. */
+export function balanceLeaders(draft: Draft, changesMax: number): number {
+  const atOnce = Math.min(changesMax, Math.ceil(draft.shards.length / shareAtOnce));
+  let changes = 0;
+  while (changes < atOnce && evenOut(draft)) changes++;
+  return changes;
 }
 
 function evenOut(draft: Draft): boolean {

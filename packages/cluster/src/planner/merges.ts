@@ -19,8 +19,9 @@ export function planMerge(draft: Draft, calmMs: number): void {
   const isSmall = nodes.length <= replicas;
   if (calmMs < settings.mergeCalmMs || nodes.some(({ availability }) => availability !== "healthy")) return;
   if (shards.some((shard) => shard.hasStepOrIsBusy || !isSettled(draft, shard))) return;
-  if (!isSmall && (shards.length <= enoughShards(draft) || shards.some(({ isJustSplit }) => isJustSplit === true)))
-    return;
+  // In a small cluster, the split may be for a node that is about to join.
+  if (shards.some(({ isJustSplit }) => isJustSplit === true)) return;
+  if (!isSmall && shards.length <= enoughShards(draft)) return;
   // Nodes that are nearly full need their small shards to even out the memory.
   if (nodes.some(({ node }) => isNearlyFull(draft, node))) return;
   const shareOf = sharesOf(draft);

@@ -89,6 +89,8 @@ export interface PlannerInput {
   readonly replicas: number;
   /** The time since the number of nodes last changed. Default: 0, so that no shards are merged. */
   readonly calmMs?: number;
+  /** The most moves and leader changes that may only serve to balance the load. Default: Infinity. */
+  readonly balanceStepsMax?: number;
 }
 
 /**

@@ -8,6 +8,8 @@ export interface PlannerSettings {
   readonly moveCooldownMs: number;
   /** The minimum time between two changes of a shard's leader for balance. Each costs its clients an election. */
   readonly leaderCooldownMs: number;
+  /** Under load, the minimum time between two rounds of steps for balance. The nodes' reports then show its effect. */
+  readonly roundMs: number;
   /** The time for which a cluster must have had its number of nodes before shards are merged. */
   readonly mergeCalmMs: number;
   /** The maximum number of replicas that are copied to one node at the same time. */
@@ -38,6 +40,7 @@ export const defaultPlannerSettings: PlannerSettings = {
   // Load changes within minutes, and a move pays off only if it lasts.
   moveCooldownMs: 300_000,
   leaderCooldownMs: 60_000,
+  roundMs: 3_000,
   // Longer than the step from one node that leaves to the next.
   mergeCalmMs: 30_000,
   copiesPerNodeMax: 2,

@@ -7,17 +7,17 @@
  *   1. replace lost or missing replicas
  *   2. move shards away from nodes that are nearly full
  *   3. split shards that are too large
- *   4. spread replicas over zones
+ *   4. spread replicas over zones, and take leaders off draining nodes
  *   5. balance the load over the nodes
  *   6. balance the leaders over the nodes
  *   7. if nothing else is to do: split a shard so that the load can be balanced, or merge two
  */
 import { Draft, type Plan, sizeLabel } from "./draft.ts";
-import { planLeaders } from "./leaders.ts";
+import { balanceLeaders, leaveDrainingNodes } from "./leaders.ts";
 import { planMerge } from "./merges.ts";
 import type { PlannerInput } from "./planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "./planner-settings.ts";
-import { relieveFullNodes, repairReplicas, spreadReplicas } from "./replicas.ts";
+import { balanceReplicas, relieveFullNodes, repairReplicas, spreadOverZones } from "./replicas.ts";
 import { planSplit, planSplitForBalance } from "./splits.ts";
 
 /** Returns the next steps for a cluster. Plans none unless a majority of its nodes is reachable. */
@@ -25,18 +25,29 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
   const reachable = input.nodes.filter(({ isAlive, isReachable = isAlive }) => isReachable).length;
   if (reachable * 2 <= input.nodes.length) {
     const text = `only ${reachable} of ${input.nodes.length} nodes can be reached`;
-    return { steps: [], remarks: [`moves are paused because ${text}: the others may only have lost their network`] };
+    const remark = `moves are paused because ${text}: the others may only have lost their network`;
+    return { steps: [], remarks: [remark], balanceSteps: 0 };
   }
   const draft = new Draft(input, settings);
   remarkUnmetSettings(draft, input.replicas);
   repairReplicas(draft);
   relieveFullNodes(draft);
   planSplit(draft);
-  spreadReplicas(draft);
-  planLeaders(draft);
+  spreadOverZones(draft);
+  leaveDrainingNodes(draft);
+  const balanceSteps = balance(draft, input);
+  return { steps: draft.steps, remarks: draft.remarks, balanceSteps };
+}
+
+/** Adds the steps that can wait. Returns the number of moves and leader changes among them. */
+function balance(draft: Draft, { balanceStepsMax = Infinity, calmMs = 0 }: PlannerInput): number {
+  // A new node is about to get work, so a balance without it would not last.
+  if (balanceStepsMax === 0 || draft.nodes.some(({ availability }) => availability === "new")) return 0;
+  const moves = balanceReplicas(draft, balanceStepsMax);
+  const handOvers = balanceLeaders(draft, balanceStepsMax - moves);
   planSplitForBalance(draft);
-  planMerge(draft, input.calmMs ?? 0);
-  return { steps: draft.steps, remarks: draft.remarks };
+  planMerge(draft, calmMs);
+  return moves + handOvers;
 }
 
 /** Adds remarks for operators about settings that the cluster cannot meet, and what the planner does instead. */

@@ -58,24 +58,30 @@ export function repairReplicas(draft: Draft): void {
   }
 }
 
-/**
- * Spreads each shard's replicas over zones, and then balances the load. Does neither while a node is down but expected
- * back.
- */
-export function spreadReplicas(draft: Draft): void {
-  const away = draft.nodes.find(({ availability }) => availability === "away");
+/** Spreads each shard's replicas over zones, unless a node is down but expected back. */
+export function spreadOverZones(draft: Draft): void {
+  const away = draft.nodes.find(isAway);
   if (away !== undefined) {
     // A node that is only joining or restarting needs no remark.
-    if (away.sinceMs < remarkMs) return;
-    draft.remarks.push(`rebalancing is paused while ${away.name} is unavailable`);
+    if (away.sinceMs >= remarkMs) draft.remarks.push(`rebalancing is paused while ${away.name} is unavailable`);
     return;
   }
   for (const shard of placed(draft))
-    if (shard.placement !== undefined && isSettled(draft, shard)) spreadOverZones(draft, shard);
-  if (isFirstShardLeaving(draft) || awaitsRelief(draft)) return;
-  while (evenOut(draft)) {
-    // This terminates: each move uses up a shard, which gets no second step.
-  }
+    if (shard.placement !== undefined && isSettled(draft, shard)) addZone(draft, shard);
+}
+
+/** Plans up to `movesMax` moves that balance the load, unless a node is away. Returns their number. */
+export function balanceReplicas(draft: Draft, movesMax: number): number {
+  if (draft.nodes.some(isAway) || isFirstShardLeaving(draft) || awaitsRelief(draft)) return 0;
+  const toSplit = shardsToSplit(draft);
+  let moves = 0;
+  // This terminates: each move uses up a shard, which gets no second step.
+  while (moves < movesMax && evenOut(draft, toSplit)) moves++;
+  return moves;
+}
+
+function isAway({ availability }: DraftNode): boolean {
+  return availability === "away";
 }
 
 /**
@@ -231,12 +237,11 @@ function mayGetWork(availability: DraftNode["availability"]): boolean {
 
 /** Returns the best node for a new replica: preferably in another zone than the others, with room to spare, and then the least loaded. */
 function bestTarget(draft: Draft, shard: DraftShard, others: readonly number[]): DraftNode | undefined {
-  const work = replicaWork(shard);
   const able = draft.nodes.filter((node) => !others.includes(node.node) && canTake(draft, node, shard));
   return smallest(able, (node) => [
     draft.zoneConflicts([...others, node.node]),
     Math.max(draft.settings.memoryShareMax, fullnessOf(node, shard.bytes)),
-    (node.work + work) / node.size,
+    loadWith(node, shard),
   ]);
 }
 
@@ -267,7 +272,7 @@ function bestToDrop(draft: Draft, nodes: readonly number[]): number {
   return smallest(nodes, rank) as number;
 }
 
-function spreadOverZones(draft: Draft, shard: DraftShard): void {
+function addZone(draft: Draft, shard: DraftShard): void {
   const present = draft.zoneConflicts(shard.nodes);
   const target = present === 0 ? undefined : bestTarget(draft, shard, shard.nodes);
   if (target === undefined) return;
@@ -278,7 +283,7 @@ function spreadOverZones(draft: Draft, shard: DraftShard): void {
 }
 
 /** Plans one move from a busy node to a less busy one. Returns false if no move is worthwhile. */
-function evenOut(draft: Draft): boolean {
+function evenOut(draft: Draft, toSplit: readonly DraftShard[]): boolean {
   const members = draft.nodes.filter(({ availability }) => availability === "healthy");
   const average = sum(members, ({ work }) => work) / sum(members, ({ size }) => size);
   const isEven = members.every((node) => Math.abs(relativeLoad(node) - average) <= unevenMin * average);
@@ -286,9 +291,18 @@ function evenOut(draft: Draft): boolean {
   const busiestFirst = members.toSorted((left, right) => relativeLoad(right) - relativeLoad(left));
   const targets = busiestFirst.toReversed().filter(({ cpuShare }) => cpuShare < draft.settings.cpuShareMax);
   for (const source of busiestFirst) {
-    const found = bestMove(draft, source, targets, relativeLoad(source) - gainMin * average);
-    if (found === undefined) continue;
-    const { shard, target } = found;
+    const busierAfter = ({ shard, target }: Move): number =>
+      Math.max((source.work - replicaWork(shard)) / source.size, loadWith(target, shard));
+    const worthwhile = movesFrom(draft, source, targets).filter(
+      (move) =>
+        busierAfter(move) < relativeLoad(source) - gainMin * average &&
+        // Its parts will fit. If it moved whole, some of them would be copied again.
+        !(toSplit.includes(move.shard) && loadWith(move.target, move.shard) > (1 + unevenMin) * average),
+    );
+    // A leader's replica moves last, because that costs clients an election or two.
+    const best = smallest(worthwhile, (move) => [Number(move.shard.leader === source.node), busierAfter(move)]);
+    if (best === undefined) continue;
+    const { shard, target } = best;
     const percent = (node: DraftNode): string => `${Math.round((100 * relativeLoad(node)) / average)}%`;
     const why = `${source.name} has ${percent(source)} of the average load, ${target.name} ${percent(target)}`;
     draft.copy(shard, target);
@@ -303,34 +317,27 @@ interface Move {
   readonly target: DraftNode;
 }
 
-/**
- * Returns the move from `source` that leaves the busier of the two nodes with the lowest load, if that is below
- * `loadMax`.
- */
-function bestMove(draft: Draft, source: DraftNode, targets: readonly DraftNode[], loadMax: number): Move | undefined {
-  let best: Move | undefined;
-  let least = loadMax;
-  for (const shard of draft.shards) {
-    if (!shard.nodes.includes(source.node) || !mayMove(draft, shard)) continue;
-    const work = replicaWork(shard);
-    // The takers are sorted by load, so the first eligible one is the best, apart from differences in size.
+/** Returns the possible move of each replica on `source`, to the first of `targets` that may take it. */
+function movesFrom(draft: Draft, source: DraftNode, targets: readonly DraftNode[]): readonly Move[] {
+  const { moveCooldownMs, memoryShareMax } = draft.settings;
+  return draft.shards.flatMap((shard) => {
+    if (!shard.nodes.includes(source.node) || !mayMove(draft, shard)) return [];
     const target = targets.find(
-      ({ node, sinceMs }) =>
-        !shard.nodes.includes(node) &&
+      (node) =>
+        !shard.nodes.includes(node.node) &&
         // The pause after a move does not apply to a node that has come up since, because nodes often join one after
         // another. Nor does it to one with far less work, which no noise explains.
-        (shard.movedAgoMs >= Math.min(draft.settings.moveCooldownMs, sinceMs + 1) ||
-          relativeLoad(draft.node(node)) < farLess * relativeLoad(source)) &&
-        keepsZones(draft, shard, source, draft.node(node)) &&
-        canTake(draft, draft.node(node), shard, draft.settings.memoryShareMax),
+        (shard.movedAgoMs >= Math.min(moveCooldownMs, node.sinceMs + 1) ||
+          relativeLoad(node) < farLess * relativeLoad(source)) &&
+        keepsZones(draft, shard, source, node) &&
+        canTake(draft, node, shard, memoryShareMax),
     );
-    if (target === undefined) continue;
-    const busier = Math.max((source.work - work) / source.size, (target.work + work) / target.size);
-    if (busier >= least) continue;
-    best = { shard, target };
-    least = busier;
-  }
-  return best;
+    return target === undefined ? [] : { shard, target };
+  });
+}
+
+function loadWith(node: DraftNode, shard: DraftShard): number {
+  return (node.work + replicaWork(shard)) / node.size;
 }
 
 function mayMove(draft: Draft, shard: DraftShard): boolean {

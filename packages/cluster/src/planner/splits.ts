@@ -49,11 +49,14 @@ export function enoughShards({ nodes }: Draft): number {
 }
 
 export function maySplit(draft: Draft): boolean {
-  const { nodes, replicas, shards, settings } = draft;
+  const { nodes, replicas } = draft;
   const staying = nodes.filter(({ availability }) => availability !== "draining" && availability !== "lost");
   if (staying.length <= replicas && !expectsNodes(draft)) return false;
-  if (shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
-  return nodes.every(({ availability }) => availability !== "away");
+  return hasRoomForShard(draft) && nodes.every(({ availability }) => availability !== "away");
+}
+
+function hasRoomForShard({ nodes, shards, settings }: Draft): boolean {
+  return shards.length < settings.shardsPerNodeMax * nodes.length;
 }
 
 /** True if the shard is busy or large enough for two. `factor` multiplies its load. */
@@ -177,6 +180,13 @@ function spareFirstShard(draft: Draft, first: DraftShard): boolean {
     ? "memory is nearly full, and every new node would have to copy its keys"
     : `all ${nodes.length} nodes have its keys, and ${replicas} are enough`;
   return splitOff(draft, first, first.slots, `${why}; all its slots move to the new shard`);
+}
+
+/** Plans a split that takes all slots of the first shard, if they are worth it and fit into the memory at once. */
+export function emptyFirstShard(draft: Draft, first: DraftShard, why: string): void {
+  if (!hasRoomForShard(draft) || !isWorthIt(draft, first)) return;
+  if (slotsIn(pieceThatFits(draft, first, first.slots).slots) === slotsIn(first.slots))
+    splitOff(draft, first, first.slots, `${why}; all its slots move to the new shard`);
 }
 
 function hottestSlot({ settings }: Draft, { busiestSlots, commandsPerSecond }: DraftShard): number | undefined {

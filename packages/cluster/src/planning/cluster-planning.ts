@@ -65,7 +65,10 @@ export class ClusterPlanning {
       isInCharge: () => this.#leads,
       reports: options.reports,
       usefulNodes: () => this.#usefulNodes,
-      ...{ clock, random, log, monitor: node.monitor },
+      clock,
+      random,
+      log,
+      monitor: node.monitor,
     });
     this.#driver = new PlannerDriver({
       topology,
@@ -80,7 +83,11 @@ export class ClusterPlanning {
       onStep: ({ shard, reason }) => log.info({ shard }, `the planner: ${reason}`),
       onFailure: ({ shard, reason }, error) =>
         log.warn({ shard, error: error.message }, `the planner will retry this later: ${reason}`),
-      ...{ clock, random, onFatal, monitor: node.monitor },
+      onSuffering: (before, now) => log.info({ before, now }, "the planner slows down, because clients suffer"),
+      clock,
+      random,
+      onFatal,
+      monitor: node.monitor,
       ...pacesOf(options),
       ...options.paces?.planner,
     });
@@ -134,6 +141,11 @@ export class ClusterPlanning {
   /** See {@link PlannerDriver.draft}. */
   draft(): Draft | undefined {
     return this.#driver.draft();
+  }
+
+  /** See {@link PlannerDriver.prepareForNode}. */
+  prepareForNode(): Promise<void> {
+    return this.#driver.prepareForNode();
   }
 
   /** Stops planning. It does not wait for a step in progress, which fails when the node stops. */

@@ -4,7 +4,9 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { hasDroppedOut, type NodeReport } from "../peers/node-report.ts";
+import { sum } from "../planner/draft.ts";
 import type { RegisteredNode } from "../topology/node-registry.ts";
+import type { ClientService } from "./pace.ts";
 import type { ObservedCluster, ObservedShard } from "./planner-driver.ts";
 
 export interface ClusterObservation {
@@ -82,7 +84,8 @@ export class ClusterWatch {
       for (const [shard, perSecond] of loads) now.set(shard, (now.get(shard) ?? 0) + perSecond);
     }
     const loadOf = (shard: number): Load => {
-      const [last, epoch] = [this.#loads.get(shard), epochOf(shard)];
+      const last = this.#loads.get(shard);
+      const epoch = epochOf(shard);
       const changedMs = this.#lastMs === undefined ? Number.NEGATIVE_INFINITY : nowMs;
       const splitMs = last?.epoch === epoch ? last.splitMs : changedMs;
       // Discard the average from before a split, which covers both halves. With it, the planner would split the same
@@ -126,7 +129,7 @@ export class ClusterWatch {
         diskRoomBytes: (work?.diskRoomMebibytes ?? Infinity) * mebibyte,
       };
     });
-    return { nodes, shards: this.#shards(nowMs, observation) };
+    return { nodes, shards: this.#shards(nowMs, observation), service: serviceIn([...reports.values()]) };
   }
 
   /**
@@ -171,6 +174,13 @@ export class ClusterWatch {
     this.#sizes = new Map([...found].map(([shard, { bytes, diskBytes }]) => [shard, { bytes, diskBytes }]));
     return new Map([...found].map(([shard, each]) => [shard, { ...each, busiestSlots: slotsOf(each) }]));
   }
+}
+
+function serviceIn(reports: readonly NodeReport[]): ClientService {
+  return {
+    commandsPerSecond: sum(reports, ({ loads = [] }) => sum(loads, ([, perSecond]) => perSecond)),
+    laggingNodes: reports.filter(({ lagMs, stalled }) => lagMs !== undefined || stalled !== undefined).length,
+  };
 }
 
 /** A sick or full node gets nothing new, and is replaced as a dead one is. */

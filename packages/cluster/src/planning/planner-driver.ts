@@ -3,9 +3,10 @@
  * plan, and stores the new placements. All work in progress is in the metadata, so the next leader can continue it.
  */
 import { membersOf, nodeOf } from "@quipu/consensus";
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, QuipuError, sleep } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
+import { planAdmission } from "../planner/admission.ts";
 import { Draft, type PlannerStep } from "../planner/draft.ts";
 import type { PlannedNode, PlannedShard, PlannerInput, SlotSpan } from "../planner/planner-input.ts";
 import { defaultPlannerSettings, type PlannerSettings } from "../planner/planner-settings.ts";
@@ -13,6 +14,7 @@ import { planCluster } from "../planner/planner.ts";
 import { type Placement, replicaNodes } from "../topology/placement.ts";
 import { publishedBytesOf, tiedTo } from "../topology/publishing.ts";
 import type { Topology } from "../topology/topology.ts";
+import { type ClientService, type OnSuffering, Pace } from "./pace.ts";
 
 /** The facts about a shard that come from the nodes' reports rather than from the metadata. */
 export interface ObservedShard extends Pick<
@@ -26,6 +28,7 @@ export interface ObservedShard extends Pick<
 export interface ObservedCluster {
   readonly nodes: readonly PlannedNode[];
   readonly shards: ReadonlyMap<number, ObservedShard>;
+  readonly service: ClientService;
 }
 
 export interface PlannerDriverOptions extends ControllerContext {
@@ -40,16 +43,20 @@ export interface PlannerDriverOptions extends ControllerContext {
   readonly merge: (shard: number, into: number) => Promise<unknown>;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs" | "wallMs">;
   readonly settings?: PlannerSettings | undefined;
-  /** The time for which a new leader collects reports from the other nodes before it plans. */
+  /** The time for which a new leader collects reports from the other nodes before it plans. Infinity: it never does. */
   readonly listenMs?: number;
   /** The interval between two plans. */
   readonly checkIntervalMs?: number;
   readonly onStep?: (step: PlannerStep) => void;
   readonly onFailure?: (step: PlannerStep, error: QuipuError) => void;
+  readonly onSuffering?: OnSuffering;
 }
 
 const checkIntervalMsDefault = 1_000;
 const listenMsDefault = 5_000;
+/** The longest time for which a new node waits for its admission. A split of a few hundred mebibytes takes as long. */
+const preparingMsMax = 10_000;
+const preparingPollMs = 50;
 /** The first pause after a failed step on a shard. It doubles with each further failure. */
 const pauseMsMin = 5_000;
 const pauseMsMax = 300_000;
@@ -71,6 +78,8 @@ interface ShardMemory {
 /** The background task that runs the planner and executes its steps, while this node leads the cluster. */
 export class PlannerDriver {
   readonly #options: PlannerDriverOptions;
+  readonly #settings: PlannerSettings;
+  readonly #pace: Pace;
   readonly #loop: Controller;
   /** The times of recent steps and the backoff, for each shard on which this node has executed a step. */
   readonly #memory: Map<number, ShardMemory> = new Map();
@@ -78,10 +87,14 @@ export class PlannerDriver {
   /** The number of nodes, and the time since which this node has seen it. */
   #nodes = { count: 0, sinceMs: 0 };
   #remarks: readonly string[] = [];
+  /** Shared by all nodes that ask for admission at the same time. */
+  #preparing: Promise<void> | undefined;
 
   constructor(options: PlannerDriverOptions) {
     this.#options = options;
-    const { checkIntervalMs = checkIntervalMsDefault } = options;
+    const { checkIntervalMs = checkIntervalMsDefault, settings = defaultPlannerSettings } = options;
+    this.#settings = settings;
+    this.#pace = new Pace(settings, (before, now) => options.onSuffering?.(before, now));
     this.#loop = new Controller(options, {
       name: "planner",
       restMs: longRestMs,
@@ -103,33 +116,56 @@ export class PlannerDriver {
 
   /** Returns the planner's model of the cluster, also while it is paused. Undefined until all nodes have reported. */
   draft(): Draft | undefined {
-    const input = this.#input();
-    return input && new Draft(input, this.#options.settings ?? defaultPlannerSettings);
+    const seen = this.#options.observe();
+    return seen && new Draft(this.#inputFrom(seen), this.#settings);
+  }
+
+  /** Resolves when the shards are ready for one more node, or after {@link preparingMsMax}: see `planAdmission`. */
+  prepareForNode(): Promise<void> {
+    return (this.#preparing ??= this.#prepare().finally(() => (this.#preparing = undefined)));
+  }
+
+  async #prepare(): Promise<void> {
+    const { clock, listenMs } = this.#options;
+    if (listenMs === Infinity) return;
+    const endMs = clock.monotonicMs() + preparingMsMax;
+    while (this.#mayAct && clock.monotonicMs() < endMs) {
+      const draft = this.draft();
+      if (draft === undefined || planAdmission(draft)) return;
+      await this.#executeAll(draft.steps);
+      await sleep(clock, preparingPollMs);
+    }
+  }
+
+  get #mayAct(): boolean {
+    return !this.#loop.isClosed && this.#options.isInCharge();
   }
 
   async #reconcile(): Promise<void> {
-    const { clock, isInCharge, listenMs = listenMsDefault, settings = defaultPlannerSettings } = this.#options;
+    const { clock, isInCharge, observe, listenMs = listenMsDefault } = this.#options;
+    this.#remarks = [];
     if (!isInCharge()) {
       this.#inChargeSinceMs = undefined;
       this.#nodes.count = 0;
-      this.#remarks = [];
       return;
     }
-    this.#inChargeSinceMs ??= clock.monotonicMs();
-    if (clock.monotonicMs() - this.#inChargeSinceMs < listenMs) return;
-    const input = this.#input();
-    const { steps, remarks } = input === undefined ? { steps: [], remarks: [] } : planCluster(input, settings);
-    this.#remarks = remarks;
-    for (const step of steps) {
-      if (this.#loop.isClosed || !isInCharge()) return;
-      await this.#execute(step);
-    }
+    const nowMs = clock.monotonicMs();
+    this.#inChargeSinceMs ??= nowMs;
+    const seen = nowMs - this.#inChargeSinceMs < listenMs ? undefined : observe();
+    if (seen === undefined) return;
+    const balanceStepsMax = this.#pace.allowance(nowMs, seen.service);
+    const plan = planCluster({ ...this.#inputFrom(seen), balanceStepsMax }, this.#settings);
+    this.#pace.began(nowMs, seen.service, plan.balanceSteps);
+    this.#remarks = plan.remarks;
+    await this.#executeAll(plan.steps);
   }
 
-  #input(): PlannerInput | undefined {
-    const { observe, map: presentMap, topology, clock } = this.#options;
-    const seen = observe();
-    if (seen === undefined) return undefined;
+  async #executeAll(steps: readonly PlannerStep[]): Promise<void> {
+    for (const step of steps) if (this.#mayAct) await this.#execute(step);
+  }
+
+  #inputFrom(seen: ObservedCluster): PlannerInput {
+    const { map: presentMap, topology, clock } = this.#options;
     // A removed node may keep running for a while.
     const members = membersOf(topology.members).map(nodeOf);
     const nodes = seen.nodes.map((each) =>

@@ -134,7 +134,7 @@ export class ClusterPeers {
   }
 
   /** Undefined until the node serves. */
-  get planning(): Pick<ClusterPlanning, "report" | "draft"> | undefined {
+  get planning(): Pick<ClusterPlanning, "report" | "draft" | "prepareForNode"> | undefined {
     return this.#planning;
   }
 

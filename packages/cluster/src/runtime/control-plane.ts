@@ -359,7 +359,7 @@ export class ControlPlane {
       ...{ node, clock, waitingFor },
       kind: cluster === undefined ? "single" : kind,
       risk: this.#options.exposure?.risk,
-      draft: () => this.peers?.planning?.draft(),
+      planning: () => this.peers?.planning,
       // Operations pass on only the request that they were given.
       askLeader: (each) => this.#askLeader(each as LeaderRequest),
       peers: {

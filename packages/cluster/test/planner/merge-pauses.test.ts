@@ -24,6 +24,7 @@ async function plan(nextShard: number): Promise<number[]> {
     map: () => map,
     isInCharge: () => true,
     observe: () => ({
+      service: { commandsPerSecond: 0, laggingNodes: 0 },
       nodes: nodes.map((number) => ({ ...node, node: number, name: `n${number}`, bytesMax: undefined })),
       shards: new Map([0, 1].map((number) => [number, { ...shard, leader: number + 1 }])),
     }),

@@ -1,5 +1,6 @@
 /** The planner's steps and reasons for given clusters. */
 import { describe, expect, test } from "vitest";
+import { planAdmission } from "../../src/planner/admission.ts";
 import { Draft, type DraftShard } from "../../src/planner/draft.ts";
 import { lackOfRoomToMerge } from "../../src/planner/merges.ts";
 import { planCluster } from "../../src/planner/planner.ts";
@@ -32,7 +33,7 @@ describe("a cluster that nobody grows", () => {
     expect(planCluster(cluster.picture).steps).toEqual([]);
     if (nodes < 3) return;
     cluster.lose(2, 100 * minuteMs);
-    expect(planCluster(cluster.picture)).toEqual({ steps: [], remarks: [] });
+    expect(planCluster(cluster.picture)).toEqual({ steps: [], remarks: [], balanceSteps: 0 });
   });
 
   test("of five idle nodes and one shard is left as it is, too", () => {
@@ -68,6 +69,7 @@ test("a recent hand-over does not make up for a missing majority", () => {
   Object.assign(cluster.shards[1] ?? {}, { leader: undefined, ledAtMs: cluster.nowMs });
   expect(planCluster(cluster.picture)).toEqual({
     steps: [],
+    balanceSteps: 0,
     remarks: [expect.stringContaining("nothing can be moved")],
   });
 });
@@ -356,6 +358,7 @@ test("more replicas than nodes: all have one, and the plan says so", () => {
   cluster.replicas = 5;
   expect(planCluster(cluster.picture)).toEqual({
     steps: [],
+    balanceSteps: 0,
     remarks: ["the replica count is 5, but the cluster has 3 nodes: each shard is on all of them"],
   });
 });
@@ -430,8 +433,9 @@ describe("full nodes", () => {
 
   /** Does what the admission of a fourth node does. */
   function placePieces(cluster: ToyCluster): void {
-    const placing = { type: "place", nodes: [1, 2, 3], expectedNodes: undefined, isForBalance: false } as const;
-    for (const { shard } of cluster.shards.slice(1)) cluster.take({ ...placing, shard, reason: "" });
+    const draft = new Draft(cluster.picture, defaultPlannerSettings);
+    planAdmission(draft);
+    for (const step of draft.steps) cluster.take(step);
   }
 
   test("three divide their keys before they are full, so that new nodes copy only their share", () => {
@@ -441,7 +445,7 @@ describe("full nodes", () => {
     expect(cluster.stepsTaken).toBe(0);
     cluster.fill(150 * mebibyte, 0);
     plan(cluster);
-    expect([cluster.shards[0]?.slots, cluster.advance(1e9)]).toEqual([[], { steps: [], remarks: [] }]);
+    expect([cluster.shards[0]?.slots, cluster.advance(1e9)]).toEqual([[], { steps: [], remarks: [], balanceSteps: 0 }]);
     placePieces(cluster);
     for (const joiner of [cluster.join(), cluster.join(), cluster.join()]) joiner.sinceMs = 5_000;
     limit(cluster);
@@ -618,6 +622,7 @@ describe("full nodes", () => {
     limit(cluster);
     expect(cluster.advance(1_000)).toEqual({
       steps: [],
+      balanceSteps: 0,
       remarks: [expect.stringContaining("n1 does not have enough memory for a copy")],
     });
     for (const node of cluster.nodes) Object.assign(node, { splitBytesMax: 160 * mebibyte });

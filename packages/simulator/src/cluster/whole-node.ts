@@ -396,8 +396,15 @@ function budgetOf(
 function plannerSettingsOf({ plansShards, shards, nodes }: ClusterSwarm): PlannerSettings {
   return {
     ...defaultPlannerSettings,
-    ...{ lostMs: 2_000, healthyMs: 200, moveCooldownMs: 500, leaderCooldownMs: 300, mergeCalmMs: 500 },
-    ...{ splitBytesMin: 1, growthBytesMin: 1, splitCommandsMin: 5 },
+    lostMs: 2_000,
+    healthyMs: 200,
+    moveCooldownMs: 500,
+    leaderCooldownMs: 300,
+    roundMs: 300,
+    mergeCalmMs: 500,
+    splitBytesMin: 1,
+    growthBytesMin: 1,
+    splitCommandsMin: 5,
     // About two more shards: a simulated node has room for few groups.
     shardsPerNodeMax: plansShards ? (shards + 2) / Math.min(nodes, 6) : 0,
   };
