@@ -45,7 +45,10 @@ export class ChainController {
     this.#passes += 1;
     for (const [shard, view] of [...this.#options.logs]) {
       if (this.#loop.isClosed) return;
-      await this.#loop.attempt(() => this.#maintain(view, this.#options.chainOf(shard)), shard);
+      const chain = this.#options.chainOf(shard);
+      const hasPart = chain.hasReplica || (chain.groups?.groupsMade.length ?? 0) > 0;
+      // Any node may complete a switch. The rest is up to the nodes that have a part of the log.
+      if (hasPart || view.log.chain().next !== undefined) await this.#loop.attempt(() => this.#maintain(view, chain), shard);
     }
   }
 

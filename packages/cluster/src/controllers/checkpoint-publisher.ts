@@ -43,7 +43,7 @@ const defaultSettings: PublishingSettings = {
   checkIntervalMs: 250,
 };
 
-/** The interval while the node rests. It is short, because no event announces damage that a replica or a scrub has found. */
+/** The interval while the node rests. It is short, because no event announces the damage that a scrub has found. */
 const restMs = 1_000;
 /**
  * The log after which a large checkpoint is replaced, as a share of its size. The node that has published it uploads only

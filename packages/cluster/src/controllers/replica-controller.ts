@@ -63,8 +63,16 @@ export class ReplicaController {
       const placement = topology.placementOf(shard);
       const isInPlace = shards.hasReplica(shard) && placement.phase === "everywhere" && !awaitsReplicas(placement);
       // The log of a shard that was just created may not be open yet.
-      if (logs.has(shard) && (!isInPlace || this.#waitsBeforeDamage(shard))) this.#follow(shard);
+      if (!logs.has(shard) || this.#isElsewhere(shard, placement)) continue;
+      if (!isInPlace || this.#waitsBeforeDamage(shard)) this.#follow(shard);
     }
+  }
+
+  /** True if this node has nothing of the shard, and is to get nothing. In a large cluster, that holds for most shards. */
+  #isElsewhere(shard: number, placement: Placement): boolean {
+    if (!this.#cleared.has(shard) || hasReplicaOn(placement, this.#node)) return false;
+    const chain = this.#options.chainOf(shard);
+    return !chain.hasReplica && chain.groups?.takesPart !== true;
   }
 
   #follow(shard: number): void {

@@ -45,6 +45,7 @@ export interface ShardLog {
 /** {@link ShardChain} describes the members. */
 export interface ShardGroups {
   readonly groupsNamed: readonly number[];
+  readonly groupsMade: readonly number[];
   readonly takesPart: boolean;
   readonly blockedBy: number;
   readonly hasRenounced: boolean;

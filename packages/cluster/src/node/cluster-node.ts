@@ -494,7 +494,7 @@ export class ClusterNode {
     return (
       splits.length + merges.length === 0 &&
       (topology.registry?.nodes ?? []).every(({ state }) => state === "active") &&
-      shards.all().every(({ isServing }) => isServing) &&
+      shards.all().every(({ isServing, parts }) => isServing && parts.replica?.logDamage === undefined) &&
       shards.map.shards.every((shard) => isInPlace(topology.placementOf(shard))) &&
       [...this.#logs.values()].every(({ log }) => log.chain().next === undefined)
     );
