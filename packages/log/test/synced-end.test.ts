@@ -1,5 +1,5 @@
 /** The end of the log is recorded promptly, at little cost. */
-import { ManualClock } from "@quipu/shard/testing";
+import { EventClock } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import { readSyncedEnd, SyncedEndFile } from "../src/write-ahead-log/synced-end.ts";
 import { makeDisk } from "./wal-harness.ts";
@@ -9,7 +9,7 @@ test.each([
   { perSecond: 200, writesMax: 24, timersMax: 10 },
 ])("at $perSecond commits a second, a kill loses 100 ms at most, and a power cut a second", async (limits) => {
   const disk = makeDisk();
-  const clock = new ManualClock();
+  const clock = new EventClock();
   await disk.makeDirectory("wal");
   await disk.syncDirectory(".");
   const file = await SyncedEndFile.open(disk, "wal", clock);

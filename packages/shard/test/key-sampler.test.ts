@@ -24,15 +24,15 @@ test("the busiest counters are found among many, with their shares, and forgotte
     }
   };
   run("first", 500);
-  const [first, second] = sampler.keys.busiest(2);
+  const [first, second] = sampler.busiestKeys(2);
   expect(first).toMatchObject({ database: 3, key: bytes("first") });
   expect(first?.share).toBeCloseTo(0.6, 1);
   expect(second?.share).toBeLessThan(0.01);
   // An hour later. Weights have begun anew several times.
   nowMs += 3_600_000;
   run("second", 100);
-  expect(sampler.keys.busiest(1)).toMatchObject([{ key: bytes("second") }]);
-  expect(sampler.keys.busiest(1)[0]?.share).toBeCloseTo(0.6, 1);
+  expect(sampler.busiestKeys(1)).toMatchObject([{ key: bytes("second") }]);
+  expect(sampler.busiestKeys(1)[0]?.share).toBeCloseTo(0.6, 1);
 });
 
 test("a sample takes only the first keys of a command with thousands", () => {
@@ -40,7 +40,7 @@ test("a sample takes only the first keys of a command with thousands", () => {
   const builder = new RecordBuilder();
   builder.command({ type: "delete", database: 0, keys: Array.from({ length: 5_000 }, (_, at) => bytes(`${at}`)) });
   sampler.applied(0, builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
-  expect(sampler.keys.busiest(1)[0]?.share).toBe(1 / 256);
+  expect(sampler.busiestKeys(1)[0]?.share).toBe(1 / 256);
 });
 
 test("names of holds and locks are no counters, and take nothing from their shares", () => {
@@ -51,7 +51,7 @@ test("names of holds and locks are no counters, and take nothing from their shar
   const amounts = [{ key: bytes("mug"), delta: -1 }];
   builder.command({ type: "hold", ...at, ...terms, lifetimeMs: 1_000, amounts });
   sampler.applied(0, builder.finish({ node: 1, incarnation: 1, number: 1 }, 1_000));
-  expect(sampler.keys.busiest(9)).toEqual([{ database: 0, key: bytes("mug"), share: 1 }]);
+  expect(sampler.busiestKeys(9)).toEqual([{ database: 0, key: bytes("mug"), share: 1 }]);
 });
 
 test.each([1, 100])("the first change after a pause counts no more than the others, in bursts of %i × 4", (times) => {
@@ -61,7 +61,7 @@ test.each([1, 100])("the first change after a pause counts no more than the othe
   for (let round = 0; round < 100; round++, nowMs += 200) {
     for (let at = 0; at < 4 * times; at++, nowMs += 0.1) sampler.applied(0, at < times ? quiet : busy);
   }
-  expect(sampler.keys.busiest(2)).toMatchObject([
+  expect(sampler.busiestKeys(2)).toMatchObject([
     { key: bytes("busy"), share: expect.closeTo(0.75, 1) },
     { key: bytes("quiet"), share: expect.closeTo(0.25, 1) },
   ]);
@@ -72,9 +72,9 @@ test("a minute after its last change, a counter is not busy", () => {
   const sampler = new Sampler({ monotonicMs: () => nowMs });
   sampler.applied(0, recordOf(0, ["a"]));
   nowMs += 30_000;
-  expect(sampler.keys.busiest(1)).toHaveLength(1);
+  expect(sampler.busiestKeys(1)).toHaveLength(1);
   nowMs += 30_000;
-  expect(sampler.keys.busiest(1)).toEqual([]);
+  expect(sampler.busiestKeys(1)).toEqual([]);
 });
 
 test("refusals and reads are no changes, but a hold and a vote are", () => {
@@ -111,5 +111,5 @@ test("refusals and reads are no changes, but a hold and a vote are", () => {
     machine.apply(lsn(index + 1), record);
     if (index > 0) sampler.applied(0, record, machine);
   }
-  expect(sampler.keys.busiest(9)).toEqual(["a", "b", "c"].map((key) => ({ ...on(key), share: 1 / 3 })));
+  expect(sampler.busiestKeys(9)).toEqual(["a", "b", "c"].map((key) => ({ ...on(key), share: 1 / 3 })));
 });

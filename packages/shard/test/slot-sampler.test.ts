@@ -25,7 +25,7 @@ test("the busiest slot of each shard is found, with its share of the changes", (
     const quiet = Array.from({ length: 29 }, (_, index) => `quiet ${record * 29 + index}`);
     sampler.applied(record % 2, recordOf(quiet, record % 2 === 0 ? 70 : 0));
   }
-  const [found, ...others] = sampler.slots.busiest;
+  const [found, ...others] = sampler.busiestSlots;
   expect(others).toEqual([]);
   expect(found).toMatchObject({ shard: 0, slot: keySlot(bytes("hot")) });
   expect(found?.share).toBeCloseTo(0.7, 1);
@@ -35,9 +35,9 @@ test("a slot that has left the shard in a split is not its busiest any more", ()
   let nowMs = 0;
   const sampler = new Sampler({ monotonicMs: () => (nowMs += 25) });
   for (let record = 0; record < 100; record++) sampler.applied(0, recordOf([], 9));
-  expect(sampler.slots.busiest).toHaveLength(1);
+  expect(sampler.busiestSlots).toHaveLength(1);
   sampler.applied(0, recordOf(["quiet"], 0, 2));
-  expect(sampler.slots.busiest).toEqual([]);
+  expect(sampler.busiestSlots).toEqual([]);
 });
 
 test("a counter that is hot no more is forgotten, also after years", () => {
@@ -54,17 +54,17 @@ test("a counter that is hot no more is forgotten, also after years", () => {
   };
   run("first");
   run("second");
-  expect(sampler.slots.busiest[0]).toMatchObject({ slot: keySlot(bytes("second")) });
-  expect(sampler.slots.busiest[0]?.share).toBeGreaterThan(0.9);
+  expect(sampler.busiestSlots[0]).toMatchObject({ slot: keySlot(bytes("second")) });
+  expect(sampler.busiestSlots[0]?.share).toBeGreaterThan(0.9);
   nowMs += 3e11;
   run("third");
-  expect(sampler.slots.busiest[0]).toMatchObject({ slot: keySlot(bytes("third")), share: 1 });
+  expect(sampler.busiestSlots[0]).toMatchObject({ slot: keySlot(bytes("third")), share: 1 });
 });
 
 test("what is no record is passed over", () => {
   const sampler = new Sampler({ monotonicMs: () => 100 });
   sampler.applied(0, bytes("no record at all, and long enough to be taken for one"));
-  expect(sampler.slots.busiest).toEqual([]);
+  expect(sampler.busiestSlots).toEqual([]);
 });
 
 test("the first record after a pause counts no more than the others", () => {
@@ -73,5 +73,5 @@ test("the first record after a pause counts no more than the others", () => {
   for (let round = 0; round < 100; round++, nowMs += 200) {
     for (const record of [recordOf(["quiet"], 0), recordOf([], 7)]) sampler.applied(0, record);
   }
-  expect(sampler.slots.busiest).toMatchObject([{ slot: keySlot(bytes("hot")), share: expect.closeTo(0.7, 1) }]);
+  expect(sampler.busiestSlots).toMatchObject([{ slot: keySlot(bytes("hot")), share: expect.closeTo(0.7, 1) }]);
 });

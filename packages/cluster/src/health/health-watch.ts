@@ -16,7 +16,7 @@ import { CallTimes } from "./call-times.ts";
 import { laggingMs, type Reading, slowMs } from "./gauge.ts";
 import { LinkDelays } from "./link-delays.ts";
 import { ProcessPauses } from "./process-pauses.ts";
-import { probeDisk } from "./timed-disk.ts";
+import { DiskProbe } from "./timed-disk.ts";
 
 export interface HealthWatchOptions extends Pick<NodeContext, "clock" | "log" | "machine" | "node"> {
   readonly gate?: WriteGate | undefined;
@@ -63,6 +63,7 @@ const eviction = { part: "process", text: "was evicted and has only just rejoine
 export class HealthWatch {
   readonly syncs: CallTimes;
   readonly datastoreReads: CallTimes;
+  readonly diskProbe: DiskProbe = new DiskProbe();
   readonly #options: HealthWatchOptions;
   /** Times whole probes of the disk, which can also hang before their sync. */
   readonly #probes: CallTimes;
@@ -161,7 +162,7 @@ export class HealthWatch {
     const upTo = shards.reduce((sum, { machine }) => sum + (machine.appliedLsn % 2 ** 32), 0);
     if (upTo === this.#probedUpTo) return;
     this.#probedUpTo = upTo;
-    await this.#probes.time(probeDisk(disk, this.syncs));
+    await this.#probes.time(this.diskProbe.run(disk, this.syncs));
   }
 
   get probeIntervalMs(): number {

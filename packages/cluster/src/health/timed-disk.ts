@@ -29,18 +29,25 @@ export function timedDisk(disk: Disk, { time }: CallTimes): Disk {
 
 const probePath = "probe";
 
-/** Writes a byte and times its sync, for a node in a datastore, which has no commits to time. A failure is no delay. */
-export async function probeDisk(disk: Disk, { time }: CallTimes): Promise<void> {
-  try {
-    const file = await disk.open(probePath, { create: (await disk.exists(probePath)) ? "no" : "new" });
+/** Tries the disk of a node in a datastore, which has no commits to time. Its file stays open, which saves most calls. */
+export class DiskProbe {
+  #file: DiskFile | undefined;
+
+  /** Writes a byte and times its sync. A failure is no delay. */
+  async run(disk: Disk, { time }: CallTimes): Promise<void> {
     try {
+      this.#file ??= await disk.open(probePath, { create: (await disk.exists(probePath)) ? "no" : "new" });
       // `writeAndSync` may block the event loop.
-      await file.write(new Uint8Array(1), 0);
-      await time(file.sync());
-    } finally {
-      await file.close();
+      await this.#file.write(new Uint8Array(1), 0);
+      await time(this.#file.sync());
+    } catch (error) {
+      if (!(error instanceof DiskError)) throw error;
     }
-  } catch (error) {
-    if (!(error instanceof DiskError)) throw error;
+  }
+
+  /** Call it after the last run has ended. */
+  close(): void {
+    this.#file?.close().catch(() => undefined);
+    this.#file = undefined;
   }
 }

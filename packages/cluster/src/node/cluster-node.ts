@@ -260,12 +260,12 @@ export class ClusterNode {
         topology.map?.hasEnded(shard) !== true && hasReplicaOn(this.placementOf(shard), nodeOf(backend.member)),
       isElsewhere: (shard) => !servesFromStart(this.placementOf(shard), nodeOf(backend.member)),
       isArchived: this.#options.isArchived,
-      activity: this.monitor?.activity,
       linkOf: (shard) => backend.linkOf(shard),
       checkpointLinkOf: (shard) => this.#datastore?.checkpointLinkOf(shard),
       common: {
         clock,
         random,
+        activity: this.monitor?.activity,
         votersClocks,
         latest: { logTimeMs: 0, isConfirmedByUptime: this.#options.isClockConfirmed },
         nextIdentity: (above) => backend.nextIdentity(above),

@@ -7,7 +7,6 @@ import { invariant, type Lsn, QuipuError, unreachable } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
-  type Activity,
   type BusyKey,
   type BusySlot,
   defaultSnapshotSettings,
@@ -70,8 +69,6 @@ export interface NodeShardsOptions {
   readonly remoteShards: Pick<RemoteShards, "of" | "find" | "commandsAnswered">;
   /** True if an archiver may be started once the node serves. Until then, all logs are kept for it. */
   readonly isArchived?: (() => boolean) | undefined;
-  /** Is told of the records and events of the replicas. */
-  readonly activity?: Activity | undefined;
   readonly observeLog?: ((log: VirtualLog, shard: number) => VirtualLog) | undefined;
 }
 
@@ -396,12 +393,12 @@ export class NodeShards implements ShardSet {
 
   /** For each shard with a local replica, the slot that gets a large share of its changes. */
   get busiestSlots(): readonly BusySlot[] {
-    return this.#sampler.slots.busiest;
+    return this.#sampler.busiestSlots;
   }
 
   /** Returns the busiest keys of all shards with a local replica. */
   busiestKeys(countMax: number): readonly BusyKey[] {
-    return this.#sampler.keys.busiest(countMax);
+    return this.#sampler.busiestKeys(countMax);
   }
 
   /** Returns the local replica of the shard, which must exist. */
@@ -587,7 +584,8 @@ export class NodeShards implements ShardSet {
   }
 
   #newShard(shard: number, log: VirtualLog): Shard {
-    const { common, observeLog, linkOf, trimLimitOf, activity } = this.#options;
+    const { common, observeLog, linkOf, trimLimitOf } = this.#options;
+    const { activity } = common;
     let configurationChanges = 0;
     const created: Shard = new Shard({
       ...common,
@@ -614,7 +612,7 @@ export class NodeShards implements ShardSet {
 
   #onEvent(shard: number, replica: Shard, event: ReplicaEvent): void {
     if (this.find(shard) !== replica) return;
-    this.#options.activity?.alert();
+    this.#options.common.activity?.alert();
     // A tied child has no snapshot to fetch. Its parent is placed here too, but the logs open in any order (S6).
     const parent = event.type === "needsState" && !this.#isStopped ? this.#options.tiedParentOf(shard) : undefined;
     if (parent !== undefined && !this.#shards.has(parent))

@@ -7,6 +7,7 @@ import type { ApplyFailure, CounterMachine, MachineOptions } from "@quipu/state"
 import type { StateStore } from "@quipu/store";
 import type { DivergenceReport } from "../agreement/agreement.ts";
 import type { CheckpointSettings } from "../checkpoint/checkpointer.ts";
+import type { Activity } from "../common/activity.ts";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
 import type { ForwardingLimits } from "../replica/forwarding-limits.ts";
@@ -75,6 +76,8 @@ export interface ShardOptions {
   readonly votersClocks?: VotersClocks | undefined;
   readonly latest?: NodeTime | undefined;
   readonly checkpoints?: Partial<CheckpointSettings> | undefined;
+  /** Absent if the node never rests. */
+  readonly activity?: Activity | undefined;
   /** See {@link CheckpointerOptions}. */
   readonly isStoreMissing?: (() => boolean) | undefined;
   readonly onGivenUp?: ((error: QuipuError) => void) | undefined;

@@ -497,14 +497,15 @@ export class Shard {
   }
 
   #newCheckpointer({ machine, origin, logStart: stored }: InitialState): Checkpointer {
-    const { store, shard, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
+    const { link } = this.#options;
     const logStart = {
       member: link.member,
       at: (position: Lsn): Uint8Array | undefined => this.#replication?.startAt(position),
       stored,
     };
     return new Checkpointer({
-      ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
+      ...this.#options,
+      machine,
       settings: this.#options.checkpoints,
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
