@@ -63,8 +63,8 @@ const eviction = { part: "process", text: "was evicted and has only just rejoine
 export class HealthWatch {
   readonly syncs: CallTimes;
   readonly datastoreReads: CallTimes;
-  readonly diskProbe: DiskProbe = new DiskProbe();
   readonly #options: HealthWatchOptions;
+  readonly #diskProbe = new DiskProbe();
   /** Times whole probes of the disk, which can also hang before their sync. */
   readonly #probes: CallTimes;
   readonly #links = new LinkDelays();
@@ -93,6 +93,7 @@ export class HealthWatch {
 
   close(): void {
     this.#pauses?.close();
+    this.#diskProbe.close();
   }
 
   /** Undefined if the node may serve. */
@@ -162,7 +163,7 @@ export class HealthWatch {
     const upTo = shards.reduce((sum, { machine }) => sum + (machine.appliedLsn % 2 ** 32), 0);
     if (upTo === this.#probedUpTo) return;
     this.#probedUpTo = upTo;
-    await this.#probes.time(this.diskProbe.run(disk, this.syncs));
+    await this.#probes.time(this.#diskProbe.run(disk, this.syncs));
   }
 
   get probeIntervalMs(): number {

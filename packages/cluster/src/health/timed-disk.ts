@@ -32,9 +32,24 @@ const probePath = "probe";
 /** Tries the disk of a node in a datastore, which has no commits to time. Its file stays open, which saves most calls. */
 export class DiskProbe {
   #file: DiskFile | undefined;
+  #running: Promise<void> = Promise.resolve();
 
   /** Writes a byte and times its sync. A failure is no delay. */
-  async run(disk: Disk, { time }: CallTimes): Promise<void> {
+  run(disk: Disk, syncs: CallTimes): Promise<void> {
+    return (this.#running = this.#write(disk, syncs));
+  }
+
+  /** Closes the file after the run in progress. Nobody waits for that, because the disk may hang. */
+  close(): void {
+    const close = (): Promise<void> | undefined => {
+      const file = this.#file;
+      this.#file = undefined;
+      return file?.close();
+    };
+    this.#running.then(close).catch(() => undefined);
+  }
+
+  async #write(disk: Disk, { time }: CallTimes): Promise<void> {
     try {
       this.#file ??= await disk.open(probePath, { create: (await disk.exists(probePath)) ? "no" : "new" });
       // `writeAndSync` may block the event loop.
@@ -43,11 +58,5 @@ export class DiskProbe {
     } catch (error) {
       if (!(error instanceof DiskError)) throw error;
     }
-  }
-
-  /** Call it after the last run has ended. */
-  close(): void {
-    this.#file?.close().catch(() => undefined);
-    this.#file = undefined;
   }
 }
