@@ -184,7 +184,7 @@ test("a log begins anew, higher and lower, and goes on; the hard state is of the
   await last.wal.close();
 });
 
-test("several groups in one pass: each in order, in memory of its own, only those asked for", async () => {
+test("a whole group is read in order, into memory of its own, without the records of others", async () => {
   const disk = makeDisk();
   const { wal } = await openLog(disk);
   const random = new SeededRandom(3);
@@ -192,16 +192,18 @@ test("several groups in one pass: each in order, in memory of its own, only thos
   await trim(wal, 2, wal.nextIndex(2) - 1);
   await trim(wal, 3, 20);
   const read = new Map<number, Uint8Array[]>();
-  await wal.readGroups([3, 1, 2, 9], (group, first, records) => {
-    const before = read.get(group) ?? [];
-    expect(first).toBe(wal.firstIndex(group) + before.length);
-    for (const { buffer, length } of records) expect(buffer.byteLength).toBe(length);
-    read.set(group, [...before, ...records]);
-  });
+  for (const group of [3, 1, 2, 9]) {
+    await wal.readAll(group, (first, records) => {
+      const before = read.get(group) ?? [];
+      expect(first).toBe(wal.firstIndex(group) + before.length);
+      for (const { buffer, length } of records) expect(buffer.byteLength).toBe(length);
+      read.set(group, [...before, ...records]);
+    });
+  }
   expect(new Set(read.keys())).toEqual(new Set([1, 3]));
   for (const [group, records] of read) expect(records.map(numberOf)).toEqual(await numbers(wal, group));
   const writing = append(wal, 1, [record(1)]);
-  await expect(wal.readGroups([1], () => undefined)).rejects.toThrow("group 1 is being written to");
+  await expect(wal.readAll(1, () => undefined)).rejects.toThrow("group 1 is being written to");
   await writing;
 });
 
@@ -231,7 +233,7 @@ describe("pinning", () => {
     return { disk, wal };
   }
 
-  test("reports the pinning groups, and how many bytes each pins", async () => {
+  test("reports the pinning groups", async () => {
     const { wal } = await pinned();
     const { segmentBytes } = smallLimits;
     expect(wal.sizeBytes).toBe(4 * segmentBytes);
@@ -239,7 +241,6 @@ describe("pinning", () => {
     await trim(wal, 2, 38);
     await trim(wal, 3, 1);
     expect(wal.pinningGroups()).toEqual([1]);
-    expect([1, 2, 3, 4].map((group) => wal.pinnedBytes(group))).toEqual([4 * segmentBytes, segmentBytes, 0, 0]);
   });
 
   test("records still needed, rewritten at the head: the oldest segments are unlinked", async () => {
@@ -253,7 +254,6 @@ describe("pinning", () => {
     await write(wal, 1, { truncateFrom: 2, records });
     for (let i = 0; i < 300; i++) await Promise.resolve();
     expect(wal.sizeBytes).toBe(smallLimits.segmentBytes);
-    expect(wal.pinnedBytes(1)).toBe(smallLimits.segmentBytes);
     expect(disk.paths()).not.toContain("wal/wal-000000000003");
     const again = await crashAndOpen(disk, "none");
     expect(await numbers(again.wal, 1)).toEqual([2, 3]);

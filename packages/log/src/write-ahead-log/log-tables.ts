@@ -91,15 +91,4 @@ export class LogTables {
     }
     return needing.sort((left, right) => left - right);
   }
-
-  /**
-   * Size of the segments from the oldest one that `group` needs to the newest: what this group alone would keep on
-   * disk.
-   */
-  pinnedBytes(group: number): number {
-    const firstIndex = this.groups.get(group)?.firstIndex;
-    if (firstIndex === undefined) return 0;
-    const oldest = this.segments.findIndex((segment) => (segment.index.lastIndex(group) ?? -1) >= firstIndex);
-    return oldest < 0 ? 0 : this.segments.slice(oldest).reduce((sum, segment) => sum + segment.sizeBytes, 0);
-  }
 }

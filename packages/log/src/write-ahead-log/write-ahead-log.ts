@@ -4,8 +4,7 @@
  * The writes of a turn form one frame, with one write and one sync. While a sync runs, those of several turns do.
  * At most one frame is ever unsynced; recovery relies on it.
  */
-import { type Disk, type DiskFile, invariant, Listeners, QuipuError, type Random, TurnTask } from "@quipu/core";
-import type { LogFailpoint } from "./failpoint.ts";
+import { type Disk, type DiskFile, invariant, Listeners, QuipuError, TurnTask } from "@quipu/core";
 import { frameKind, type GroupWrite, sectorBytes, writeFrameHeader } from "./format.ts";
 import { addGroups, FrameBuilder } from "./frame-builder.ts";
 import type { LogTables } from "./log-tables.ts";
@@ -50,12 +49,8 @@ const noRecords: readonly Uint8Array[] = [];
 const inProgress = Promise.resolve();
 
 export class WriteAheadLog {
-  readonly #disk: Disk;
-  readonly #directory: string;
-  readonly #random: Random;
+  readonly #options: WriteAheadLogOptions;
   readonly #limits: WriteAheadLogLimits;
-  readonly #onFatal: (error: unknown) => void;
-  readonly #failpoint: LogFailpoint | undefined;
   readonly #segmentListeners = new Listeners();
   readonly #tables: LogTables;
   readonly #queue: WriteQueue;
@@ -92,11 +87,7 @@ export class WriteAheadLog {
     preparer: SegmentPreparer,
     file: DiskFile,
   ) {
-    this.#disk = options.disk;
-    this.#directory = options.directory;
-    this.#random = options.random;
-    this.#onFatal = options.onFatal;
-    this.#failpoint = options.failpoint;
+    this.#options = options;
     this.#limits = limits;
     this.#tables = recovered.tables;
     this.#queue = new WriteQueue(this.#tables, limits);
@@ -175,7 +166,7 @@ export class WriteAheadLog {
 
   /**
    * Calls `listener` after the first commit in each new segment: the time to check which groups pin the oldest ones
-   * (`pinningGroups`, `pinnedBytes`) and to checkpoint, trim or rewrite them. Returns a function that removes it.
+   * (`pinningGroups`) and to checkpoint, trim or rewrite them. Returns a function that removes it.
    */
   onSegmentBegun(listener: () => void): () => void {
     return this.#segmentListeners.add(listener);
@@ -190,14 +181,6 @@ export class WriteAheadLog {
   pinningGroups(): readonly number[] {
     const oldest = this.#tables.segments[0];
     return oldest === undefined || oldest === this.#active() ? [] : this.#tables.neededBy(oldest);
-  }
-
-  /**
-   * The size of all segments from the oldest that `group` needs to the newest: the space that this group alone keeps on
-   * disk.
-   */
-  pinnedBytes(group: number): number {
-    return this.#tables.pinnedBytes(group);
   }
 
   /**
@@ -296,7 +279,7 @@ export class WriteAheadLog {
         const isReplaced = (): boolean =>
           state !== this.#tables.groups.get(group) || replacements !== state.replacements;
         try {
-          const records = await readRecords(this.#disk, segment, group, from);
+          const records = await readRecords(this.#options.disk, segment, group, from);
           if (!isReplaced()) return records;
         } catch (error) {
           // Records that were overwritten during the read cannot be found. This is not damage.
@@ -313,25 +296,14 @@ export class WriteAheadLog {
    * Delivers every record of `group` that is not trimmed, in order, in pieces: for an owner that keeps its log in
    * memory, at start, before it writes. The callback may keep the bytes. A damaged file is fatal, as in `read`.
    */
-  readAll(group: number, onRecords: (first: number, records: readonly Uint8Array[]) => void): Promise<void> {
-    return this.readGroups([group], (_group, first, records) => onRecords(first, records));
-  }
-
-  /** `readAll` for several groups in one pass over the files. */
-  async readGroups(
-    groups: readonly number[],
-    onRecords: (group: number, first: number, records: readonly Uint8Array[]) => void,
-  ): Promise<void> {
-    for (const group of groups) invariant(!this.#queue.has(group), `group ${group} is being written to`);
-    const ranges = new Map(
-      groups.map((group) => [group, { from: this.firstIndex(group), to: this.nextIndex(group) }] as const),
-    );
+  async readAll(group: number, take: (first: number, records: readonly Uint8Array[]) => void): Promise<void> {
+    invariant(!this.#queue.has(group), `group ${group} is being written to`);
     try {
       await readGroups({
-        disk: this.#disk,
+        disk: this.#options.disk,
         segments: [...this.#tables.segments],
-        ranges,
-        onRecords,
+        ranges: new Map([[group, { from: this.firstIndex(group), to: this.nextIndex(group) }]]),
+        onRecords: (_group, first, records) => take(first, records),
       });
     } catch (error) {
       this.fail(error);
@@ -344,11 +316,11 @@ export class WriteAheadLog {
    * of that. Damaged frames are left to {@link retireDamaged}.
    */
   async scrub(pace: Pace): Promise<readonly string[]> {
-    const [disk, { segments }] = [this.#disk, this.#tables];
+    const [disk, { segments }] = [this.#options.disk, this.#tables];
     const wiped: string[] = [];
     for (const path of [
       ...segments.map((each) => each.path),
-      segmentPath(this.#directory, this.#active().number + 1),
+      segmentPath(this.#options.directory, this.#active().number + 1),
     ]) {
       const segment = (): Segment | undefined => segments.find((each) => each.path === path);
       const [begun, usedBytes] = [segment(), (): number => segment()?.endPosition ?? 0];
@@ -401,7 +373,7 @@ export class WriteAheadLog {
     const waiters = [...inProgress, ...(this.#refusal?.writes ?? []), ...this.#queue.clear()];
     this.#inFlight = [];
     this.#refusal = undefined;
-    this.#onFatal(error);
+    this.#options.onFatal(error);
     const failure = new QuipuError("DISK_FAILED", `the write-ahead log failed: ${String(error)}`, { cause: error });
     for (const waiter of waiters) waiter.done(failure);
     this.#askSources();
@@ -435,8 +407,8 @@ export class WriteAheadLog {
     if (!wasOpen || this.#state === "failed" || this.#suspension !== undefined) return;
     const end = { frameNumber: this.durableFrames, frameChecksum: this.#frameChecksum };
     await writeCopy({
-      disk: this.#disk,
-      directory: this.#directory,
+      disk: this.#options.disk,
+      directory: this.#options.directory,
       limits: this.#limits,
       tables: this.#tables,
       ...end,
@@ -513,7 +485,7 @@ export class WriteAheadLog {
 
   #write(frame: FrameBuilder, kind: number, segment: Segment): Pending {
     const { bytes, checksum } = frame.close(kind, this.durableFrames + 1, this.#frameChecksum, segment);
-    const write = this.#failpoint === "acknowledge-before-sync" ? writeWithoutSync : writeAllAndSync;
+    const write = this.#options.failpoint === "acknowledge-before-sync" ? writeWithoutSync : writeAllAndSync;
     return after(write(this.#file, segment.path, bytes, segment.endPosition), () => {
       segment.endPosition += bytes.length;
       this.durableFrames++;
@@ -570,7 +542,7 @@ export class WriteAheadLog {
       number: next.number,
       path: next.path,
       sizeBytes: next.sizeBytes,
-      salt: this.#random.uint32(),
+      salt: this.#options.random.uint32(),
       index: new SegmentIndex(),
       endPosition: 0,
     };
@@ -614,7 +586,7 @@ export class WriteAheadLog {
   #failRefused(refusal: Refusal): void {
     this.#queue.refuse(refusal, () => false);
     this.#queue.forget(refusal);
-    const error = diskFull(this.#directory);
+    const error = diskFull(this.#options.directory);
     while (this.#refusal === refusal) {
       const write = refusal.writes.shift();
       if (write === undefined) this.#refusal = undefined;
@@ -624,7 +596,9 @@ export class WriteAheadLog {
 
   async #unlinkUnneeded(): Promise<void> {
     try {
-      await removeUnneeded(this.#disk, this.#directory, this.#tables, () => this.#preparer.roomWasMade());
+      await removeUnneeded(this.#options.disk, this.#options.directory, this.#tables, () =>
+        this.#preparer.roomWasMade(),
+      );
     } catch (error) {
       this.fail(error);
     }

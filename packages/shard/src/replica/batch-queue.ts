@@ -23,9 +23,7 @@ export class BatchQueue {
   readonly #seed: number;
   readonly #sharing: LogSharing;
   readonly #stepsMax: () => number;
-  readonly #recordBytesTarget: number;
-  readonly #queuedBytesMax: number;
-  readonly #queuedItemsMax: number;
+  readonly #limits: ReplicaLimits;
   #open: Batch;
   /** The closed batches that wait for their turn, oldest first. */
   readonly #full: Batch[] = [];
@@ -43,9 +41,7 @@ export class BatchQueue {
     this.#stepsMax = stepsMax;
     this.#seed = seed;
     this.#sharing = sharing;
-    this.#recordBytesTarget = limits.recordBytesTarget;
-    this.#queuedBytesMax = limits.queuedBytesMax;
-    this.#queuedItemsMax = limits.queuedItemsMax;
+    this.#limits = limits;
     this.#open = new Batch(seed, sharing);
   }
 
@@ -80,11 +76,11 @@ export class BatchQueue {
   }
 
   get hasTooManyItems(): boolean {
-    return this.#queuedItems > this.#queuedItemsMax;
+    return this.#queuedItems > this.#limits.queuedItemsMax;
   }
 
   get hasTooManyBytes(): boolean {
-    return this.#queuedBytes > this.#queuedBytesMax;
+    return this.#queuedBytes > this.#limits.queuedBytesMax;
   }
 
   /**
@@ -95,11 +91,9 @@ export class BatchQueue {
     this.#queuedItems += 1;
     const batch = this.#open;
     const isCostly = batch.cost > 0 && batch.cost >= Math.min(this.#costMax, this.#costMaxOfBudget);
-    if (batch.byteLength < this.#recordBytesTarget && !isCostly && !this.isOpenFull) return false;
+    if (batch.byteLength < this.#limits.recordBytesTarget && !isCostly && !this.isOpenFull) return false;
     this.isOpenFull = false;
-    this.#queuedBytes += batch.byteLength;
-    this.#full.push(batch);
-    this.#open = this.spare();
+    this.closeOpen();
     return true;
   }
 

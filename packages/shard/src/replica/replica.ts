@@ -35,7 +35,7 @@ import { BatchQueue } from "./batch-queue.ts";
 import { Batcher, KnownLevel } from "./batcher.ts";
 import { defaultForwardingLimits } from "./forwarding-limits.ts";
 import { HeldReads } from "./held-reads.ts";
-import { LogClock, type StampClock, type VotersClocks } from "./log-clock.ts";
+import { LogClock, type StampClock } from "./log-clock.ts";
 import { LogFeed } from "./log-feed.ts";
 import { ReadQueue } from "./read-queue.ts";
 import { RememberedRecords } from "./remembered-records.ts";
@@ -62,28 +62,15 @@ export class Replica implements ReplicaHandler {
   readonly splitPreparer: SplitPreparer;
   /** Set while the next record is damaged. The replica waits for a snapshot that reaches `upTo`, or for the record. */
   logDamage: { readonly upTo: number; readonly text: string } | undefined;
-  readonly #log: VirtualLog;
+  readonly #options: ReplicaOptions;
   readonly #clock: Clock;
   readonly #gate: ReplicaOptions["gate"];
   readonly #stepsMax = (): number => this.#gate?.resources.stepsMax ?? this.machine.limits.requestStepsMax;
-  readonly #newLogClock: () => LogClock;
   #logClock: LogClock;
-  readonly #votersClocks: VotersClocks | undefined;
-  readonly #raiseIncarnation: ReplicaOptions["raiseIncarnation"];
   readonly #limits: ReplicaLimits;
-  /** The maximum number of records in flight once other nodes write to the log too. */
-  readonly #inFlightMaxShared: number;
-  readonly #onFatal: (error: unknown) => void;
-  readonly #onApplyFailure: ReplicaOptions["onApplyFailure"];
-  readonly #onMismatch: ReplicaOptions["onMismatch"];
-  readonly #agreedUpTo: ReplicaOptions["agreedUpTo"];
   /** The position of the last hash that this replica has put into a record, or that of its first state. */
   #hashedUpTo: number;
   readonly #markVoided: ReplicaOptions["markVoided"];
-  readonly #onGap: ((trimmedUpTo: Lsn) => void) | undefined;
-  readonly #hasSnapshotAt: ReplicaOptions["hasSnapshotAt"];
-  readonly #onApplied: ((position: Lsn) => void) | undefined;
-  readonly #onRecord: ReplicaOptions["onRecord"];
   /** One object that this replica and its batches share. */
   readonly #sharing: { isShared: boolean };
   readonly #knownLevel: KnownLevel;
@@ -97,42 +84,26 @@ export class Replica implements ReplicaHandler {
   #deliveringLsn: Lsn = lsn(0);
   readonly #ticker: Ticker;
   #state: State = { type: "new" };
-  readonly #onSplit: ReplicaOptions["onSplit"];
-  readonly #onMerge: ReplicaOptions["onMerge"];
   #recordsApplied = 0;
   #recordBytesApplied = 0;
 
   constructor(options: ReplicaOptions) {
     this.machine = options.machine;
-    this.#log = options.log;
+    this.#options = options;
     this.#clock = options.clock;
     this.#gate = options.gate;
     this.#gate?.resources.replicas.add(this);
-    this.#raiseIncarnation = options.raiseIncarnation;
     const isShared = options.isShared === true;
     this.#sharing = { isShared };
     this.#limits = { ...(isShared ? sharedReplicaLimits : defaultReplicaLimits), ...options.limits };
-    this.#inFlightMaxShared = options.limits?.recordsInFlightMax ?? sharedReplicaLimits.recordsInFlightMax;
     this.#batches = new BatchQueue(this.#limits, options.seed ?? 0, this.#sharing, this.#stepsMax);
-    this.#onFatal = options.onFatal;
-    this.#onApplyFailure = options.onApplyFailure;
-    this.#onMismatch = options.onMismatch;
-    this.#agreedUpTo = options.agreedUpTo;
     this.#hashedUpTo = options.machine.appliedLsn;
     this.#markVoided =
       options.failpoint === "own-shortage-decides"
         ? (_, record) => withShortages(record, this.#gate?.resources.room.shortages ?? 0)
         : options.markVoided;
-    this.#onSplit = options.onSplit;
-    this.#onMerge = options.onMerge;
     this.splitPreparer = new SplitPreparer(options.machine, options.clock, () => this.isStopped);
-    this.#onGap = options.onGap;
-    this.#hasSnapshotAt = options.hasSnapshotAt;
-    this.#onApplied = options.onApplied;
-    this.#onRecord = options.onRecord;
     this.#knownLevel = new KnownLevel(options.machine, options.featureLevel);
-    this.#votersClocks = options.votersClocks;
-    this.#newLogClock = () => LogClock.of(options, this.machine.logTimeMs, this.#limits.clockProbationMs);
     this.#logClock = this.#newLogClock();
     this.#serveReads();
     const { log, clock, identity } = options;
@@ -141,6 +112,7 @@ export class Replica implements ReplicaHandler {
     const heldReads = new HeldReads(options.machine, clock, () => this.#batcher.checkDrained());
     const nowMs = (): number => clock.monotonicMs();
     this.#applier = new Applier(options.machine, nowMs, options.writeTimes, this.remembered, heldReads);
+    const late = (text: string): QuipuError => notInTime(log, text);
     this.#batcher = new Batcher({
       log,
       clock,
@@ -152,17 +124,21 @@ export class Replica implements ReplicaHandler {
       gate: options.gate,
       write: (batch) => this.#submit(batch, this.#logClock.nowMs()),
       isBehind: () => this.machine.dirtyCount > this.#limits.dirtyEntriesMax,
-      late: (text) => notInTime(log, text),
+      late,
       // The refused record may have been a tick, and nothing else may come to schedule the next one.
       onRefused: () => this.#ticker.schedule(refusedTickDelayMs),
     });
     // Requests that come during the replay wait for the first record of this incarnation.
     void this.#batcher.hold();
-    const tail = (): Promise<{ readonly tail: Lsn }> => log.tail();
-    const late = (text: string): QuipuError => notInTime(log, text);
-    const { appliedLsn } = options.machine;
-    this.#reads = new ReadQueue(this.#applier, options.machine, clock, tail, this.#limits.requestDeadlineMs, late);
-    this.#nextPosition = appliedLsn + 1;
+    this.#reads = new ReadQueue(
+      this.#applier,
+      this.machine,
+      clock,
+      () => log.tail(),
+      this.#limits.requestDeadlineMs,
+      late,
+    );
+    this.#nextPosition = this.machine.appliedLsn + 1;
     this.#ticker = this.#newTicker();
     const take = (delivery: LogDelivery): void => this.#take(delivery);
     this.#feed = new LogFeed({ log, clock, nextPosition: () => this.nextPosition, take });
@@ -175,6 +151,10 @@ export class Replica implements ReplicaHandler {
   /** The state of a replica that has started. */
   #startedState(): State {
     return { type: this.machine.isFrozen ? "frozen" : "serving" };
+  }
+
+  #newLogClock(): LogClock {
+    return LogClock.of(this.#options, this.machine.logTimeMs, this.#limits.clockProbationMs);
   }
 
   #newTicker(): Ticker {
@@ -208,7 +188,7 @@ export class Replica implements ReplicaHandler {
   share(): void {
     if (this.#sharing.isShared) return;
     this.#sharing.isShared = true;
-    this.#batcher.proposer.recordsInFlightMax = this.#inFlightMaxShared;
+    this.#batcher.proposer.recordsInFlightMax = { ...sharedReplicaLimits, ...this.#options.limits }.recordsInFlightMax;
     this.#ticker.share(this.#forTicker);
     if (this.#isStarted) this.#logClock.share(this.machine.logTimeMs);
   }
@@ -229,15 +209,15 @@ export class Replica implements ReplicaHandler {
   }
 
   async #start(): Promise<void> {
-    const tail = await firstTail(this.#log, this.#clock, () => this.#throwIfStopped());
+    const tail = await firstTail(this.#options.log, this.#clock, () => this.#throwIfStopped());
     if (tail < this.#nextPosition) throw logTooShort(tail, this.machine.appliedLsn);
     await new Promise<void>((resolve) => {
       this.#feed.read();
       this.#reads.whenApplied(tail, resolve);
     });
     this.#throwIfStopped();
-    await this.#batcher.proposer.outrankEarlierIncarnations(this.machine, this.#raiseIncarnation);
-    const otherClocks = this.machine.logTimeMs === 0 ? await this.#votersClocks?.ofOthers() : undefined;
+    await this.#batcher.proposer.outrankEarlierIncarnations(this.machine, this.#options.raiseIncarnation);
+    const otherClocks = this.machine.logTimeMs === 0 ? await this.#options.votersClocks?.ofOthers() : undefined;
     this.#throwIfStopped();
     // Create the clock again now that log time is known: timestamps below it would make log time stand still.
     this.#logClock = this.#newLogClock();
@@ -283,7 +263,7 @@ export class Replica implements ReplicaHandler {
   readableNow(): CounterMachine | undefined {
     if (this.#feed.isDropping || this.machine.keysWithIntents > 0 || this.machine.isFrozen) return undefined;
     if (this.#gate?.readRefusal !== undefined) return undefined;
-    const tail = this.#log.tailNow();
+    const tail = this.#options.log.tailNow();
     return tail !== undefined && this.#nextPosition >= tail.tail ? this.machine : undefined;
   }
 
@@ -428,14 +408,14 @@ export class Replica implements ReplicaHandler {
   #takeGap({ trimmedUpTo, damage }: LogGap): void {
     // A snapshot must not go back behind what the log has delivered.
     const upTo = Math.max(trimmedUpTo, this.#feed.deliveredUpTo);
-    if (damage !== undefined && this.#hasSnapshotAt?.(upTo) === false) {
+    if (damage !== undefined && this.#options.hasSnapshotAt?.(upTo) === false) {
       this.logDamage = { upTo, text: damage };
       return this.#pause(damagePollMs);
     }
     const isStarting = this.#state.type === "starting";
-    if (this.#onGap === undefined) throw gapWithoutPeers(trimmedUpTo, this.machine.appliedLsn, isStarting);
+    if (this.#options.onGap === undefined) throw gapWithoutPeers(trimmedUpTo, this.machine.appliedLsn, isStarting);
     this.#stop(new QuipuError("OVERLOADED", "this node is missing part of the log and is fetching the state instead"));
-    this.#onGap(trimmedUpTo);
+    this.#options.onGap(trimmedUpTo);
   }
 
   /**
@@ -450,18 +430,18 @@ export class Replica implements ReplicaHandler {
 
   /** Stops the replica after an error that may have left a record partly applied. */
   #failed(error: unknown): void {
-    if (error instanceof ApplyFailure && this.#onApplyFailure !== undefined) {
-      this.#onApplyFailure(error);
+    if (error instanceof ApplyFailure && this.#options.onApplyFailure !== undefined) {
+      this.#options.onApplyFailure(error);
       return this.#stop(replicaStopped(error));
     }
-    if (error instanceof HashMismatch && this.#sharing.isShared && this.#onMismatch !== undefined) {
-      this.#onMismatch(this.machine.failure as ApplyFailure);
+    if (error instanceof HashMismatch && this.#sharing.isShared && this.#options.onMismatch !== undefined) {
+      this.#options.onMismatch(this.machine.failure as ApplyFailure);
       return this.#stop(error);
     }
     const state = this.#state;
     if (state.type === "starting") state.fail(error);
     this.#stop(new QuipuError("SHUTTING_DOWN", "the replica stopped because of an internal error", { cause: error }));
-    if (state.type !== "starting") this.#onFatal(error);
+    if (state.type !== "starting") this.#options.onFatal(error);
   }
 
   /** Pauses this shard, and returns true, if `records[next]` needs blocks that are not read yet. */
@@ -526,8 +506,8 @@ export class Replica implements ReplicaHandler {
     this.#nextPosition = position + 1;
     this.#recordsApplied += 1;
     this.#recordBytesApplied += record.length;
-    this.#onApplied?.(position);
-    this.#onRecord?.(record);
+    this.#options.onApplied?.(position);
+    this.#options.onRecord?.(record);
     if (this.machine.stateSplit !== undefined) this.#divide();
     else if (this.machine.appliedMerge !== undefined) this.#merged(this.machine.appliedMerge);
   }
@@ -536,7 +516,7 @@ export class Replica implements ReplicaHandler {
   #merged(merge: ShardMerge): void {
     const returned = [...this.#batcher.returnAll(this.machine.epoch), ...this.#reads.returnAll()];
     if (this.#isStarted) this.#state = this.#startedState();
-    if (this.#onMerge !== undefined) this.#onMerge(merge, returned);
+    if (this.#options.onMerge !== undefined) this.#options.onMerge(merge, returned);
     else refuseAll(returned);
   }
 
@@ -551,7 +531,7 @@ export class Replica implements ReplicaHandler {
     const child = splitState(machine, this.#clock, () => this.isStopped).catch((error: unknown): undefined => {
       this.#failed(machine.failed("the split of the shard", error));
     });
-    if (this.#onSplit !== undefined) this.#onSplit({ split, returned, child });
+    if (this.#options.onSplit !== undefined) this.#options.onSplit({ split, returned, child });
     else refuseAll(returned);
     void child.then(() => this.#divided());
   }
@@ -590,7 +570,7 @@ export class Replica implements ReplicaHandler {
   /** Returns the newest hash that a majority has, unless the log has it already (H2). */
   #hashToLog(): LoggedHash | undefined {
     const { check } = this.machine;
-    const position = (this.#sharing.isShared ? this.#agreedUpTo?.() : check.newest?.position) ?? 0;
+    const position = (this.#sharing.isShared ? this.#options.agreedUpTo?.() : check.newest?.position) ?? 0;
     if (position <= Math.max(this.#hashedUpTo, check.loggedUpTo)) return undefined;
     this.#hashedUpTo = position;
     return check.at(position);
@@ -600,7 +580,7 @@ export class Replica implements ReplicaHandler {
   endHash(): EndHash | undefined {
     const { check, appliedLsn, failure } = this.machine;
     const hash = failure === undefined && !this.isStopped && check.isCheap ? check.present(appliedLsn) : undefined;
-    return hash && { ...hash, isConfirmed: !this.#sharing.isShared || this.#agreedUpTo?.() === appliedLsn };
+    return hash && { ...hash, isConfirmed: !this.#sharing.isShared || this.#options.agreedUpTo?.() === appliedLsn };
   }
 
   #stop(error: QuipuError): void {
