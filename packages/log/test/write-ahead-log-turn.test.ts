@@ -30,7 +30,7 @@ async function openInTurn() {
 
 test("the writes of a turn share one sync, and are complete when the turn returns", async () => {
   const { disk, wal, due, events, append } = await openInTurn();
-  disk.fault = ({ type }) => void events.push(type);
+  disk.fault = ({ type, path }) => void (path.endsWith("synced") || events.push(type));
   append(1);
   wal.collect(() => append(3));
   append(2);
