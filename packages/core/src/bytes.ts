@@ -12,6 +12,16 @@ export class DecodeError extends Error {
   override readonly name = "DecodeError";
 }
 
+/** Returns the result of `decode`, or undefined if that finds malformed bytes. */
+export function unlessMalformed<Value>(decode: () => Value): Value | undefined {
+  try {
+    return decode();
+  } catch (error) {
+    if (error instanceof DecodeError) return undefined;
+    throw error;
+  }
+}
+
 /** First byte of an encoded Int64: the width of the rest. */
 export const int64Narrow = 0;
 const int64Wide = 1;
@@ -222,6 +232,10 @@ export class ByteReader {
   #bytes: Uint8Array = nothing;
   #position = 0;
   #end = 0;
+
+  constructor(bytes?: Uint8Array) {
+    if (bytes !== undefined) this.reset(bytes);
+  }
 
   /** Starts to read other bytes. They are not copied, so they must not change in the meantime. */
   reset(bytes: Uint8Array, start: number = 0, end: number = bytes.length): void {

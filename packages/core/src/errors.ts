@@ -189,6 +189,25 @@ export class QuipuError extends Error {
   }
 }
 
+/** True if `error` is an expected failure with one of these codes. */
+export function hasCode<Code extends ErrorCode>(
+  error: unknown,
+  ...codes: readonly Code[]
+): error is QuipuError & { readonly code: Code } {
+  return error instanceof QuipuError && codes.includes(error.code as Code);
+}
+
+/** Returns a handler for `catch` that ignores failures with these codes, or without codes all expected failures. */
+export function ignoring(...codes: readonly ErrorCode[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!(codes.length === 0 ? error instanceof QuipuError : hasCode(error, ...codes))) throw error;
+  };
+}
+
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : String(error);
+}
+
 /**
  * A bug that ends only one request: an exception before its command reached the log, or after it was applied. The code
  * is INTERNAL, or INDOUBT if the change may have been made. The protocol server that gets it logs `cause`.

@@ -1,7 +1,7 @@
 /** The basis of all other packages. Pure: no Node types, no clock, no global randomness. */
 export type { Brand } from "./brand.ts";
 export { Budget, OutOfSteps, tableWalkSteps } from "./budget.ts";
-export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes } from "./bytes.ts";
+export { ByteReader, ByteWriter, DecodeError, int64Narrow, stringOfBytes, unlessMalformed } from "./bytes.ts";
 export * as codec from "./codec.ts";
 export type { Codec } from "./codec.ts";
 export { DurationHistogram } from "./duration-histogram.ts";
@@ -17,7 +17,10 @@ export {
   errorCatalogue,
   type ErrorCode,
   type ErrorDescription,
+  hasCode,
+  ignoring,
   InternalError,
+  messageOf,
   type Outcome,
   QuipuError,
 } from "./errors.ts";
@@ -83,6 +86,7 @@ export {
   resultItems,
   type ResultName,
 } from "./results.ts";
+export { onceUnlessFailed, Serial } from "./serial.ts";
 export { dateMsMax, sleep, waitUntil, withTimeout } from "./timing.ts";
 export { readTwoCopies, type TwoCopies, twoCopiesOf } from "./two-copies.ts";
 export { checkOptions, isRecord, type OptionNames } from "./option-names.ts";

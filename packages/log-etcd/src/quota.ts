@@ -3,7 +3,7 @@
  * tries to stop its appends before that.
  */
 import type { EtcdSettings, Pressure } from "./options.ts";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import type { EtcdClient } from "./client.ts";
 import type { StatusReply } from "./wire.ts";
@@ -83,7 +83,7 @@ export class Quota {
     try {
       return await this.#client.call<StatusReply>("read", "/v3/maintenance/status", {});
     } catch (error) {
-      const isRefused = error instanceof QuipuError && error.code === "INVALID_CONFIGURATION";
+      const isRefused = hasCode(error, "INVALID_CONFIGURATION");
       const metrics = isRefused ? await this.#client.metrics() : undefined;
       const fileBytes = gaugeIn(metrics, "etcd_mvcc_db_total_size_in_bytes");
       if (fileBytes === undefined) throw error;

@@ -1,6 +1,6 @@
 /** Logs, registers and blobs on etcd, under one key prefix. */
 import { crc32 } from "node:zlib";
-import { QuipuError, requireSupported } from "@quipu/core";
+import { onceUnlessFailed, QuipuError, requireSupported } from "@quipu/core";
 import type { BlobStore, ExternalLog, ExternalService, ServiceSite, MetadataStore } from "@quipu/log";
 import { EtcdClient } from "./client.ts";
 import { checkHead, EtcdLog, headNote } from "./log.ts";
@@ -28,17 +28,8 @@ import { lossyRelease } from "./versions.ts";
 /** Pause before a watch is reopened; polling is about as fast. */
 const watchPauseMs = 200;
 
-/** An {@link ExternalService} that also reports how full its database is. */
-export interface EtcdService extends ExternalService {
-  readonly pressure: Pressure;
-}
-
 /** Does not contact etcd before the first call. Throws INVALID_CONFIGURATION for invalid options. */
-export function etcdService(options: EtcdOptions): EtcdService {
-  return new Service(withDefaults(options));
-}
-
-class Service implements EtcdService {
+export class EtcdService implements ExternalService {
   readonly engine = "etcd";
   readonly description: string;
   readonly valueBytesMax: number;
@@ -48,16 +39,18 @@ class Service implements EtcdService {
   readonly #client: EtcdClient;
   readonly #quota: Quota;
   readonly #upkeep: Upkeep;
-  #ready: Promise<void> | undefined;
+  /** Checks that the prefix has Quipu's mark, or sets it if the prefix is empty. */
+  readonly #isOurs = onceUnlessFailed(() => this.#claim());
 
-  constructor(settings: EtcdSettings) {
+  constructor(options: EtcdOptions) {
+    const settings = withDefaults(options);
     const { prefix, endpoints, valueBytesMax } = settings;
     if (!/^[!-~]*\/$/.test(prefix)) {
       throw new QuipuError("INVALID_CONFIGURATION", `etcd: the prefix "${prefix}" does not end with a slash`);
     }
     this.#settings = settings;
     this.description = `etcd ${endpoints.join(",")} ${prefix}`;
-    this.valueBytesMax = innerBytesMax(valueBytesMax);
+    this.valueBytesMax = valueBytesMax - envelopeBytes;
     this.#client = new EtcdClient(settings);
     this.#quota = new Quota(this.#client, settings);
     this.#upkeep = new Upkeep(this.#client, this.#quota, settings);
@@ -159,15 +152,6 @@ class Service implements EtcdService {
     this.#upkeep.close();
     this.#client.close();
     return Promise.resolve();
-  }
-
-  /** Checks that the prefix has Quipu's mark, or sets it if the prefix is empty. Runs once, unless it fails. */
-  #isOurs(): Promise<void> {
-    this.#ready ??= this.#claim().catch((error: unknown) => {
-      this.#ready = undefined;
-      throw error;
-    });
-    return this.#ready;
   }
 
   async #claim(): Promise<void> {
@@ -306,11 +290,6 @@ class EtcdValues {
     if (bytes.length <= this.#valueBytesMax) return wrap(key, bytes);
     throw new QuipuError("VALUE_TOO_LARGE", `etcd key ${key}: ${bytes.length} bytes, at most ${this.#valueBytesMax}`);
   }
-}
-
-/** Maximum size of a value so that it fits together with its envelope. */
-function innerBytesMax(valueBytesMax: number): number {
-  return valueBytesMax - envelopeBytes;
 }
 
 function checkedName(name: string, lengthMin = 1): string {

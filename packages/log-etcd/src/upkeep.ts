@@ -3,7 +3,7 @@
  * defragmented, and its alarm stays until it is cleared. All three affect every client, so without the operator's choice
  * they are done only while etcd has no other clients. Several nodes may do them at once.
  */
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import { EtcdClient } from "./client.ts";
 import type { EtcdSettings } from "./options.ts";
 import { signOfOthers } from "./other-clients.ts";
@@ -148,7 +148,7 @@ export class Upkeep {
       return Number((await status()).dbSize) < fileFullRatio * this.#quota.pressure.quotaBytes;
     } catch (error) {
       // A member that is down must not keep the others from working. It raises its own alarm if it has to.
-      if (error instanceof QuipuError && error.code === "NOQUORUM") return true;
+      if (hasCode(error, "NOQUORUM")) return true;
       throw error;
     } finally {
       member.close();

@@ -7,7 +7,7 @@ import { createServer, type IncomingMessage, type Server, type ServerResponse } 
 import type { AddressInfo } from "node:net";
 import { afterEach, expect, test } from "vitest";
 import { connectionFailure, toError } from "../src/failure.ts";
-import { etcdService } from "../src/mod.ts";
+import { EtcdService } from "../src/mod.ts";
 import { clock, encode, textOf } from "./harness.ts";
 
 type Handler = (request: IncomingMessage, response: ServerResponse) => void;
@@ -55,7 +55,7 @@ async function nobody(): Promise<string> {
 }
 
 async function write(endpoints: readonly string[]): Promise<QuipuError | undefined> {
-  const service = etcdService({ endpoints, clock, requestTimeoutMs: 300, connectTimeoutMs: 200 });
+  const service = new EtcdService({ endpoints, clock, requestTimeoutMs: 300, connectTimeoutMs: 200 });
   try {
     await service.blobs.remove("a");
     return undefined;
@@ -146,7 +146,7 @@ test("a read goes to the next member, whatever the first one says that may pass"
   });
   for (const first of [says("etcdserver: leader changed"), says("etcdserver: no leader"), () => undefined]) {
     const { endpoint } = await member(first);
-    const service = etcdService({ endpoints: [endpoint, there.endpoint], clock, requestTimeoutMs: 500 });
+    const service = new EtcdService({ endpoints: [endpoint, there.endpoint], clock, requestTimeoutMs: 500 });
     expect(await service.registers.get("a")).toBeUndefined();
     await service.close();
   }
@@ -156,7 +156,7 @@ test("a member that stands still is left for the next one, and not asked first a
   const still = await member(() => undefined);
   const there = await member(answer(200, { succeeded: true }));
   const endpoints = [still.endpoint, there.endpoint];
-  const service = etcdService({ endpoints, clock, requestTimeoutMs: 400 });
+  const service = new EtcdService({ endpoints, clock, requestTimeoutMs: 400 });
   for (let i = 0; i < 5; i++) await service.registers.get("a");
   expect(still.asked).toHaveLength(1);
   await service.close();
@@ -174,7 +174,7 @@ test("a watch that etcd cancels, or that ends, begins again, and hints that some
     for (const line of lines) response.write(`${JSON.stringify(line)}\n`);
     if (asked.filter((url) => url === "/v3/watch").length > 1) response.end();
   });
-  const service = etcdService({ endpoints: [endpoint], clock });
+  const service = new EtcdService({ endpoints: [endpoint], clock });
   const log = await service.openLog("a");
   let hints = 0;
   await new Promise<void>((resolve) => {
@@ -211,7 +211,7 @@ test("a read that takes too long asks for less the next time, down to one batch"
       );
     });
   });
-  const service = etcdService({ endpoints: [endpoint], clock, requestTimeoutMs: 400 });
+  const service = new EtcdService({ endpoints: [endpoint], clock, requestTimeoutMs: 400 });
   const log = await service.openLog("a");
   let found: readonly Uint8Array[] | undefined;
   while (found === undefined) found = await log.read(1, 8 * 1024 * 1024).catch(() => undefined);
@@ -233,13 +233,15 @@ test.each([
   ["no address", { endpoints: ["127.0.0.1:2379"] }],
   ["a prefix without a slash at its end", { endpoints: ["http://127.0.0.1:1"], prefix: "/quipu" }],
 ])("%s is INVALID_CONFIGURATION at once", (_, options) => {
-  expect(() => etcdService({ clock, ...options })).toThrow(expect.objectContaining({ code: "INVALID_CONFIGURATION" }));
+  expect(() => new EtcdService({ clock, ...options })).toThrow(
+    expect.objectContaining({ code: "INVALID_CONFIGURATION" }),
+  );
 });
 
 test("an endpoint with a password is refused without telling it", () => {
   let refusal: unknown;
   try {
-    etcdService({ clock, endpoints: ["http://joe:s3cret@127.0.0.1:2379"] });
+    new EtcdService({ clock, endpoints: ["http://joe:s3cret@127.0.0.1:2379"] });
   } catch (error) {
     refusal = error;
   }

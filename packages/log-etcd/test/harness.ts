@@ -1,7 +1,7 @@
 /** Creates engines on real etcd members. Each acts as a separate node. */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
-import { type EtcdOptions, type EtcdService, etcdService } from "../src/mod.ts";
+import { type EtcdOptions, EtcdService } from "../src/mod.ts";
 
 export const clock: Clock = {
   monotonicMs: () => performance.now(),
@@ -25,7 +25,7 @@ export interface Node {
 
 /** Creates a node. `prefix` keeps tests on one cluster apart. */
 export function makeNode(options: Partial<EtcdOptions> & Pick<EtcdOptions, "endpoints">): Node {
-  const service = etcdService({ clock, ...options });
+  const service = new EtcdService({ clock, ...options });
   return { service, engine: externalEngine({ service, clock, random: new SeededRandom(seeds++) }) };
 }
 

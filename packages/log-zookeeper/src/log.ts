@@ -2,7 +2,7 @@
  * One log on ZooKeeper. An append is a transaction of three operations, and all other operations respect the conditions
  * that it checks.
  */
-import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { hasCode, invariant, lsn, type Lsn, type QuipuError } from "@quipu/core";
 import type { ExternalLog, LogHead } from "@quipu/log";
 import type { Client } from "./client.ts";
 import {
@@ -193,7 +193,7 @@ export class ZooKeeperLog implements ExternalLog {
       } catch (error) {
         // Missing nodes may have been removed by another client that also removes the log, or by an attempt whose
         // answer was lost.
-        const mayBeGone = error instanceof QuipuError && error.code === "LOG_CORRUPT";
+        const mayBeGone = hasCode(error, "LOG_CORRUPT");
         if (!mayBeGone || attempt === removeAttemptsMax) throw error;
       }
     }

@@ -1,2 +1,2 @@
 /** Logs on ZooKeeper. */
-export { type ZooKeeperOptions, zooKeeperService } from "./service.ts";
+export { type ZooKeeperOptions, ZooKeeperService } from "./service.ts";

@@ -1,5 +1,5 @@
 /** ZooKeeper as the service for external logs: its options, and the creation and check of the prefix. */
-import { invariant, QuipuError, requireSupported } from "@quipu/core";
+import { invariant, onceUnlessFailed, QuipuError, requireSupported } from "@quipu/core";
 import {
   type BlobStore,
   type ExternalLog,
@@ -81,11 +81,7 @@ const prepareAttemptsMax = 5;
  * Connects at once, and retries until it is closed. An unreachable ensemble makes only the individual calls fail.
  * Throws INVALID_CONFIGURATION for invalid options.
  */
-export function zooKeeperService(options: ZooKeeperOptions): ExternalService {
-  return new ZooKeeperService(options);
-}
-
-class ZooKeeperService implements ExternalService {
+export class ZooKeeperService implements ExternalService {
   readonly engine = "zookeeper";
   readonly description: string;
   readonly valueBytesMax: number;
@@ -99,7 +95,8 @@ class ZooKeeperService implements ExternalService {
   readonly #appendsMax: number;
   readonly #bytesMax: number;
   readonly #usage: Usage;
-  #prepared: Promise<Client> | undefined;
+  /** Resolves when the prefix belongs to Quipu. */
+  readonly #ready = onceUnlessFailed(() => this.#prepare());
 
   constructor(options: ZooKeeperOptions) {
     const prefix = checkPrefix(options.prefix ?? "/quipu");
@@ -117,14 +114,13 @@ class ZooKeeperService implements ExternalService {
       timeoutMs: options.timeoutMs ?? 5_000,
     });
     this.description = `${this.#client.where}, prefix ${prefix}`;
-    const ready = (): Promise<Client> => this.#ready();
     this.#bytesMax = options.bytesMax ?? bytesMaxDefault;
-    this.#usage = new Usage(ready, this.#layout, {
+    this.#usage = new Usage(this.#ready, this.#layout, {
       ms: options.measureIntervalMs ?? 10_000,
       bytes: unmeasuredShareMax * this.#bytesMax,
     });
-    this.registers = new ZooKeeperRegisters(ready, this.#layout, this.valueBytesMax);
-    this.blobs = new ZooKeeperBlobs(ready, this.#layout, this.valueBytesMax);
+    this.registers = new ZooKeeperRegisters(this.#ready, this.#layout, this.valueBytesMax);
+    this.blobs = new ZooKeeperBlobs(this.#ready, this.#layout, this.valueBytesMax);
   }
 
   get room(): ExternalService["room"] {
@@ -194,15 +190,6 @@ class ZooKeeperService implements ExternalService {
       // Blobs don't count: ZooKeeper has no quota to raise, and only a deletion in the log makes a checkpoint smaller.
       isFull: () => !isMetadataLog(name) && this.#usage.logBytes >= this.#bytesMax,
     });
-  }
-
-  /** Resolves when the prefix belongs to Quipu. After a failure the next call tries again. */
-  #ready(): Promise<Client> {
-    this.#prepared ??= this.#prepare().catch((error: unknown) => {
-      this.#prepared = undefined;
-      throw error;
-    });
-    return this.#prepared;
   }
 
   async #prepare(): Promise<Client> {

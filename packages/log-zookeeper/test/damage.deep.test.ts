@@ -5,7 +5,7 @@
 import { lsn } from "@quipu/core";
 import type { ExternalLog, ExternalService, LogHead } from "@quipu/log";
 import { afterAll, afterEach, beforeAll, describe, expect, test } from "vitest";
-import { zooKeeperService } from "../src/mod.ts";
+import { ZooKeeperService } from "../src/mod.ts";
 import { type LocalService, startZooKeeper, zooKeeperMissing } from "@quipu/processes";
 import { bytes, closeServices, newPrefix, openService, Stranger, text } from "./harness.ts";
 
@@ -250,7 +250,7 @@ describe("zookeeper: options", () => {
     [{ endpoints: ["host"], prefix: "/zookeeper/quota" }, /prefix/],
     [{ endpoints: ["host"], credentials: { user: "a:b", password: "c" } }, /user/],
   ])("%j is INVALID_CONFIGURATION", (options, message) => {
-    expect(() => zooKeeperService(options)).toThrow(
+    expect(() => new ZooKeeperService(options)).toThrow(
       expect.objectContaining({ code: "INVALID_CONFIGURATION", message: expect.stringMatching(message) }),
     );
   });

@@ -3,7 +3,7 @@ import { randomInt } from "node:crypto";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine } from "@quipu/log";
 import zookeeper, { type Client } from "node-zookeeper-client";
-import { type ZooKeeperOptions, zooKeeperService } from "../src/mod.ts";
+import { type ZooKeeperOptions, ZooKeeperService } from "../src/mod.ts";
 
 let prefixes = 0;
 const opened: ExternalService[] = [];
@@ -14,7 +14,7 @@ export function newPrefix(): string {
 }
 
 export function openService(options: ZooKeeperOptions): ExternalService {
-  const service = zooKeeperService(options);
+  const service = new ZooKeeperService(options);
   opened.push(service);
   return service;
 }

@@ -121,7 +121,7 @@ export {
   type Skipped,
   withRulesOf,
 } from "./restore/only-up.ts";
-export { needsFloors, onlyUpPrefixes, problemOfFloors, problemOfSkip, requireSkip, type Skip } from "./restore/skip.ts";
+export { needsFloors, onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip } from "./restore/skip.ts";
 export { RestoreWriter } from "./restore/restore-writer.ts";
 export { PeriodSearch } from "./searches/period-search.ts";
 export { WindowSearch } from "./searches/window-search.ts";

@@ -6,7 +6,7 @@ export { horizonOf, pausesOf, retainedFilesOf, writeCheckpoint } from "./checkpo
 export { diskReserveBytes } from "./files/compaction-room.ts";
 export type { Scrubber } from "./files/scrubber.ts";
 export { type StoreFailpoint, type StoreSettings, storeSettingsFor } from "./files/settings.ts";
-export { type IncomingFile, type Pins, Serial, StateStore } from "./files/state-store.ts";
+export { type IncomingFile, type Pins, StateStore } from "./files/state-store.ts";
 export {
   bytesOf,
   type Checkpoint,

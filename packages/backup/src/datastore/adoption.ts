@@ -10,7 +10,7 @@ import {
   storedRecords,
   toStoredMap,
 } from "@quipu/cluster";
-import { type Clock, clusterText, lsn, QuipuError } from "@quipu/core";
+import { type Clock, clusterText, ignoring, lsn, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import { SnapshotReceiver, VoidedCommands } from "@quipu/shard";
 import { CounterMachine, onlyUpPrefixes, readRecordId } from "@quipu/state";
@@ -124,9 +124,7 @@ async function fetchNewest(
   ports: Ports,
 ): Promise<Checkpoint> {
   for (const { upload } of published.toReversed()) {
-    const fetched = await fetchUpload(old, shard, upload, ports).catch((error: unknown): undefined => {
-      if (!(error instanceof QuipuError) || error.code !== "STORE_CORRUPT") throw error;
-    });
+    const fetched = await fetchUpload(old, shard, upload, ports).catch(ignoring("STORE_CORRUPT"));
     if (fetched !== undefined) return fetched;
   }
   if (published.length > 0) throw damaged(old, `no checkpoint of shard ${shard} is intact`);

@@ -6,7 +6,7 @@
  *     log/CLUSTER/trimmed             the shard map of the oldest backup, once that map has forgotten a shard
  */
 import { fromStoredMap, isStoredMap } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
 import { readRecordId } from "@quipu/state";
@@ -200,7 +200,7 @@ export class ArchiveFiles {
       try {
         reaches.push(...this.#reachesIn(name, await this.#options.blobs.get(name)));
       } catch (error) {
-        if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+        if (!hasCode(error, "BACKUP_CORRUPT")) throw error;
         this.#damages.set(name, error.message);
       }
     }

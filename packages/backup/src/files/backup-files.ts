@@ -11,7 +11,7 @@
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
-import { dateMsMax, type ErrorCode, QuipuError } from "@quipu/core";
+import { dateMsMax, type ErrorCode, hasCode, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupLocation, parseTime, randomBytes, timeText } from "../common/context.ts";
@@ -272,7 +272,7 @@ export class BackupFiles {
       try {
         await drain(readParts(this.#location, [part]));
       } catch (error) {
-        if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+        if (!hasCode(error, "BACKUP_CORRUPT")) throw error;
         found.push(error.message);
       }
     }

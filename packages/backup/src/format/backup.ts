@@ -1,6 +1,6 @@
 /** Types of a backup, and the interfaces of its source and its store (docs/design/backup.md#backups). */
 import type { StoredMap } from "@quipu/cluster";
-import { ByteReader, ByteWriter, DecodeError, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, hasCode, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, type EndHash, systemDatabase, withEndHash } from "@quipu/state";
 import type { Checkpoint, StateFile } from "@quipu/store";
 
@@ -56,7 +56,7 @@ export function mergedAway(shard: number): QuipuError {
 
 /** Recognizes {@link mergedAway}, also after it has come through HTTP. */
 export function isMergedAway(error: unknown): boolean {
-  return error instanceof QuipuError && error.code === "NOT_FOUND" && error.message.includes(mergedText);
+  return hasCode(error, "NOT_FOUND") && error.message.includes(mergedText);
 }
 
 /** A running cluster from which a backup is read while clients write. Each read may reject with {@link mergedAway}. */
@@ -224,8 +224,7 @@ export class ChunkBuilder {
 
 /** Yields the log records of a chunk, as views into it. Throws BACKUP_CORRUPT. */
 export function* recordsOf(chunk: Uint8Array): Generator<readonly [position: Lsn, record: Uint8Array], void> {
-  const reader = new ByteReader();
-  reader.reset(chunk);
+  const reader = new ByteReader(chunk);
   while (reader.remaining > 0) yield nextRecord(reader);
 }
 

@@ -4,7 +4,7 @@
  * and after a gap in the archive. It also makes one after an upgrade, so that a restore seldom replays the log of
  * another version.
  */
-import { QuipuError, withTimeout } from "@quipu/core";
+import { messageOf, QuipuError, withTimeout } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
 import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
@@ -160,7 +160,7 @@ export class BaseBackup {
       if (this.#isClosed) return;
       const text = "could not create the backup of this cluster that a restore needs; will retry within a minute";
       this.#options.log.warn({ error: errorText(error) }, text);
-      this.#health?.failed(error instanceof Error ? error.message : String(error), retryMs);
+      this.#health?.failed(messageOf(error), retryMs);
     } finally {
       this.#health?.end();
     }

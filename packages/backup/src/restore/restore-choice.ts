@@ -2,7 +2,7 @@
  * Chooses what a restore reads: a backup, and the archive after it. If files turn out to be damaged, it chooses again
  * without them. It never drops changes silently: in that case the operator has to name a moment or a backup.
  */
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import { type BackupLocation, timeText } from "../common/context.ts";
 import { ArchiveFiles, plainPiecesText } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
@@ -66,7 +66,7 @@ export class RestoreChoice {
         return await action({ id, moment, backup, later, successors, notes });
       } catch (error) {
         if (isUnusable(error) && this.#damageCount > damageCount) continue;
-        if (!isBackupDamage(error) || this.#selector.backup !== undefined) throw error;
+        if (!hasCode(error, "BACKUP_CORRUPT") || this.#selector.backup !== undefined) throw error;
         this.#damaged.set(id, error);
       }
     }
@@ -240,10 +240,6 @@ function originOf({ description: { cluster, ancestors = [] } }: StoredBackup): s
 
 function isUnusable(error: unknown): error is QuipuError {
   return error instanceof QuipuError && (error.code === "STATE_DIVERGED" || isUnreadable(error));
-}
-
-function isBackupDamage(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && error.code === "BACKUP_CORRUPT";
 }
 
 function numbersUnknown(problems: readonly string[]): string {

@@ -3,7 +3,7 @@
  * resume at a later time.
  */
 import { firstPositionAboveLost, fromStoredMap } from "@quipu/cluster";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { ShardMap } from "@quipu/routing";
 import {
   type Command,
@@ -182,7 +182,7 @@ async function checkBeyondCut(changes: readonly LastChange[], options: RestoredM
       }
     } catch (error) {
       // The restore itself does not need the log of a shard that was split off after the cut.
-      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      if (!hasCode(error, "BACKUP_CORRUPT")) throw error;
       warn?.(`The last changes are not fully checked: ${error.message}.`);
     }
   }
@@ -341,7 +341,7 @@ async function loaded(backup: StoredBackup, shard: BackupShard, options: ReplayO
     await (workspace?.load(machine, shard, chunksOf) ?? loadIntoMemory(filesFrom(chunksOf), shard, machine));
     return new Replay(shard.shard, machine, undefined, options);
   } catch (cause) {
-    const isDamage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT";
+    const isDamage = hasCode(cause, "STORE_CORRUPT");
     throw isDamage ? damaged(`the state of shard ${shard.shard}: ${cause.message}`) : cause;
   }
 }

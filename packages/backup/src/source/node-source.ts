@@ -1,6 +1,6 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
 import { type NodeShards, toStoredMap } from "@quipu/cluster";
-import { type Clock, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
+import { type Clock, hasCode, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
@@ -100,7 +100,7 @@ export class NodeBackupSource implements FollowedCluster {
     } catch (error) {
       release();
       // The caller would take DISK_FULL for its own store, and remove old backups.
-      if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+      if (!hasCode(error, "DISK_FULL")) throw error;
       throw new QuipuError("OVERLOADED", `the node cannot write a checkpoint of shard ${shard}: ${error.message}`);
     }
   }

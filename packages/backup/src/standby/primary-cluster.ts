@@ -2,7 +2,7 @@
  * The primary cluster as a standby sees it during a promotion: checks whether that cluster is lost, and otherwise stops
  * it without losing changes (docs/design/backup.md#standby).
  */
-import { type Clock, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, hasCode, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { FollowedCluster } from "../format/backup.ts";
 
 /** The time that the primary cluster may take to answer, including an election. */
@@ -105,7 +105,7 @@ export class PrimaryCluster {
     const [first] = nodes.values();
     // Let one node write the notice first. Otherwise all of them would try at the same time.
     const refusal = first === undefined ? undefined : await this.#within(stepMsMax, retire(first));
-    if (refusal instanceof QuipuError && refusal.code === "ABORTED") {
+    if (hasCode(refusal, "ABORTED")) {
       throw new QuipuError(
         "ABORTED",
         `this server cannot take over from ${name}: ${refusal.message}. Start it with an empty --data directory to follow the new cluster`,
@@ -179,11 +179,11 @@ export class PrimaryCluster {
 
 /** True if the node could not be reached, or did not answer. */
 function isSilence(error: Error): boolean {
-  return error instanceof QuipuError && (error.code === "CONNECTION_LOST" || error.code === "INDOUBT");
+  return hasCode(error, "CONNECTION_LOST", "INDOUBT");
 }
 
 function isRefusal(error: Error): boolean {
-  return error instanceof QuipuError && (error.code === "UNAUTHENTICATED" || error.code === "NOT_PERMITTED");
+  return hasCode(error, "UNAUTHENTICATED", "NOT_PERMITTED");
 }
 
 /** Returns the message of an error without its advice for command-line users. */

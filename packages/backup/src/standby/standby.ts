@@ -3,7 +3,7 @@
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
 import { CallTimes, type ClusterRequest } from "@quipu/cluster";
-import { type ErrorCode, QuipuError, type Sickness, sleep } from "@quipu/core";
+import { type ErrorCode, hasCode, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { ApplyFailure, clientKeyOf, onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip } from "@quipu/state";
 import type { ArchiveSink } from "../archive/archiver.ts";
@@ -173,7 +173,7 @@ export class Standby {
   #fail(cause: unknown): void {
     if (this.#isClosed) return;
     const next = `${this.#files.afterDamage}. Otherwise, start this server with an empty --data directory`;
-    const isDamage = cause instanceof QuipuError && cause.code === "BACKUP_CORRUPT";
+    const isDamage = hasCode(cause, "BACKUP_CORRUPT");
     const error = isDamage ? new QuipuError("BACKUP_CORRUPT", `${cause.message}. ${next}`, { cause }) : cause;
     this.#options.onFatal(error);
   }
@@ -274,7 +274,7 @@ export class Standby {
    */
   async #copyAgain(follower: StandbyFollower, cluster: string, error: unknown): Promise<void> {
     const isDamage = error instanceof ApplyFailure && error.damage !== undefined;
-    if (!isDamage && !(error instanceof QuipuError && error.code === "NOT_FOUND")) throw error;
+    if (!isDamage && !hasCode(error, "NOT_FOUND")) throw error;
     const why = isDamage ? "a file on this server is damaged" : "this server was disconnected for too long";
     this.#options.log.warn({ error: error.message }, `${why}: copying the whole state again`);
     await this.#renewing?.close();
@@ -358,7 +358,7 @@ export class Standby {
     try {
       return await this.#files.verify();
     } catch (error) {
-      if (!(error instanceof QuipuError) || error.code !== "BACKUP_CORRUPT") throw error;
+      if (!hasCode(error, "BACKUP_CORRUPT")) throw error;
       // Force a new copy. The cause may also be that a renewal removed a file while it was being read.
       this.#copiedAtBytes = -Infinity;
       const next =

@@ -4,7 +4,7 @@
  */
 import type { ClusterAnswer, ClusterRequest, ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { nodesIn, requireCluster, urlOf, withoutParameters } from "@quipu/connectors/gateway/discovery";
-import { ClusterPin, QuipuError } from "@quipu/core";
+import { ClusterPin, hasCode, QuipuError } from "@quipu/core";
 import { askCluster, type ClientEnvironment, fetchStatus } from "quipudb/admin/endpoint";
 
 export class ClusterLink {
@@ -68,7 +68,7 @@ export class ClusterLink {
 
 /** True if the request failed because the node did not answer. */
 function isUnanswered(error: unknown): boolean {
-  return error instanceof QuipuError && error.code === "CONNECTION_LOST";
+  return hasCode(error, "CONNECTION_LOST");
 }
 
 export async function clusterOf(link: ClusterLink): Promise<ClusterStatus> {

@@ -18,7 +18,7 @@ import {
   timeOf,
   verifyBackup,
 } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { compressInline, isAddress, openLocation } from "quipudb/backup/location";
 import { fetchStatus } from "quipudb/admin/endpoint";
@@ -96,8 +96,7 @@ export async function create(files: BackupFiles, source: BackupSource, attempt: 
     return { id, createdAt, byteLength, shards: shards.length };
   } catch (error) {
     await remove();
-    const isAgain =
-      error instanceof QuipuError && ["ABORTED", "CONNECTION_LOST"].includes(error.code) && attempt < attemptsMax;
+    const isAgain = hasCode(error, "ABORTED", "CONNECTION_LOST") && attempt < attemptsMax;
     if (!isAgain) throw error;
     await untilNoSplit(source);
     return await create(files, source, attempt + 1);
@@ -269,7 +268,7 @@ async function verified(files: BackupFiles, id: string, backup: StoredBackup, ch
   try {
     return await check(backup);
   } catch (cause) {
-    if (!(cause instanceof QuipuError) || cause.code !== "BACKUP_CORRUPT") throw cause;
+    if (!hasCode(cause, "BACKUP_CORRUPT")) throw cause;
     const damages = await files.damages(id);
     if (damages.length < 2) throw cause;
     throw new QuipuError("BACKUP_CORRUPT", `${damages.length} files are damaged:\n  ${damages.join("\n  ")}`, {

@@ -2,7 +2,7 @@
 import type { ClusterRequest, ClusterStatus } from "@quipu/cluster";
 import { LocalCluster, type LocalNode } from "@quipu/connectors/local-cluster/local-cluster";
 import { type NodeProvider, Provisioner } from "@quipu/connectors/provisioner/provisioner";
-import { type EngineName, errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { type EngineName, errorCatalogue, type ErrorCode, messageOf, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { type LineOutput, standardLines } from "@quipu/platform/process/line-output";
 import { handleSignals } from "@quipu/platform/process/signals";
@@ -81,7 +81,7 @@ function logArguments({ shards, commitProtocol, engine }: DevOptions): readonly 
 
 /** Returns the child's own error (a port in use, a locked directory), without the rest of its output. */
 function failureOf(cause: unknown): QuipuError {
-  const text = cause instanceof Error ? cause.message : String(cause);
+  const text = messageOf(cause);
   const [, message = text, code = ""] = [...text.matchAll(/^quipu: (.*) \[([A-Z_]+)\]$/gm)].at(-1) ?? [];
   return new QuipuError(code in errorCatalogue ? (code as ErrorCode) : "NOT_READY", message, { cause });
 }

@@ -11,7 +11,7 @@ import {
   removeOldest,
   type Retention,
 } from "@quipu/backup";
-import { ClusterPin, type ErrorCode, QuipuError } from "@quipu/core";
+import { ClusterPin, type ErrorCode, hasCode, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { describeError } from "@quipu/platform/process/exit";
 import { createLog } from "@quipu/platform/process/log";
@@ -125,7 +125,7 @@ export class Schedule {
       try {
         return await create();
       } catch (error) {
-        if (!(error instanceof QuipuError) || error.code !== "DISK_FULL") throw error;
+        if (!hasCode(error, "DISK_FULL")) throw error;
         const backups = await this.#backupsOf(cluster);
         if ((await this.#removeIncomplete(backups)) > 0) continue;
         const [oldest] = expendableOf(backups, retention.keepMs, nowMs());

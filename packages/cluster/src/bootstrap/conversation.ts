@@ -2,7 +2,7 @@
  * Drives a node's message exchange with other nodes before it belongs to a cluster. Ticks and messages are handled one
  * at a time, until a result is on disk.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, hasCode, QuipuError } from "@quipu/core";
 
 /** A protocol that a node runs with other nodes until it has a result. Calls never overlap. */
 export interface NodeProtocol<Result> {
@@ -46,10 +46,10 @@ export function runProtocol<Result>(
     };
     const failed = (error: unknown): void => {
       // Retried with the next round.
-      if (error instanceof QuipuError && error.code === "DISK_FULL") onWaiting?.(error.message);
+      if (hasCode(error, "DISK_FULL")) onWaiting?.(error.message);
       else if (failure === undefined) {
         failure = error;
-        const isRefusal = error instanceof QuipuError && error.code === "INVALID_CONFIGURATION";
+        const isRefusal = hasCode(error, "INVALID_CONFIGURATION");
         clock.setTimer(isRefusal ? refusalMs : 0, () => settle(() => reject(error as Error)));
       }
     };

@@ -1,5 +1,5 @@
 /** Reads a node's identity, its name and the addresses of its peers from the data directory, before the node starts. */
-import { type Disk, QuipuError } from "@quipu/core";
+import { type Disk, hasCode } from "@quipu/core";
 import { fileMetadataStore, type MetadataStore } from "@quipu/log";
 import { isLogDamage } from "../logs/node-wal.ts";
 import { clusterMetadataDirectory, type ClusterIdentity, IdentityRegister } from "../metadata/identity.ts";
@@ -31,7 +31,7 @@ export async function readKnownDirectory(disk: Disk): Promise<KnownDirectory> {
       identity === undefined ? undefined : membershipOf(identity, "member", bootstrap).bootstrappedWith;
     return { identity, cluster, name: cluster?.name ?? bootstrappedWith?.[(identity?.node ?? 0) - 1] };
   } catch (error) {
-    if (isLogDamage(error) || (error instanceof QuipuError && error.code === "STORE_CORRUPT")) return nothing;
+    if (isLogDamage(error) || hasCode(error, "STORE_CORRUPT")) return nothing;
     throw error;
   } finally {
     await metadata?.close?.();

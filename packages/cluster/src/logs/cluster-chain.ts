@@ -15,7 +15,7 @@ import {
   membersOf,
   nodeOf,
 } from "@quipu/consensus";
-import { type Clock, invariant, Listeners, QuipuError, type Random, sleep } from "@quipu/core";
+import { type Clock, ignoring, invariant, Listeners, QuipuError, type Random, sleep } from "@quipu/core";
 import {
   type Chain,
   type ConsensusGroup,
@@ -130,11 +130,7 @@ export async function openClusterChain(
   for (const register of [floors, renounced]) await register.load();
   // Each earlier member has left a whole copy of the metadata. On a full disk, the next start removes it.
   const kept = metadataKey({ generation: await newestWithMetadata(file, identity.present) });
-  await file
-    .remove?.((key) => key !== kept && isOfEarlierMember(key, identity.present))
-    .catch((error: unknown) => {
-      if (!(error instanceof QuipuError && error.code === "DISK_FULL")) throw error;
-    });
+  await file.remove?.((key) => key !== kept && isOfEarlierMember(key, identity.present)).catch(ignoring("DISK_FULL"));
   const links = new ShardLinks(hub);
   const chain = new ClusterChain(options, hub, files, { floors, renounced }, links);
   const { engines } = chain;

@@ -1,5 +1,5 @@
 /** Opens the write-ahead log of a cluster node, and reports damage. A new member always starts with an empty log. */
-import { type Clock, type Disk, QuipuError, type Random } from "@quipu/core";
+import { type Clock, type Disk, hasCode, type QuipuError, type Random } from "@quipu/core";
 import {
   type LogFailpoint,
   setAside,
@@ -64,5 +64,5 @@ export async function isUsed(disk: Disk, directory: string): Promise<boolean> {
 
 /** True if the error means that stored data is corrupt (LOG_CORRUPT). */
 export function isLogDamage(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && error.code === "LOG_CORRUPT";
+  return hasCode(error, "LOG_CORRUPT");
 }

@@ -8,7 +8,7 @@
  */
 import { crc32 } from "node:zlib";
 import type { MemberId } from "@quipu/consensus";
-import { type Clock, isVersionError, lsn, QuipuError, sleep } from "@quipu/core";
+import { type Clock, hasCode, isVersionError, lsn, QuipuError, sleep } from "@quipu/core";
 import type { LogGap, MetadataStore } from "@quipu/log";
 import type { SnapshotChunk, SnapshotRequest } from "@quipu/protocol";
 import type { ControllerMonitor, ShardLink } from "@quipu/shard";
@@ -109,7 +109,7 @@ export class ClusterMetadata extends MetadataLog {
         break;
       } catch (error) {
         if (this.isClosed) return false;
-        if (!(error instanceof QuipuError && error.code === "DISK_FULL")) {
+        if (!hasCode(error, "DISK_FULL")) {
           onFatal(error);
           return false;
         }

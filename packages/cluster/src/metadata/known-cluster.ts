@@ -2,7 +2,7 @@
  * The register in a node's metadata file with its own name and the last known addresses of all nodes. With it, a
  * restart needs neither a list of nodes nor a join address.
  */
-import { QuipuError } from "@quipu/core";
+import { ignoring } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { z } from "zod";
 import { type KnownNode, knownNodeSchema } from "./bootstrap-messages.ts";
@@ -24,9 +24,6 @@ export class KnownClusterRegister extends OwnRegister<KnownCluster> {
 
   /** An invalid value counts as none, because the node can learn everything again from any peer. */
   override load(): Promise<KnownCluster | undefined> {
-    return super.load().catch((error: unknown) => {
-      if (error instanceof QuipuError && error.code === "STORE_CORRUPT") return undefined;
-      throw error;
-    });
+    return super.load().catch(ignoring("STORE_CORRUPT"));
   }
 }

@@ -1,5 +1,5 @@
 /** Reads and writes the JSON registers of a node's own metadata file, which no other process may change. */
-import { QuipuError } from "@quipu/core";
+import { QuipuError, Serial } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 
 export class OwnRegister<Value> {
@@ -7,8 +7,7 @@ export class OwnRegister<Value> {
   readonly #key: string;
   readonly #isValid: (value: Partial<Value>) => boolean;
   #version = 0;
-  /** The last write. Writes run one at a time. */
-  #writing: Promise<unknown> = Promise.resolve();
+  readonly #writes = new Serial();
   /** The value that was last loaded or stored. */
   value: Value | undefined;
 
@@ -43,7 +42,7 @@ export class OwnRegister<Value> {
 
   /** Like {@link store}, but computes the value once earlier writes have ended. An unchanged value is not written. */
   update(step: (present: Value | undefined) => Value): Promise<void> {
-    const written = this.#writing.then(async () => {
+    return this.#writes.run(async () => {
       const value = step(this.value);
       const text = JSON.stringify(value);
       if (text === JSON.stringify(this.value)) return;
@@ -53,7 +52,5 @@ export class OwnRegister<Value> {
       this.#version += 1;
       this.value = value;
     });
-    this.#writing = written.catch(() => undefined);
-    return written;
   }
 }

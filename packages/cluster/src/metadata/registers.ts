@@ -142,8 +142,7 @@ function decoded<Result>(
   bytes: Uint8Array,
   read: (reader: ByteReader) => Result,
 ): Result {
-  const reader = new ByteReader();
-  reader.reset(bytes);
+  const reader = new ByteReader(bytes);
   try {
     requireSupported(`${where} has format`, reader.u8(), format);
     const result = read(reader);

@@ -4,7 +4,7 @@
  * It resumes at the table's position, and reads all counters only if there is no position yet or events are missing.
  * Changes that arrive during a write are written together, and only the last one of each counter.
  */
-import { type Clock, QuipuError } from "@quipu/core";
+import { type Clock, hasCode } from "@quipu/core";
 import type { WatchEvent, WatchOptions } from "quipudb-client";
 import { PostgresAway } from "../outbox/postgres-link.ts";
 import type { ChangesTable, Progress, Values } from "./changes-table.ts";
@@ -139,8 +139,7 @@ async function persistently<Result>(
       onTrouble(undefined);
       return result;
     } catch (error) {
-      if (!(error instanceof QuipuError) || error.code !== "CONNECTION_LOST" || error instanceof PostgresAway)
-        throw error;
+      if (!hasCode(error, "CONNECTION_LOST") || error instanceof PostgresAway) throw error;
       onTrouble(error.message);
       await pause(retryMs);
     }

@@ -4,7 +4,16 @@
  * ready.
  */
 import { featureLevelOfChoice, type NodeStatus } from "@quipu/cluster";
-import { type Clock, ClusterPin, lineageHeader, parseLineage, QuipuError, type Random } from "@quipu/core";
+import {
+  type Clock,
+  ClusterPin,
+  hasCode,
+  lineageHeader,
+  messageOf,
+  parseLineage,
+  QuipuError,
+  type Random,
+} from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { RareWarning } from "@quipu/platform/process/rare-warning";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
@@ -153,9 +162,9 @@ export class GatewayNodes {
         if (!isFirst) return;
       } catch (error) {
         if (isFirst && error instanceof QuipuError && error.code !== "CONNECTION_LOST") throw error;
-        const fields = { endpoint, error: error instanceof Error ? error.message : String(error) };
+        const fields = { endpoint, error: messageOf(error) };
         const text = "could not read the cluster status from a node; retrying";
-        const isRefused = error instanceof QuipuError && error.code === "UNAUTHENTICATED";
+        const isRefused = hasCode(error, "UNAUTHENTICATED");
         if (isRefused) this.#tokenRefused.warn(fields);
         else if (isFirst) this.#options.log.warn(fields, text);
         else this.#options.log.debug(fields, text);
@@ -252,7 +261,7 @@ async function requiredBy(addresses: NodeAddresses): Promise<"a token" | "none" 
     await fetchStatus(urlOf(addresses), {});
     return "none";
   } catch (error) {
-    return error instanceof QuipuError && error.code === "UNAUTHENTICATED" ? "a token" : "unknown";
+    return hasCode(error, "UNAUTHENTICATED") ? "a token" : "unknown";
   }
 }
 

@@ -61,10 +61,6 @@ export class RespProxy {
     return this.#server;
   }
 
-  get connectionCount(): number {
-    return this.#clients.size;
-  }
-
   /**
    * Ends connections to nodes that have not been ready for long, if another node is ready for the client's next
    * connection.

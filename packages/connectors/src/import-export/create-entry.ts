@@ -1,7 +1,7 @@
 /** Creates counters, strings, fields and members in Quipu, unless they exist, and replaces fields and scores. */
 import { randomUUID } from "node:crypto";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
-import { QuipuError } from "@quipu/core";
+import { hasCode, type QuipuError } from "@quipu/core";
 import type { Client, CommandWords } from "quipudb-client";
 import type { Bulk } from "quipudb-client/internal";
 import { type Entry, integerOf, isEqual, noValue, scoreValue } from "./entry.ts";
@@ -34,9 +34,7 @@ export function create(target: Target, entry: Entry, overwrites: boolean): Promi
     },
     (error: unknown) => {
       if (overwrites && isWrongType(error)) return overwrite(target, entry, false);
-      return error instanceof QuipuError && (error.code === "ONLY_UP" || error.code === "KEPT")
-        ? createByAdding(target, entry, error)
-        : refused(entry, error);
+      return hasCode(error, "ONLY_UP", "KEPT") ? createByAdding(target, entry, error) : refused(entry, error);
     },
   );
 }
@@ -103,7 +101,7 @@ async function createWithGrants(target: Target, entry: BoundedEntry, overwrites:
       "left alone",
     );
   } catch (error) {
-    if (!(error instanceof QuipuError) || error.code !== "PRECONDITION_FAILED") return refused(entry, error);
+    if (!hasCode(error, "PRECONDITION_FAILED")) return refused(entry, error);
     const result = await create(target, { ...entry, value: encodeUtf8(`${value}`) }, overwrites);
     if (result !== "replaced" || grants.length === 0) return result;
     return problem(entry, "its value was replaced, but grants from the file apply only to new counters", "left alone");

@@ -7,7 +7,7 @@ import path from "node:path";
 import { createReadStream, existsSync } from "node:fs";
 import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import { QuipuError, requireSupported } from "@quipu/core";
+import { hasCode, messageOf, QuipuError, requireSupported } from "@quipu/core";
 import { type DirectoryLock, lockDirectory } from "@quipu/platform/data-directory/directory-lock";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
@@ -97,7 +97,7 @@ export class ImportDirectory {
   /** Opens the directory. Only one process can use it at a time. */
   static async open(directory: string, names: ImportNames): Promise<ImportDirectory> {
     const guard = await lockDirectory(directory).catch((cause: unknown) => {
-      if (!(cause instanceof QuipuError) || cause.code !== "DATA_DIRECTORY_IN_USE") throw cause;
+      if (!hasCode(cause, "DATA_DIRECTORY_IN_USE")) throw cause;
       throw new QuipuError("DATA_DIRECTORY_IN_USE", `another import is using the directory ${directory}`, { cause });
     });
     try {
@@ -202,8 +202,9 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     const text = await readFile(file, "utf8").catch(undefinedIfMissing);
     earlier = text === undefined ? undefined : (JSON.parse(text) as Progress);
   } catch (cause) {
-    const why = cause instanceof Error ? cause.message : String(cause);
-    throw new QuipuError("INVALID_CONFIGURATION", `cannot use the directory ${directory}: ${why}`, { cause });
+    throw new QuipuError("INVALID_CONFIGURATION", `cannot use the directory ${directory}: ${messageOf(cause)}`, {
+      cause,
+    });
   }
   if (earlier !== undefined) requireSupported(`${directory} has format`, earlier.format, format);
   for (const [name, value] of Object.entries(names) as [keyof ImportNames, string][]) {

@@ -1,6 +1,6 @@
 /** Imports a CSV or JSON lines file as a stream. If any line is invalid or doubtful, nothing is imported. */
 import { decodeUtf8 } from "@quipu/protocol";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
 import { hasEnded } from "./make-changes.ts";
@@ -66,7 +66,7 @@ export async function importFile(options: FileImportOptions): Promise<Report> {
 }
 
 function isRefusedPeriod(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && (error.code === "INVALID_ARGUMENT" || error.code === "ONLY_UP");
+  return hasCode(error, "INVALID_ARGUMENT", "ONLY_UP");
 }
 
 function errorOfRule(name: string, error: unknown): unknown {

@@ -1,5 +1,5 @@
 /** Reads counters, strings, fields and members from Quipu, many at a time. */
-import { namedResult, QuipuError } from "@quipu/core";
+import { ignoring, namedResult } from "@quipu/core";
 import { appendCommand, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { type Address, itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
 import { type Entry, type EntryName, integerOf, isEqual, shownText } from "./entry.ts";
@@ -84,9 +84,7 @@ export class QuipuReader {
   /** True if the database has a key that begins with `prefix`. */
   async hasKeys(prefix: string): Promise<boolean> {
     // A user with rights for only some prefixes may not count keys, and has to scan.
-    const count = await this.keyCount().catch((error: unknown) => {
-      if (!(error instanceof QuipuError) || error.code !== "NOT_PERMITTED") throw error;
-    });
+    const count = await this.keyCount().catch(ignoring("NOT_PERMITTED"));
     if (count === 0) return false;
     for await (const page of this.pages(prefix)) if (page.length > 0) return true;
     return false;

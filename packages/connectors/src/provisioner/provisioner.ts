@@ -16,7 +16,7 @@ import {
   type PlanningStatus,
   unknownNodeText,
 } from "@quipu/cluster";
-import { type Clock, QuipuError, withTimeout } from "@quipu/core";
+import { type Clock, hasCode, QuipuError, withTimeout } from "@quipu/core";
 
 export interface ProvisionerOptions {
   readonly provider: NodeProvider;
@@ -146,7 +146,7 @@ export class Provisioner {
       await this.#options.ask(this.#orderOf(present, false, endingMs));
       return true;
     } catch (error) {
-      if (!(error instanceof QuipuError && error.code === "PRECONDITION_FAILED")) throw error;
+      if (!hasCode(error, "PRECONDITION_FAILED")) throw error;
       this.#tell(error.message);
       return false;
     }

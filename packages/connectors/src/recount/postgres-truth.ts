@@ -3,7 +3,7 @@
  * prefix, and the second their correct values.
  */
 import pg from "pg";
-import { QuipuError } from "@quipu/core";
+import { messageOf, QuipuError } from "@quipu/core";
 import type { Connection } from "@quipu/log-postgresql";
 import { encodeUtf8 } from "@quipu/protocol";
 import { isWord } from "@quipu/state/redis";
@@ -62,7 +62,7 @@ async function* rowsOf(
     for (const pending of await unfinishedCommands(client)) onPending(pending);
   } catch (cause) {
     if (cause instanceof QuipuError) throw cause;
-    const why = cause instanceof Error ? cause.message : String(cause);
+    const why = messageOf(cause);
     // Match the routine, because the text depends on the language of the server.
     const isHidden = cause instanceof pg.DatabaseError && cause.routine === "check_enable_rls";
     const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the table's owner" : "";

@@ -5,7 +5,7 @@
  * compared again some seconds later, and is wrong only if neither side has changed in between. The difference is added
  * only if the counter still has the compared value, and if no work on it was pending at both times.
  */
-import { QuipuError } from "@quipu/core";
+import { hasCode, type QuipuError } from "@quipu/core";
 import { encodeUtf8 } from "@quipu/protocol";
 import type { Client } from "quipudb-client";
 import { Window } from "../common/in-flight-window.ts";
@@ -270,7 +270,7 @@ async function repairOne(
     );
     return value === truth ? undefined : `it is ${value}, because ONLYUP counters start above what a restore has lost`;
   } catch (error) {
-    if (error instanceof QuipuError && error.code === "PRECONDITION_FAILED") return "it changed during the recount";
+    if (hasCode(error, "PRECONDITION_FAILED")) return "it changed during the recount";
     return refused({ key: encodeUtf8(key), value: encodeUtf8(String(truth)), expiresAtMs: null }, error).why;
   }
 }

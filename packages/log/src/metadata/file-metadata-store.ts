@@ -13,10 +13,11 @@ import {
   type DiskFile,
   QuipuError,
   readTwoCopies,
+  Serial,
   type TwoCopies,
   twoCopiesOf,
 } from "@quipu/core";
-import type { MetadataStore } from "../loglet.ts";
+import type { MetadataStore, Register } from "../loglet.ts";
 import { isDiskFull, writeAllAndSync } from "../write-ahead-log/segment.ts";
 
 const magic = 0x32444d51;
@@ -24,11 +25,6 @@ const headerBytes = 12;
 
 /** Chains and maps take kilobytes. This is not a database for larger data. */
 const copyBytesMax = 4 * 1024 * 1024;
-
-interface Register {
-  readonly version: number;
-  readonly value: Uint8Array;
-}
 
 type Registers = ReadonlyMap<string, Register>;
 
@@ -41,7 +37,7 @@ class FileMetadataStore implements MetadataStore {
   /** The damage of one copy when the file was opened, until a scrub reports it. Any change repairs it. */
   #damageAtOpen: QuipuError | undefined;
   /** Changes run one at a time, because each replaces the whole file. */
-  #queue: Promise<unknown> = Promise.resolve();
+  readonly #queue = new Serial();
   #failed: QuipuError | undefined;
   #isClosed = false;
 
@@ -97,7 +93,7 @@ class FileMetadataStore implements MetadataStore {
 
   async close(): Promise<void> {
     this.#isClosed = true;
-    await this.#queue.catch(() => undefined);
+    await this.#queue.drained();
   }
 
   /** A node that rejoins opens the file again. A late change through the old store would bring its old identity back. */
@@ -107,12 +103,10 @@ class FileMetadataStore implements MetadataStore {
   }
 
   #next<Result>(action: () => Promise<Result>): Promise<Result> {
-    const result = this.#queue.then(() => {
+    return this.#queue.run(() => {
       if (this.#failed !== undefined) throw this.#failed;
       return action();
     });
-    this.#queue = result.catch(() => undefined);
-    return result;
   }
 
   async #replace(bytes: Uint8Array): Promise<void> {

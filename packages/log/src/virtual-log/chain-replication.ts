@@ -1,6 +1,15 @@
 /** The replication of a virtual log for the members of a cluster, independent of the engines of its segments. */
 import { type Configuration, emptyConfiguration } from "@quipu/consensus";
-import { ByteReader, ByteWriter, DecodeError, type Lsn, lsn, QuipuError, requireSupported } from "@quipu/core";
+import {
+  ByteReader,
+  ByteWriter,
+  DecodeError,
+  ignoring,
+  type Lsn,
+  lsn,
+  QuipuError,
+  requireSupported,
+} from "@quipu/core";
 import type { LogletName, LogReplication } from "../loglet.ts";
 import type { ChainMembers } from "./chain-members.ts";
 import type { OpenSegment } from "./open-segment.ts";
@@ -49,7 +58,8 @@ export class ChainReplication implements LogReplication {
     let segment = this.#options.segments().find((each) => each.is(decoded));
     if (segment === undefined) {
       // The state may come from a node that has a newer chain.
-      await this.#options.refresh().catch(unlessTemporary);
+      // Without a quorum that chain cannot be loaded. It arrives later, and its log then asks for the snapshot it needs.
+      await this.#options.refresh().catch(ignoring("OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"));
       segment = this.#options.segments().find((each) => each.is(decoded));
     }
     // If the segment is still unknown, it was dropped, and the state covers at least its end, so the next segment needs
@@ -84,16 +94,6 @@ export class ChainReplication implements LogReplication {
   }
 }
 
-/**
- * Rethrows `error` unless it is temporary. Without a quorum the newest chain cannot be loaded. It arrives later, and
- * its log then asks for the snapshot it needs.
- */
-function unlessTemporary(error: unknown): void {
-  const isTemporary =
-    error instanceof QuipuError && ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN"].includes(error.code);
-  if (!isTemporary) throw error;
-}
-
 const format = 2;
 
 /**
@@ -118,8 +118,7 @@ export function encodeSegmentStart({ engine, parameters, engineData }: SegmentSt
 
 /** Decodes the result of {@link encodeSegmentStart}. Returns undefined if the bytes are invalid. */
 export function decodeSegmentStart(bytes: Uint8Array): SegmentStart | undefined {
-  const reader = new ByteReader();
-  reader.reset(bytes);
+  const reader = new ByteReader(bytes);
   const decoder = new TextDecoder("utf8", { fatal: true });
   try {
     if (reader.u8() !== format) return undefined;

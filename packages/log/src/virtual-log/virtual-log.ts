@@ -6,7 +6,7 @@
  * section 4). After the announcement any node can complete the switch, and all arrive at the same chain; so a node that
  * fails midway blocks no other. Appends wait from the seal until this node has adopted the new chain.
  */
-import { invariant, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { hasCode, ignoring, invariant, lsn, type Lsn, QuipuError, Serial } from "@quipu/core";
 import type {
   Appended,
   Chain,
@@ -98,7 +98,7 @@ class ChainedLog implements VirtualLog {
   readonly #readers: Set<ChainReader> = new Set();
   readonly #replication: ChainReplication;
   /** Runs changes of the chain one at a time. */
-  #changes: Promise<unknown> = Promise.resolve();
+  readonly #changes = new Serial();
   /** Appends are paused until this promise resolves. Undefined if they are not paused. */
   #pausing: Promise<void> | undefined;
   /** Appends that wait for the pause to end. */
@@ -114,19 +114,19 @@ class ChainedLog implements VirtualLog {
       members: options.members,
       segments: () => this.#segments,
       nextRead: () => Math.min(...[...this.#readers].map(({ next }) => next)),
-      refresh: () => this.#exclusively(() => this.#refresh()),
+      refresh: () => this.#changes.run(() => this.#refresh()),
     });
   }
 
   async start(chain: Chain): Promise<void> {
-    await this.#exclusively(() => this.#adopt(chain));
+    await this.#changes.run(() => this.#adopt(chain));
     const { metadata, key } = this.#options;
     this.#watch = metadata.watch?.(() => {
       if ((metadata.known?.(key)?.version ?? 0) <= this.#chain.version) return;
       // This cannot wait for its turn: the change in progress may be waiting for the very segment.
       this.#noteSuccessor();
       // Callers that need the chain in the meantime retry.
-      this.#exclusively(() => this.#follow()).catch(() => undefined);
+      this.#changes.run(() => this.#follow()).catch(() => undefined);
     });
     // A replicated log may lack a quorum for a long time, or this node may lack a state: opening must not wait for it.
     // The first append or `tail` completes the chain.
@@ -151,10 +151,10 @@ class ChainedLog implements VirtualLog {
         }
         // Only a segment without a successor can fail the request.
         if (this.#closed || (last === this.#last() && !last.isSuperseded)) throw error;
-        await this.#exclusively(() => this.#follow());
+        await this.#changes.run(() => this.#follow());
         continue;
       }
-      await this.#exclusively(() => this.#finish(last));
+      await this.#changes.run(() => this.#finish(last));
     }
     throw new QuipuError("OVERLOADED", `the log was sealed ${attemptsMax} times while its tail was being read`);
   }
@@ -186,7 +186,7 @@ class ChainedLog implements VirtualLog {
       await trimmed.catch((error: unknown) => this.#unlessDropped(segment, error));
     }
     // Best effort: the next trim retries.
-    await this.dropTrimmed().catch(unlessBroken);
+    await this.dropTrimmed().catch(ignoring());
   }
 
   /**
@@ -197,12 +197,8 @@ class ChainedLog implements VirtualLog {
     if (!(error instanceof QuipuError)) throw error;
     if (!this.#segments.includes(segment) && ["LOG_CORRUPT", "SHUTTING_DOWN"].includes(error.code)) return;
     if (error.code !== "LOG_CORRUPT") throw error;
-    let isKnown = true;
-    await this.#exclusively(() => this.#refresh()).catch((failure: unknown) => {
-      unlessBroken(failure);
-      isKnown = false;
-    });
-    if (isKnown && this.#segments.includes(segment)) throw error;
+    const isKnown = await this.#changes.run(() => this.#refresh()).then(() => true, ignoring());
+    if (isKnown === true && this.#segments.includes(segment)) throw error;
   }
 
   /**
@@ -211,7 +207,7 @@ class ChainedLog implements VirtualLog {
    */
   #mayBeDropped({ replication }: OpenSegment, error: unknown): error is QuipuError {
     const isShared = this.#options.members !== undefined && replication === undefined;
-    return isShared && !this.#closed && error instanceof QuipuError && error.code === "LOG_CORRUPT";
+    return isShared && !this.#closed && hasCode(error, "LOG_CORRUPT");
   }
 
   /** Runs a step on the segments of `chain`. If they are missing because the chain is outdated, the error is temporary. */
@@ -219,8 +215,7 @@ class ChainedLog implements VirtualLog {
     try {
       return await step;
     } catch (cause) {
-      const isMissing =
-        this.#options.members !== undefined && cause instanceof QuipuError && cause.code === "LOG_CORRUPT";
+      const isMissing = this.#options.members !== undefined && hasCode(cause, "LOG_CORRUPT");
       if (!isMissing || (await load(this.#options))?.version === chain.version) throw cause;
       throw new QuipuError("OVERLOADED", "another node switched the log in the meantime; retry", { cause });
     }
@@ -253,12 +248,12 @@ class ChainedLog implements VirtualLog {
 
   async reconfigure(engine: string, instead?: LogletName, jumpsTo?: Lsn): Promise<Chain> {
     const target = this.#engine(engine);
-    await this.#exclusively(() => this.#completeNewest());
+    await this.#changes.run(() => this.#completeNewest());
     const last = this.#last();
     if (instead !== undefined && !last.is(instead)) return this.#chain;
     // Prepare before the seal, so that appends do not wait for it.
     const next = { engine, parameters: await target.prepare(), ...(jumpsTo !== undefined && { jumpsTo }) };
-    await this.#exclusively(async () => {
+    await this.#changes.run(async () => {
       await this.#refresh();
       // A loglet prepared before another node's switch is never used after it: engines number their loglets in order.
       if (this.#last() === last && this.#chain.next === undefined) await this.#announce(next);
@@ -271,10 +266,10 @@ class ChainedLog implements VirtualLog {
 
   async finishSealedChain(): Promise<void> {
     const { metadata } = this.#options;
-    await this.#exclusively(() => (metadata.known === undefined ? this.#refresh() : this.#follow()));
+    await this.#changes.run(() => (metadata.known === undefined ? this.#refresh() : this.#follow()));
     const last = this.#last();
     if (this.#chain.next === undefined && (!last.isHere || !(await last.tail()).sealed)) return;
-    await this.#exclusively(() => this.#finish(last));
+    await this.#changes.run(() => this.#finish(last));
   }
 
   async dropTrimmed(): Promise<void> {
@@ -282,7 +277,7 @@ class ChainedLog implements VirtualLog {
     if (members !== undefined) for (const reader of [...this.#readers]) reader.checkProgress(members.storedElsewhere());
     const [first] = this.#segments;
     if (first?.isTrimmed !== true && first?.isNeededNoMore(members) !== true) return;
-    await this.#exclusively(async () => {
+    await this.#changes.run(async () => {
       const needed = this.#segments.findIndex((segment) => !segment.isNeededNoMore(members));
       if (needed <= 0) return;
       const chain = without(this.#chain, needed);
@@ -298,7 +293,7 @@ class ChainedLog implements VirtualLog {
     for (const reader of this.#readers) reader.close();
     // Close the segments first, which ends everything that a change in progress waits for.
     await this.#closeSegments();
-    await this.#changes.catch(() => undefined);
+    await this.#changes.drained();
     await this.#closeSegments();
   }
 
@@ -320,7 +315,7 @@ class ChainedLog implements VirtualLog {
         return appended;
       },
       (error: unknown) => {
-        const sealed = error instanceof QuipuError && error.code === "LOG_SEALED";
+        const sealed = hasCode(error, "LOG_SEALED");
         // Pause before the segment counts as idle, so that no later append overtakes this one.
         const again = sealed && request.attempt < attemptsMax ? this.#appendToSuccessor(segment, request) : undefined;
         segment.appendEnded();
@@ -341,7 +336,7 @@ class ChainedLog implements VirtualLog {
   #appendToSuccessor(sealed: OpenSegment, request: AppendRequest): Promise<Appended> {
     if (this.#pausing === undefined && sealed === this.#last()) {
       // If this fails, the retried append does it again.
-      this.#withAppendsPaused(() => this.#exclusively(() => this.#finish(sealed))).catch(() => undefined);
+      this.#withAppendsPaused(() => this.#changes.run(() => this.#finish(sealed))).catch(() => undefined);
     }
     return this.#append({ ...request, attempt: request.attempt + 1 });
   }
@@ -384,13 +379,6 @@ class ChainedLog implements VirtualLog {
   }
 
   // Changes of the chain. The methods below run one at a time.
-
-  #exclusively<Result>(action: () => Promise<Result>): Promise<Result> {
-    const change = this.#changes.then(action, action);
-    // The caller of the change handles its error.
-    this.#changes = change.catch(() => undefined);
-    return change;
-  }
 
   /**
    * Moves on from `sealed`, which is sealed or about to be: adopts the chain of the node that sealed it, or completes
@@ -441,8 +429,7 @@ class ChainedLog implements VirtualLog {
     if (next === undefined || !last.isHere) return;
     await this.#withAppendsPaused(async () => {
       const end = await this.#unlessOutdated(this.#chain, last.seal()).catch((error: unknown) => {
-        if (this.#closed || !last.isSuperseded) throw error;
-        unlessBroken(error);
+        if (this.#closed || !last.isSuperseded || !(error instanceof QuipuError)) throw error;
       });
       if (end === undefined) return this.#follow();
       const chain = extended(this.#chain, end);
@@ -610,9 +597,4 @@ function appears(metadata: MetadataStore, key: string): Promise<Register> {
 
 function decodeStored(key: string, { version, value }: Register): Chain {
   return decodeChain(key, version, value);
-}
-
-/** Ignores a QuipuError, after which the caller retries later. Rethrows anything else, such as a broken invariant. */
-function unlessBroken(error: unknown): void {
-  if (!(error instanceof QuipuError)) throw error;
 }

@@ -26,7 +26,7 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
 import { SpareFile, spareName } from "../ports/spare-file.ts";
@@ -159,7 +159,7 @@ export async function lockDataDirectory(directory: string): Promise<DirectoryLoc
   try {
     return await lockDirectory(directory);
   } catch (error) {
-    if (!(error instanceof QuipuError) || error.code !== "DATA_DIRECTORY_IN_USE") throw error;
+    if (!hasCode(error, "DATA_DIRECTORY_IN_USE")) throw error;
     const holder = readHolder(directory);
     const who = holder === undefined ? "another process" : describeHolder(holder);
     throw new QuipuError(

@@ -1,7 +1,7 @@
 /** Explains why a port could not be opened, and what to do. */
 import { once } from "node:events";
 import type { AddressInfo, Server } from "node:net";
-import { QuipuError } from "@quipu/core";
+import { messageOf, QuipuError } from "@quipu/core";
 
 /** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
 function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
@@ -32,10 +32,13 @@ function listenFailure(error: unknown, setting: string, bind: string, port: numb
       { cause: error },
     );
   }
-  const reason = error instanceof Error ? error.message : String(error);
-  return new QuipuError("INVALID_CONFIGURATION", `cannot listen on ${bind} port ${port}: ${reason} (${setting})`, {
-    cause: error,
-  });
+  return new QuipuError(
+    "INVALID_CONFIGURATION",
+    `cannot listen on ${bind} port ${port}: ${messageOf(error)} (${setting})`,
+    {
+      cause: error,
+    },
+  );
 }
 
 /** Makes `server` listen, and returns its port. `setting` is the flag that chooses another port. */

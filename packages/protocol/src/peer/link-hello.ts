@@ -2,7 +2,7 @@
  * The first frame of each side of a link: its identity. The layout never changes, so that any two versions can tell
  * each other why they are incompatible. Later versions append fields, which this code ignores.
  */
-import { ByteReader, ByteWriter, type Codec, codec, DecodeError, namePattern } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, namePattern, unlessMalformed } from "@quipu/core";
 import { randomId } from "./fields.ts";
 
 export interface LinkHello {
@@ -74,14 +74,8 @@ export function encodeHello(hello: LinkHello): Uint8Array {
 
 /** Undefined unless `bytes` begin with a valid hello. */
 export function decodeHello(bytes: Uint8Array): LinkHello | undefined {
-  const reader = new ByteReader();
-  reader.reset(bytes);
-  try {
-    return reader.u32() === magic ? helloCodec.read(reader) : undefined;
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
-  }
+  const reader = new ByteReader(bytes);
+  return unlessMalformed(() => (reader.u32() === magic ? helloCodec.read(reader) : undefined));
 }
 
 function helloFault(hello: LinkHello): string | undefined {

@@ -2,7 +2,7 @@
  * The time of a node in memory (docs/design/interfaces.md#embedded-node). Log time stands still until a test moves it.
  * Pauses and timeouts run on real time, and also skip what the test skips.
  */
-import type { Stage } from "@quipu/core";
+import { Serial, type Stage } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import type { Replica } from "@quipu/shard";
 import { QuipuError } from "quipudb-client";
@@ -28,7 +28,7 @@ export class TestTime extends NodeClock {
   #skippedMs = 0;
   /** Counts the requests for the end of a turn. Client and node make one whenever they have work. */
   #turnRequests = 0;
-  #lastMove: Promise<unknown> = Promise.resolve();
+  readonly #moves = new Serial();
   readonly #timers = new Set<{ readonly atMs: number; readonly fire: () => void }>();
   isClosed = false;
 
@@ -67,9 +67,7 @@ export class TestTime extends NodeClock {
 
   /** Moves the time to `target()`, after all earlier moves. Resolves when `replica` has ended all that is due. */
   move(replica: Replica, target: () => Date | number | string): Promise<void> {
-    const moved = this.#lastMove.then(() => this.#move(replica, checkedTimeMs(target(), this.#nowMs)));
-    this.#lastMove = moved.catch(() => undefined);
-    return moved;
+    return this.#moves.run(() => this.#move(replica, checkedTimeMs(target(), this.#nowMs)));
   }
 
   async #move(replica: Replica, targetMs: number): Promise<void> {

@@ -40,8 +40,8 @@ async function etcd(options: ConnectOptions, prefix: string): Promise<ExternalSe
   const { clock, log, etcd: limits, isTool = false } = options;
   const { endpoints, login, tls, allowsDataLoss = false } = options.settings;
   const health = options.monitor?.healthOf("etcd quota");
-  const { etcdService } = await import("@quipu/log-etcd");
-  return etcdService({
+  const { EtcdService } = await import("@quipu/log-etcd");
+  return new EtcdService({
     endpoints: endpoints.map((each) => `${tls === undefined ? "http" : "https"}://${each}`),
     prefix: `${prefix}/`,
     clock,
@@ -66,8 +66,8 @@ async function zooKeeper(
   { settings: { endpoints, login, tls, allowsDataLoss = false } }: ConnectOptions,
   prefix: string,
 ): Promise<ExternalService> {
-  const { zooKeeperService } = await import("@quipu/log-zookeeper");
-  return zooKeeperService({
+  const { ZooKeeperService } = await import("@quipu/log-zookeeper");
+  return new ZooKeeperService({
     endpoints,
     prefix,
     allowsDataLoss,

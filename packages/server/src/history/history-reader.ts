@@ -3,7 +3,7 @@
  * the node's memory.
  */
 import { type ChildProcess, execFile } from "node:child_process";
-import { errorCatalogue, type ErrorCode, QuipuError } from "@quipu/core";
+import { errorCatalogue, type ErrorCode, QuipuError, Serial } from "@quipu/core";
 import { readNow, type RequestHandler } from "@quipu/shard";
 import { defaultLimits, fieldName, fieldNameBytes, isWithinShare, type KeyName, OwnerUsage } from "@quipu/state";
 import type { ArchiveSettings } from "../config/settings.ts";
@@ -45,7 +45,7 @@ export class HistoryReader {
   cluster: () => string | undefined = () => undefined;
   readonly #timeoutMs: number;
   #running: ChildProcess | undefined;
-  #last: Promise<unknown> = Promise.resolve();
+  readonly #reads = new Serial();
   readonly #lastOf = new Map<string | undefined, Promise<unknown>>();
   #waiting = 0;
   readonly #owned = new OwnerUsage();
@@ -71,11 +71,7 @@ export class HistoryReader {
     this.#waiting++;
     this.#owned.add(owner, 1, 0);
     // A request joins the queue of all users only after the earlier requests of its own user have ended.
-    const mine = (this.#lastOf.get(owner) ?? Promise.resolve()).then(() => {
-      const asked = this.#last.then(() => this.#ask(question));
-      this.#last = asked.catch(() => undefined);
-      return asked;
-    });
+    const mine = (this.#lastOf.get(owner) ?? Promise.resolve()).then(() => this.#reads.run(() => this.#ask(question)));
     const ended = mine.catch(() => undefined);
     this.#lastOf.set(owner, ended);
     try {

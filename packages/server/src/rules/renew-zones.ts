@@ -4,7 +4,7 @@
  * with older data changes nothing. It is harmless if several nodes act.
  */
 import { SystemEntry } from "@quipu/cluster";
-import { QuipuError, sleep } from "@quipu/core";
+import { hasCode, sleep } from "@quipu/core";
 import { changeRules, machinesOf, presentMsOf, type RulesPort, submit } from "@quipu/shard";
 import {
   type CounterMachine,
@@ -36,7 +36,7 @@ export async function renewZones(port: RulesPort, version: string, isStopped: ()
     await renewAll(port, version, isStopped);
   } catch (error) {
     // A standby gets the offsets from its primary.
-    if (!(error instanceof QuipuError && error.code === "READ_ONLY")) throw error;
+    if (!hasCode(error, "READ_ONLY")) throw error;
   }
 }
 

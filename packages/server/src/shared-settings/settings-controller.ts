@@ -6,7 +6,7 @@
 import { statSync } from "node:fs";
 import { BackupFiles } from "@quipu/backup";
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
-import { type Clock, Listeners, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, hasCode, Listeners, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf, longRestMs } from "@quipu/shard";
 import { openLocation } from "../backup/location.ts";
@@ -248,7 +248,7 @@ export class SettingsController implements RuntimeSettings {
     const files = new BackupFiles(await openLocation(archive.location));
     const checked = files.requireKeyIfUsed("--archive-key-file").catch((error: unknown) => {
       // The archiver reports a location that cannot be read, and repeats the check.
-      if (error instanceof QuipuError && error.code === "INVALID_CONFIGURATION") throw error;
+      if (hasCode(error, "INVALID_CONFIGURATION")) throw error;
     });
     await withTimeout(this.#clock, locationMsMax, checked);
   }

@@ -2,7 +2,7 @@
  * The errors of a replica, mainly for a log and a state that do not match, and tests that tell temporary errors from
  * permanent ones.
  */
-import { type ErrorCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
+import { type ErrorCode, hasCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
 import { type ApplyFailure, recordVersionError } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 
@@ -57,11 +57,11 @@ export function isTemporary(error: unknown): boolean {
 
 /** True if a datastore refuses the login. The node continues by itself once an operator has repaired that. */
 export function isForOperator(error: unknown): boolean {
-  return error instanceof QuipuError && error.code === "INVALID_CONFIGURATION";
+  return hasCode(error, "INVALID_CONFIGURATION");
 }
 
 export function isDamage(error: unknown): boolean {
-  return error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "LOG_CORRUPT");
+  return hasCode(error, "STORE_CORRUPT", "LOG_CORRUPT");
 }
 
 export function stopping(): QuipuError {

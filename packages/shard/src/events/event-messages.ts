@@ -1,6 +1,6 @@
 /** Encodes what nodes send each other about events: the bodies of `EventsMessage` of packages/protocol. */
 import type { MemberId } from "@quipu/consensus";
-import { ByteReader, ByteWriter, type Codec, codec, DecodeError } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError, unlessMalformed } from "@quipu/core";
 import { type ChangedBy, lsnCodec, slotSetCodec } from "@quipu/state";
 import type { ShardLink } from "../snapshot/settings.ts";
 import type { ChannelRange, Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
@@ -168,7 +168,7 @@ export class EventLink {
   constructor(link: ShardLink) {
     this.#link = link;
     link.handle("events", (from, { body }) => {
-      const message = decode(body);
+      const message = unlessMalformed(() => messageCodec.read(new ByteReader(body)));
       if (message?.type === "reply") this.onReply(from, message);
       else if (message !== undefined) this.onRequest(from, message);
     });
@@ -186,17 +186,5 @@ export class EventLink {
     const body = writer.copy();
     for (const to of receivers) this.#link.send(to, { type: "events", shard: 0, body });
     return body.length;
-  }
-}
-
-/** Returns undefined if the bytes are no message. */
-function decode(body: Uint8Array): EventMessage | undefined {
-  const reader = new ByteReader();
-  reader.reset(body);
-  try {
-    return messageCodec.read(reader);
-  } catch (error) {
-    if (error instanceof DecodeError) return undefined;
-    throw error;
   }
 }

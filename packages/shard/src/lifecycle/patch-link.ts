@@ -6,9 +6,9 @@ import {
   type Clock,
   type Codec,
   codec,
-  DecodeError,
   QuipuError,
   type Random,
+  unlessMalformed,
 } from "@quipu/core";
 import { forwardedBytesMax } from "@quipu/protocol";
 import { isPatchFor, type Patch, type PatchRequest } from "@quipu/store";
@@ -121,15 +121,8 @@ export class PatchLink {
   }
 
   #receive(from: MemberId, body: Uint8Array): void {
-    const reader = new ByteReader();
-    reader.reset(body);
-    let message: Message;
-    try {
-      message = messageCodec.read(reader);
-    } catch (error) {
-      if (error instanceof DecodeError) return;
-      throw error;
-    }
+    const message = unlessMalformed(() => messageCodec.read(new ByteReader(body)));
+    if (message === undefined) return;
     if (message.type === "request") void this.#answer(from, message.id, message.request);
     else this.#waiting.get(message.id)?.(message.type === "patch" ? message.patch : undefined);
   }

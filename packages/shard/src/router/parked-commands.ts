@@ -41,9 +41,7 @@ export class ParkedCommands {
     this.#bytes += bytes;
     return () => {
       this.#bytes -= bytes;
-      const reader = new ByteReader();
-      reader.reset(encoded);
-      return withProtocol(readCommand(reader), protocol) as Parked;
+      return withProtocol(readCommand(new ByteReader(encoded)), protocol) as Parked;
     };
   }
 }

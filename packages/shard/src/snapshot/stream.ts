@@ -4,7 +4,7 @@
  * identifies the whole snapshot.
  */
 import { crc32 } from "node:zlib";
-import { ByteWriter, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { ByteWriter, lsn, type Lsn, QuipuError, Serial } from "@quipu/core";
 import {
   bytesOf,
   type Checkpoint,
@@ -14,7 +14,6 @@ import {
   filesOf,
   type IncomingFile,
   type Pins,
-  Serial,
   type StateFile,
   type StateStore,
 } from "@quipu/store";

@@ -132,8 +132,7 @@ export function encodeImage(image: KeyImage): Uint8Array {
 }
 
 export function decodeImage(bytes: Uint8Array): KeyImage {
-  const reader = new ByteReader();
-  reader.reset(bytes);
+  const reader = new ByteReader(bytes);
   return { ...imageCodec.read(reader), floors: reader.remaining > 0 ? floorsCodec.read(reader) : [] };
 }
 

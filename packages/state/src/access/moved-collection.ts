@@ -45,9 +45,7 @@ export function encodeMoved(moved: MovedCollection): Uint8Array {
 
 /** Decodes the collection in an outcome of `dump`. */
 export function decodeMoved(bytes: Uint8Array): MovedCollection {
-  const reader = new ByteReader();
-  reader.reset(bytes);
-  return movedCodec.read(reader);
+  return movedCodec.read(new ByteReader(bytes));
 }
 
 /** The largest collection that is renamed, by {@link sizeOfKey}: as large as a string, and within the steps of a request. */

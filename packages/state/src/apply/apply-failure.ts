@@ -1,5 +1,5 @@
 /** Describes an exception while a record is applied. A bug or a damaged file has left a state that must not be used. */
-import { type Lsn, QuipuError } from "@quipu/core";
+import { hasCode, type Lsn, messageOf } from "@quipu/core";
 import { shownKey } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import type { CommandId } from "@quipu/tables/common/resumed";
@@ -44,12 +44,12 @@ export class ApplyFailure extends Error {
 
   constructor(position: Lsn, work: FailedWork, cause: unknown) {
     const what = typeof work === "string" ? work : `command ${commandIdText(work.commandId)} (${kindOf(work.command)})`;
-    super(`${what} failed at position ${position}: ${cause instanceof Error ? cause.message : String(cause)}`, {
+    super(`${what} failed at position ${position}: ${messageOf(cause)}`, {
       cause,
     });
     this.position = position;
     this.what = what;
-    this.damage = cause instanceof QuipuError && cause.code === "STORE_CORRUPT" ? cause.message : undefined;
+    this.damage = hasCode(cause, "STORE_CORRUPT") ? cause.message : undefined;
     const isVoidable = typeof work !== "string" && !work.isVoided && !isSlotChange(work.command);
     this.commandId = isVoidable ? work.commandId : undefined;
     this.key = typeof work === "string" ? undefined : firstKeyOf(work);

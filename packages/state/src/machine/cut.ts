@@ -2,7 +2,7 @@
  * Cuts the log at one moment in log time, for restores (docs/design/backup.md#backups). Log time can also advance
  * within a record, because a cross-shard transaction carries the time of another shard.
  */
-import { type ByteReader, DecodeError } from "@quipu/core";
+import { type ByteReader, DecodeError, unlessMalformed } from "@quipu/core";
 import type { MergeCommand } from "@quipu/tables/common/merge-command";
 import { readRecordId } from "@quipu/tables/common/record-header";
 import { readCommand } from "../record/codec.ts";
@@ -71,10 +71,5 @@ function hasOnlyUpRule(command: Command): boolean {
 
 /** Returns the commands of a record, or none if they do not decode. */
 export function readableCommandsOf(record: Uint8Array): readonly Command[] {
-  try {
-    return commandsOf(record);
-  } catch (error) {
-    if (!(error instanceof DecodeError)) throw error;
-    return [];
-  }
+  return unlessMalformed(() => commandsOf(record)) ?? [];
 }

@@ -1,5 +1,5 @@
 /** The read-only interface of a state machine. */
-import { type Int64, QuipuError } from "@quipu/core";
+import { hasCode, type Int64, QuipuError } from "@quipu/core";
 import type { ShardMerge, SlotSet } from "@quipu/routing";
 import { systemDatabase } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
@@ -430,7 +430,7 @@ export abstract class MachineView {
       return outcome;
     } catch (error) {
       // A read has changed nothing, and the store has noted any damage.
-      const needsDisk = error instanceof QuipuError && (error.code === "STORE_CORRUPT" || error.code === "OVERLOADED");
+      const needsDisk = hasCode(error, "STORE_CORRUPT", "OVERLOADED");
       if (needsDisk) return failure("OVERLOADED");
       throw error;
     } finally {

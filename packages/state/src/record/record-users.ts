@@ -92,8 +92,7 @@ export class UserMarks {
 
 /** Returns the sender of each command, or null for a command without one. If the marks cannot be read, all are null. */
 export function readUsers(marks: Uint8Array, commandCount: number): readonly (string | null)[] {
-  const reader = new ByteReader();
-  reader.reset(marks);
+  const reader = new ByteReader(marks);
   const users = new Array<string | null>(commandCount).fill(null);
   const names: (string | null)[] = [null];
   let [from, user]: [number, string | null] = [0, null];

@@ -226,9 +226,7 @@ export function commandsOf(record: Uint8Array): readonly Command[] {
 
 /** Decodes a single command from its bytes in a record. */
 export function commandOf(bytes: Uint8Array): Command {
-  const reader = new ByteReader();
-  reader.reset(bytes);
-  return readSent(reader);
+  return readSent(new ByteReader(bytes));
 }
 
 /**
@@ -255,8 +253,7 @@ export function eachKeyIn(
   operationsMax: number,
   take: (key: Uint8Array, times: number, database: Database, isCounter: boolean, source?: KeySource) => void,
 ): void {
-  const reader = new ByteReader();
-  reader.reset(record);
+  const reader = new ByteReader(record);
   const header = new RecordHeader();
   if (!header.read(reader, featureLevelMax)) return;
   let keysLeft = keysMax;

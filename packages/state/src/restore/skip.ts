@@ -1,5 +1,4 @@
 /** The amounts by which ONLYUP counters jump over lost changes. Only the operator knows them. */
-import { QuipuError } from "@quipu/core";
 import { version2Level } from "@quipu/tables/common/feature-level";
 import { beginsWith } from "@quipu/tables/common/store-key";
 import type { FloorPrefix } from "@quipu/tables/rules/floors";
@@ -70,12 +69,6 @@ export function problemOfFloors(skip: Skip, onlyUp: readonly FloorPrefix[], feat
     "would start at 0 and repeat numbers. To go on, add --accept-repeated-numbers, and advance those counters yourself " +
     "before clients use them"
   );
-}
-
-/** Throws INVALID_CONFIGURATION if {@link problemOfSkip} finds a problem. */
-export function requireSkip(skip: Skip, onlyUp: readonly FloorPrefix[]): void {
-  const problem = problemOfSkip(skip, onlyUp);
-  if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
 }
 
 function listOf(prefixes: readonly Uint8Array[]): string {

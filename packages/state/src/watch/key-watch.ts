@@ -246,8 +246,7 @@ export function lastOperations(
 ): (name: KeyName) => ChangedBy {
   const found = new Map<string, ChangedBy>();
   let others: ChangedBy = "end";
-  const reader = new ByteReader();
-  reader.reset(record);
+  const reader = new ByteReader(record);
   const header = new RecordHeader();
   if (!header.read(reader, featureLevelMax)) return () => "unknown";
   try {

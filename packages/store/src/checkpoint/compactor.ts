@@ -2,7 +2,7 @@
  * Looks after the files of one shard while its machine runs: compacts them, deletes those whose entries have ended, reads
  * all of them from time to time, so that damage is found before a client or a start needs the block, and repairs them.
  */
-import { type Clock, QuipuError, sleep } from "@quipu/core";
+import { type Clock, hasCode, QuipuError, sleep } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
 import type { OpenRetainedFile } from "../files/retained-file.ts";
@@ -200,7 +200,7 @@ export class Compactor {
         lane.notBeforeMs = clock.monotonicMs() + Math.min(retryMsMax, retryMsMin * 2 ** lane.failures++);
         lane.lacksRoom = error instanceof NoRoom;
         if (isStoreDamage(error)) this.#nextScrubMs = -Infinity;
-        if (!(error instanceof QuipuError) || error.code !== "SHUTTING_DOWN") onFailure(error);
+        if (!hasCode(error, "SHUTTING_DOWN")) onFailure(error);
         return;
       } finally {
         store.compactions--;

@@ -1,5 +1,5 @@
 /** Fills a new machine from a checkpoint. Checksums cannot see a bug of the writer, so the state hash is compared too. */
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import type { CounterMachine, EntryCursor } from "@quipu/state";
 import type { StateStore } from "../files/state-store.ts";
 import { type Checkpoint, entriesIn, type Manifest } from "../format/manifest.ts";
@@ -44,8 +44,7 @@ export async function loadCheckpoint(
     await loadIntoMemory(filesOn(store.disk), { ...checkpoint, retained: [] }, machine, options, "store");
   } catch (error) {
     // A foreign file may have good blocks. Only its hash tells which one it is.
-    if (error instanceof QuipuError && error.code === "STORE_CORRUPT")
-      for (const file of checkpoint.files) await store.verify(file);
+    if (hasCode(error, "STORE_CORRUPT")) for (const file of checkpoint.files) await store.verify(file);
     throw error;
   }
 }

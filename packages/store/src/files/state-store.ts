@@ -8,7 +8,17 @@
  * A file is deleted as soon as no manifest names it and nobody has pinned it. What a crash has left is deleted before
  * the first write, so a store that is only read stays as it is.
  */
-import { type Disk, DiskError, invariant, QuipuError, readTwoCopies, type TwoCopies, twoCopiesOf } from "@quipu/core";
+import {
+  type Disk,
+  DiskError,
+  invariant,
+  onceUnlessFailed,
+  QuipuError,
+  readTwoCopies,
+  Serial,
+  type TwoCopies,
+  twoCopiesOf,
+} from "@quipu/core";
 import { type FileContent, type JobRunner, runJob } from "../format/jobs.ts";
 import {
   bytesOf,
@@ -62,17 +72,6 @@ export interface IncomingFile {
   abandon(): Promise<void>;
 }
 
-/** Runs asynchronous actions one after another. */
-export class Serial {
-  #last: Promise<unknown> = Promise.resolve();
-
-  run<Result>(action: () => Promise<Result>): Promise<Result> {
-    const result = this.#last.then(action);
-    this.#last = result.catch(() => undefined);
-    return result;
-  }
-}
-
 interface ShardEntry {
   /** The manifest, or the reason why it cannot be read. Undefined if the shard has none. */
   manifest: Manifest | QuipuError | undefined;
@@ -116,7 +115,7 @@ export class StateStore {
   /** Orders the adding, opening and deleting of files, because a name can come back. */
   readonly #names = new Serial();
   #reading: Promise<void> | undefined;
-  #preparing: Promise<void> | undefined;
+  readonly #prepared = onceUnlessFailed(() => this.#prepare());
   #unfinished = 0;
   #lastScratchNumber = 2 ** 31;
   #isClosed = false;
@@ -491,11 +490,7 @@ export class StateStore {
 
   async #writing<Result>(action: () => Promise<Result>): Promise<Result> {
     if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", "the state store is closed");
-    this.#preparing ??= this.#prepare().catch((error: unknown) => {
-      this.#preparing = undefined;
-      throw error;
-    });
-    return await this.#preparing.then(action).catch(translate);
+    return await this.#prepared().then(action).catch(translate);
   }
 
   async #prepare(): Promise<void> {

@@ -9,7 +9,7 @@
  */
 import { createHash, type Hash } from "node:crypto";
 import { crc32 } from "node:zlib";
-import { type Disk, DiskError, type DiskFile, QuipuError } from "@quipu/core";
+import { type Disk, DiskError, type DiskFile, hasCode, QuipuError } from "@quipu/core";
 
 /** The directory of the state store in a data directory. */
 export const storeDirectory = "store";
@@ -91,7 +91,7 @@ export function damagedAt(file: Pick<StateFile, "name">, offset: number, what: s
 }
 
 export function isStoreDamage(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && error.code === "STORE_CORRUPT";
+  return hasCode(error, "STORE_CORRUPT");
 }
 
 /** Throws the error of a read. A bad sector is damage like any other, which a peer can repair. */

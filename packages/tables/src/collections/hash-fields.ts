@@ -452,7 +452,6 @@ function isAtLeast(position: Position, other: Position): boolean {
 }
 
 function readBirth(bytes: Uint8Array): Position {
-  const reader = new ByteReader();
-  reader.reset(bytes);
+  const reader = new ByteReader(bytes);
   return { lsn: reader.varint() as Lsn, index: reader.varint() };
 }

@@ -241,9 +241,7 @@ export function readRecordId(
   levelMax: number = featureLevelMax,
 ): Readonly<Omit<RecordHeader, "read">> | undefined {
   const header = new RecordHeader();
-  const reader = new ByteReader();
-  reader.reset(record);
-  return header.read(reader, levelMax) ? header : undefined;
+  return header.read(new ByteReader(record), levelMax) ? header : undefined;
 }
 
 /**

@@ -232,8 +232,7 @@ export class OutlivingHolds {
 
   #keyOf(id: number): Uint8Array {
     const name = this.#table.key(id);
-    const reader = new ByteReader();
-    reader.reset(name);
+    const reader = new ByteReader(name);
     positionCodec.read(reader);
     return name.subarray(reader.position);
   }

@@ -106,9 +106,7 @@ export function encodeRules(list: RuleList): Uint8Array {
 }
 
 export function decodeRules(bytes: Uint8Array): RuleList {
-  const reader = new ByteReader();
-  reader.reset(bytes);
-  return rulesCodec.read(reader);
+  return rulesCodec.read(new ByteReader(bytes));
 }
 
 function readProperties(reader: ByteReader): RuleProperties {

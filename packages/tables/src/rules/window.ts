@@ -318,9 +318,7 @@ export function encodeWindow(window: Window): Uint8Array {
 }
 
 export function decodeWindow(bytes: Uint8Array): Window | null {
-  const reader = new ByteReader();
-  reader.reset(bytes);
-  return readWindow(reader);
+  return readWindow(new ByteReader(bytes));
 }
 
 // The Gregorian calendar as arithmetic. Days are counted from 1970-01-01, months from 0.

@@ -95,9 +95,7 @@ export function exportWhenFrozen(entries: Entries, { out }: MergeSource): TableE
 
 /** Returns a reader of a copy of the value. A table may keep views of it, which must not keep a whole step in memory. */
 export function valueOf(entry: EntryCursor): ByteReader {
-  const reader = new ByteReader();
-  reader.reset(entry.value.slice());
-  return reader;
+  return new ByteReader(entry.value.slice());
 }
 
 /** Returns the slot of an entry. Throws DecodeError unless it is one of the source. */
