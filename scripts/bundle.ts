@@ -1,10 +1,10 @@
 /**
  * Bundles the nearly 700 modules of the `quipu` command into a few files, after `tsc -b`: finding and reading so many
- * modules takes Node.js longer than the start of the server itself. Names and lines in stack traces stay readable.
+ * modules takes Node.js longer than the start of the server itself. Names in stack traces stay as they are.
  */
 import { copyFileSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from "node:fs";
 import path from "node:path";
-import { build, type Plugin } from "esbuild";
+import { build, type Plugin, transform } from "esbuild";
 import { bundledListName, licensesOf, packagesOf } from "./packages/licenses.ts";
 
 const server = path.resolve(import.meta.dirname, "../packages/server");
@@ -22,6 +22,15 @@ const onlyEnglish: Plugin = {
     bundler.onLoad({ filter: /\/zod\/v4\/locales\/index\.js$/ }, () => ({
       contents: 'export { default as en } from "./en.js";',
     }));
+  },
+};
+
+/** Leaves out the parts of Fastify that the server never loads: zod checks and writes all bodies, and only tests inject. */
+const withoutUnused: Plugin = {
+  name: "without unused",
+  setup: (bundler) => {
+    const filter = /^(@fastify\/(ajv|fast-json-stringify)-compiler|light-my-request)$/;
+    bundler.onResolve({ filter }, () => ({ external: true }));
   },
 };
 
@@ -49,7 +58,7 @@ const { metafile } = await build({
   format: "esm",
   platform: "node",
   target: "node20.19",
-  plugins: [onlyEnglish, sharedClient],
+  plugins: [onlyEnglish, withoutUnused, sharedClient],
   // CommonJS packages need this banner to load modules of Node.js.
   banner: {
     js: 'import { createRequire as makeRequire } from "node:module"; const require = makeRequire(import.meta.url);',
@@ -77,7 +86,13 @@ function withConstants(bundle: string): string {
   });
   return modules.join("");
 }
-for (const file of Object.keys(metafile.outputs)) writeFileSync(file, withConstants(readFileSync(file, "utf8")));
+
+// V8 keeps the source in memory, with two bytes for each character if one comment has a character outside Latin-1.
+const compact = { minifyWhitespace: true, lineLimit: 120, legalComments: "none" } as const;
+for (const file of Object.keys(metafile.outputs)) {
+  const { code } = await transform(withConstants(readFileSync(file, "utf8")), compact);
+  writeFileSync(file, code);
+}
 
 // The page for browsers, which the server reads from these files (http/page.ts).
 const page = path.resolve(import.meta.dirname, "../packages/page/src");

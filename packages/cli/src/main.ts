@@ -28,6 +28,9 @@ if (problem !== undefined) {
   process.exit(exitFailure);
 }
 
+// Before the program is loaded, which would make the heap grow.
+if (process.argv[2] === "start") (await import("@quipu/platform/process/heap-sizing")).sizeHeapByLoad();
+
 const { runCommandLine } = await import("./command-line.ts");
 process.exitCode = await runCommandLine(process.argv.slice(2), {
   stdout: (text) => void process.stdout.write(text),

@@ -92,6 +92,13 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
             ...tlsOptions(options.tls),
           } as unknown as null,
         }),
+    // Without these, Fastify loads its own compilers, which the bundle lacks. Their types know only JSON Schema.
+    schemaController: {
+      compilersFactory: {
+        buildValidator: (() => validatorCompiler) as never,
+        buildSerializer: (() => serializerCompiler) as never,
+      },
+    },
     clientErrorHandler: refuseMalformed,
     schemaErrorFormatter: validationError,
     // These errors occur before the token is checked.
@@ -100,8 +107,6 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   }).withTypeProvider<ZodTypeProvider>();
   const clients = options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) };
   admitClients(application.server, clients, options.tls);
-  application.setValidatorCompiler(validatorCompiler);
-  application.setSerializerCompiler(serializerCompiler);
   application.setErrorHandler((error: FastifyError, _request, reply) => {
     const problem = problemOfFailure(error);
     if (problem.status === 500) logInternalError(options.log, error, { protocol: "http" });
