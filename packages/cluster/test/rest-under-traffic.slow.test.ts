@@ -89,6 +89,18 @@ test("a change of the rules wakes every node", async () => {
   expect(areResting(cluster)).toEqual([false, false, false]);
 });
 
+test("a slow sync wakes the nodes for seconds, not for half a minute", async () => {
+  const cluster = await resting("own log");
+  const host = cluster.host(3);
+  const { complete } = host;
+  host.complete = (action) => void cluster.clock.setTimer(300, action);
+  await add(cluster, 5, 1);
+  host.complete = complete;
+  expect(areResting(cluster)).toEqual([false, false, false]);
+  await add(cluster, 5, 10);
+  expect(areResting(cluster)).toEqual([true, true, true]);
+});
+
 test("resting nodes in a datastore evict a dead one as soon as its time to refute is over", async () => {
   const cluster = (await resting("datastore")) as DatastoreCluster;
   cluster.crash(3);

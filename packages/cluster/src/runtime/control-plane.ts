@@ -133,9 +133,10 @@ export class ControlPlane {
     const trouble = `${this.sickness?.part ?? ""}${this.#stalled.join()}`;
     if (trouble !== this.#toldTrouble) this.peers?.sendReport(true);
     this.#toldTrouble = trouble;
-    const isWell = this.isServing && this.#isReady && this.dropOut.shortage === undefined && !this.#health.isSlow;
+    const isWell = this.isServing && this.#isReady && this.dropOut.shortage === undefined;
     const terms = node?.terms;
     if (!isWell || trouble !== "" || node?.isSettled !== true || terms !== this.#terms) monitor?.activity.alert();
+    else if (this.#health.isSlow) monitor?.activity.alertBriefly();
     this.#terms = terms;
     const shards = node?.openShards;
     this.#loads.measure(clock.monotonicMs(), shards?.commandsAnswered ?? new Map(), shards?.recordBytesApplied ?? 0);
