@@ -2,7 +2,7 @@
  * In a cluster in a datastore, the leader writes for all nodes and reports the results to them.
  */
 import { memberId, type MemberId } from "@quipu/consensus";
-import { lsn, SeededRandom } from "@quipu/core";
+import { lsn, QuipuError, SeededRandom } from "@quipu/core";
 import { type Loglet, memoryEngine, type PeerHub } from "@quipu/log";
 import type { PeerMessage } from "@quipu/protocol";
 import { ManualClock } from "@quipu/shard/testing";
@@ -41,8 +41,7 @@ class World {
       appends += 1;
       return append(records);
     };
-    const log = await writer.over({ ...this.#engine, open: () => Promise.resolve(inner) }).open(parameters);
-    if (log === undefined) throw new Error("the log did not open");
+    const log = writer.add(inner, parameters);
     return { log, inner, appends: () => appends };
   }
 
@@ -160,6 +159,33 @@ describe("one writer", () => {
     world.passes = () => true;
     await two.log.append([record]);
     expect([one.appends(), two.appends()]).toEqual([2, 2]);
+  });
+
+  test("an append that failed at the leader is written directly, unless a later one is in the log", async () => {
+    const append = one.inner.append.bind(one.inner);
+    let calls = 0;
+    one.inner.append = (records) =>
+      ++calls === 2 ? append(records) : Promise.reject(new QuipuError("OVERLOADED", "throttled"));
+    const appended = await Promise.allSettled([1, 2, 3].map(() => two.log.append([record])));
+    expect(appended).toMatchObject([
+      { reason: { code: "OVERLOADED", outcome: "definite" } },
+      { value: { first: 1 } },
+      { value: { first: 2 } },
+    ]);
+    expect([one.appends(), two.appends()]).toEqual([1, 1]);
+  });
+
+  test("after a timeout, the node writes by itself for a while", async () => {
+    world.passes = () => false;
+    const heard = expect(two.log.append([record])).rejects.toMatchObject({ outcome: "unknown" });
+    await world.clock.settle();
+    world.clock.advance(3_000);
+    await heard;
+    world.passes = () => true;
+    await two.log.append([record]);
+    world.clock.advance(30_000);
+    await two.log.append([record]);
+    expect([one.appends(), two.appends()]).toEqual([1, 1]);
   });
 
   test("a replaced leader gets no new appends, and the outcome of those in progress is unknown at once", async () => {

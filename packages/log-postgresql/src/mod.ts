@@ -6,4 +6,4 @@ export { type Connection, type ConnectionSettings, endpointOf, openConnection } 
 export { connectFailure } from "./failure.ts";
 export type { PostgresqlOptions, PostgresqlServer, Replication, SslMode } from "./options.ts";
 export { privateSql } from "./privileges.ts";
-export { type PostgresqlService, postgresqlService } from "./service.ts";
+export { postgresqlService } from "./service.ts";

@@ -12,22 +12,16 @@ import { readSite } from "./site.ts";
 import { confirmed, isDurable, type Tables, tablesIn } from "./tables.ts";
 import { Vacuum } from "./vacuum.ts";
 
-/** An {@link ExternalService} that also knows whether the log is on a second disk. */
-export interface PostgresqlService extends ExternalService {
-  /** True if the server is configured with a synchronous standby. Undefined until a log's head has been read. */
-  readonly isReplicated: boolean | undefined;
-}
-
 const schemaDefault = "quipu";
 /** A megabyte is enough for a large command, and the server holds each value in memory several times. */
 const valueBytesMaxDefault = 1024 * 1024;
 
 /** Does not contact the server before the first call. Throws INVALID_CONFIGURATION for invalid options. */
-export function postgresqlService(options: PostgresqlOptions): PostgresqlService {
+export function postgresqlService(options: PostgresqlOptions): ExternalService {
   return new Service(options);
 }
 
-class Service implements PostgresqlService {
+class Service implements ExternalService {
   readonly engine = "postgresql";
   readonly hasChains = true;
   readonly description: string;

@@ -4,13 +4,14 @@ import { connect, createServer, type AddressInfo } from "node:net";
 import { lsn } from "@quipu/core";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import type { PostgresqlService, Replication } from "../src/mod.ts";
+import type { ExternalService } from "@quipu/log";
+import type { Replication } from "../src/mod.ts";
 import { ask, bytes, makeNode, newSchema, type NodeOptions } from "./harness.ts";
 
 let server: Postgres;
 let primary = "";
 
-function open(options: Partial<NodeOptions>): PostgresqlService {
+function open(options: Partial<NodeOptions>): ExternalService {
   const { service } = makeNode({ endpoints: [primary], ...options });
   onTestFinished(() => service.close());
   return service;

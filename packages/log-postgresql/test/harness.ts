@@ -1,14 +1,9 @@
 /** Creates services and engines on a real server. Each acts as a separate node. */
 import { randomInt } from "node:crypto";
 import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
-import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
+import { externalEngine, type ExternalService, type Loglet, type LogletEngine } from "@quipu/log";
 import pg from "pg";
-import {
-  type PostgresqlOptions,
-  type PostgresqlServer,
-  type PostgresqlService,
-  postgresqlService,
-} from "../src/mod.ts";
+import { type PostgresqlOptions, type PostgresqlServer, postgresqlService } from "../src/mod.ts";
 
 export const clock: Clock = {
   monotonicMs: () => performance.now(),
@@ -57,7 +52,7 @@ export function newSchema(): string {
 }
 
 export interface Node {
-  readonly service: PostgresqlService;
+  readonly service: ExternalService;
   readonly engine: LogletEngine<Loglet>;
 }
 

@@ -5,7 +5,8 @@ import path from "node:path";
 import { lsn } from "@quipu/core";
 import { type Postgres, postgresMissing, startPostgres, TemporaryDirectory } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
-import type { PostgresqlService, SslMode } from "../src/mod.ts";
+import type { ExternalService } from "@quipu/log";
+import type { SslMode } from "../src/mod.ts";
 import { ask, bytes, makeNode, type NodeOptions } from "./harness.ts";
 
 describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and TLS", () => {
@@ -46,7 +47,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with passwords and 
     directory.remove();
   });
 
-  function open(sslMode: SslMode, options: Partial<NodeOptions> = {}): PostgresqlService {
+  function open(sslMode: SslMode, options: Partial<NodeOptions> = {}): ExternalService {
     const { service } = makeNode({
       endpoints: [endpoint],
       passwords: () => ["right"],

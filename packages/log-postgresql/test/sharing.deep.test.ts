@@ -1,32 +1,31 @@
 /** The logs of a node share statements and connections. */
 import { type Clock, lsn, SeededRandom } from "@quipu/core";
-import { externalEngine, type ExternalLog, type LogAppend, type Loglet } from "@quipu/log";
+import { externalEngine, type ExternalLog, type ExternalService, type LogAppend, type Loglet } from "@quipu/log";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import pg from "pg";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
-import type { PostgresqlService } from "../src/mod.ts";
 import { ask, bytes, clock, makeNode, newSchema, type NodeOptions } from "./harness.ts";
 
 let server: Postgres;
 let primary = "";
 
-function open(schema: string, options: Partial<NodeOptions> = {}): PostgresqlService {
+function open(schema: string, options: Partial<NodeOptions> = {}): ExternalService {
   const { service } = makeNode({ endpoints: [primary], schema, requestTimeoutMs: 60_000, ...options });
   onTestFinished(() => service.close());
   return service;
 }
 
-function openLogs(service: PostgresqlService, count: number): Promise<ExternalLog[]> {
+function openLogs(service: ExternalService, count: number): Promise<ExternalLog[]> {
   const names = Array.from({ length: count }, (_, i) => `log-${i}`);
   return Promise.all(names.map((name) => service.createLog(name).then(() => service.openLog(name))));
 }
 
-function appendAll(service: PostgresqlService, appends: readonly LogAppend[]) {
+function appendAll(service: ExternalService, appends: readonly LogAppend[]) {
   return (service.appendAll as NonNullable<typeof service.appendAll>)(appends);
 }
 
 /** Opens loglets that are named `log-0`, `log-1` and so on. */
-async function openLoglets(service: PostgresqlService, count: number, time: Clock = clock): Promise<Loglet[]> {
+async function openLoglets(service: ExternalService, count: number, time: Clock = clock): Promise<Loglet[]> {
   await openLogs(service, count);
   const engine = externalEngine({ service, clock: time, random: new SeededRandom(1), settings: { pollMs: 1e9 } });
   const logs = await Promise.all(Array.from({ length: count }, (_, i) => engine.open(`{"log":"log-${i}"}`)));
@@ -114,7 +113,7 @@ describe.skipIf(postgresMissing() !== undefined)("postgresql with many logs", ()
 
   test("two nodes that append to the same logs in opposite orders do not deadlock", async () => {
     const schema = newSchema();
-    const nodes: { service: PostgresqlService; appends: LogAppend[] }[] = [];
+    const nodes: { service: ExternalService; appends: LogAppend[] }[] = [];
     for (const service of [open(schema), open(schema)]) {
       const appends = (await openLogs(service, 3)).map(async (log, i) => {
         return { log, name: `log-${i}`, at: await log.head(), batch: bytes(`${nodes.length}`), tail: lsn(2) };

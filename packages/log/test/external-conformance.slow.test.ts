@@ -25,7 +25,7 @@ for (const delayMsMax of [0, 20]) {
   });
 
   logletConformance(`virtual log over ${name}`, async () => {
-    const test = new TestService({ faults });
+    const test = new TestService({ faults, sharesAppends: true });
     const open = (): ReturnType<typeof openVirtualLog> => {
       const service = test.cluster.connect();
       const engines = { model: test.engine({ service }) };

@@ -64,6 +64,8 @@ export const datastoreReplicaLimits: Partial<ReplicaLimits> = {
   commandBytesMax: 688 * 1024,
   // With the framing of its batch, such a record stays within the 16 KiB that the throttle counts as small.
   shortRecordBytesMax: 16 * 1024 - 128,
+  // Records wait in the writer's queue, where they share a request. Answered clients send again over a few turns.
+  recordsInFlightMax: 4,
 };
 
 const putBack = "Put the deleted data back, or restore a backup into an empty datastore";

@@ -39,13 +39,23 @@ export class DatastoreLog implements ShardLog {
   constructor(options: DatastoreLogOptions) {
     this.#options = options;
     const { shard, datastore, link, clock, keptAbove } = options;
-    const { metadata, topology, engine } = datastore;
+    const { metadata, topology, engine, service } = datastore;
     this.store = chainStoreOf(shard, metadata, topology);
     this.hasReplica = hasReplicaOn(topology.placementOf(shard), nodeOf(link.member));
-    const writer = new OneWriter({ ...options, leader: () => topology.leaderOf(shard) });
-    this.#engine = onlyWithReplica(writer.over(engine), () => this.hasReplica);
+    const writer = new OneWriter({
+      ...options,
+      leader: () => topology.leaderOf(shard),
+      isReplicated: () => service.isReplicated,
+    });
+    this.#engine = {
+      ...engine,
+      // A node without a replica does not read the log.
+      open: async (parameters) => (this.hasReplica ? writer.add(await engine.open(parameters), parameters) : undefined),
+    };
     this.#replicas = new StoredPositions({
-      ...{ shard, link, clock },
+      shard,
+      link,
+      clock,
       configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
       isNeeded: () => this.hasReplica && (keptAbove() < Infinity || awaitsReplicas(topology.placementOf(shard))),
       reported: keptAbove,
@@ -113,7 +123,8 @@ export class DatastoreLog implements ShardLog {
   /** Rejects with LOG_CORRUPT if the log ends before its newest checkpoint. A replica would replay it, and serve less. */
   async requireWhole(): Promise<void> {
     const { shard, datastore } = this.#options;
-    const [log, position] = [this.#log, publishedOf(datastore.topology.state, shard).checkpoints.at(-1)?.position];
+    const log = this.#log;
+    const position = publishedOf(datastore.topology.state, shard).checkpoints.at(-1)?.position;
     if (log === undefined || position === undefined || !this.hasReplica) return;
     const { tail } = await datastore.untilAnswered(() => log.tail());
     if (tail > position) return;
@@ -147,9 +158,4 @@ export class DatastoreLog implements ShardLog {
     this.#replicas.follow(undefined);
     await this.#log?.close();
   }
-}
-
-/** Wraps an engine so that a node without a replica does not read the log. */
-function onlyWithReplica(engine: LogletEngine, hasReplica: () => boolean): LogletEngine {
-  return { ...engine, open: (parameters) => (hasReplica() ? engine.open(parameters) : Promise.resolve(undefined)) };
 }

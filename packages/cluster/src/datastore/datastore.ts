@@ -15,7 +15,8 @@ import { metadataShard } from "../metadata/cluster-metadata.ts";
 import { liveShards } from "../topology/state.ts";
 import { Topology } from "../topology/topology.ts";
 import { DatastoreMetadata, type DatastoreMetadataOptions } from "./datastore-metadata.ts";
-import { OneWriter, type OneWriterOptions } from "./one-writer.ts";
+import type { OneWriterOptions } from "./forwarding-loglet.ts";
+import { OneWriter } from "./one-writer.ts";
 import { metadataLogOf, prefixOf, type Root } from "./root.ts";
 
 export interface DatastoreOptions extends Pick<DatastoreMetadataOptions, "onAwaitingRepair"> {

@@ -6,17 +6,21 @@ import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import { type Appended, Forwarder, type Loglet, type OrderedStream, type Subscription, type Tail } from "@quipu/log";
 import type { ServiceAppend, ServiceAppendOutcome, ServiceAppendReply } from "@quipu/protocol";
+import type { ShardLink } from "@quipu/shard";
+import { activeMs } from "./batch-notices.ts";
 
-export interface ForwardingLogletOptions {
-  readonly inner: Loglet;
+export interface OneWriterOptions {
+  readonly shard: number;
+  /** Reaches the other replicas of the shard. */
+  readonly link: Pick<ShardLink, "member" | "peers" | "send" | "handle">;
   readonly clock: Pick<Clock, "setTimer" | "monotonicMs">;
   readonly random: Random;
-  readonly member: MemberId;
   /** Returns the member that writes for all nodes. Undefined if none is known; each node then writes directly. */
   readonly leader: () => MemberId | undefined;
-  readonly isReachable: (member: MemberId) => boolean;
-  readonly send: (to: MemberId, rpc: ServiceAppend["rpc"]) => void;
-  readonly onClose: () => void;
+  /** Rejects if this node may no longer write. Undefined if it is known that it may. */
+  readonly confirmMember?: () => Promise<void> | undefined;
+  /** See `ExternalService.isReplicated`. */
+  readonly isReplicated?: () => boolean | undefined;
 }
 
 /** The timeout for the leader's reply: several times as long as a service takes on a busy machine. */
@@ -51,7 +55,10 @@ interface Append {
 
 export class ForwardingLoglet implements Loglet {
   readonly inner: Loglet;
-  readonly #options: ForwardingLogletOptions;
+  /** Identifies the log in messages. */
+  readonly #number: number;
+  readonly #options: OneWriterOptions;
+  readonly #onClose: () => void;
   readonly #forwarder: Forwarder<Append, readonly Uint8Array[], ServiceAppendOutcome, { readonly member: MemberId }>;
   /** The number of appends that this node is writing directly. */
   #direct = 0;
@@ -62,12 +69,16 @@ export class ForwardingLoglet implements Loglet {
   #refused = 0;
   /** The leader that has last failed to answer, and the time until which it is not asked. */
   #silent: { readonly member: MemberId; readonly untilMs: number } | undefined;
+  /** The time at which the leader was last told that this node reads. */
+  #readingMs = -Infinity;
   #cancelCheck: (() => void) | undefined;
 
-  constructor(options: ForwardingLogletOptions) {
+  constructor(inner: Loglet, number: number, options: OneWriterOptions, onClose: () => void) {
+    this.inner = inner;
+    this.#number = number;
     this.#options = options;
-    this.inner = options.inner;
-    const { clock, random, send } = options;
+    this.#onClose = onClose;
+    const { clock, random } = options;
     this.#forwarder = new Forwarder({
       mode: appendStream,
       random,
@@ -78,7 +89,7 @@ export class ForwardingLoglet implements Loglet {
         return this.#direct === 0 ? { member } : undefined;
       },
       timeoutMsOf: () => answerMsMax,
-      send: ({ member }, rpc) => send(member, rpc),
+      send: ({ member }, rpc) => this.#send(member, rpc),
       offerHere: ({ order, content, resolve, reject }) => {
         this.#forwarder.shift();
         // If a later append is already in the log, a retry would break the order.
@@ -114,18 +125,18 @@ export class ForwardingLoglet implements Loglet {
     if (this.#forwarder.size === 0 && this.#otherWriter() === undefined) return this.#write(records);
     return new Promise((resolve, reject) => {
       this.#forwarder.push({ order: ++this.#calls, content: records, resolve, reject });
-      this.#forwarder.pump();
-      this.#checkLater();
+      this.#pump();
     });
   }
 
   onReply(from: MemberId, rpc: ServiceAppendReply["rpc"]): void {
     this.#forwarder.receive(from, rpc);
-    this.#forwarder.pump();
+    this.#pump();
   }
 
   /** The log of a cluster that a standby has replaced still answers, and an evicted node has not been told of that. */
   async tail(): Promise<Tail> {
+    this.#askForBatches();
     const [tail] = await Promise.all([this.inner.tail(), this.inner.batches?.beforeTurn()]);
     return tail;
   }
@@ -143,7 +154,7 @@ export class ForwardingLoglet implements Loglet {
   }
 
   async close(): Promise<void> {
-    this.#options.onClose();
+    this.#onClose();
     this.#cancelCheck?.();
     const closed = (outcome: "definite" | "unknown"): QuipuError =>
       new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
@@ -154,11 +165,25 @@ export class ForwardingLoglet implements Loglet {
 
   /** Returns the node to which appends go. Undefined if this node has to write them itself. */
   #otherWriter(): MemberId | undefined {
-    const { leader, member, isReachable, clock } = this.#options;
+    const { leader, link, clock } = this.#options;
     const writer = leader();
-    if (writer === undefined || writer === member) return undefined;
+    if (writer === undefined || writer === link.member) return undefined;
     const isSilent = writer === this.#silent?.member && clock.monotonicMs() < this.#silent.untilMs;
-    return isSilent || !isReachable(writer) ? undefined : writer;
+    return isSilent || !link.peers().includes(writer) ? undefined : writer;
+  }
+
+  #send(leader: MemberId, rpc: ServiceAppend["rpc"]): void {
+    const { shard, link } = this.#options;
+    link.send(leader, { type: "serviceAppend", shard, log: this.#number, rpc });
+  }
+
+  /** A read would have to fetch the batches that the leader holds back. Any request stops that, even one for a ticket. */
+  #askForBatches(): void {
+    const { clock, isReplicated } = this.#options;
+    const leader = isReplicated?.() === true ? this.#otherWriter() : undefined;
+    if (leader === undefined || clock.monotonicMs() - this.#readingMs < activeMs / 2) return;
+    this.#readingMs = clock.monotonicMs();
+    this.#send(leader, { kind: "open", nonce: 0 });
   }
 
   #write(records: readonly Uint8Array[]): Promise<Appended> {
@@ -170,7 +195,7 @@ export class ForwardingLoglet implements Loglet {
 
   readonly #written = (): void => {
     this.#direct -= 1;
-    if (this.#forwarder.size > 0) this.#forwarder.pump();
+    if (this.#forwarder.size > 0) this.#pump();
   };
 
   #onOutcome({ order, resolve, reject }: Append, outcome: ServiceAppendOutcome): "declined" | void {
@@ -188,20 +213,26 @@ export class ForwardingLoglet implements Loglet {
     }
   }
 
-  #checkLater(): void {
-    if (this.#cancelCheck !== undefined || this.#forwarder.size === 0) return;
-    this.#cancelCheck = this.#options.clock.setTimer(checkIntervalMs, () => this.#check(), "periodic");
+  /** The check runs only while there are appends, so that a quiet node does not wake for it. */
+  #pump(): void {
+    this.#forwarder.pump();
+    if (this.#forwarder.size > 0) {
+      this.#cancelCheck ??= this.#options.clock.setTimer(checkIntervalMs, () => this.#check());
+    } else {
+      this.#cancelCheck?.();
+      this.#cancelCheck = undefined;
+    }
   }
 
   /** A leader that is replaced usually still answers, so it has until this check. */
   #check(): void {
     this.#cancelCheck = undefined;
+    const { leader, link } = this.#options;
     const asked = this.#forwarder.leader?.member;
-    if (asked !== (this.#options.leader() ?? asked)) this.#forwarder.leave("was replaced");
-    else if (asked !== undefined && !this.#options.isReachable(asked)) this.#forwarder.leave("is unreachable");
+    if (asked !== (leader() ?? asked)) this.#forwarder.leave("was replaced");
+    else if (asked !== undefined && !link.peers().includes(asked)) this.#forwarder.leave("is unreachable");
     else this.#forwarder.tick();
-    this.#forwarder.pump();
-    this.#checkLater();
+    this.#pump();
   }
 }
 

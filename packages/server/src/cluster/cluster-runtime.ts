@@ -61,13 +61,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { BootTime } from "../runtime/boot-time.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
-import {
-  loadingText,
-  memoryBytesOf,
-  type RuntimeOptions,
-  RuntimeStart,
-  replicaLimitsOf,
-} from "../runtime/runtime-start.ts";
+import { loadingText, memoryBytesOf, type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { isLoopbackElsewhere, mastersOf, redisClusterOf } from "./redis-cluster.ts";
 import { ScanCoverage } from "./scan-coverage.ts";
@@ -493,7 +487,10 @@ class ClusterRuntime implements NodeRuntime {
         checkpoints: { intervalMs: checkpointSeconds * 1000, recordBytesSoon: logBytes / 2 },
         raft: { followerPinBytesMax: logBytes },
         snapshots: { heldLogBytesMax: logBytes },
-        replica: { ...replicaLimitsOf(configuration), clockTrustedAheadMs: this.#options.clockTrustedAheadMs ?? 0 },
+        replica: {
+          ...(configuration.trustClock && { clockProbationMs: 0 }),
+          clockTrustedAheadMs: this.#options.clockTrustedAheadMs ?? 0,
+        },
       },
       isStoreMissing: () => watch.lost !== undefined,
       onFatal: (error) => this.#fatal(error),

@@ -2,10 +2,10 @@
 import type { PromotionWatch } from "@quipu/backup";
 import type { CapacityWatch, NodeEndpoints, NodeStatus } from "@quipu/cluster";
 import { version } from "@quipu/core";
+import { externalEngineSettings } from "@quipu/log";
 import { type ControllerMonitor, defaultReplicaLimits } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
-import { gatherMsMax } from "../runtime/runtime-start.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
 import type { Outlets } from "./outlets.ts";
 
@@ -35,7 +35,7 @@ export function nodeStatus(sources: StatusSources, phase: Phase, isHashed: boole
     endpoints,
     lineage: runtime.lineage,
     ...runtime.status(isHashed),
-    limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax },
+    limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax: externalEngineSettings.lingerMsMax },
     controllers: monitor.status,
     capacity: capacity.status,
     ...(secrets === undefined ? {} : { secrets }),

@@ -13,7 +13,6 @@ import type { Log } from "@quipu/platform/process/log";
 import { formatCount } from "@quipu/platform/terminal/table";
 import {
   type ControllerMonitor,
-  type ReplicaLimits,
   type RequestHandler,
   StableHandler,
   type WriteGate,
@@ -51,17 +50,6 @@ export interface RuntimeOptions {
   readonly writeTimes?: WriteTimes;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
-}
-
-/**
- * The longest wait for more commands when clients send them one after another (`ReplicaLimits`). It makes a cluster on
- * ZooKeeper count faster. A log on Quipu's own nodes is too fast for the wait to pay
- * off.
- */
-export const gatherMsMax = 5;
-
-export function replicaLimitsOf({ datastore, trustClock }: Configuration): Partial<ReplicaLimits> {
-  return { ...(datastore && { gatherMsMax }), ...(trustClock && { clockProbationMs: 0 }) };
 }
 
 /** Describes the wait while the state is loaded from disk, which takes seconds for millions of counters. */

@@ -74,7 +74,7 @@ export interface ModelServiceOptions {
    * {@link ModelEnsemble.failOver}.
    */
   readonly hasStandby?: boolean;
-  /** True if one request can append to several logs, as in PostgreSQL. */
+  /** True if one request can append to several logs. Without `hasStandby`, it is like PostgreSQL with a synchronous one. */
   readonly sharesAppends?: boolean;
 }
 
@@ -231,6 +231,10 @@ class ModelService implements ExternalService {
     });
     for (const [at, { log, batch }] of appends.entries()) if (heads[at] !== undefined) log.learn?.(heads[at], batch);
     return heads;
+  }
+
+  get isReplicated(): boolean {
+    return this.ensemble.options.sharesAppends === true && !this.hasChains;
   }
 
   get hasChains(): boolean {

@@ -64,6 +64,8 @@ export interface ExternalService {
   site(): Promise<ServiceSite>;
   /** True if its logs reject with `LogRewound` when a batch that they have seen is lost. Otherwise the driver checks that. */
   readonly hasChains?: boolean | undefined;
+  /** True if a server has a synchronous standby. Undefined if that is not known, and for services that use consensus. */
+  readonly isReplicated?: boolean | undefined;
   /** The names of all logs, ascending. */
   listLogs(): Promise<readonly string[]>;
   /** Creates an empty log. Idempotent; rejects with LOG_CORRUPT if foreign keys are in its place. */
