@@ -1,7 +1,7 @@
 /** What additions cost a cluster on a datastore (docs/design/datastore.md#the-path-of-a-write). */
 import { SeededRandom, sleep } from "@quipu/core";
 import type { LogAppend } from "@quipu/log";
-import { submit } from "@quipu/shard";
+import { readNow, submit } from "@quipu/shard";
 import { text } from "@quipu/shard/testing";
 import { ModelEnsemble } from "@quipu/simulator";
 import { DatastoreCluster } from "@quipu/simulator/testing";
@@ -97,8 +97,8 @@ async function followerOf(mayLoseBatches: boolean, isReading: boolean) {
   const { cluster, run, keepAdding, position } = await clusterOf(3, 0.5, mayLoseBatches);
   const { load, stop } = keepAdding(1, () => 1);
   await run(5);
-  const read = { type: "read", operation: { type: "get", database: 0, key: text("visits") } } as const;
-  if (isReading) await cluster.result(submit(cluster.host(2).up.handler, read));
+  const get = { type: "get", database: 0, key: text("visits") } as const;
+  if (isReading) await cluster.result(readNow(cluster.host(2).up.handler, get));
   load.additions = 0;
   let seen = position(2);
   let wakeUps = 0;
