@@ -41,12 +41,6 @@ export interface ReplicaLimits {
    * checkpoint catches up.
    */
   readonly dirtyEntriesMax: number;
-  /**
-   * The longest time that the next record waits for the clients that were just answered to send again, if
-   * other commands are waiting already. Without this wait, two halves of a closed loop of clients alternate, each in
-   * its own record. With 0 it never waits.
-   */
-  readonly gatherMsMax: number;
   /** The first delay before a failed append is retried. It doubles with every failure, up to `retryDelayMsMax`. */
   readonly retryDelayMs: number;
   /** Longest wait before a failed append is tried again: a leader may be back at any time. */
@@ -73,7 +67,6 @@ export const defaultReplicaLimits: ReplicaLimits = {
   queuedBytesMax: 64 * 1024 * 1024,
   queuedItemsMax: 1_000_000,
   recordsInFlightMax: 2,
-  gatherMsMax: 0,
   dirtyEntriesMax: 8_000_000,
   retryDelayMs: 10,
   retryDelayMsMax: 200,

@@ -30,12 +30,6 @@ export interface ProposerHooks {
   ready(outage?: QuipuError): void;
 }
 
-/**
- * Share of a record's usual duration to wait for more commands. Timers are exact to a millisecond, so below 4 ms there
- * is no wait.
- */
-const gatherRatio = 0.25;
-
 export class Proposer {
   readonly #log: ProposerLog;
   readonly #clock: Clock;
@@ -54,10 +48,6 @@ export class Proposer {
   /** Repetitions since a record was last resolved. */
   #repetitions = 0;
   #closed = false;
-  /** The moving average of the time from a record's first append until it is applied. */
-  #recordMs = 0;
-  /** Cancels the timer of {@link Proposer.gather}. Set while that wait lasts. */
-  #gathering: (() => void) | undefined;
 
   constructor(log: ProposerLog, clock: Clock, identity: WriterIdentity, limits: ReplicaLimits, hooks: ProposerHooks) {
     this.#log = log;
@@ -129,7 +119,6 @@ export class Proposer {
 
   /** True if {@link submit} may be called. */
   get hasRoom(): boolean {
-    if (this.#gathering !== undefined) return false;
     // The log may shed a long record. If it took the next one, the long one could not be refused any more.
     if ((this.#unresolved.at(-1)?.record.length ?? 0) > this.#limits.shortRecordBytesMax) return false;
     return !this.#closed && this.#failure === undefined && this.#unresolved.length < this.recordsInFlightMax;
@@ -168,21 +157,7 @@ export class Proposer {
     );
     this.#repetitions = 0;
     batch.committedMs = this.#clock.monotonicMs();
-    this.#recordMs += (batch.committedMs - batch.submittedMs - this.#recordMs) / 8;
     return batch;
-  }
-
-  /**
-   * Delays the next record a little, so that it can include the callers that are about to be answered and send again at
-   * once. Called when other commands are waiting already.
-   */
-  gather(): void {
-    const waitMs = Math.min(this.#limits.gatherMsMax, Math.floor(this.#recordMs * gatherRatio));
-    if (waitMs < 1 || this.#gathering !== undefined || this.#closed) return;
-    this.#gathering = this.#clock.setTimer(waitMs, () => {
-      this.#gathering = undefined;
-      this.#hooks.ready();
-    });
   }
 
   /**
@@ -203,7 +178,6 @@ export class Proposer {
   close(): readonly Batch[] {
     this.#closed = true;
     this.#retryTimer?.();
-    this.#gathering?.();
     return this.#unresolved.splice(0);
   }
 

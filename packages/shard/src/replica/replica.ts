@@ -492,7 +492,6 @@ export class Replica implements ReplicaHandler {
         const batch = proposer.resolve(own);
         // For our own record, the time of its timestamp is known exactly.
         if (this.#sharing.isShared && this.#isStarted) this.#logClock.observe(id.stampMs, batch.submittedMs);
-        if (!this.#batches.isEmpty) proposer.gather();
         const { cost } = batch;
         const { spentSteps } = this.machine;
         // Its callers may have been answered long ago.
