@@ -19,7 +19,7 @@ import { refuseConnection } from "@quipu/platform/connections/client-stream";
 import { UnauthenticatedConnections } from "@quipu/platform/connections/unauthenticated";
 import { guardTlsServer, tlsOptions } from "@quipu/platform/tls/tls-listener";
 import { problemMediaType, problemOf, withError } from "quipudb/clients/http-problem";
-import { CountedResponse, inTurn, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
+import { CountedResponse, inTurn, parseInSlices, refuseMalformed, wholeResponse } from "quipudb/clients/http-turns";
 import { bearerToken } from "quipudb/http/bearer-token";
 import { plainTextRefusal } from "quipudb/http/client-connections";
 import type { GatewayNode, ProxyOptions } from "./gateway-nodes.ts";
@@ -99,6 +99,7 @@ export class HttpProxy {
       guardTlsServer(server, options.tls, plainTextRefusal, (socket) => this.#admit(socket));
       this.server = server;
     }
+    parseInSlices(this.server, options.tls !== undefined);
     this.server.on("clientError", refuseMalformed);
     this.server.on("request", (_request, response: ServerResponse) => {
       response.on("close", () => {

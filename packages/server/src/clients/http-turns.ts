@@ -3,7 +3,7 @@
  * change could be applied before an earlier one. So each request waits for the reply to the one before it (RFC 9112
  * §9.3.2 allows only reads to run in parallel).
  */
-import { type IncomingMessage, ServerResponse, STATUS_CODES } from "node:http";
+import { type IncomingMessage, type Server, ServerResponse, STATUS_CODES } from "node:http";
 import type { Socket } from "node:net";
 import { QuipuError } from "@quipu/core";
 import { type Problem, problemMediaType, problemOf } from "./http-problem.ts";
@@ -16,6 +16,9 @@ interface Turn {
 
 /** The newest request of each connection. */
 const newest = new WeakMap<Socket, Turn>();
+/** The connections that take no further request. */
+const full = new WeakSet<Socket>();
+/** The connections that end with an error after the replies that they are owed. */
 const refused = new WeakSet<Socket>();
 
 /**
@@ -24,6 +27,7 @@ const refused = new WeakSet<Socket>();
  */
 export function inTurn(request: IncomingMessage, response: ServerResponse, begin: () => void): void {
   const { socket } = request;
+  if (refused.has(socket)) return;
   const before = newest.get(socket)?.response;
   newest.set(socket, { request, response, before });
   response.once("close", () => {
@@ -70,21 +74,41 @@ export class CountedResponse<Request extends IncomingMessage = IncomingMessage> 
   constructor(...parameters: [request: Request]) {
     super(...parameters);
     const { socket } = this.req;
-    const [before, bytes] = [unanswered.get(socket) ?? 0, headBytesOf(this.req)];
+    if (full.has(socket)) refuseInTurn(socket, tooManyRequests);
+    const before = unanswered.get(socket) ?? 0;
+    const bytes = headBytesOf(this.req);
     const isFull = before + bytes > pipelineBytesMax || (before > 0 && allBytes > allBytesMax);
-    if (isFull || socket.destroyed) refuseLaterRequests(socket);
+    if (isFull) refuseLaterRequests(socket);
     addUnanswered(socket, bytes);
     this.once("close", () => addUnanswered(socket, -bytes));
   }
 }
 
-/**
- * Makes the parser fail at the head of the next request, which leads to {@link refuseMalformed}. Node.js has no public way
- * to do this: even on a destroyed socket it parses the thousands of requests that it has read.
- */
+/** Ends the connection with an error if another request arrives on it. */
 export function refuseLaterRequests(socket: Socket): void {
-  const { parser } = socket as { parser?: { onIncoming: () => number } | null };
-  if (parser !== undefined && parser !== null) parser.onIncoming = (): number => -1;
+  full.add(socket);
+}
+
+/** Most requests fit. A connection that is refused costs at most the 40 smallest ones that also do. */
+const sliceBytes = 1024;
+
+/**
+ * Gives the parser of each connection its input in slices, and none once the connection is refused or closed. Node.js
+ * cannot stop it within what it was given, and one read may have thousands of requests.
+ */
+export function parseInSlices(server: Server, hasTls: boolean): void {
+  server.on(hasTls ? "secureConnection" : "connection", (socket: Socket) => {
+    const parsers = socket.listeners("data") as ((slice: Buffer) => void)[];
+    socket.on("data", (chunk: Buffer) => {
+      for (let at = 0; at < chunk.length && !refused.has(socket) && !socket.destroyed; at += sliceBytes) {
+        // Node.js pauses a socket whose replies or body are not being read.
+        if (socket.isPaused()) return socket.unshift(chunk.subarray(at));
+        const slice = chunk.length <= sliceBytes ? chunk : chunk.subarray(at, at + sliceBytes);
+        for (const parse of parsers) parse(slice);
+      }
+    });
+    for (const parse of parsers) socket.off("data", parse);
+  });
 }
 
 /** Error codes of Node.js that have their own HTTP status. */
@@ -99,23 +123,29 @@ interface MalformedRequest extends NodeJS.ErrnoException {
   readonly rawPacket?: unknown;
 }
 
-/**
- * Handles `clientError`, which means that the client sent something other than a request. The error is sent after the
- * pending replies; otherwise a change that was made would seem to be refused.
- */
+/** Handles `clientError`, which means that the client sent something other than a request. */
 export function refuseMalformed(error: MalformedRequest, socket: Socket): void {
-  if (error.code === "ECONNRESET" || socket.destroyed || refused.has(socket)) return;
+  if (error.code !== "ECONNRESET") refuseInTurn(socket, refusalOf(error));
+}
+
+/** Sends `refusal` after the pending replies; otherwise a change that was made would seem to be refused. */
+function refuseInTurn(socket: Socket, refusal: string): void {
+  if (socket.destroyed || refused.has(socket)) return;
   refused.add(socket);
   const turn = newest.get(socket);
   const isWithin = turn?.request.complete === false;
   const owed = isWithin ? turn.before : turn?.response;
   const refuse = (): void => {
-    if (socket.writable && !(isWithin && turn.response.headersSent)) socket.write(refusalOf(error));
+    if (socket.writable && !(isWithin && turn.response.headersSent)) socket.write(refusal);
     socket.destroySoon();
   };
   if (owed === undefined || owed.closed) refuse();
   else owed.once("close", refuse);
 }
+
+const tooManyRequests = wholeResponse(
+  problemOf(new QuipuError("OVERLOADED", "too many pipelined requests; this request and later ones were not executed")),
+);
 
 /** The beginning of every command of a Redis client: an array. */
 const redisCommand = /^\*\d+\r\n\$/;
@@ -123,10 +153,6 @@ const redisCommand = /^\*\d+\r\n\$/;
 function refusalOf({ code = "", message, rawPacket }: MalformedRequest): string {
   if (rawPacket instanceof Buffer && redisCommand.test(rawPacket.toString("latin1", 0, 16))) {
     return "-ERR this port speaks HTTP; the Redis protocol is on port 7379, or --resp-port\r\n";
-  }
-  if (code === "HPE_CB_HEADERS_COMPLETE") {
-    const text = "too many pipelined requests; this request and later ones were not executed";
-    return wholeResponse(problemOf(new QuipuError("OVERLOADED", text)));
   }
   return wholeResponse(problemOf(new QuipuError("INVALID_ARGUMENT", message), statuses[code] ?? 400));
 }

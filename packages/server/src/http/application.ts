@@ -21,7 +21,7 @@ import {
 } from "fastify-type-provider-zod";
 import { z } from "zod";
 import { problemOf, problemOfFailure, sendProblem, validationError } from "../clients/http-problem.ts";
-import { CountedResponse, inTurn, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
+import { CountedResponse, inTurn, parseInSlices, refuseLaterRequests, refuseMalformed } from "../clients/http-turns.ts";
 import { logInternalError } from "../common/internal-error.ts";
 import type { Turns } from "../common/turns.ts";
 import { refusalOfBody } from "./json-limits.ts";
@@ -107,6 +107,7 @@ export async function createApplication(options: ApplicationOptions): Promise<Ht
   }).withTypeProvider<ZodTypeProvider>();
   const clients = options.clients ?? { memory: new ClientMemory(), slots: new ClientSlots(clientsMaxDefault) };
   admitClients(application.server, clients, options.tls);
+  parseInSlices(application.server, options.tls !== undefined);
   application.setErrorHandler((error: FastifyError, _request, reply) => {
     const problem = problemOfFailure(error);
     if (problem.status === 500) logInternalError(options.log, error, { protocol: "http" });
