@@ -146,9 +146,12 @@ export class ControlPlane {
   }
 
   #report(): void {
-    this.#options.monitor?.activity.endRound(this.peers?.areCalm ?? true);
+    const activity = this.#options.monitor?.activity;
+    const wasCalm = activity?.isCalm;
+    activity?.endRound(this.peers?.areCalm ?? true);
     this.#removal.check(this.#startMode.name, this.#options.node(), this.isServing, this.peers?.reports.values() ?? []);
-    this.peers?.sendReport();
+    // No node rests before it has heard this from all others, and a resting node reports seldom.
+    this.peers?.sendReport(activity?.isCalm !== wasCalm);
     this.peers?.measure();
   }
 
