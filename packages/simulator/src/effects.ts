@@ -23,6 +23,7 @@ export type Effect =
   | "machine replaced"
   | "log switched"
   | "sync blocked"
+  | "traffic met a resting node"
   | "state files compacted"
   | "retained files compacted"
   | "retry found on disk"

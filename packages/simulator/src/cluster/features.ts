@@ -114,6 +114,7 @@ export const isPossible: Readonly<Record<Effect, (swarm: ClusterSwarm) => boolea
   // At lower rates, most runs end before a switch is requested.
   "log switched": ({ switches }) => switches >= 500,
   "sync blocked": ({ isInDatastore }) => !isInDatastore,
+  "traffic met a resting node": () => true,
   "state files compacted": ({ checkpointIntervalMs }) => checkpointIntervalMs <= 1_000,
   "retained files compacted": (swarm) => runs("repeats")(swarm) && swarm.checkpointIntervalMs <= 1_000,
   "retry found on disk": runs("repeats"),

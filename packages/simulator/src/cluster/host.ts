@@ -32,6 +32,7 @@ import type { Fullness, NodeUnderTest } from "./node-under-test.ts";
 import { nameOf } from "./peer-ports.ts";
 import type { ServiceHandle } from "./service.ts";
 import type { Place } from "./scattered-damage.ts";
+import { CountedActivity } from "./counted-activity.ts";
 import { WholeNode } from "./whole-node.ts";
 
 /** A snapshot counts as in progress for this long after its last chunk. */
@@ -313,6 +314,7 @@ export class ClusterHost {
     return new WholeNode({
       disk: this.disks.disk,
       store: this.#store,
+      activity: new CountedActivity(() => count("traffic met a resting node")),
       fullness: () => this.fullness,
       hasMoreMemory: () => this.hasMoreMemory,
       survivesDamage: () => swarm.badBlocks > 0 || (this.isDamaged && this.#loneDisk === undefined),

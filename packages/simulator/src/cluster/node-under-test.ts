@@ -15,6 +15,7 @@ import type { VirtualLog } from "@quipu/log";
 import type { SlotRange, SlotSet } from "@quipu/routing";
 import type { Coordinator, KeyEvents, ReplicaHandler, RequestHandler, RulesPort } from "@quipu/shard";
 import type { CounterMachine } from "@quipu/state";
+import type { Activity } from "@quipu/shard";
 import type { StateStore } from "@quipu/store";
 import type { ArchiveAccess } from "./archive-location.ts";
 import type { ObservedGroup } from "./checker.ts";
@@ -92,6 +93,7 @@ export type Fullness = Readonly<Partial<Record<"memory" | "disk", number>>>;
 export interface IncarnationOptions {
   readonly disk: Disk;
   readonly store: StateStore;
+  readonly activity: Activity;
   /** Returns how full the machine is for a long time. */
   readonly fullness: () => Fullness;
   readonly hasMoreMemory: () => boolean;

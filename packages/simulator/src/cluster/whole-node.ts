@@ -28,7 +28,6 @@ import { invariant, QuipuError, sleep } from "@quipu/core";
 import type { ConsensusGroup } from "@quipu/log";
 import { keySlot, type SlotSet } from "@quipu/routing";
 import {
-  Activity,
   ControllerMonitor,
   type RequestHandler,
   KeyEvents,
@@ -73,8 +72,7 @@ export class WholeNode implements NodeUnderTest {
     this.#options = options;
     const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
     const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
-    // Nodes rest as early as possible, so that it happens between faults.
-    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined, new Activity(0)));
+    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined, options.activity));
     this.#control = new ControlPlane({
       ...{ cluster, clock, monitor, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
       // The control plane logs an error only for a bug.
