@@ -82,40 +82,46 @@ test("the node stops waiting if the other one is unreachable", async () => {
 
 test("nodes without a direct link send requests, answers and reports through a third one", async () => {
   const names = ["n1", "n2", "n3"];
-  const channels = new Map(names.map((name) => [name, new ControlChannel(name, { clock: idleClock, random })]));
+  const reported: string[] = [];
+  let relays: readonly number[] = [];
   const hasLink = (from: string, to: string): boolean => from !== to && from + to !== "n1n2" && from + to !== "n2n1";
-  for (const [name, channel] of channels) {
-    const others = names.filter((other) => other !== name);
+  const channels = names.map((name) => {
+    const channel = new ControlChannel(name, {
+      clock: idleClock,
+      random,
+      relaysTo: () => relays,
+      onReport: (from) => reported.push(`${name} has the report of ${from}`),
+      onRequest: (from, request) => Promise.resolve(`${name} has heard ${String(request)} from ${from}`),
+    });
+    const peers = names.map((other, at) => ({ name: other, node: at + 1, reachable: hasLink(name, other) }));
     channel.attach({
-      peers: () => others.map((other) => ({ name: other, reachable: hasLink(name, other) }) as PeerStatus),
+      peers: () => peers.filter((peer) => peer.name !== name) as PeerStatus[],
       sendControl: (to, payload) => {
-        if (!hasLink(name, to)) return;
-        queueMicrotask(() => channels.get(to)?.receive(name, messageOf(payload)));
+        if (hasLink(name, to)) queueMicrotask(() => channels[names.indexOf(to)]?.receive(name, messageOf(payload)));
       },
     });
-    channel.onRequest = (from, request) => Promise.resolve(`${name} has heard ${String(request)} from ${from}`);
-  }
-  const [n1, n2, n3] = names.map((name) => channels.get(name) as ControlChannel) as ControlChannel[];
-  const isThroughN3 = (channel: ControlChannel | undefined): boolean =>
-    channel?.peers().some(({ through, reachable }) => through === "n3" && reachable) === true;
-  expect(isThroughN3(n1)).toBe(false);
-  const reported: string[] = [];
-  if (n2 !== undefined) n2.onReport = (from) => reported.push(from);
-  n3?.sendReport(["n1", "n2"], { ...report, links: ["n1", "n2"] });
+    return channel;
+  });
+  const n1 = channels[0] as ControlChannel;
+  expect(n1.peers()[0]).toMatchObject({ reachable: false, through: undefined });
+  relays = [3];
+  expect(n1.peers()[0]).toMatchObject({ reachable: true, through: "n3" });
+  expect(await n1.request("n2", "a question")).toBe("n2 has heard a question from n1");
+  n1.sendReport(n1.peers(), report);
   await new Promise((resolve) => setImmediate(resolve));
-  expect([isThroughN3(n1), isThroughN3(n2)]).toEqual([true, true]);
-  expect(await n1?.request("n2", "a question")).toBe("n2 has heard a question from n1");
-  n1?.sendReport(["n2"], { ...report, links: ["n3"] });
-  await new Promise((resolve) => setImmediate(resolve));
-  expect(reported).toEqual(["n3", "n1"]);
+  expect(reported).toEqual(["n3 has the report of n1", "n2 has the report of n1"]);
 });
 
-/** Two linked nodes. `start` begins a process of one, and `isLost` decides about each message by its kind. */
+/**
+ * Two linked nodes, which answer a request with the number of executed ones. `start` begins a process of one, and
+ * `isLost` decides about each message by its kind.
+ */
 function pair(isLost: (kind: string) => boolean) {
   const clock = new ManualClock();
   const channels = new Map<string, ControlChannel>();
+  let executed = 0;
   const start = (name: string): ControlChannel => {
-    const channel = new ControlChannel(name, { clock, random });
+    const channel = new ControlChannel(name, { clock, random, onRequest: () => Promise.resolve(++executed) });
     channel.attach({
       peers: () => [{ name: name === "n1" ? "n2" : "n1", reachable: true } as PeerStatus],
       sendControl: (to, payload) => {
@@ -132,42 +138,39 @@ function pair(isLost: (kind: string) => boolean) {
       clock.advance(1_000);
     }
   };
-  return { n1: start("n1"), n2: start("n2"), start, pass };
+  start("n2");
+  return { n1: start("n1"), start, pass, executed: () => executed };
 }
 
 test("a request is executed once and answered although the first requests and answers are lost", async () => {
   const lost = ["open", "opened", "call", "reply", "reply"];
-  const { n1, n2, pass } = pair((kind) => kind === lost[0] && lost.shift() !== undefined);
-  let executed = 0;
-  n2.onRequest = () => Promise.resolve(++executed);
+  const { n1, pass, executed } = pair((kind) => kind === lost[0] && lost.shift() !== undefined);
   const answer = n1.request("n2", "transfer");
   await pass(5);
-  expect([await answer, executed, lost]).toEqual([1, 1, []]);
+  expect([await answer, executed(), lost]).toEqual([1, 1, []]);
 });
 
 test("a restarted node does not execute a request again, and the sender stops waiting", async () => {
-  const { n1, n2, start, pass } = pair((kind) => kind === "reply");
-  let executed = 0;
-  n2.onRequest = () => Promise.resolve(++executed);
+  const { n1, start, pass, executed } = pair((kind) => kind === "reply");
   const answer = n1.request("n2", "transfer").catch((error: unknown) => error);
-  start("n2").onRequest = n2.onRequest;
+  start("n2");
   await pass(1);
   expect(await answer).toMatchObject({ code: "INDOUBT", outcome: "unknown" });
-  expect(executed).toBe(1);
+  expect(executed()).toBe(1);
 });
 
 test("a request or an answer of any size ends with a result or an error, and never reaches the transport too large", async () => {
-  const channels = ["n1", "n2"].map((name) => new ControlChannel(name, { clock: idleClock, random }));
-  const [one, two] = channels as [ControlChannel, ControlChannel];
+  const large = "x".repeat(16_380);
+  const onRequest = (_from: string, request: unknown) =>
+    request === "fail" ? Promise.reject(new QuipuError("INVALID_ARGUMENT", large)) : Promise.resolve(large);
+  const channels = ["n1", "n2"].map((name) => new ControlChannel(name, { clock: idleClock, random, onRequest }));
+  const one = channels[0] as ControlChannel;
   for (const [at, channel] of channels.entries()) {
     const sendControl = (_to: string, payload: Uint8Array): void => {
       channels[1 - at]?.receive(`n${at + 1}`, messageOf(payload));
     };
     channel.attach({ peers: () => [], sendControl });
   }
-  const large = "x".repeat(16_380);
-  two.onRequest = (_from, request) =>
-    request === "fail" ? Promise.reject(new QuipuError("INVALID_ARGUMENT", large)) : Promise.resolve(large);
   await expect(one.request("n2", large)).rejects.toMatchObject({ code: "VALUE_TOO_LARGE", outcome: "definite" });
   await expect(one.request("n2", "fail")).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(one.request("n2", "answer")).rejects.toMatchObject({ code: "INDOUBT" });
@@ -177,15 +180,18 @@ test("a request or an answer of any size ends with a result or an error, and nev
 test("a report is encoded once", () => {
   let encodings = 0;
   const counted = { ...report, toJSON: () => ++encodings };
-  new ControlChannel("n1", { clock: new ManualClock(), random }).sendReport(["n2", "n3"], counted);
+  new ControlChannel("n1", { clock: new ManualClock(), random }).sendReport([{ name: "n2" }, { name: "n3" }], counted);
   expect(encodings).toBe(1);
 });
 
 test("an invalid report is dropped and named, even if it was relayed", () => {
-  const channel = new ControlChannel("n1", { clock: idleClock, random });
   const events: string[] = [];
-  channel.onReport = (from) => events.push(`report of ${from}`);
-  channel.onInvalid = (from, problem) => events.push(`${from} ${problem.split(":")[0]}`);
+  const channel = new ControlChannel("n1", {
+    clock: idleClock,
+    random,
+    onReport: (from) => events.push(`report of ${from}`),
+    onInvalid: (from, problem) => events.push(`${from} ${problem.split(":")[0]}`),
+  });
   const message = { kind: "report", report: { ...report, term: "one" } };
   channel.receive("n2", message);
   channel.receive("n2", { kind: "onward", from: "n3", to: "n1", message });

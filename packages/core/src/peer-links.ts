@@ -14,12 +14,10 @@ export interface PeerSelf {
   readonly process?: number | undefined;
 }
 
-/** Traffic with one node since this process started, including handshakes and heartbeats. */
+/** Traffic with one node since this process started, including handshakes and pings. */
 export interface Traffic {
   bytesSent: number;
   bytesReceived: number;
-  framesSent: number;
-  framesReceived: number;
   /** Frames dropped because too many bytes were waiting. */
   framesDropped: number;
 }
@@ -29,10 +27,8 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly address: PeerAddress;
   /** True while this node's link to it is up. */
   readonly reachable: boolean;
-  /** The identity that the node sent last; undefined if it never connected. */
+  /** The number that the node sent last; undefined if it never connected. */
   readonly node: number | undefined;
-  readonly member: number | undefined;
-  readonly cluster: number | undefined;
   readonly queuedBytes: number;
   readonly roundTripMs: number | undefined;
   /** True if no frames are sent to the node. Its round trip is then measured only a few times a minute. */

@@ -1,8 +1,8 @@
 /**
  * The channel for messages between nodes other than log replication: node reports, operators' requests to the leader,
  * and bootstrap and join messages. They are small JSON messages, addressed by node name and sent over the peer
- * transport without a delivery guarantee. If there is no link to a node, they are relayed by a node that has one, as
- * frames are (docs/design/peers.md#relays).
+ * transport without a delivery guarantee. If there is no link to a node, they take the route that the peer hub has found
+ * for frames (docs/design/peers.md#relays).
  */
 import {
   type Clock,
@@ -16,7 +16,7 @@ import {
 import { type IndependentCalls, RpcClient, RpcServer } from "@quipu/log";
 import { controlBytesMax, encodeControl } from "@quipu/protocol";
 import { z } from "zod";
-import { type NodeReport, nodeReportSchema } from "./node-report.ts";
+import { type NodeReport, nodeReportSchema, type SentReport } from "./node-report.ts";
 
 const natural = z.number().int().min(0);
 
@@ -40,13 +40,14 @@ const rpcResponseSchema = z.discriminatedUnion("kind", [
 
 const controlMessageSchema = z.discriminatedUnion("kind", [
   z.object({ kind: z.literal("bootstrap"), message: z.unknown() }),
-  z.object({ kind: z.literal("report"), report: nodeReportSchema as z.ZodType<NodeReport> }),
+  z.object({ kind: z.literal("report"), report: nodeReportSchema as z.ZodType<NodeReport, SentReport> }),
   z.object({ kind: z.literal("noReport") }),
   z.object({ kind: z.literal("request"), id: natural, rpc: rpcRequestSchema }),
   z.object({ kind: z.literal("response"), id: natural, rpc: rpcResponseSchema }),
   z.object({ kind: z.literal("onward"), from: z.string(), to: z.string(), message: z.unknown() }),
 ]);
 type ControlMessage = z.infer<typeof controlMessageSchema>;
+type SentMessage = z.input<typeof controlMessageSchema>;
 type Onward = Extract<ControlMessage, { readonly kind: "onward" }>;
 
 /**
@@ -66,6 +67,8 @@ const answersKeptMax = 1_024;
 const errorLengthMax = 2_500;
 /** Takes the room that the fields of a call and of a relay need around a request or a result. */
 const envelope = " ".repeat(512);
+/** The part of that for a relay: two names and their fields. */
+const onwardBytesMax = 192;
 
 /**
  * Each request has its own client, which repeats it at every tick. So no request fails because of a ticket from before
@@ -85,12 +88,25 @@ export interface ReachedPeer extends PeerStatus {
   readonly through?: string | undefined;
 }
 
+export type Receiver = Pick<ReachedPeer, "name" | "through">;
+
+/** A node that is only joining has none of the callbacks. */
+export interface ControlChannelOptions {
+  readonly clock: Clock;
+  readonly random: Pick<Random, "uint32">;
+  /** Returns the numbers of the nodes that could relay to the named one. */
+  readonly relaysTo?: (name: string) => readonly number[];
+  /** `report` is undefined if the node has none. Any earlier one is then out of date. */
+  readonly onReport?: (from: string, report: NodeReport | undefined) => void;
+  /** Called with what is wrong with a message that was dropped. Only a bug of the sender or the receiver causes one. */
+  readonly onInvalid?: (from: string, problem: string) => void;
+  /** Answers a request of another node. If it rejects, the error is sent to that node. */
+  readonly onRequest?: (from: string, request: unknown) => Promise<unknown>;
+}
+
 export class ControlChannel {
   readonly #name: string;
-  readonly #clock: Clock;
-  readonly #random: Pick<Random, "uint32">;
-  /** The names of the peers to which each node has links, according to its latest report. */
-  readonly #linksOf: Map<string, readonly string[]> = new Map();
+  readonly #options: ControlChannelOptions;
   readonly #open: Map<number, OpenRequest> = new Map();
   /** The monotonic time of the latest request from each node. */
   readonly #askedMs: Map<string, number> = new Map();
@@ -100,21 +116,14 @@ export class ControlChannel {
   /** The number of requests of other nodes that are in progress. */
   #executing = 0;
   #isClosed = false;
+  /** The handler changes as the node passes from bootstrapping to answering others. */
   onBootstrap: (from: string, message: unknown) => void = () => undefined;
-  /** `report` is undefined if the node has none. Any earlier one is then out of date. */
-  onReport: (from: string, report: NodeReport | undefined) => void = () => undefined;
-  /** Called with what is wrong with a message that was dropped. Only a bug of the sender or the receiver causes one. */
-  onInvalid: (from: string, problem: string) => void = () => undefined;
-  /** Answers a request of another node. If it rejects, the error is sent to that node. */
-  onRequest: (from: string, request: unknown) => Promise<unknown> = () =>
-    Promise.reject(new QuipuError("OVERLOADED", "the node is starting"));
 
   /** `name` is the name of this node. */
-  constructor(name: string, ports: { readonly clock: Clock; readonly random: Pick<Random, "uint32"> }) {
+  constructor(name: string, options: ControlChannelOptions) {
     this.#name = name;
-    this.#clock = ports.clock;
-    this.#random = ports.random;
-    this.#server = new RpcServer({ mode, random: ports.random, clientsMax: answersKeptMax });
+    this.#options = options;
+    this.#server = new RpcServer({ mode, random: options.random, clientsMax: answersKeptMax });
   }
 
   /** Returns the other nodes. A peer that can only be reached through a relay also counts as `reachable`. */
@@ -122,9 +131,8 @@ export class ControlChannel {
     const peers = this.#transport?.peers() ?? [];
     return peers.map((peer) => {
       if (peer.reachable) return peer;
-      const isLinked = (other: PeerStatus): boolean =>
-        other.reachable && this.#linksOf.get(other.name)?.includes(peer.name) === true;
-      const through = peers.find(isLinked)?.name;
+      const relays = this.#options.relaysTo?.(peer.name) ?? [];
+      const through = peers.find(({ node = 0, reachable }) => reachable && relays.includes(node))?.name;
       return { ...peer, reachable: through !== undefined, through };
     });
   }
@@ -141,23 +149,12 @@ export class ControlChannel {
   }
 
   /** Without a report, this withdraws the last one, which may be from the node's previous process. */
-  sendReport(to: readonly string[], report: NodeReport | undefined): void {
-    if (report === undefined) {
-      for (const name of to) this.#send(name, { kind: "noReport" });
-      return;
-    }
-    let message = { kind: "report", report } as const;
-    let payload = encodeControl(message);
+  sendReport(to: readonly Receiver[], report: SentReport | undefined): void {
+    if (to.length === 0) return;
+    if (report === undefined) return void this.#sendToAll(to, { kind: "noReport" });
     // With very many shards and nodes the report may be too large. It fits without loads and links.
-    if (payload === undefined || payload.length + envelope.length > controlBytesMax) {
-      message = { kind: "report", report: { ...report, loads: [], links: [] } };
-      payload = encodeControl(message);
-    }
-    const relayed = this.peers().flatMap(({ name, through }) => (through === undefined ? [] : [name]));
-    for (const name of to) {
-      if (relayed.includes(name)) this.#send(name, message);
-      else if (payload !== undefined) this.#transport?.sendControl(name, payload);
-    }
+    if (!this.#sendToAll(to, { kind: "report", report }))
+      this.#sendToAll(to, { kind: "report", report: { ...report, loads: [], links: [] } });
   }
 
   /**
@@ -173,8 +170,8 @@ export class ControlChannel {
     return new Promise((resolve, reject) => {
       const client = new RpcClient<number, unknown, Answer>({
         mode,
-        random: this.#random,
-        nowMs: () => this.#clock.monotonicMs(),
+        random: this.#options.random,
+        nowMs: () => this.#options.clock.monotonicMs(),
         send: (rpc) => this.#send(to, { kind: "request", id, rpc }),
         onReply: (_, answer) => (answer.kind === "result" ? resolve(answer.result) : reject(errorOf(answer))),
         onLost: (_, why) => {
@@ -194,12 +191,12 @@ export class ControlChannel {
 
   /** True while this node waits for an answer from the other one, or may still have to send one to it. */
   isInCallWith(name: string): boolean {
-    const isAsking = this.#clock.monotonicMs() - (this.#askedMs.get(name) ?? -Infinity) < askingMs;
+    const isAsking = this.#options.clock.monotonicMs() - (this.#askedMs.get(name) ?? -Infinity) < askingMs;
     return isAsking || [...this.#open.values()].some(({ to }) => to === name);
   }
 
   #tickLater(open: OpenRequest, wasGone: boolean): void {
-    open.cancelTick = this.#clock.setTimer(repeatMs, () => {
+    open.cancelTick = this.#options.clock.setTimer(repeatMs, () => {
       const isGone = this.#peer(open.to)?.reachable !== true;
       this.#tickLater(open, isGone);
       // Any link may be down for a moment, so give up only after two failed checks in a row.
@@ -226,7 +223,8 @@ export class ControlChannel {
   #parse(from: string, value: unknown): ControlMessage | undefined {
     const { data, error } = controlMessageSchema.safeParse(value);
     const [issue] = error?.issues ?? [];
-    if (issue !== undefined) this.onInvalid(from, `${issue.path.join(".")}: ${issue.message}`.slice(0, errorLengthMax));
+    if (issue !== undefined)
+      this.#options.onInvalid?.(from, `${issue.path.join(".")}: ${issue.message}`.slice(0, errorLengthMax));
     return data;
   }
 
@@ -236,18 +234,17 @@ export class ControlChannel {
         this.onBootstrap(from, message.message);
         return;
       case "report":
-        this.#linksOf.set(from, message.report.links ?? []);
-        this.onReport(from, message.report);
+        this.#options.onReport?.(from, message.report);
         return;
       case "noReport":
-        this.onReport(from, undefined);
+        this.#options.onReport?.(from, undefined);
         return;
       case "onward":
         this.#takeOnward(from, message);
         return;
       case "request":
         for (const name of this.#askedMs.keys()) if (!this.isInCallWith(name)) this.#askedMs.delete(name);
-        this.#askedMs.set(from, this.#clock.monotonicMs());
+        this.#askedMs.set(from, this.#options.clock.monotonicMs());
         this.#server.receive(`${from} ${message.id}`, message.rpc, {
           send: (rpc) => this.#send(from, { kind: "response", id: message.id, rpc }),
           execute: (request, reply) => void this.#execute(from, request).then(reply),
@@ -265,7 +262,9 @@ export class ControlChannel {
     this.#executing++;
     try {
       if (this.#executing > requestsOpenMax) throw new QuipuError("OVERLOADED", "too many concurrent requests");
-      const result = await this.onRequest(from, request);
+      const { onRequest } = this.#options;
+      if (onRequest === undefined) throw new QuipuError("OVERLOADED", "the node is starting");
+      const result = await onRequest(from, request);
       if (fits(result)) return { kind: "result", result };
       throw new QuipuError("INDOUBT", `the response is too large to forward; send the request to ${this.#name}`);
     } catch (error) {
@@ -276,13 +275,22 @@ export class ControlChannel {
     }
   }
 
-  /** Sends nothing if the message is too large. */
-  #send(to: string, message: ControlMessage): void {
-    const { through } = this.#peer(to) ?? {};
-    this.#transmit(through ?? to, through === undefined ? message : { kind: "onward", from: this.#name, to, message });
+  #send(to: string, message: SentMessage): void {
+    this.#sendToAll([this.#peer(to) ?? { name: to }], message);
   }
 
-  #transmit(to: string, message: ControlMessage): void {
+  /** Returns false, and sends nothing, if the message is too large to be relayed. */
+  #sendToAll(peers: readonly Receiver[], message: SentMessage): boolean {
+    const payload = encodeControl(message);
+    if (payload === undefined || payload.length + onwardBytesMax > controlBytesMax) return false;
+    for (const { name, through } of peers) {
+      if (through === undefined) this.#transport?.sendControl(name, payload);
+      else this.#transmit(through, { kind: "onward", from: this.#name, to: name, message });
+    }
+    return true;
+  }
+
+  #transmit(to: string, message: Onward): void {
     const payload = encodeControl(message);
     if (payload !== undefined) this.#transport?.sendControl(to, payload);
   }
@@ -295,10 +303,7 @@ export class ControlChannel {
     if (onward.to === this.#name) {
       const message = this.#parse(onward.from, onward.message);
       if (message !== undefined && message.kind !== "onward") this.#take(onward.from, message);
-    } else if (onward.from === from) {
-      const isLinked = this.#transport?.peers().some(({ name, reachable }) => name === onward.to && reachable) === true;
-      if (isLinked) this.#transmit(onward.to, onward);
-    }
+    } else if (onward.from === from) this.#transmit(onward.to, onward);
   }
 }
 

@@ -1,7 +1,4 @@
-/**
- * The report about itself that a node sends to the other nodes a few times per second. `quipu status` shows one row for
- * each report.
- */
+/** The report about itself that a node sends to the other nodes. `quipu status` shows one row for each report. */
 import { membersOf, quorumIndex } from "@quipu/consensus";
 import { clusterNodesMax, type Frozen, labelsMax, nodeParts } from "@quipu/core";
 import { shardsMax } from "@quipu/routing";
@@ -18,6 +15,11 @@ const remarkLengthMax = 300;
 const count = z.number().int();
 const amount = count.min(0);
 const pairs = z.array(z.tuple([count, count])).max(shardsMax);
+/** Numbers, or the first and the last of a run of them. */
+const shardRuns = z
+  .array(z.union([count, z.tuple([count, count])]))
+  .refine((runs) => runs.reduce((sum: number, run) => sum + lengthOf(run), 0) <= shardsMax, "too many shards")
+  .transform((runs) => runs.flatMap(numbersOf));
 const address = z.object({ host: z.string(), port: count.min(0).max(65_535) });
 
 export const stoppedReplicaSchema = z.object({
@@ -101,7 +103,7 @@ export const nodeReportSchema = z.object({
   term: count,
   /** The member that this node knows as leader, which may be itself. Null if it knows of no leader. */
   leader: count.nullable(),
-  /** The members in this node's configuration of the group. */
+  /** The members in this node's configuration of the group. Empty in a {@link briefReport}. */
   members: z.array(count).max(2 * clusterNodesMax),
   appliedPosition: count,
   committedPosition: count,
@@ -110,7 +112,7 @@ export const nodeReportSchema = z.object({
   /**
    * The shards that the node does not serve at present, for example because it is fetching their state or is stopping.
    */
-  unserved: z.array(count).max(shardsMax).optional(),
+  unserved: shardRuns.optional(),
   /** The node's replicas that have stopped at a record. */
   stopped: z.array(stoppedReplicaSchema).max(shardsMax).optional(),
   /**
@@ -121,7 +123,7 @@ export const nodeReportSchema = z.object({
     .array(z.tuple([count, count, count]))
     .max(shardsMax)
     .optional(),
-  /** The names of the nodes to which this node has a direct link. */
+  /** The names of the nodes to which this node has a direct link. Only version 1.0 reads them, to find relays. */
   links: z.array(z.string()).max(clusterNodesMax).optional(),
   /** The names of the settings in which this node differs from the cluster. Absent if there are none. */
   differing: z.array(z.string()).max(64).optional(),
@@ -163,6 +165,11 @@ export const nodeReportSchema = z.object({
 });
 
 export type NodeReport = Frozen<z.infer<typeof nodeReportSchema>>;
+export type SentReport = Frozen<z.input<typeof nodeReportSchema>>;
+export interface ReceivedReport extends NodeReport {
+  /** The latest committed position that the receiver knew when the report arrived. */
+  readonly latestPosition?: number;
+}
 /** A replica that a bug or a damaged file has stopped while it applied a record. */
 export type StoppedReplica = Frozen<z.infer<typeof stoppedReplicaSchema>>;
 /** What a node is short of, and what follows from that. */
@@ -173,6 +180,38 @@ export type WorkReport = Frozen<z.infer<typeof workReportSchema>>;
 export type ProcessUsage = Pick<WorkReport, "busyPercent" | "memoryMebibytes" | "memoryMebibytesMax">;
 /** What other nodes need to know so that Redis Cluster clients miss no key when they scan each master. */
 export type ScanReport = Frozen<z.infer<typeof scanReportSchema>>;
+
+type Run = number | readonly [first: number, last: number];
+
+function lengthOf(run: Run): number {
+  return typeof run === "number" ? 1 : Math.max(1, run[1] - run[0] + 1);
+}
+
+function numbersOf(run: Run): number | number[] {
+  return typeof run === "number" ? run : Array.from({ length: lengthOf(run) }, (_, at) => run[0] + at);
+}
+
+/** From this feature level on, every node reads a {@link briefReport}. */
+export const featureLevelOfBriefReports = 3;
+
+/**
+ * Returns the report in a form whose size does not grow with the cluster. It is enough for a ready node: only one that
+ * does not serve looks for itself among the members.
+ */
+export function briefReport(report: NodeReport): SentReport {
+  const unserved: [first: number, last: number][] = [];
+  for (const shard of report.unserved ?? []) {
+    const run = unserved.at(-1);
+    if (run?.[1] === shard - 1) run[1] = shard;
+    else unserved.push([shard, shard]);
+  }
+  return { ...report, members: [], unserved: unserved.map((run) => (run[0] === run[1] ? run[0] : run)) };
+}
+
+/** Returns the latest committed position in a node's own view and in its reports from others. */
+export function latestPosition(view: ClusterNode["view"], reports: Iterable<NodeReport>): number {
+  return Math.max(view?.committedPosition ?? 0, ...Array.from(reports, (report) => report.committedPosition));
+}
 
 export function cutRemarks(remarks: readonly string[]): readonly string[] {
   return remarks.slice(0, remarksMax).map((remark) => remark.slice(0, remarkLengthMax));
@@ -225,12 +264,12 @@ const receiversMax = 8;
  * nodes in rotation and always the leader, so that the number of reports grows linearly with the cluster and not
  * quadratically. With 100 nodes, each hears from every other within seven seconds, unless they rest.
  *
- * `others` are node names, always in the same order. `turn` must grow by one with each call.
+ * `others` must always be in the same order. `turn` must grow by one with each call.
  */
-export function reportAudience(others: readonly string[], leader: string | undefined, turn: number): readonly string[] {
+export function reportAudience<Peer>(others: readonly Peer[], leader: Peer | undefined, turn: number): readonly Peer[] {
   if (others.length <= receiversMax) return others;
   const first = turn * receiversMax;
-  const chosen = new Set(Array.from({ length: receiversMax }, (_, i) => others[(first + i) % others.length] as string));
+  const chosen = new Set(Array.from({ length: receiversMax }, (_, i) => others[(first + i) % others.length] as Peer));
   if (leader !== undefined && others.includes(leader)) chosen.add(leader);
   return [...chosen];
 }

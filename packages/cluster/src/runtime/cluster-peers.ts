@@ -10,9 +10,16 @@ import { type LeaderRequest, leaderRequestSchema } from "../admin/execute.ts";
 import type { ClusterMembership } from "../bootstrap/membership.ts";
 import { BootstrapResponder } from "../bootstrap/responder.ts";
 import type { BootstrapLink } from "../metadata/bootstrap-messages.ts";
-import { ControlChannel, type ReachedPeer } from "../peers/control-channel.ts";
+import { ControlChannel, type ReachedPeer, type Receiver } from "../peers/control-channel.ts";
 import { everyReport, type NodeContext, type OwnClusterSettings } from "../peers/node-context.ts";
-import { type NodeReport, reportAudience } from "../peers/node-report.ts";
+import {
+  briefReport,
+  featureLevelOfBriefReports,
+  latestPosition,
+  type NodeReport,
+  type ReceivedReport,
+  reportAudience,
+} from "../peers/node-report.ts";
 import { ClusterPlanning } from "../planning/cluster-planning.ts";
 import { nodeNamed } from "../topology/node-registry.ts";
 import { AbandonedJoins } from "./abandoned-joins.ts";
@@ -32,7 +39,7 @@ const invalidLogIntervalMs = 60_000;
 
 export class ClusterPeers {
   /** The latest report of each peer, by name. */
-  readonly reports: Map<string, NodeReport> = new Map();
+  readonly reports: Map<string, ReceivedReport> = new Map();
   readonly #options: ClusterPeersOptions;
   readonly #control: ControlChannel;
   readonly #registryController: NodeRegistryController;
@@ -47,7 +54,14 @@ export class ClusterPeers {
   constructor(options: ClusterPeersOptions, own: OwnClusterSettings) {
     this.#options = options;
     this.#own = own;
-    this.#control = new ControlChannel(own.name, options);
+    this.#control = new ControlChannel(own.name, {
+      clock: options.clock,
+      random: options.random,
+      relaysTo: (name) => this.#relaysTo(name),
+      onReport: (from, report) => this.#onReport(from, report),
+      onInvalid: (from, problem) => this.#logInvalid(from, problem),
+      onRequest: (_from, request) => options.operate(leaderRequestSchema.parse(request)),
+    });
     this.#registryController = new NodeRegistryController(options, own, (name) => this.#control.isInCallWith(name));
   }
 
@@ -57,7 +71,7 @@ export class ClusterPeers {
     identity: Omit<PeerSelf, "name"> = { cluster: 0, node: 0 },
     secret?: string,
   ): Promise<void> {
-    const { machine, operate } = this.#options;
+    const { machine } = this.#options;
     const { name: own, peers } = this.#own;
     const transport = await machine.openLinks(
       {
@@ -73,15 +87,6 @@ export class ClusterPeers {
     );
     this.#transport = transport;
     this.#control.attach(transport);
-    this.#control.onReport = (from, report) => {
-      if (report === undefined) return void this.reports.delete(from);
-      this.reports.set(from, report);
-      if (report.isCalm !== true) this.#options.monitor?.activity.wake();
-      if (report.isLoaded === true) this.#options.monitor?.activity.stir("load");
-      this.#registryController.takeReport(from, report);
-    };
-    this.#control.onInvalid = (from, problem) => this.#logInvalid(from, problem);
-    this.#control.onRequest = (_from, request) => operate(leaderRequestSchema.parse(request));
     this.#registryController.start(transport);
     if (this.#own.datastore !== undefined) return;
     const joins = new AbandonedJoins(this.#options);
@@ -94,6 +99,29 @@ export class ClusterPeers {
         .catch((error: unknown) => this.#joins?.failed(error));
     };
     this.#joins = everyReport(this.#options, "abandoned joins", reconcile, { restMs: longRestMs });
+  }
+
+  #onReport(from: string, report: NodeReport | undefined): void {
+    if (report === undefined) return void this.reports.delete(from);
+    const { monitor, node, ownReport } = this.#options;
+    this.reports.set(from, { ...report, latestPosition: latestPosition(node()?.view, this.reports.values()) });
+    this.#registryController.takeReport(from, report);
+    if (report.isLoaded === true) monitor?.activity.stir("load");
+    if (report.isCalm === true || monitor?.activity.isResting !== true) return;
+    monitor.activity.wake();
+    // The sender may be slow, and steps aside only after it has seen a fresh report of a faster node.
+    this.#reportTo(
+      this.peers.filter(({ name }) => name === from),
+      ownReport(),
+    );
+  }
+
+  /** The routes of frames serve control messages too. They exist between nodes that have opened their logs. */
+  #relaysTo(name: string): readonly number[] {
+    const node = this.#options.node();
+    const number = this.#registryController.numberOf(name);
+    const member = node?.reachable.find((each) => nodeOf(each) === number);
+    return member === undefined ? [] : (node?.nextHops(member).map(nodeOf) ?? []);
   }
 
   /** Without its reports, a peer only looks stale. This names the cause. */
@@ -207,15 +235,28 @@ export class ClusterPeers {
 
   /** Sends this node's report: to all peers after a change, and otherwise to the {@link reportAudience}. */
   sendReport(hasChanged: boolean = false): void {
-    const [own, { datastore }] = [this.#options.ownReport(), this.#own];
+    const { datastore } = this.#own;
     // Nodes come and go there all the time, and never return.
     for (const name of datastore === undefined ? [] : this.reports.keys())
       if (nodeNamed(datastore?.registry, name) === undefined) this.reports.delete(name);
-    const others = this.peers.flatMap(({ name, reachable }) => (reachable ? [name] : []));
-    if (own === undefined) return this.#control.sendReport(others, undefined);
-    const leader = own.leader === null ? undefined : this.nameOf(own.leader);
-    const audience = hasChanged ? others : reportAudience(others, leader, this.#turn++);
-    this.#control.sendReport(audience, own);
+    const own = this.#options.ownReport();
+    const others = this.peers.filter(({ reachable }) => reachable);
+    if (own === undefined || hasChanged) return this.#reportTo(others, own);
+    const leaderName = own.leader === null ? undefined : this.nameOf(own.leader);
+    const leader = others.find(({ name }) => name === leaderName);
+    this.#reportTo(reportAudience(others, leader, this.#turn++), own);
+  }
+
+  #reportTo(peers: readonly Receiver[], own: NodeReport | undefined): void {
+    if (own === undefined) return this.#control.sendReport(peers, undefined);
+    if ((this.#options.node()?.topology?.featureLevel ?? 0) < featureLevelOfBriefReports) {
+      const links = this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? name : []));
+      return this.#control.sendReport(peers, { ...own, links });
+    }
+    const ready = peers.filter(({ name }) => this.reports.get(name)?.ready === true);
+    const unready = peers.filter((peer) => !ready.includes(peer));
+    this.#control.sendReport(ready, briefReport({ ...own, links: undefined }));
+    this.#control.sendReport(unready, own);
   }
 
   /**
@@ -252,6 +293,6 @@ export class ClusterPeers {
 
   #onReachable(name: string, isReachable: boolean): void {
     this.#options.monitor?.activity.alert();
-    if (isReachable) this.#control.sendReport([name], this.#options.ownReport());
+    if (isReachable) this.#reportTo([{ name }], this.#options.ownReport());
   }
 }

@@ -9,7 +9,7 @@ import type { ShardSplit, SlotRange } from "@quipu/routing";
 import { moveText } from "../admin/move-shard.ts";
 import type { ClusterNode } from "../node/cluster-node.ts";
 import type { ReachedPeer } from "../peers/control-channel.ts";
-import type { NodeReport } from "../peers/node-report.ts";
+import { latestPosition, type NodeReport, type ReceivedReport } from "../peers/node-report.ts";
 import { needsNode } from "../topology/node-life.ts";
 import type { NodeState, RegisteredNode } from "../topology/node-registry.ts";
 import { isMoving, type Placement, replicaNodes } from "../topology/placement.ts";
@@ -37,7 +37,7 @@ export interface ClusterStatusParts {
   readonly node: ClusterNode | undefined;
   readonly view: View | undefined;
   readonly own: NodeReport | undefined;
-  readonly reports: ReadonlyMap<string, NodeReport>;
+  readonly reports: ReadonlyMap<string, ReceivedReport>;
   readonly waitingFor: string | undefined;
   readonly removal: string | undefined;
 }
@@ -114,13 +114,11 @@ function nodeStatus(parts: ClusterStatusParts, known: KnownNode, link: ReachedPe
   const { view, own, reports } = parts;
   const isOwn = known.name === parts.name;
   const isReachable = isOwn || link?.reachable === true;
-  const report = isOwn ? own : isReachable ? reports.get(known.name) : undefined;
+  const report: ReceivedReport | undefined = isOwn ? own : isReachable ? reports.get(known.name) : undefined;
   const number = known.node === 0 && isOwn ? numberOf(parts) : known.node;
   const member = memberOfNode(view, number);
-  const committed = Math.max(
-    view?.committedPosition ?? 0,
-    ...[...reports.values()].map((each) => each.committedPosition),
-  );
+  // A report may be seconds old. What was committed since then is no lag.
+  const committed = report?.latestPosition ?? latestPosition(view, reports.values());
   return {
     name: known.name,
     node: number === 0 ? null : number,

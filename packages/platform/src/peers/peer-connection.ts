@@ -109,8 +109,6 @@ export class PeerConnection {
   open(traffic: Traffic, isDuplex: boolean): void {
     traffic.bytesSent += this.#traffic.bytesSent;
     traffic.bytesReceived += this.#traffic.bytesReceived;
-    traffic.framesSent += this.#traffic.framesSent;
-    traffic.framesReceived += this.#traffic.framesReceived;
     this.#traffic = traffic;
     this.isDuplex = isDuplex;
     this.#parser.isOpen = true;
@@ -120,7 +118,7 @@ export class PeerConnection {
   post(kind: number, payload: Uint8Array = nothing): void {
     if (this.#state !== "live") return;
     if (kind === linkKind.datagram) this.#beatsSinceDatagram = 0;
-    this.#add(kind, payload);
+    this.#batch.add(kind, payload);
     this.#sending.request();
   }
 
@@ -146,16 +144,11 @@ export class PeerConnection {
     if (!this.isDuplex || this.#beatsSinceDatagram > 1) this.#sending.request();
   }
 
-  #add(kind: number, payload: Uint8Array): void {
-    this.#batch.add(kind, payload);
-    this.#traffic.framesSent++;
-    this.#traffic.bytesSent += linkHeaderBytes + payload.length;
-  }
-
   #flush(): void {
     if (this.#state !== "live" || !this.socket.writable) return this.#batch.clear();
     if (this.#owesPing || this.#owedPongOffsetMs !== undefined) this.#addOwed();
     this.#bytesSinceBeat += this.#batch.bytes;
+    this.#traffic.bytesSent += this.#batch.bytes;
     this.#batch.writeTo(this.socket);
   }
 
@@ -165,11 +158,11 @@ export class PeerConnection {
     const nowMs = clock.monotonicMs();
     if (this.#owesPing) {
       this.#pingedMs ??= nowMs;
-      this.#add(linkKind.ping, encodeTime(nowMs));
+      this.#batch.add(linkKind.ping, encodeTime(nowMs));
     }
     // Limit the answers: a node that sends pings but never reads must not fill our memory.
     if (this.#owedPongOffsetMs !== undefined && this.socket.writableLength < settings.queuedBytesMax)
-      this.#add(linkKind.pong, encodeTime(nowMs + this.#owedPongOffsetMs));
+      this.#batch.add(linkKind.pong, encodeTime(nowMs + this.#owedPongOffsetMs));
     this.#owesPing = false;
     this.#owedPongOffsetMs = undefined;
   }
@@ -230,7 +223,6 @@ export class PeerConnection {
     const parser = this.#parser;
     parser.push(chunk);
     while (parser.next()) {
-      this.#traffic.framesReceived++;
       if (parser.kind === linkKind.ping) this.#onPing(decodeTime(parser.payload));
       else if (parser.kind === linkKind.pong) this.#onPong(decodeTime(parser.payload));
       else this.#owner.onFrame(parser.kind, parser.payload);
@@ -275,7 +267,7 @@ function decodeTime(payload: Uint8Array): number {
 }
 
 export function newTraffic(): Traffic {
-  return { bytesSent: 0, bytesReceived: 0, framesSent: 0, framesReceived: 0, framesDropped: 0 };
+  return { bytesSent: 0, bytesReceived: 0, framesDropped: 0 };
 }
 
 /** Payloads up to this size are copied next to their headers. A larger payload gets its own buffer in the write. */

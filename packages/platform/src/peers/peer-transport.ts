@@ -377,8 +377,6 @@ export class PeerTransport implements PeerLinks {
       address,
       reachable: pair !== undefined,
       node: hello?.node,
-      member: hello?.member,
-      cluster: hello?.cluster,
       queuedBytes: pair?.main.queuedBytes ?? 0,
       roundTripMs: pair?.roundTripMs,
       isIdle: pair?.main.isInUse !== true,

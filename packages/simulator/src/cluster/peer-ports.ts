@@ -116,16 +116,12 @@ class PeerPort implements PeerLinks {
       problem,
       reachable: isReachable,
       node: known && known.#self.node,
-      cluster: known && known.#self.cluster,
       roundTripMs:
         isReachable && known ? this.#all.network.roundTripUs(this.#owner.node, known.#owner.node) / 1_000 : undefined,
       // Only the status shows the rest.
-      member: undefined,
       queuedBytes: 0,
       bytesSent: 0,
       bytesReceived: 0,
-      framesSent: 0,
-      framesReceived: 0,
       framesDropped: 0,
     }));
   }
