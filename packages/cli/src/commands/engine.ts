@@ -3,7 +3,7 @@ import type { NodeStatus } from "@quipu/cluster";
 import { engineDescriptions, type EngineName, engineNames, notAnEngine } from "@quipu/core";
 import { Command, InvalidArgumentError } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
-import { endpointOption, type NodeOptions, outputOption, printResult, withRequest } from "./output.ts";
+import { type NodeOptions, printResult, withNodeOptions, withRequest } from "./output.ts";
 
 export function engineCommand(): Command {
   const command = new Command("engine").description("show or switch the log engine").addHelpText(
@@ -21,11 +21,8 @@ Examples:
 }
 
 function listCommand(): Command {
-  return new Command("list")
-    .description("list the engines and each shard's log segments")
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
-    .action(async ({ endpoint, output }: NodeOptions) => {
+  return withNodeOptions(new Command("list").description("list the engines and each shard's log segments")).action(
+    async ({ endpoint, output }: NodeOptions) => {
       const { shards, cluster } = await fetchStatus(endpoint, process.env);
       const present = shards.map(({ chain }) => chain.at(-1)?.engine);
       const engines = engineNames.map((name) => ({
@@ -36,7 +33,8 @@ function listCommand(): Command {
       const document = { engines, shards: shards.map(({ shard, chain }) => ({ shard, chain })) };
       const fixed = cluster?.datastore && `the log is in the datastore ${cluster.datastore} and cannot be switched`;
       printResult(output, document, () => fixed ?? describe(document));
-    });
+    },
+  );
 }
 
 interface EngineList {

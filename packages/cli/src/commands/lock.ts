@@ -69,7 +69,6 @@ export function describeLocks(locks: readonly ListedLock[], nowMs: number): stri
     const seconds = Math.max(0, Math.round((Number(expiresAtMs) - nowMs) / 1000));
     return formatDuration(seconds * 1000);
   };
-  const states = { held: "held", lost: "lost", waiting: "waiting" } as const;
   return formatTable(
     [
       { title: "lock" },
@@ -78,9 +77,6 @@ export function describeLocks(locks: readonly ListedLock[], nowMs: number): stri
       { title: "state" },
       { title: "expires in" },
     ],
-    locks.map(({ name, token, owner, state, expiresAtMs }) => [
-      ...[name, token, owner ?? "-"],
-      ...[states[state], left(expiresAtMs)],
-    ]),
+    locks.map(({ name, token, owner, state, expiresAtMs }) => [name, token, owner ?? "-", state, left(expiresAtMs)]),
   );
 }

@@ -10,22 +10,11 @@ import type { Skip } from "@quipu/state";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { parseNodeName } from "quipudb/config/cluster-settings";
-import {
-  commandFor,
-  drainedLines,
-  endpointOption,
-  type NodeOptions,
-  outputOption,
-  printResult,
-  withRequest,
-} from "./output.ts";
+import { commandFor, drainedLines, type NodeOptions, printResult, withNodeOptions, withRequest } from "./output.ts";
 import { repeatedNumbersOption, skipOption } from "./restore.ts";
 
 export function shardsCommand(): Command {
-  const command = new Command("shards")
-    .description("show, move, split and merge shards")
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
+  const command = withNodeOptions(new Command("shards").description("show, move, split and merge shards"))
     .addHelpText(
       "after",
       `

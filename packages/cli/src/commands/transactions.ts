@@ -3,17 +3,14 @@ import type { ClusterAnswer } from "@quipu/cluster";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import { askNode, endpointOption, type NodeOptions, outputOption, printResult } from "./output.ts";
+import { askNode, type NodeOptions, printResult, withNodeOptions } from "./output.ts";
 
 interface TransactionList {
   readonly transactions: readonly ListedTransaction[];
 }
 
 export function transactionsCommand(): Command {
-  const command = new Command("transactions")
-    .description("list cross-shard transactions in progress")
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption())
+  const command = withNodeOptions(new Command("transactions").description("list cross-shard transactions in progress"))
     .addHelpText(
       "after",
       `

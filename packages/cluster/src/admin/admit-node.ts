@@ -10,36 +10,26 @@ import { nodeNamed } from "../topology/node-registry.ts";
 import { refuse, requireFeatureLevel } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import { livenessOf } from "./liveness.ts";
-import { addressField, type AdminOperation, nameField } from "./operation.ts";
+import { addressField, adminOperation, nameField, type RequestOf } from "./operation.ts";
 import { notReady } from "./refusal.ts";
+
+/** The time within which an admitted node is expected to become active. */
+const startMsMax = 10_000;
 
 /**
  * Asks the leader to admit a new node. It is sent by the node that received the join request. The new node has the
  * cluster secret.
  */
-export interface AdmitRequest {
-  readonly type: "admit";
-  /** The name of the new node, or null to let the cluster choose one. */
-  readonly name: string | null;
-  readonly address: PeerAddress;
-  readonly labels: readonly string[];
-  readonly featureLevelMin: number;
-  readonly featureLevelMax: number;
-  /** The number of shards that the new node's operator expects the cluster to have, or null if not specified. */
-  readonly shards: number | null;
-}
-
-/** The time within which an admitted node is expected to become active. */
-const startMsMax = 10_000;
-
-export const admitNode: AdminOperation<AdmitRequest> = {
+export const admitNode = adminOperation({
   type: "admit",
   fields: {
+    /** The name of the new node, or null to let the cluster choose one. */
     name: nameField.nullable(),
     address: addressField,
     labels: z.array(z.string().max(128)).max(labelsMax),
     featureLevelMin: z.number().int().min(1),
     featureLevelMax: z.number().int().min(1),
+    /** The number of shards that the new node's operator expects the cluster to have, or null if not specified. */
     shards: z.number().int().min(1).nullable(),
   },
   runsOn: ["cluster"],
@@ -63,7 +53,9 @@ export const admitNode: AdminOperation<AdmitRequest> = {
     const listed = [...nodes.filter(isFirst), ...nodes.filter((each) => !isFirst(each))].slice(0, joinReplyNodesMax);
     return { text: `${name} is joining as node ${node}`, admitted: { name, node, nodes: listed } };
   },
-};
+});
+
+export type AdmitRequest = RequestOf<typeof admitNode>;
 
 /**
  * Returns the address of the node whose place the new one takes: it has the same name, but another address, and is down.

@@ -1,14 +1,9 @@
 /** Implements `quipu shards cancel`. */
 import { refuse } from "../topology/state.ts";
-import { type AdminOperation, shardField } from "./operation.ts";
+import { adminOperation, shardField } from "./operation.ts";
 
 /** Cancels the shard's split, merge or move, unless that has passed its point of no return. */
-export interface CancelShardWorkRequest {
-  readonly type: "cancelShardWork";
-  readonly shard: number;
-}
-
-export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
+export const cancelShardWork = adminOperation({
   type: "cancelShardWork",
   fields: { shard: shardField },
   runsOn: ["cluster", "datastore", "single"],
@@ -42,4 +37,4 @@ export const cancelShardWork: AdminOperation<CancelShardWorkRequest> = {
     if (after.placementOf(shard).nodes.join() !== origin.join()) throw tooLate(`move of shard ${shard}`);
     return cancelled(`move of shard ${shard}`);
   },
-};
+});

@@ -1,19 +1,13 @@
 /** The operations that add a node, change its address, and make it a voter. */
 import { nodeOf } from "@quipu/consensus";
-import { formatAddress, isSameAddress, type PeerAddress } from "@quipu/core";
+import { formatAddress, isSameAddress } from "@quipu/core";
 import { nodeNamed } from "../topology/node-registry.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { addressField, type AdminOperation, nameField } from "./operation.ts";
+import { addressField, adminOperation, nameField } from "./operation.ts";
 
 /** Allows a new node to join. */
-export interface AddRequest {
-  readonly type: "add";
-  readonly name: string;
-  readonly address: PeerAddress;
-}
-
-export const addNode: AdminOperation<AddRequest> = {
+export const addNode = adminOperation({
   type: "add",
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
@@ -25,16 +19,10 @@ export const addNode: AdminOperation<AddRequest> = {
       text: `${name} can join as node ${node}: start it with an empty data directory, and it becomes a voter automatically`,
     };
   },
-};
+});
 
 /** Changes the address of a stopped node. It keeps its disk and its vote. */
-export interface MoveRequest {
-  readonly type: "move";
-  readonly name: string;
-  readonly address: PeerAddress;
-}
-
-export const moveNode: AdminOperation<MoveRequest> = {
+export const moveNode = adminOperation({
   type: "move",
   fields: { name: nameField, address: addressField },
   runsOn: ["cluster"],
@@ -50,15 +38,10 @@ export const moveNode: AdminOperation<MoveRequest> = {
     await admin.topology.change({ type: "moveNode", name, address });
     return { text: `the address of ${name} is now ${formatAddress(address)}; it keeps its data and its vote` };
   },
-};
+});
 
 /** Promotes a learner to a voter at once. */
-export interface PromoteRequest {
-  readonly type: "promote";
-  readonly name: string;
-}
-
-export const promoteNode: AdminOperation<PromoteRequest> = {
+export const promoteNode = adminOperation({
   type: "promote",
   fields: { name: nameField },
   runsOn: ["cluster"],
@@ -89,7 +72,7 @@ export const promoteNode: AdminOperation<PromoteRequest> = {
       await admin.waitFor(untilMs, `${name} is a voter of the cluster`, () => whyFewerVoters(admin));
       return { text: voter === undefined ? `${name} is a voter` : `${name} is already a voter` };
     }),
-};
+});
 
 /** Describes a log on all nodes that has fewer voters than the metadata group. Undefined if there is none. */
 function whyFewerVoters({ node, topology }: AdminContext): string | undefined {

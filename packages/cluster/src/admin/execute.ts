@@ -3,28 +3,26 @@ import { type ErrorCode, invariant, QuipuError, sleep, waitUntil } from "@quipu/
 import { z } from "zod";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext, NodeKind } from "./admin-context.ts";
-import { admitNode, type AdmitRequest } from "./admit-node.ts";
+import { admitNode } from "./admit-node.ts";
 import type { ClusterAnswer } from "./answer.ts";
-import type { AdminOperation } from "./operation.ts";
-import { type CopyRequest, shardCopy } from "./recover-shard.ts";
+import { type AdminOperation, type RequestOf } from "./operation.ts";
+import { shardCopy } from "./recover-shard.ts";
 import { howToFormCluster } from "./refusal.ts";
-import { featureLevels, type LevelsRequest } from "./upgrade.ts";
-import { type ProgressRequest, replicaProgress } from "./void-command.ts";
+import { featureLevels } from "./upgrade.ts";
+import { replicaProgress } from "./void-command.ts";
 import * as exported from "./operations.ts";
 
 type AnyOperation = AdminOperation<{ readonly type: string }>;
 
-type RequestOf<Exported> = Exported extends AdminOperation<infer Request> ? Request : never;
-
 /** The exported requests that only nodes send to each other. */
-type NodeRequest = ProgressRequest | CopyRequest | LevelsRequest;
+type NodeRequest = RequestOf<typeof replicaProgress | typeof shardCopy | typeof featureLevels>;
 const ofNodes: readonly string[] = [replicaProgress.type, shardCopy.type, featureLevels.type];
 
 /** A request that operators may send. */
 export type ClusterRequest = Exclude<RequestOf<(typeof exported)[keyof typeof exported]>, NodeRequest>;
 
 /** A request of an operator, or one that only nodes send to each other. */
-export type LeaderRequest = ClusterRequest | AdmitRequest | NodeRequest;
+export type LeaderRequest = ClusterRequest | RequestOf<typeof admitNode> | NodeRequest;
 
 const operations = Object.values<unknown>(exported).filter(
   (each): each is AnyOperation => each instanceof Object && "runsOn" in each,
@@ -34,7 +32,7 @@ const all: readonly AnyOperation[] = [...operations, admitNode];
 
 function schemaOf<Request>(list: readonly AnyOperation[]): z.ZodType<Request, Request> {
   const options = list.map(({ type, fields }) => z.object({ type: z.literal(type), ...fields }));
-  // `AdminOperation` has checked each schema against its request, but a list loses that connection.
+  // The types of the requests follow from these schemas, but a list loses that connection.
   return z.discriminatedUnion("type", options as [(typeof options)[number]]) as unknown as z.ZodType<Request, Request>;
 }
 

@@ -7,20 +7,14 @@ import type { ClusterNode } from "../node/cluster-node.ts";
 import type { Draft } from "../planner/draft.ts";
 import { lackOfRoomToMerge } from "../planner/merges.ts";
 import { newestBaseOf } from "../topology/chain-changes.ts";
-import { type AdminOperation, shardField } from "./operation.ts";
+import { adminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
 /** No merge lets a log jump above this. The rest of the 2^53 positions is enough for all splits that can follow. */
 const baseMax = 2 ** 53 - 2 ** 48;
 
 /** Gives all slots and keys of `shard` to the shard `into`, and ends `shard`. */
-export interface MergeShardsRequest {
-  readonly type: "mergeShards";
-  readonly shard: number;
-  readonly into: number;
-}
-
-export const mergeShards: AdminOperation<MergeShardsRequest> = {
+export const mergeShards = adminOperation({
   type: "mergeShards",
   fields: { shard: shardField, into: shardField },
   runsOn: ["cluster", "datastore", "single"],
@@ -51,7 +45,7 @@ export const mergeShards: AdminOperation<MergeShardsRequest> = {
       return { text: `shard ${into} now has the slots of shard ${shard}, which no longer exists` };
     throw new QuipuError("ABORTED", `the merge was canceled, and nothing was changed: ${reason ?? "try again"}`);
   },
-};
+});
 
 /**
  * Requests a merge of `source` into `target`, and resolves when it is announced. Rejects with INVALID_ARGUMENT if the two

@@ -4,16 +4,10 @@ import { isMoving, type Placement, replicasMax } from "../topology/placement.ts"
 import { cancelledMove } from "../topology/shard-life.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { type AdminOperation, nameField, shardField } from "./operation.ts";
+import { adminOperation, nameField, shardField } from "./operation.ts";
 
 /** Places the shard's replicas on exactly these nodes. The first one should lead. */
-export interface MoveShardRequest {
-  readonly type: "moveShard";
-  readonly shard: number;
-  readonly to: readonly string[];
-}
-
-export const moveShard: AdminOperation<MoveShardRequest> = {
+export const moveShard = adminOperation({
   type: "moveShard",
   fields: { shard: shardField, to: z.array(nameField).min(1).max(replicasMax) },
   runsOn: ["cluster", "datastore"],
@@ -36,7 +30,7 @@ export const moveShard: AdminOperation<MoveShardRequest> = {
     const fewer = `. The cluster's replica count is ${wanted}, so the planner will add the missing replicas unless it is off`;
     return { text: `shard ${shard} has its replicas on ${to.join(", ")}${to.length < wanted ? fewer : ""}` };
   },
-};
+});
 
 /** Describes what the move of a shard is waiting for. Undefined if it does not move, or has ended. */
 export function whyMoving({ topology, nodes: { running }, nameOf }: AdminContext, shard: number): string | undefined {

@@ -5,21 +5,34 @@
  * A handler checks everything before its first change, and each of its steps is idempotent, because an operator who got
  * no answer will repeat the request.
  */
-import { namePattern, type PeerAddress } from "@quipu/core";
+import { type Frozen, namePattern, type PeerAddress } from "@quipu/core";
 import { shardNumberMax } from "@quipu/routing";
 import { z } from "zod";
 import type { AdminContext, NodeKind } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
 
-export interface AdminOperation<Request extends { readonly type: string }> {
-  readonly type: Request["type"];
+export interface AdminOperation<Request> {
+  readonly type: string;
   /** The schema of each field of the request. */
-  readonly fields: { readonly [Name in Exclude<keyof Request, "type">]-?: z.ZodType<Request[Name], Request[Name]> };
+  readonly fields: z.ZodRawShape;
   /** The kinds of nodes that accept the request. The others refuse it with INVALID_ARGUMENT. */
   readonly runsOn: readonly NodeKind[];
   /** True if the request waits for the cluster. If the leader changes meanwhile, it is passed to the new one. */
   readonly isResumable?: boolean;
   run(request: Request, admin: AdminContext): Promise<ClusterAnswer> | ClusterAnswer;
+}
+
+type RequestWith<Type extends string, Fields extends z.ZodRawShape> = Frozen<
+  z.infer<z.ZodObject<{ type: z.ZodLiteral<Type> } & Fields>>
+>;
+
+export type RequestOf<Operation> = Operation extends AdminOperation<infer Request> ? Request : never;
+
+/** Declares an operation. The type of its request follows from the schemas of its fields. */
+export function adminOperation<const Type extends string, Fields extends z.ZodRawShape>(
+  operation: AdminOperation<NoInfer<RequestWith<Type, Fields>>> & { readonly type: Type; readonly fields: Fields },
+): AdminOperation<RequestWith<Type, Fields>> {
+  return operation;
 }
 
 /**

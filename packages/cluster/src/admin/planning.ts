@@ -5,18 +5,13 @@ import { isNumberFrom, nodeNumberAt } from "../topology/node-registry.ts";
 import { replicasMax } from "../topology/placement.ts";
 import { type Planning, type ReleasedMachine, releasedMachineSchema } from "../topology/planning.ts";
 import { refuse } from "../topology/state.ts";
-import type { AdminOperation } from "./operation.ts";
+import { adminOperation, type RequestOf } from "./operation.ts";
 
 const nodeCount = z.number().int().min(1).max(clusterNodesMax);
 const seconds = z.number().int().min(1).max(86_400);
 
 /** Pauses or resumes the planner. A paused planner starts no moves of its own. */
-export interface PlannerRequest {
-  readonly type: "planner";
-  readonly isPaused: boolean;
-}
-
-export const pausePlanner: AdminOperation<PlannerRequest> = {
+export const pausePlanner = adminOperation({
   type: "planner",
   fields: { isPaused: z.boolean() },
   runsOn: ["cluster", "datastore"],
@@ -25,15 +20,10 @@ export const pausePlanner: AdminOperation<PlannerRequest> = {
     await admin.topology.changePlanning((present) => ({ ...present, isPaused }));
     return { text: isPaused ? "the planner is off and will not move, split or merge shards" : "the planner is on" };
   },
-};
+});
 
 /** Sets the number of replicas of each shard. */
-export interface ReplicasRequest {
-  readonly type: "replicas";
-  readonly count: number;
-}
-
-export const setReplicas: AdminOperation<ReplicasRequest> = {
+export const setReplicas = adminOperation({
   type: "replicas",
   fields: { count: z.number().int().min(1).max(replicasMax) },
   runsOn: ["cluster", "datastore"],
@@ -52,24 +42,21 @@ export const setReplicas: AdminOperation<ReplicasRequest> = {
       text: `${what}; ${isPaused ? "to apply this, run: quipu cluster planner on" : "quipu shards shows the progress"}`,
     };
   },
-};
-
-export interface WantedLimits {
-  readonly min: number;
-  readonly max: number;
-  /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
-  readonly scaleDownSeconds: number;
-}
+});
 
 /** Makes the autoscaler recommend a number of nodes within these limits. Null turns it off. */
-export interface AutoscaleRequest {
-  readonly type: "autoscale";
-  readonly limits: WantedLimits | null;
-}
-
-export const autoscale: AdminOperation<AutoscaleRequest> = {
+export const autoscale = adminOperation({
   type: "autoscale",
-  fields: { limits: z.object({ min: nodeCount, max: nodeCount, scaleDownSeconds: seconds }).nullable() },
+  fields: {
+    limits: z
+      .object({
+        min: nodeCount,
+        max: nodeCount,
+        /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
+        scaleDownSeconds: seconds,
+      })
+      .nullable(),
+  },
   runsOn: ["cluster", "datastore"],
   async run({ limits }, admin) {
     admin.requireInCharge();
@@ -88,16 +75,10 @@ export const autoscale: AdminOperation<AutoscaleRequest> = {
       text: `the cluster will recommend ${min} to ${max} nodes; see quipu cluster autoscale or the metric quipu_nodes_wanted`,
     };
   },
-};
+});
 
 /** Sent by the provisioner: records whether a provider still has to take back the machine of a node that leaves. */
-export interface MachineRequest {
-  readonly type: "machine";
-  readonly machine: ReleasedMachine;
-  readonly isOwed: boolean;
-}
-
-export const recordMachine: AdminOperation<MachineRequest> = {
+export const recordMachine = adminOperation({
   type: "machine",
   fields: { machine: releasedMachineSchema, isOwed: z.boolean() },
   runsOn: ["cluster"],
@@ -106,33 +87,25 @@ export const recordMachine: AdminOperation<MachineRequest> = {
     await admin.topology.changePlanning((present) => withMachine(present, machine, isOwed));
     return { text: `the machine of ${machine.name} ${isOwed ? "is due to be released" : "was released"}` };
   },
-};
+});
 
 /**
  * Sent by the provisioner before it asks its provider for a machine. Until a node has joined, no other run of the
  * provisioner may order one. Refused with PRECONDITION_FAILED if another run has done so.
  */
-export interface MachineOrder {
-  readonly type: "order";
-  /** Identifies the run of the provisioner. The same run may repeat its order. */
-  readonly id: string;
-  /**
-   * The number of the newest node that the provisioner knows. If there is a newer node, the provisioner has to count the
-   * nodes again.
-   */
-  readonly newest: number;
-  /** The time after which the order expires, and the node is no longer expected. */
-  readonly waitSeconds: number;
-  /** True to cancel the order, because the provider has started no machine. */
-  readonly isOver: boolean;
-}
-
-export const orderMachine: AdminOperation<MachineOrder> = {
+export const orderMachine = adminOperation({
   type: "order",
   fields: {
+    /** Identifies the run of the provisioner. The same run may repeat its order. */
     id: z.string().min(1).max(64),
+    /**
+     * The number of the newest node that the provisioner knows. If there is a newer node, the provisioner has to count the
+     * nodes again.
+     */
     newest: z.number().int().min(0).max(nodeNumberMax),
+    /** The time after which the order expires, and the node is no longer expected. */
     waitSeconds: seconds,
+    /** True to cancel the order, because the provider has started no machine. */
     isOver: z.boolean(),
   },
   runsOn: ["cluster"],
@@ -142,7 +115,9 @@ export const orderMachine: AdminOperation<MachineOrder> = {
     await admin.topology.changePlanning((present) => withOrder(present, request, nodeRegistry, admin.clock.wallMs()));
     return { text: request.isOver ? "no machine is expected" : "a machine may be requested" };
   },
-};
+});
+
+export type MachineOrder = RequestOf<typeof orderMachine>;
 
 function withLimits(present: Planning, order: Omit<NonNullable<Planning["autoscale"]>, "recommendation">): Planning {
   return { ...present, autoscale: { ...order, recommendation: present.autoscale?.recommendation ?? null } };

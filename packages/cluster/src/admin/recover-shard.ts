@@ -4,7 +4,7 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import type { ShardMap } from "@quipu/routing";
-import { onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip, version2Level } from "@quipu/state";
+import { onlyUpPrefixes, problemOfFloors, problemOfSkip, version2Level } from "@quipu/state";
 import { z } from "zod";
 import { runningMembers } from "../controllers/node-controller.ts";
 import { lacksMergeText } from "../controllers/recovered-state.ts";
@@ -12,25 +12,17 @@ import type { ShardCopy } from "../shards/shard-copy.ts";
 import { hasReplicaOn, replicaNodes, skipSchema } from "../topology/placement.ts";
 import { busy, refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { type AdminOperation, shardField } from "./operation.ts";
+import { adminOperation, type RequestOf, shardField } from "./operation.ts";
 
 /** Lets a shard without a majority go on from its best copy. Without `acceptDataLoss`, it only says what that would cost. */
-export interface RecoverShardRequest {
-  readonly type: "recoverShard";
-  readonly shard: number;
-  /** How far ONLYUP counters jump ahead. It is required if there are such rules. */
-  readonly skip?: Skip | undefined;
-  readonly acceptDataLoss: boolean;
-  /** True to go on although missing ONLYUP counters start at 0, as they do until the upgrade from 1.0 is finished. */
-  readonly acceptRepeatedNumbers?: boolean | undefined;
-}
-
-export const recoverShard: AdminOperation<RecoverShardRequest> = {
+export const recoverShard = adminOperation({
   type: "recoverShard",
   fields: {
     shard: shardField,
+    /** How far ONLYUP counters jump ahead. It is required if there are such rules. */
     skip: skipSchema.optional(),
     acceptDataLoss: z.boolean(),
+    /** True to go on although missing ONLYUP counters start at 0, as they do until the upgrade from 1.0 is finished. */
     acceptRepeatedNumbers: z.boolean().optional(),
   },
   runsOn: ["cluster", "datastore", "single"],
@@ -65,20 +57,19 @@ export const recoverShard: AdminOperation<RecoverShardRequest> = {
     const lost = "Then remove each lost node: quipu cluster drain NAME, followed by quipu cluster remove NAME";
     return { text: `shard ${shard} was recovered and has one replica, on ${name}. ${next}. ${lost}` };
   },
-};
+});
+
+export type RecoverShardRequest = RequestOf<typeof recoverShard>;
 
 /** Asks for a node's copy of a shard. The leader sends it to each running replica before a recovery. */
-export interface CopyRequest {
-  readonly type: "shardCopy";
-  readonly shard: number;
-}
-
-export const shardCopy: AdminOperation<CopyRequest> = {
+export const shardCopy = adminOperation({
   type: "shardCopy",
   fields: { shard: shardField },
   runsOn: ["cluster"],
   run: async ({ shard }, { node }) => ({ text: "", copy: await node.copyOf(shard) }),
-};
+});
+
+export type CopyRequest = RequestOf<typeof shardCopy>;
 
 const inDatastore =
   "this cluster runs on a datastore, which stores every write, so its shards need no majority and no recovery. " +

@@ -15,19 +15,13 @@ import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
 import { livenessOf } from "./liveness.ts";
 import { whyMoving } from "./move-shard.ts";
-import { addressField, type AdminOperation, nameField } from "./operation.ts";
+import { addressField, adminOperation, nameField } from "./operation.ts";
 
 /**
  * Moves all replicas and leaders off a node, and its votes if another node can take them. With `isCancelled`, it ends a
  * drain, or a removal that has not passed its point of no return.
  */
-export interface DrainRequest {
-  readonly type: "drain";
-  readonly name: string;
-  readonly isCancelled: boolean;
-}
-
-export const drainNode: AdminOperation<DrainRequest> = {
+export const drainNode = adminOperation({
   type: "drain",
   fields: { name: nameField, isCancelled: z.boolean() },
   runsOn: ["cluster"],
@@ -66,15 +60,10 @@ export const drainNode: AdminOperation<DrainRequest> = {
       : `${name} is drained, and the cluster no longer needs it. You can shut it down. To remove it permanently, run: ${how}`;
     return { text };
   },
-};
+});
 
 /** Removes a node permanently. */
-export interface RemoveRequest {
-  readonly type: "remove";
-  readonly name: string;
-}
-
-export const removeNode: AdminOperation<RemoveRequest> = {
+export const removeNode = adminOperation({
   type: "remove",
   fields: { name: nameField },
   runsOn: ["cluster"],
@@ -85,17 +74,10 @@ export const removeNode: AdminOperation<RemoveRequest> = {
     await decommission(admin, { type: "decommissionNode", node: registered.node }, untilMs);
     return removalAnswer(admin, registered);
   },
-};
+});
 
 /** Removes the member of a lost machine, so that another machine can join under the same name. */
-export interface ReplaceRequest {
-  readonly type: "replace";
-  readonly name: string;
-  readonly address?: PeerAddress | undefined;
-  readonly force: boolean;
-}
-
-export const replaceNode: AdminOperation<ReplaceRequest> = {
+export const replaceNode = adminOperation({
   type: "replace",
   fields: { name: nameField, address: addressField.optional(), force: z.boolean() },
   runsOn: ["cluster"],
@@ -115,7 +97,7 @@ export const replaceNode: AdminOperation<ReplaceRequest> = {
     const where = address === undefined ? "" : ` at ${formatAddress(address)}`;
     return { text: `start ${name}${where} with an empty data directory; it will replace the old node automatically` };
   },
-};
+});
 
 /** Returns the change that begins a replacement. Throws INVALID_ARGUMENT if the node's process stands in its way. */
 async function replacementOf(

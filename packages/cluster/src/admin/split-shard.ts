@@ -7,7 +7,7 @@ import type { SlotSpan } from "../planner/planner-input.ts";
 import { upperPart } from "../planner/splits.ts";
 import { tiedTo } from "../topology/publishing.ts";
 import type { AdminContext } from "./admin-context.ts";
-import { type AdminOperation, shardField } from "./operation.ts";
+import { adminOperation, shardField } from "./operation.ts";
 
 const pollMs = 20;
 
@@ -18,13 +18,7 @@ const slot = z
   .max(slotCount - 1);
 
 /** Moves these slots to a new shard on the same nodes. If `slots` is null, half of the shard's slots move. */
-export interface SplitShardRequest {
-  readonly type: "splitShard";
-  readonly shard: number;
-  readonly slots: readonly SlotSpan[] | null;
-}
-
-export const splitShard: AdminOperation<SplitShardRequest> = {
+export const splitShard = adminOperation({
   type: "splitShard",
   fields: {
     shard: shardField,
@@ -70,7 +64,7 @@ export const splitShard: AdminOperation<SplitShardRequest> = {
     await waitUntil(clock, { timeoutMs: untilMs - clock.monotonicMs(), pollMs }, isFree);
     return { text: `shard ${split.child} was created with slots ${namesOf(spans)} of shard ${shard}` };
   },
-};
+});
 
 /** Throws if a node has no memory for the split. */
 function requireRoom(admin: AdminContext, shard: number, wanted: readonly SlotSpan[]): void {

@@ -2,7 +2,7 @@
  * Implements `quipu engine switch`: moves the log to another engine while clients keep writing. A probe
  * writes continuously, and measures the longest time without a successful write.
  */
-import { type Clock, type EngineName, engineNames, notAnEngine, QuipuError, sleep, waitUntil } from "@quipu/core";
+import { type Clock, engineNames, notAnEngine, QuipuError, sleep, waitUntil } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type RequestHandler, submit } from "@quipu/shard";
 import { systemDatabase } from "@quipu/state";
@@ -10,20 +10,15 @@ import { z } from "zod";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
-import type { AdminOperation } from "./operation.ts";
+import { adminOperation, type RequestOf } from "./operation.ts";
 import { howToFormCluster } from "./refusal.ts";
 
 /** Continues the log on another engine, or in a new segment of the same engine, while clients keep writing. */
-export interface SwitchRequest {
-  readonly type: "switchEngine";
-  readonly engine: EngineName;
-}
-
-export const switchEngine: AdminOperation<SwitchRequest> = {
+export const switchEngine = adminOperation({
   type: "switchEngine",
   fields: { engine: z.enum(engineNames, { error: ({ input }) => notAnEngine(input) }) },
   runsOn: ["cluster", "single"],
-  run(request, admin) {
+  run(request, admin): Promise<ClusterAnswer> {
     const { engine } = request;
     if (admin.kind === "single" && (engine === "raft" || engine === "multi-paxos")) {
       throw refuse(
@@ -32,7 +27,9 @@ export const switchEngine: AdminOperation<SwitchRequest> = {
     }
     return admin.inTurn(() => switchCluster(request, admin));
   },
-};
+});
+
+export type SwitchRequest = RequestOf<typeof switchEngine>;
 
 interface SwitchParts {
   readonly log: VirtualLog;

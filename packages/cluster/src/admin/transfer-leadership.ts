@@ -2,15 +2,10 @@
 import { nodeOf } from "@quipu/consensus";
 import { QuipuError } from "@quipu/core";
 import { refuse } from "../topology/state.ts";
-import { type AdminOperation, nameField } from "./operation.ts";
+import { adminOperation, nameField } from "./operation.ts";
 
 /** Makes the voter named `to` the leader. */
-export interface TransferRequest {
-  readonly type: "transferLeadership";
-  readonly to: string;
-}
-
-export const transferLeadership: AdminOperation<TransferRequest> = {
+export const transferLeadership = adminOperation({
   type: "transferLeadership",
   fields: { to: nameField },
   runsOn: ["cluster"],
@@ -30,4 +25,4 @@ export const transferLeadership: AdminOperation<TransferRequest> = {
     await admin.transferLeadership(group, target);
     return { text: `${name} is now the leader (after ${Math.round(admin.clock.monotonicMs() - startMs)} ms)` };
   },
-};
+});

@@ -7,32 +7,25 @@ import { nodeNumbered } from "../topology/node-registry.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext } from "./admin-context.ts";
 import type { ClusterAnswer } from "./answer.ts";
-import type { AdminOperation } from "./operation.ts";
-
-export interface UpgradeRequest {
-  readonly type: "upgrade";
-  /** True to finish the upgrade, after which no node can be rolled back. False only reports its state. */
-  readonly isFinish: boolean;
-}
+import { adminOperation } from "./operation.ts";
 
 /** Asks a node for its feature levels. It first brings the cluster's level into force, as far as it knows that. */
-export interface LevelsRequest {
-  readonly type: "featureLevels";
-}
-
-export const featureLevels: AdminOperation<LevelsRequest> = {
+export const featureLevels = adminOperation({
   type: "featureLevels",
   fields: {},
   runsOn: ["cluster", "datastore"],
   run: async (_, { node, risk }) => ({ text: "", levels: { ...(await node.applyFeatureLevel()), risk } }),
-};
+});
 
 const answerMsMax = 3_000;
 const pollMs = 50;
 
-export const upgrade: AdminOperation<UpgradeRequest> = {
+export const upgrade = adminOperation({
   type: "upgrade",
-  fields: { isFinish: z.boolean() },
+  fields: {
+    /** True to finish the upgrade, after which no node can be rolled back. False only reports its state. */
+    isFinish: z.boolean(),
+  },
   runsOn: ["cluster", "single", "datastore"],
   isResumable: true,
   async run({ isFinish }, admin) {
@@ -65,7 +58,7 @@ export const upgrade: AdminOperation<UpgradeRequest> = {
       text: `The upgrade is finished: the cluster is at feature level ${level}. Older versions can no longer start.`,
     };
   },
-};
+});
 
 /** The levels are undefined if they are unknown. */
 interface NodeAnswer extends Partial<Record<keyof NodeLevels, number | undefined>> {

@@ -10,20 +10,13 @@ import { publishedOf } from "../topology/publishing.ts";
 import { refuse } from "../topology/state.ts";
 import type { AdminPeers } from "./admin-context.ts";
 import type { ClusterAnswer, ReplicaProgress } from "./answer.ts";
-import { type AdminOperation, shardField } from "./operation.ts";
+import { adminOperation, type RequestOf, shardField } from "./operation.ts";
 
 /**
  * Makes all replicas skip a command ("12/3") that none of them can apply. Without `acceptDataLoss`, the request is only
  * checked.
  */
-export interface VoidRequest {
-  readonly type: "voidCommand";
-  readonly shard: number;
-  readonly command: string;
-  readonly acceptDataLoss: boolean;
-}
-
-export const voidCommand: AdminOperation<VoidRequest> = {
+export const voidCommand = adminOperation({
   type: "voidCommand",
   fields: {
     shard: shardField,
@@ -31,21 +24,21 @@ export const voidCommand: AdminOperation<VoidRequest> = {
     acceptDataLoss: z.boolean(),
   },
   runsOn: ["cluster", "datastore", "single"],
-  run: (request, admin) => admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers)),
-};
+  run: (request, admin): Promise<ClusterAnswer> =>
+    admin.inTurn(() => voidCommandInCluster(admin.node, request, admin.peers)),
+});
+
+export type VoidRequest = RequestOf<typeof voidCommand>;
 
 /** Asks for the progress of a replica. The leader sends it to each member before it voids a command. */
-export interface ProgressRequest {
-  readonly type: "replicaProgress";
-  readonly shard: number;
-}
-
-export const replicaProgress: AdminOperation<ProgressRequest> = {
+export const replicaProgress = adminOperation({
   type: "replicaProgress",
   fields: { shard: shardField },
   runsOn: ["cluster", "datastore"],
   run: ({ shard }, { node }) => ({ text: "", progress: progressOf(node, shard) }),
-};
+});
+
+export type ProgressRequest = RequestOf<typeof replicaProgress>;
 
 /**
  * Returns the progress of this node's replica of the shard. Throws OVERLOADED while the node does not know its shards.

@@ -2,7 +2,7 @@
  * The messages of nodes that do not belong to a cluster yet, and the port that carries them. Messages are JSON values
  * and are validated here; no input from a peer makes the parser throw.
  */
-import { labelsMax, nodeNumberMax, QuipuError } from "@quipu/core";
+import { type Frozen, labelsMax, nodeNumberMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
 /**
@@ -19,101 +19,7 @@ export interface BootstrapLink {
   onMessage(handler: (from: string, message: unknown) => void): void;
 }
 
-/** A proposed cluster. It can be committed once every listed node has stored it on disk. */
-export interface Proposal {
-  readonly cluster: number;
-  readonly coordinator: string;
-  readonly names: readonly string[];
-}
-
-/** A node's state with respect to bootstrap, as it reports it to others. */
-export type BootstrapState =
-  | { readonly state: "empty" }
-  /** The node is empty, and `quipu cluster init` is running on it. */
-  | { readonly state: "initializing" }
-  /**
-   * The node's directory belonged to a cluster and has lost its identity. Only an existing cluster can take it back.
-   */
-  | { readonly state: "damaged" }
-  /** The node is empty and has accepted the proposal of this cluster. */
-  | { readonly state: "bootstrap"; readonly cluster: number; readonly coordinator: string }
-  /**
-   * The node belongs to a cluster. `number` is the asking node's number in the node registry: null if it is not listed,
-   * "unknown" if this node cannot tell yet.
-   */
-  | {
-      readonly state: "member";
-      readonly cluster: number;
-      readonly number: number | "unknown" | null;
-      readonly featureLevel?: number | undefined;
-    };
-
-/** A node of a cluster and its address. */
-export interface KnownNode {
-  readonly name: string;
-  readonly node: number;
-  readonly host: string;
-  readonly port: number;
-}
-
-/** The description that a node sends of itself when it asks to join a cluster. */
-export interface JoinRequest {
-  /** The node's name. Null if the cluster should choose one. */
-  readonly name: string | null;
-  /** The host at which other nodes reach it. Null means the address from which it connects. */
-  readonly host: string | null;
-  readonly port: number;
-  /** The address of the seed that it asks, as the operator wrote it. */
-  readonly dialled: string;
-  /** The node's labels, each as `key=value`. */
-  readonly labels: readonly string[];
-  /** The feature levels that the node supports (docs/design/state-machine.md#feature-levels). */
-  readonly featureLevelMin: number;
-  readonly featureLevelMax: number;
-  /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
-  readonly shards: number | null;
-  /**
-   * The node's settings, in a form that the server defines. The cluster refuses a node that lacks one of its secrets.
-   */
-  readonly settings?: string | undefined;
-}
-
-export type JoinReply =
-  | {
-      readonly type: "joined";
-      readonly cluster: number;
-      readonly node: number;
-      readonly name: string;
-      /** Some other nodes, so that the new node can still reach the cluster if its seed fails. */
-      readonly nodes: readonly KnownNode[];
-    }
-  /** A refusal. If `isFinal` is true, asking again is useless. `version` is present if the node's version does not fit. */
-  | {
-      readonly type: "notJoined";
-      readonly text: string;
-      readonly isFinal: boolean;
-      readonly version?: VersionCode | undefined;
-    };
-
 export const versionCodes = ["VERSION_TOO_OLD", "VERSION_TOO_NEW"] as const;
-type VersionCode = (typeof versionCodes)[number];
-
-export type BootstrapMessage =
-  | { readonly type: "ask"; readonly question: number }
-  | {
-      readonly type: "answer";
-      readonly question: number;
-      readonly status: BootstrapState;
-      readonly names: readonly string[];
-    }
-  /**
-   * `expects` is the cluster that the recipient has accepted before, or 0. It keeps a delayed proposal from having any
-   * effect.
-   */
-  | { readonly type: "propose"; readonly proposal: Proposal; readonly expects: number }
-  | { readonly type: "accepted"; readonly cluster: number }
-  | { readonly type: "join"; readonly question: number; readonly request: JoinRequest }
-  | (JoinReply & { readonly question: number });
 
 /**
  * The maximum number of nodes in a bootstrap list, all of which become voters. More voters do not help against failures
@@ -144,45 +50,77 @@ const namesSchema = z
   .max(listedNodesMax)
   .refine((names) => names.every((name, i) => i === 0 || (names[i - 1] as string) < name));
 
-export const knownNodeSchema: z.ZodType<KnownNode> = z.object({
+/** A node of a cluster and its address. */
+export type KnownNode = Frozen<z.infer<typeof knownNodeSchema>>;
+
+export const knownNodeSchema = z.object({
   name: nameSchema,
   node: nodeNumber,
   host: nameSchema,
   port,
 });
 
+/** A proposed cluster. It can be committed once every listed node has stored it on disk. */
+export type Proposal = Frozen<z.infer<typeof proposalSchema>>;
+
 const proposalSchema = z
   .object({ cluster, coordinator: nameSchema, names: namesSchema })
   .refine(({ coordinator, names }) => names.includes(coordinator));
 
+/** A node's state with respect to bootstrap, as it reports it to others. */
+export type BootstrapState = Frozen<z.infer<typeof stateSchema>>;
+
 const stateSchema = z.discriminatedUnion("state", [
   z.object({ state: z.literal("empty") }),
+  // The node is empty, and `quipu cluster init` is running on it.
   z.object({ state: z.literal("initializing") }),
+  // The node's directory belonged to a cluster and has lost its identity. Only an existing cluster can take it back.
   z.object({ state: z.literal("damaged") }),
+  // The node is empty and has accepted the proposal of this cluster.
   z.object({ state: z.literal("bootstrap"), cluster, coordinator: nameSchema }),
   z.object({
     state: z.literal("member"),
     cluster,
+    /** The asking node's number in the node registry: null if it is not listed, "unknown" if this node cannot tell yet. */
     number: nodeNumber.or(z.literal("unknown")).nullable(),
     featureLevel: count.optional(),
   }),
 ]);
 
+/** The description that a node sends of itself when it asks to join a cluster. */
+export type JoinRequest = Frozen<z.infer<typeof joinRequestSchema>>;
+
 const joinRequestSchema = z.object({
+  /** The node's name. Null if the cluster should choose one. */
   name: nameSchema.nullable(),
+  /** The host at which other nodes reach it. Null means the address from which it connects. */
   host: nameSchema.nullable(),
   port,
+  /** The address of the seed that it asks, as the operator wrote it. */
   dialled: z.string().max(2 * nameCharactersMax),
+  /** The node's labels, each as `key=value`. */
   labels: z.array(z.string().max(labelCharactersMax)).max(labelsMax),
+  /** The feature levels that the node supports (docs/design/state-machine.md#feature-levels). */
   featureLevelMin: count,
   featureLevelMax: count,
+  /** The number of shards that the node's operator expects the cluster to have. Null if not specified. */
   shards: count.nullable().default(null),
+  /**
+   * The node's settings, in a form that the server defines. The cluster refuses a node that lacks one of its secrets.
+   */
   settings: z.string().max(settingsCharactersMax).optional(),
 });
 
-const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", [
+export type BootstrapMessage = Frozen<z.infer<typeof messageSchema>>;
+
+type Reply<Type> = Omit<Extract<BootstrapMessage, { readonly type: Type }>, "question">;
+export type JoinReply = Reply<"joined"> | Reply<"notJoined">;
+
+const messageSchema = z.discriminatedUnion("type", [
   z.object({ type: z.literal("ask"), question: count }),
   z.object({ type: z.literal("answer"), question: count, status: stateSchema, names: namesSchema }),
+  // `expects` is the cluster that the recipient has accepted before, or 0. It keeps a delayed proposal from having any
+  // effect.
   z.object({ type: z.literal("propose"), proposal: proposalSchema, expects: count.max(clusterMax) }),
   z.object({ type: z.literal("accepted"), cluster }),
   z.object({ type: z.literal("join"), question: count, request: joinRequestSchema }),
@@ -192,13 +130,16 @@ const messageSchema: z.ZodType<BootstrapMessage> = z.discriminatedUnion("type", 
     cluster,
     node: nodeNumber,
     name: nameSchema,
+    /** Some other nodes, so that the new node can still reach the cluster if its seed fails. */
     nodes: z.array(knownNodeSchema).max(joinReplyNodesMax),
   }),
   z.object({
     type: z.literal("notJoined"),
     question: count,
     text: z.string().max(textCharactersMax),
+    /** True if asking again is useless. */
     isFinal: z.boolean(),
+    /** Present if the node's version does not fit. */
     version: z.enum(versionCodes).optional(),
   }),
 ]);

@@ -2,20 +2,20 @@
  * The register in a node's metadata file with its own name and the last known addresses of all nodes. With it, a
  * restart needs neither a list of nodes nor a join address.
  */
-import { ignoring } from "@quipu/core";
+import { type Frozen, ignoring } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { z } from "zod";
-import { type KnownNode, knownNodeSchema } from "./bootstrap-messages.ts";
+import { knownNodeSchema } from "./bootstrap-messages.ts";
 import { OwnRegister } from "./own-register.ts";
 
-export interface KnownCluster {
-  /** The name of this node. */
-  readonly name: string;
-  /** The nodes of the cluster, including this one. */
-  readonly nodes: readonly KnownNode[];
-}
+export type KnownCluster = Frozen<z.infer<typeof schema>>;
 
-const schema = z.object({ name: z.string(), nodes: z.array(knownNodeSchema) });
+const schema = z.object({
+  /** The name of this node. */
+  name: z.string(),
+  /** The nodes of the cluster, including this one. */
+  nodes: z.array(knownNodeSchema),
+});
 
 export class KnownClusterRegister extends OwnRegister<KnownCluster> {
   constructor(file: MetadataStore) {

@@ -5,7 +5,7 @@
  * which number and at which address.
  */
 import { generationMax } from "@quipu/consensus";
-import { nodeNumberMax, type PeerAddress, QuipuError } from "@quipu/core";
+import { type Frozen, nodeNumberMax, QuipuError } from "@quipu/core";
 import { z } from "zod";
 
 const nodeStates = ["joining", "active", "draining", "decommissioning", "leaving"] as const;
@@ -13,73 +13,53 @@ const nodeStates = ["joining", "active", "draining", "decommissioning", "leaving
 /** The state of a node. node-life.ts has the meaning of each, and the transitions. */
 export type NodeState = (typeof nodeStates)[number];
 
-export interface RegisteredNode {
-  readonly name: string;
-  readonly node: number;
-  readonly address: PeerAddress;
-  /** The node's labels as `key=value`, sorted. */
-  readonly labels?: readonly string[] | undefined;
-  readonly state: NodeState;
-  /** Set while a node that has never served is draining or departing. A cancellation makes it `joining` again. */
-  readonly wasJoining?: true | undefined;
-  /** Counts the completed replacements of its machine. Absent if there were none. */
-  readonly replacements?: number | undefined;
-  /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
-  readonly replacedAt?: PeerAddress | undefined;
-  /** Only in a datastore. */
-  readonly process?: NodeProcess | undefined;
-}
-
-/** The process of a node in a datastore (datastore-nodes.ts). */
-export interface NodeProcess {
-  /** Random. Together with the node's number, it makes the member id. */
-  readonly generation: number;
-  /** The memory that its shards may take. */
-  readonly memoryBytes: number;
-  readonly featureLevelMax: number;
-  /** The lowest number that no other registered node had. It names the node's file in the archive, so those stay few. */
-  readonly seat: number;
-  /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
-  readonly suspicions: number;
-  readonly isSuspected: boolean;
-  /** Set while it is sick, or has dropped out because it is full. It then leads only what no other node can. */
-  readonly isAside?: true | undefined;
-}
-
-export interface NodeRegistry {
-  /** Oldest first. */
-  readonly nodes: readonly RegisteredNode[];
-  /** Counts the nodes that were ever added, from 1. It is the number of the next one, until the numbers wrap around. */
-  readonly nextNode: number;
-}
-
 const addressSchema = z.object({ host: z.string(), port: z.number().int() });
 
 const count = z.number().int().min(0);
+
+/** The process of a node in a datastore (datastore-nodes.ts). */
+export type NodeProcess = Frozen<z.infer<typeof processSchema>>;
+
 const processSchema = z.object({
+  /** Random. Together with the node's number, it makes the member id. */
   generation: count.max(generationMax),
+  /** The memory that its shards may take. */
   memoryBytes: count,
   featureLevelMax: count,
+  /** The lowest number that no other registered node had. It names the node's file in the archive, so those stay few. */
   seat: count,
+  /** The number of times that a peer has suspected it, and whether it has yet to refute the last suspicion. */
   suspicions: count,
   isSuspected: z.boolean(),
+  /** Set while it is sick, or has dropped out because it is full. It then leads only what no other node can. */
   isAside: z.literal(true).optional(),
 });
 
-export const registrySchema: z.ZodType<NodeRegistry> = z.object({
-  nodes: z.array(
-    z.object({
-      name: z.string(),
-      node: z.number().int().min(1).max(nodeNumberMax),
-      address: addressSchema,
-      labels: z.array(z.string()).optional(),
-      state: z.enum(nodeStates),
-      wasJoining: z.literal(true).optional(),
-      replacements: z.number().int().optional(),
-      replacedAt: addressSchema.optional(),
-      process: processSchema.optional(),
-    }),
-  ),
+export type RegisteredNode = Frozen<z.infer<typeof nodeSchema>>;
+
+const nodeSchema = z.object({
+  name: z.string(),
+  node: z.number().int().min(1).max(nodeNumberMax),
+  address: addressSchema,
+  /** The node's labels as `key=value`, sorted. */
+  labels: z.array(z.string()).optional(),
+  state: z.enum(nodeStates),
+  /** Set while a node that has never served is draining or departing. A cancellation makes it `joining` again. */
+  wasJoining: z.literal(true).optional(),
+  /** Counts the completed replacements of its machine. Absent if there were none. */
+  replacements: z.number().int().optional(),
+  /** Set while the node is departing only to be replaced: the address of the machine that takes its place. */
+  replacedAt: addressSchema.optional(),
+  /** Only in a datastore. */
+  process: processSchema.optional(),
+});
+
+export type NodeRegistry = Frozen<z.infer<typeof registrySchema>>;
+
+export const registrySchema = z.object({
+  /** Oldest first. */
+  nodes: z.array(nodeSchema),
+  /** Counts the nodes that were ever added, from 1. It is the number of the next one, until the numbers wrap around. */
   nextNode: z.number().int().min(1),
 });
 

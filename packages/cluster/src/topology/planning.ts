@@ -1,5 +1,5 @@
 /** The operators' settings for the planner and the autoscaler, and the autoscaler's own state. */
-import { clusterNodesMax, namePattern, nodeNumberMax } from "@quipu/core";
+import { clusterNodesMax, type Frozen, namePattern, nodeNumberMax } from "@quipu/core";
 import { z } from "zod";
 import type { Recommendation } from "../autoscaler/autoscaler.ts";
 import { slotsPerDay } from "../autoscaler/day-shape.ts";
@@ -9,33 +9,6 @@ export interface AutoscalePolicy {
   readonly max: number;
   /** The time for which fewer nodes must suffice before the autoscaler gives one up. */
   readonly calmMs: number;
-}
-
-export interface Planning {
-  readonly isPaused: boolean;
-  /** The limits of the autoscaler and its last recommendation, or null if autoscaling is off. */
-  readonly autoscale: (AutoscalePolicy & { readonly recommendation: Recommendation | null }) | null;
-  /** The machines that a provider still has to take back. Absent if there are none. */
-  readonly machines?: readonly ReleasedMachine[] | undefined;
-  /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
-  readonly order?: OpenOrder | undefined;
-}
-
-/** The machine of a node that has left the cluster, or is about to. */
-export interface ReleasedMachine {
-  readonly name: string;
-  /** The number of the node. A later node of the same name has another one. */
-  readonly node: number;
-}
-
-export interface OpenOrder {
-  readonly id: string;
-  /**
-   * The next unused node number at the time of the order. The order is fulfilled once that number has been assigned.
-   */
-  readonly nextNode: number;
-  /** The Unix time at which the order expires, by the clock of the node that led the cluster. */
-  readonly untilMs: number;
 }
 
 export const noPlanning: Planning = { isPaused: false, autoscale: null };
@@ -54,16 +27,35 @@ const recommendationSchema: z.ZodType<Recommendation> = z.object({
   }),
 });
 
-export const releasedMachineSchema: z.ZodType<ReleasedMachine, ReleasedMachine> = z.object({
+/** The machine of a node that has left the cluster, or is about to. */
+export type ReleasedMachine = Frozen<z.infer<typeof releasedMachineSchema>>;
+
+export const releasedMachineSchema = z.object({
   name: z.string().regex(namePattern),
+  /** The number of the node. A later node of the same name has another one. */
   node: z.number().int().min(1).max(nodeNumberMax),
 });
 
-export const planningSchema: z.ZodType<Planning> = z.object({
+export type Planning = Frozen<z.infer<typeof planningSchema>>;
+
+export const planningSchema = z.object({
   isPaused: z.boolean(),
+  /** The limits of the autoscaler and its last recommendation, or null if autoscaling is off. */
   autoscale: z
     .object({ min: nodes, max: nodes, calmMs: z.number(), recommendation: recommendationSchema.nullable() })
     .nullable(),
+  /** The machines that a provider still has to take back. Absent if there are none. */
   machines: z.array(releasedMachineSchema).max(clusterNodesMax).optional(),
-  order: z.object({ id: z.string(), nextNode: z.number(), untilMs: z.number() }).optional(),
+  /** The order for a machine whose node may not have joined yet. Absent if no machine was ordered. */
+  order: z
+    .object({
+      id: z.string(),
+      /**
+       * The next unused node number at the time of the order. The order is fulfilled once that number has been assigned.
+       */
+      nextNode: z.number(),
+      /** The Unix time at which the order expires, by the clock of the node that led the cluster. */
+      untilMs: z.number(),
+    })
+    .optional(),
 });
