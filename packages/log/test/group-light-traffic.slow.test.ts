@@ -1,0 +1,118 @@
+/** A group stays quiesced under light traffic, and handles faults as fast as one that is awake. */
+import type { MemberId } from "@quipu/consensus";
+import { decodePeerFrame, type PeerMessage } from "@quipu/protocol";
+import { describe, expect, test } from "vitest";
+import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
+
+const typeOf = (message: PeerMessage): string =>
+  message.type === "raft" || message.type === "paxos" ? message.message.type : message.type;
+
+async function quiesced(options: ClusterOptions) {
+  const cluster = await TestCluster.open({ settings: { quiesceAfterTicks: 20 }, ...options });
+  const leader = await cluster.untilLeader();
+  const areQuiesced = (): boolean[] => [...cluster.nodes.keys()].map((member) => cluster.group(member).isQuiesced);
+  await cluster.until(() => areQuiesced().every(Boolean));
+  const sent: string[] = [];
+  /** The next frames of these types are lost. */
+  const toLose: string[] = [];
+  cluster.onSent = (bytes) => {
+    const type = typeOf((decodePeerFrame(bytes) ?? expect.unreachable()).message);
+    sent.push(type);
+    cluster.lossPercent = toLose[0] === type && toLose.shift() ? 100 : 0;
+  };
+  const append = (member: MemberId) => cluster.until(cluster.node(member).log.append([bytesOf("x")]));
+  const timeUntil = async (what: (() => boolean) | Promise<unknown>): Promise<number> => {
+    const startMs = cluster.nowMs;
+    await cluster.until(what);
+    return cluster.nowMs - startMs;
+  };
+  return { cluster, leader, follower: cluster.follower(), areQuiesced, sent, toLose, append, timeUntil };
+}
+
+describe.each(bothEngines)("%s:", (engine) => {
+  const [entries, commit] = engine === "raft" ? ["appendEntries", "appendEntries"] : ["accept", "chosen"];
+
+  test("appends, reads and checkpoints on all members wake none", async () => {
+    const { cluster, areQuiesced, sent, append } = await quiesced({ engine });
+    for (let round = 0; round < 30; round++) {
+      const member = cluster.initialMembers[round % 3] as MemberId;
+      const { last } = await append(member);
+      expect((await cluster.until(cluster.node(member).log.tail())).tail).toBe(last + 1);
+      await cluster.node(member).log.trim(last);
+      await cluster.forMs(130);
+      expect(areQuiesced()).toEqual([true, true, true]);
+    }
+    expect(sent).not.toContain("wake");
+    for (const member of cluster.initialMembers) expect(cluster.group(member).inspect().start.index).toBeGreaterThan(20);
+  });
+
+  test("many records wake all members, and keep them awake", async () => {
+    const { cluster, leader, areQuiesced, sent, append } = await quiesced({ engine, delayMsMax: 1 });
+    for (const endMs = cluster.nowMs + 2_500; cluster.nowMs < endMs;) await append(leader);
+    expect(areQuiesced()).toEqual([false, false, false]);
+    expect(sent).not.toContain("quiesce");
+  });
+
+  test.each([
+    ["a forward", ["forward"]],
+    ["the entries", [entries, entries]],
+    ["the commit position", ["forwardReply", commit, commit]],
+    ["a forward, and the first calls to wake", ["forward", "wake", "wake"]],
+  ])("the loss of %s is made up for without an election", async (_what, types) => {
+    const { cluster, follower, sent, toLose, append, timeUntil } = await quiesced({ engine });
+    await append(follower);
+    await cluster.forMs(100);
+    const { term } = cluster.group(follower).leadership;
+    const readings = [...cluster.nodes.values()].map(({ log }) => new Reading(log));
+    toLose.push(...types);
+    void cluster.node(follower).log.append([bytesOf("y")]);
+    expect(await timeUntil(() => readings.every(({ all }) => all.includes("y")))).toBeLessThan(700);
+    await cluster.forMs(2_000);
+    expect([toLose, cluster.group(follower).leadership.term]).toEqual([[], term]);
+    expect(sent).not.toContain("requestVote");
+  });
+
+  test("followers that miss the notice wake their leader instead of replacing it", async () => {
+    const { cluster, leader, areQuiesced, sent, toLose } = await quiesced({ engine });
+    const { term } = cluster.group(leader).leadership;
+    toLose.push("quiesce", "quiesce");
+    cluster.group(leader).transferLeadership(leader);
+    await cluster.until(() => toLose.length === 0 && areQuiesced().every(Boolean));
+    expect(cluster.group(leader).leadership).toMatchObject({ role: "leader", term });
+    expect(sent).not.toContain("requestVote");
+  });
+
+  test.each([1, 2, 3, 4])("an append that wakes a follower does not delay the failover (seed %i)", async (seed) => {
+    const { cluster, leader, follower, timeUntil } = await quiesced({ engine, seed });
+    cluster.crash(leader);
+    const appended = cluster.node(follower).log.append([bytesOf("y")]);
+    appended.catch(() => undefined);
+    expect(await timeUntil(() => cluster.leader() !== undefined)).toBeLessThan(1_050);
+  });
+
+  test("a leader without a quorum steps down within two election timeouts", async () => {
+    const { cluster, leader, timeUntil } = await quiesced({ engine });
+    cluster.isolate(leader);
+    expect(await timeUntil(() => cluster.group(leader).leadership.role !== "leader")).toBeLessThan(1_100);
+  });
+
+  test("a member of version 1.0 gets heartbeats as a follower, and consent to quiesce as the leader", async () => {
+    const { cluster, leader, follower, areQuiesced, sent } = await quiesced({ engine });
+    const { hub } = cluster.node(follower);
+    const send = hub.send.bind(hub);
+    hub.send = (to, message) => send(to, message.type === "nodeHeartbeat" ? { ...message, incarnation: 5 } : message);
+    await cluster.forMs(3_000);
+    expect(areQuiesced()).toEqual([false, false, false]);
+    expect(sent).not.toContain("quiesce");
+    cluster.group(leader).transferLeadership(follower);
+    await cluster.until(() => areQuiesced().every(Boolean));
+    expect(sent.filter((type) => type === "quiesceReply")).toHaveLength(2);
+  });
+});
+
+test("the end of the leader's process is acted on before the next tick", async () => {
+  const { cluster, leader, timeUntil } = await quiesced({ delayMsMax: 1 });
+  cluster.crash(leader);
+  for (const { hub } of cluster.nodes.values()) (hub as unknown as { onDown(member: MemberId): void }).onDown(leader);
+  expect(await timeUntil(() => cluster.leader() !== undefined)).toBeLessThan(25);
+});
