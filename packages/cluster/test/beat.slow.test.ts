@@ -89,10 +89,42 @@ async function started(backend: string, shards: number) {
 
 /** For 0, 5 and 200 additions a second, the most wake-ups by timers, timers, ticks, packets and frames. */
 test.each([
-  ["built-in", 1, [[0, 7, 99, 0, 8.5, 13], [5, 7, 99, 0, 10.5, 20], [200, 27, 99, 20, 13, 22]]],
-  ["built-in", 8, [[0, 7, 99, 0, 8.5, 13], [5, 7, 99, 0, 10.5, 43], [200, 17, 99, 0, 10.5, 43]]],
-  ["datastore", 1, [[0, 7, 99, 0, 8.5, 9], [5, 8, 99, 0, 8.5, 9], [200, 14, 99, 0, 8.5, 9]]],
-  ["datastore", 8, [[0, 7, 99, 0, 8.5, 9], [5, 8, 99, 0, 8.5, 23], [200, 17, 99, 0, 8.5, 23]]],
+  [
+    "built-in",
+    1,
+    [
+      [0, 7, 99, 0, 8.5, 13],
+      [5, 7, 99, 0, 10.5, 20],
+      [200, 27, 99, 20, 13, 22],
+    ],
+  ],
+  [
+    "built-in",
+    8,
+    [
+      [0, 7, 99, 0, 8.5, 13],
+      [5, 7, 99, 0, 10.5, 43],
+      [200, 17, 99, 0, 10.5, 43],
+    ],
+  ],
+  [
+    "datastore",
+    1,
+    [
+      [0, 7, 99, 0, 8.5, 9],
+      [5, 8, 99, 0, 8.5, 9],
+      [200, 14, 99, 0, 8.5, 9],
+    ],
+  ],
+  [
+    "datastore",
+    8,
+    [
+      [0, 7, 99, 0, 8.5, 9],
+      [5, 8, 99, 0, 8.5, 23],
+      [200, 17, 99, 0, 8.5, 23],
+    ],
+  ],
 ] as const)("%s, %i shards: what is periodic rides on four beats a second", async (backend, shards, rows) => {
   const measure = await started(backend, shards);
   for (const [perSecond, ...limits] of rows) {

@@ -50,7 +50,6 @@ class World {
       member,
       peers: () => [memberId(1), memberId(2)].filter((other) => other !== member),
       near: () => [],
-      keepNear: () => undefined,
       handleDown: () => undefined,
       send: (to, message) => {
         const isHandshake = "rpc" in message && "nonce" in message.rpc;
@@ -60,11 +59,7 @@ class World {
         else this.held.push(deliver);
       },
       handle: (type, handler) => void this.#handlers.set(`${member} ${type}`, handler as Handler),
-      isLinkedWithAll: () => true,
-      nextHops: () => [],
-      tick: () => undefined,
-      beat: () => undefined,
-      forget: () => undefined,
+      routes: {} as PeerHub["routes"],
       statistics: () => ({ passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 }),
     };
   }

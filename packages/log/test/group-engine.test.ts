@@ -195,13 +195,13 @@ describe("ticks", () => {
     expect(ticks).toBe(1);
     clock.fire(250);
     clock.endTurn();
-    expect([ticks, running.pauses()]).toEqual([2, 0]);
+    expect(ticks).toBe(2);
     clock.fire(5_000);
     clock.endTurn();
-    expect([ticks, running.pauses()]).toEqual([2, 1]);
+    expect(ticks).toBe(2);
     clock.fire(50);
     clock.endTurn();
-    expect([ticks, running.pauses()]).toEqual([3, 1]);
+    expect(ticks).toBe(3);
     clock.fire(50);
     running.stop();
     clock.endTurn();

@@ -43,7 +43,8 @@ describe.each(bothEngines)("%s:", (engine) => {
       expect(areQuiesced()).toEqual([true, true, true]);
     }
     expect(sent).not.toContain("wake");
-    for (const member of cluster.initialMembers) expect(cluster.group(member).inspect().start.index).toBeGreaterThan(20);
+    for (const member of cluster.initialMembers)
+      expect(cluster.group(member).inspect().start.index).toBeGreaterThan(20);
   });
 
   test("many records wake all members, and keep them awake", async () => {

@@ -81,17 +81,17 @@ describe("where two members cannot hear each other", () => {
       return sent[0]?.[0];
     };
     arrive(2, links(2, [1, 3], [1, 3]));
-    hub.tick(everyTick, 1);
+    hub.routes.tick(everyTick, 1);
     expect([wayTo(2), wayTo(3)]).toEqual([2, 2]);
-    expect([hub.isLinkedWithAll(memberId(1)), hub.isLinkedWithAll(memberId(2))]).toEqual([false, true]);
+    expect([hub.routes.isLinkedWithAll(memberId(1)), hub.routes.isLinkedWithAll(memberId(2))]).toEqual([false, true]);
     arrive(3, links(3, [1, 2], [1, 2]));
-    hub.tick(everyTick, 1);
-    expect([wayTo(2), wayTo(3), hub.isLinkedWithAll(memberId(1))]).toEqual([2, 3, true]);
+    hub.routes.tick(everyTick, 1);
+    expect([wayTo(2), wayTo(3), hub.routes.isLinkedWithAll(memberId(1))]).toEqual([2, 3, true]);
     // 3 hears this member no more, and says so.
     arrive(3, links(3, [2], [2]));
-    hub.tick(everyTick, 1);
+    hub.routes.tick(everyTick, 1);
     expect([wayTo(2), wayTo(3)]).toEqual([2, 2]);
-    for (let tick = 0; tick <= everyTick; tick++) hub.tick(everyTick, 1);
+    for (let tick = 0; tick <= everyTick; tick++) hub.routes.tick(everyTick, 1);
     expect([wayTo(2), wayTo(3)]).toEqual([2, 3]);
   });
 
@@ -109,21 +109,21 @@ describe("where two members cannot hear each other", () => {
     for (let tick = 0; tick < ticks; tick++) {
       hub.send(memberId(2), nodeHeartbeat);
       arrive(2, ofPeer);
-      hub.beat();
-      hub.tick(everyTick, 1);
+      hub.routes.beat();
+      hub.routes.tick(everyTick, 1);
     }
     const said = sent.filter(([to, bytes]) => to === 2 && decodePeerFrame(bytes)?.message.type === "links");
     expect(said.length).toBeGreaterThanOrEqual(ticks / everyTick);
     expect(said.length).toBeLessThan(ticks / 2);
     expect(isPassedOn()).toBe(true);
-    for (let tick = 0; tick <= everyTick; tick++) hub.tick(everyTick, 1);
+    for (let tick = 0; tick <= everyTick; tick++) hub.routes.tick(everyTick, 1);
     expect(isPassedOn()).toBe(false);
   });
 
   test("one that is reached only so is among the peers", () => {
     const { hub, arrive } = makeHub();
     arrive(2, links(2, [1, 1028], [1, 1028]));
-    hub.tick(everyTick, 1);
+    hub.routes.tick(everyTick, 1);
     expect(hub.peers()).toEqual([2, 3, 1028]);
   });
 

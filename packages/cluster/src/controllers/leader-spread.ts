@@ -17,7 +17,7 @@ import { metadataGroup, onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterControllerContext } from "./controller-context.ts";
 
 export interface LeaderSpreadOptions extends ClusterControllerContext {
-  readonly hub: Pick<PeerHub, "member" | "peers" | "isLinkedWithAll">;
+  readonly hub: Pick<PeerHub, "member" | "peers" | "routes">;
   readonly metadata: Pick<ClusterMetadata, "isStalled">;
 }
 
@@ -163,7 +163,7 @@ export class LeaderSpread {
   #updateHealth(): void {
     const { hub } = this.#options;
     this.#partitionedBefore = this.#partitioned;
-    this.#partitioned = new Set([hub.member, ...hub.peers()].filter((member) => !hub.isLinkedWithAll(member)));
+    this.#partitioned = new Set([hub.member, ...hub.peers()].filter((member) => !hub.routes.isLinkedWithAll(member)));
     const peers = new Set(hub.peers().filter((member) => !this.#isPartitioned(member)));
     const nowMs = this.#options.clock.monotonicMs();
     for (const [member, health] of this.#health) {

@@ -86,7 +86,7 @@ export class NodeController {
 }
 
 type Health = Pick<ClusterControllerContext, "isSick">;
-type Routes = Pick<PeerHub, "nextHops">;
+type Routes = Pick<PeerHub["routes"], "nextHops">;
 
 /** Returns the leader of a group, whose view this is, and the members that it has heard from recently and are well. */
 export function runningMembers({ member, progress }: CoreView, { isSick }: Health): readonly MemberId[] {

@@ -99,8 +99,8 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const mutes = mutedWhileOut(options.gate);
     this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member, mutes });
     this.#ticks = startTicks(clock, routeTicks, (count) => {
-      this.hub.tick(silenceTicks, count);
-      this.hub.beat();
+      this.hub.routes.tick(silenceTicks, count);
+      this.hub.routes.beat();
     });
     this.#links = new ShardLinks(this.hub);
     datastore.shareMetadata(this.#links.of(metadataShard));

@@ -15,8 +15,8 @@
  */
 import { type MemberId, nodeOf } from "@quipu/consensus";
 import { type Clock, invariant, QuipuError } from "@quipu/core";
-import type { PeerHandler, PeerHub, PeerHubStatistics, PeerMessageType } from "@quipu/log";
-import type { DiskWatermark as DiskWatermarkReport, DiskWatermarkSeen, PeerMessage } from "@quipu/protocol";
+import type { PeerHub } from "@quipu/log";
+import type { DiskWatermark as DiskWatermarkReport, DiskWatermarkSeen } from "@quipu/protocol";
 import { Controller, type ControllerContext, longRestMs } from "@quipu/shard";
 import { type DiskStart, type DiskWatermark, isRolledBack, type WatermarkRegister } from "./watermark-register.ts";
 
@@ -110,7 +110,7 @@ export class RollbackCheck {
     this.rollback = new Promise((resolve) => (this.#onRollback = resolve));
     this.settled = new Promise((resolve) => (this.#onSettled = resolve));
     const { hub } = options;
-    this.hub = new ConfirmedHub(hub, (member) => this.#isSettled && this.#confirmed.has(member));
+    this.hub = amongConfirmed(hub, (member) => this.#isSettled && this.#confirmed.has(member));
     hub.handle("diskWatermark", (from, watermark) => void this.#onWatermark(from, watermark));
     hub.handle("diskWatermarkSeen", (from, seen) => this.#onSeen(from, seen));
     if (options.hasPeers) {
@@ -243,69 +243,23 @@ function textOf(from: MemberId, own: DiskWatermark, seen: DiskWatermark): string
   return `the disk was rolled back to an earlier state: it is at ${has}, and node ${nodeOf(from)} remembers ${had}`;
 }
 
-/**
- * A view of a hub that has only the peers that have confirmed this start. Messages to and from other peers are dropped.
- */
-class ConfirmedHub implements PeerHub {
-  readonly #hub: PeerHub;
-  readonly #isConfirmed: (member: MemberId) => boolean;
-
-  constructor(hub: PeerHub, isConfirmed: (member: MemberId) => boolean) {
-    this.#hub = hub;
-    this.#isConfirmed = isConfirmed;
-  }
-
-  get member(): MemberId {
-    return this.#hub.member;
-  }
-
-  peers(): readonly MemberId[] {
-    return this.#hub.peers().filter(this.#isConfirmed);
-  }
-
-  near(): readonly MemberId[] {
-    return this.#hub.near().filter(this.#isConfirmed);
-  }
-
-  keepNear(members: ReadonlySet<MemberId> | undefined): void {
-    this.#hub.keepNear(members);
-  }
-
-  isLinkedWithAll(member: MemberId): boolean {
-    return this.#hub.isLinkedWithAll(member);
-  }
-
-  nextHops(member: MemberId): readonly MemberId[] {
-    return this.#hub.nextHops(member);
-  }
-
-  tick(silenceTicks: number, count: number): void {
-    this.#hub.tick(silenceTicks, count);
-  }
-
-  beat(): void {
-    this.#hub.beat();
-  }
-
-  forget(member: MemberId): void {
-    this.#hub.forget(member);
-  }
-
-  send(to: MemberId, message: PeerMessage): void {
-    if (to === this.member || this.#isConfirmed(to)) this.#hub.send(to, message);
-  }
-
-  handle<Type extends PeerMessageType>(type: Type, handler: PeerHandler<Type>): void {
-    this.#hub.handle(type, (from, message) => {
-      if (from === this.member || this.#isConfirmed(from)) handler(from, message);
-    });
-  }
-
-  handleDown(handler: (member: MemberId) => void): void {
-    this.#hub.handleDown(handler);
-  }
-
-  statistics(): PeerHubStatistics {
-    return this.#hub.statistics();
-  }
+/** Returns a view of a hub that has only the peers that have confirmed this start. Other messages are dropped. */
+function amongConfirmed(hub: PeerHub, isConfirmed: (member: MemberId) => boolean): PeerHub {
+  const { member, routes } = hub;
+  return {
+    member,
+    routes,
+    peers: () => hub.peers().filter(isConfirmed),
+    near: () => hub.near().filter(isConfirmed),
+    send: (to, message) => {
+      if (to === member || isConfirmed(to)) hub.send(to, message);
+    },
+    handle: (type, handler) => {
+      hub.handle(type, (from, message) => {
+        if (from === member || isConfirmed(from)) handler(from, message);
+      });
+    },
+    handleDown: (handler) => hub.handleDown(handler),
+    statistics: () => hub.statistics(),
+  };
 }

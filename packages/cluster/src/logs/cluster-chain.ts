@@ -238,7 +238,6 @@ class ClusterChain {
         if (identity.present.state === "new") await identity.store({ ...identity.present, state: "member" });
       },
       onFatal,
-      onWoken: () => options.monitor?.activity.stir("traffic"),
       onConfiguration: (configuration, group) => {
         this.singleNode.onConfiguration(configuration);
         onlyVoter.onConfiguration(identity.present, configuration, group);

@@ -476,7 +476,7 @@ export class ClusterNode {
 
   /** True if no group of this node is awake. */
   get isQuiesced(): boolean {
-    return this.#log?.opening.engines.isQuiesced() !== false;
+    return this.#log?.opening.engines.groups().every(({ isQuiesced }) => isQuiesced) !== false;
   }
 
   /** The sum of the terms of this node's groups, which changes with every election. */
@@ -573,7 +573,7 @@ export class ClusterNode {
   }
 
   /** The first hop of each known route to another member, which is the member itself for a direct link. */
-  readonly nextHops = (member: MemberId): readonly MemberId[] => this.#backend?.hub.nextHops(member) ?? [];
+  readonly nextHops = (member: MemberId): readonly MemberId[] => this.#backend?.hub.routes.nextHops(member) ?? [];
 
   /** True if another member reports that it is sick. */
   readonly isSick = (member: MemberId): boolean => this.#options.isSick?.(member) === true;

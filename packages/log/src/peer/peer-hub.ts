@@ -48,18 +48,8 @@ export interface PeerHub {
   peers(): readonly MemberId[];
   /** The peers to which this node periodically reports its state; see {@link nearMembers}. */
   near(): readonly MemberId[];
-  /** Sets the near members. Undefined means all peers. */
-  keepNear(members: ReadonlySet<MemberId> | undefined): void;
-  /** True if the member has a direct link in both directions to every other one, as far as is known. */
-  isLinkedWithAll(member: MemberId): boolean;
-  /** The first hop of each known route to a near member: that member itself, and all that could relay. */
-  nextHops(member: MemberId): readonly MemberId[];
-  /** Advances the time of the routes; see {@link PeerRoutes.tick}. Without ticks all routes are direct. */
-  tick(silenceTicks: number, count: number): void;
-  /** Tells the near members which members this one hears, unless other messages since the last beat confirm that. */
-  beat(): void;
-  /** Reports that nothing was heard from the member for as long as `tick` allows. Ticks alone may notice that a beat later. */
-  forget(member: MemberId): void;
+  /** Without ticks and beats, all routes are direct. */
+  readonly routes: Pick<PeerRoutes, "near" | "tick" | "beat" | "forget" | "isLinkedWithAll" | "nextHops">;
   /**
    * Sends a message, as a best effort. A message to this member itself is also delivered, without the network, and
    * never before this returns.
@@ -93,11 +83,11 @@ export function openPeerHub(options: PeerHubOptions): PeerHub {
 
 class FramingPeerHub implements PeerHub {
   readonly member: MemberId;
+  readonly routes: PeerRoutes;
   onDown?: (member: MemberId) => void;
   readonly #network: Network;
   readonly #cluster: number;
   readonly #handlers: Map<PeerMessageType, (from: MemberId, message: PeerMessage) => void> = new Map();
-  readonly #routes: PeerRoutes;
   readonly #mutes: PeerHubOptions["mutes"];
   readonly #counts = { passedOn: 0, damaged: 0, otherCluster: 0, otherAddressee: 0, otherSender: 0, unhandled: 0 };
 
@@ -106,7 +96,7 @@ class FramingPeerHub implements PeerHub {
     this.#network = options.network;
     this.#cluster = options.cluster;
     this.#mutes = options.mutes;
-    this.#routes = new PeerRoutes({
+    this.routes = new PeerRoutes({
       member: options.member,
       network: options.network,
       sendDirectly: (to, links) => {
@@ -116,37 +106,13 @@ class FramingPeerHub implements PeerHub {
   }
 
   peers(): readonly MemberId[] {
-    return this.#routes.peers();
+    return this.routes.peers();
   }
 
   near(): readonly MemberId[] {
-    const peers = this.#routes.peers();
-    const { near } = this.#routes;
+    const peers = this.routes.peers();
+    const { near } = this.routes;
     return near === undefined ? peers : peers.filter((peer) => near.has(peer));
-  }
-
-  keepNear(members: ReadonlySet<MemberId> | undefined): void {
-    this.#routes.near = members;
-  }
-
-  isLinkedWithAll(member: MemberId): boolean {
-    return this.#routes.isLinkedWithAll(member);
-  }
-
-  nextHops(member: MemberId): readonly MemberId[] {
-    return this.#routes.nextHops(member);
-  }
-
-  tick(silenceTicks: number, count: number): void {
-    this.#routes.tick(silenceTicks, count);
-  }
-
-  beat(): void {
-    this.#routes.beat();
-  }
-
-  forget(member: MemberId): void {
-    this.#routes.forget(member);
   }
 
   send(to: MemberId, message: PeerMessage): void {
@@ -155,8 +121,8 @@ class FramingPeerHub implements PeerHub {
       void Promise.resolve().then(() => this.#dispatch(to, message));
       return;
     }
-    this.#routes.sentTo(to);
-    const relay = this.#routes.relayTo(to);
+    this.routes.sentTo(to);
+    const relay = this.routes.relayTo(to);
     const frame = encodePeerFrame({ cluster: this.#cluster, from: this.member, to, message });
     // Send on both routes: a link that was silent recently may only be slow. Receivers handle duplicates.
     if (relay !== undefined) this.#network.send(relay, frame.slice());
@@ -189,10 +155,10 @@ class FramingPeerHub implements PeerHub {
     }
     if (frame.cluster !== this.#cluster) this.#counts.otherCluster++;
     else if (frame.to !== this.member) this.#passOn(from as MemberId, frame, bytes);
-    else if (frame.from !== from && !this.#routes.mayPassOn(from as MemberId, frame.from)) this.#counts.otherSender++;
+    else if (frame.from !== from && !this.routes.mayPassOn(from as MemberId, frame.from)) this.#counts.otherSender++;
     else if (frame.message.type === "links") this.#heardLinks(from, frame.from, frame.message);
     else {
-      if (frame.from === from) this.#routes.heardFrom(frame.from);
+      if (frame.from === from) this.routes.heardFrom(frame.from);
       this.#dispatch(frame.from, frame.message);
     }
     return true;
@@ -200,7 +166,7 @@ class FramingPeerHub implements PeerHub {
 
   /** Links messages must arrive directly. A relayed one would claim a direct link that does not exist. */
   #heardLinks(from: number, member: MemberId, links: Links): void {
-    if (from === member) this.#routes.onLinks(member, links);
+    if (from === member) this.routes.onLinks(member, links);
     else this.#counts.otherSender++;
   }
 
@@ -209,7 +175,7 @@ class FramingPeerHub implements PeerHub {
    * frame.
    */
   #passOn(from: MemberId, frame: PeerFrame, bytes: Uint8Array): void {
-    if (frame.from !== from || !this.#routes.reaches(frame.to)) {
+    if (frame.from !== from || !this.routes.reaches(frame.to)) {
       this.#counts.otherAddressee++;
       return;
     }

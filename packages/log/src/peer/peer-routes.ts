@@ -18,8 +18,8 @@ interface Heard {
   atTicks: number;
 }
 
-/** Number of reports that may be lost before a route counts as gone. */
-const reportsPerSilence = 4;
+/** A change is reported this many times, because reports may be lost. Afterwards at most one in so many beats has a report. */
+const reportsMin = 4;
 
 export interface PeerRoutesOptions {
   readonly member: MemberId;
@@ -41,8 +41,8 @@ export class PeerRoutes {
   #hasChanged = false;
   /** The last report that this member sent. */
   #lastReport: Links = { type: "links", hears: [], reaches: [] };
-  /** Number of times the latest change must still be reported: as many as may be lost. */
-  #newsLeft = reportsPerSilence;
+  /** Number of times the latest change must still be reported. */
+  #newsLeft = reportsMin;
   /** Counts down to the next report that is sent without a change. */
   #quiet = 0;
   /** Members that were sent a message since the last beat. */
@@ -110,11 +110,12 @@ export class PeerRoutes {
     if (this.#hasChanged) this.beat();
   }
 
-  /** Drops the report of a member that has fallen silent. */
+  /** Drops the report of a member that has fallen silent. `tick` alone may notice that a beat later. */
   forget(member: MemberId): void {
     if (this.#heard.delete(member)) this.#hasChanged = true;
   }
 
+  /** Tells the near members which members this one hears, and chooses the relays. */
   beat(): void {
     this.#hasChanged = false;
     this.#reportLinks();
@@ -149,10 +150,11 @@ export class PeerRoutes {
    */
   #reportLinks(): void {
     const links = this.#own();
-    if (!isSame(links, this.#lastReport)) this.#newsLeft = reportsPerSilence;
+    if (!isSame(links, this.#lastReport)) this.#newsLeft = reportsMin;
     this.#lastReport = links;
     const isForAll = this.#newsLeft > 0 || this.#quiet === 0;
-    this.#quiet = isForAll ? reportsPerSilence - 1 : this.#quiet - 1;
+    // A long report goes to many members, so it is repeated less often.
+    this.#quiet = (isForAll ? Math.max(reportsMin, links.hears.length) : this.#quiet) - 1;
     this.#newsLeft = Math.max(0, this.#newsLeft - 1);
     for (const peer of this.#options.network.peers() as readonly MemberId[]) {
       if (!this.#isNear(peer)) continue;

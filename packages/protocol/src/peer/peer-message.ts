@@ -119,20 +119,17 @@ export interface Join {
   readonly group: number;
 }
 
-/**
- * The leader reports that its group is idle and everything up to `last` is committed. A member that agrees quiesces: it
- * stops its timers.
- */
+/** The leader has quiesced, and everything up to `last` is committed. Its followers stop their ticks too. */
 export interface Quiescence {
   readonly type: "quiesce";
   readonly group: number;
   readonly term: Term;
-  /** Number of the leader's attempt, from 1. */
+  /** A number from 1 that the reply repeats. */
   readonly attempt: number;
   readonly last: LogIndex;
 }
 
-/** The sender has quiesced. A member that does not agree sends no reply. */
+/** The sender has quiesced. Only a leader of version 1.0 waits for this. */
 export interface QuiesceReply {
   readonly type: "quiesceReply";
   readonly group: number;
@@ -140,7 +137,7 @@ export interface QuiesceReply {
   readonly attempt: number;
 }
 
-/** The sender has left quiescence, and needs messages from its leader. */
+/** The sender has left quiescence, and the receiver must do so too. */
 export interface Wake {
   readonly type: "wake";
   readonly group: number;
@@ -149,7 +146,7 @@ export interface Wake {
 /** The sender's process is alive. Replaces the heartbeats of all quiesced groups. */
 export interface NodeHeartbeat {
   readonly type: "nodeHeartbeat";
-  /** Identifies the process of a node; below 2^48. */
+  /** Identifies the process of a node; below 2^48, and below 2^47 only in version 1.0. */
   readonly incarnation: number;
 }
 

@@ -29,10 +29,6 @@ export interface GroupEngines {
   made(): readonly number[];
   /** Removes a group that is in no chain any more, or never will be. Idempotent; the group must not be opened again. */
   discardGroup(group: number): Promise<void>;
-  /** True if all groups are quiesced. */
-  isQuiesced(): boolean;
-  /** Number of ticks skipped because the process was suspended for a while. */
-  pauses(): number;
   close(): Promise<void>;
 }
 
@@ -69,12 +65,12 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
   const onTick = (count: number): void => {
     groups.tick(count);
     // A relay is found as fast as a silent leader is replaced.
-    hub.tick(electionTicks, count);
+    hub.routes.tick(electionTicks, count);
     preparations.tick();
   };
   const onBeat = (): void => {
     groups.nodeHeartbeats.beat();
-    hub.beat();
+    hub.routes.beat();
   };
   // Resting nodes share their beats. If one of those ended a leader's silence, its followers would campaign together.
   const needsTicks = (): boolean => groups.needsTicks || groups.nodeHeartbeats.ticksUntilSilence <= beatTicks;
@@ -95,8 +91,6 @@ export function groupEngines(options: GroupEnginesOptions): GroupEngines {
     groups: () => groups.all(),
     made: () => wal.groups(),
     discardGroup: (group) => groups.discard(group),
-    isQuiesced: () => groups.isQuiesced,
-    pauses: () => ticks.pauses(),
     close(): Promise<void> {
       ticks.stop();
       stopRewriting();

@@ -71,11 +71,6 @@ export class NodeGroups {
     });
   }
 
-  get isQuiesced(): boolean {
-    for (const group of this.#wakeful) if (group.isOpen && !group.isQuiesced) return false;
-    return this.#due.size === 0;
-  }
-
   /** True if a group needs the next tick on time. */
   get needsTicks(): boolean {
     for (const group of this.#wakeful) if (group.needsTicks) return true;
@@ -92,7 +87,7 @@ export class NodeGroups {
       const { hub } = this.#options;
       const all = this.all();
       const configurations = all.map(({ configuration }) => configuration);
-      hub.keepNear(nearMembers(hub.member, configurations));
+      hub.routes.near = nearMembers(hub.member, configurations);
       for (const group of all) this.#wakeful.add(group);
     }
     for (const group of this.#wakeful) group.tick(count);
@@ -126,7 +121,6 @@ export class NodeGroups {
   #onWoken(group: number): void {
     this.#onUsed(group);
     this.#timer.hasten();
-    this.#options.onWoken?.();
   }
 
   /** Returns the group, or undefined if it is not open on this node. */

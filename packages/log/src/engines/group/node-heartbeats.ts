@@ -106,7 +106,7 @@ export class NodeHeartbeats {
     this.#nowTicks += count;
     for (const [member, { atTicks }] of this.#heard) {
       if (this.#nowTicks - atTicks <= this.#options.silenceTicks) continue;
-      this.#options.hub.forget(member);
+      this.#options.hub.routes.forget(member);
       this.#lose(member, atTicks);
     }
   }

@@ -34,8 +34,6 @@ export interface GroupEnginesOptions {
   readonly settings?: Partial<GroupSettings>;
   /** Called when a group or the disk has failed: production ends the process. */
   readonly onFatal: (error: unknown) => void;
-  /** Called when a group begins to run, or ends its quiescence. */
-  readonly onWoken?: (() => void) | undefined;
   /** Tests only. */
   readonly failpoints?: GroupFailpoints | undefined;
   /** Called after every step of a core, before its effects are carried out: for the simulator's invariants. */

@@ -26,7 +26,6 @@ export interface Ticks {
   readonly hasten: () => void;
   /** Returns the number of ticks that have passed and wait for the next beat. */
   readonly pending: () => number;
-  readonly pauses: () => number;
   readonly stop: () => void;
 }
 
@@ -43,7 +42,6 @@ export function startTicks(
   onTick: (count: number) => void,
   beat: Beat = eachTick,
 ): Ticks {
-  let pauses = 0;
   let isStopped = false;
   let wasPause = false;
   let lastMs = clock.monotonicMs();
@@ -80,8 +78,7 @@ export function startTicks(
       // forever.
       wasPause = !wasPause && elapsedMs > awaited * tickMs + pauseMs;
       // Skip one tick, so that the core waits one more: a message may be about to arrive.
-      if (wasPause) pauses++;
-      else onTick(count);
+      if (!wasPause) onTick(count);
     }
     if (beat.needsTicks()) hasten();
     awaited = cancelTick === undefined ? beat.everyTicks : 1;
@@ -97,7 +94,6 @@ export function startTicks(
       const passed = Math.floor((clock.monotonicMs() - lastMs) / tickMs + earlyTicksMax);
       return awaited === 1 ? 0 : Math.min(awaited, passed);
     },
-    pauses: () => pauses,
     stop: () => {
       isStopped = true;
       cancelBeat();
