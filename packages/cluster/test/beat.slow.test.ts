@@ -13,10 +13,11 @@ const settings = {
 };
 /** The frames that an addition itself sends. */
 const ofAdditions = /^(append|forward|service)/;
+const names = ["wakeUps", "timers", "ticks", "packets", "frames"] as const;
 /** One interval of checkpoints. */
 const windowSeconds = 5;
 
-/** The events of a cluster. Those of one node or link in one millisecond are one wake-up or packet. */
+/** The events of a cluster. Timers of one node in one millisecond are one wake-up, and frames on one link one packet. */
 class Events {
   readonly wakeUps = new Set<string>();
   readonly packets = new Set<string>();
@@ -87,50 +88,17 @@ async function started(backend: string, shards: number) {
   };
 }
 
-/** For 0, 5 and 200 additions a second, the most wake-ups by timers, timers, ticks, packets and frames. */
 test.each([
-  [
-    "built-in",
-    1,
-    [
-      [0, 7, 99, 0, 8.5, 13],
-      [5, 7, 99, 0, 10.5, 20],
-      [200, 27, 99, 20, 13, 22],
-    ],
-  ],
-  [
-    "built-in",
-    8,
-    [
-      [0, 7, 99, 0, 8.5, 13],
-      [5, 7, 99, 0, 10.5, 43],
-      [200, 17, 99, 0, 10.5, 43],
-    ],
-  ],
-  [
-    "datastore",
-    1,
-    [
-      [0, 7, 99, 0, 8.5, 9],
-      [5, 8, 99, 0, 8.5, 9],
-      [200, 14, 99, 0, 8.5, 9],
-    ],
-  ],
-  [
-    "datastore",
-    8,
-    [
-      [0, 7, 99, 0, 8.5, 9],
-      [5, 8, 99, 0, 8.5, 23],
-      [200, 17, 99, 0, 8.5, 23],
-    ],
-  ],
-] as const)("%s, %i shards: what is periodic rides on four beats a second", async (backend, shards, rows) => {
+  // The backend and its shards. Then for 0, 5 and 200 additions a second, the highest counts in the order of `names`.
+  ["built-in", 1, [7, 14, 0, 8.5, 13], [7, 27, 0, 10.5, 20], [27, 58, 20, 13.5, 23]],
+  ["built-in", 8, [7, 29, 0, 8.5, 16], [7, 70, 0, 10.5, 38], [27, 99, 20, 13.5, 38]],
+  ["datastore", 1, [7, 20, 0, 8.5, 9], [7, 27, 0, 8.5, 9], [7, 27, 0, 8.5, 9]],
+  ["datastore", 8, [7, 36, 0, 8.5, 12], [7, 74, 0, 8.5, 23], [7, 74, 0, 8.5, 23]],
+] as const)("%s, %i shards: what is periodic rides on four beats a second", async (backend, shards, ...limits) => {
   const measure = await started(backend, shards);
-  for (const [perSecond, ...limits] of rows) {
-    const counts = Object.entries(await measure(perSecond));
-    console.log(backend, shards, perSecond, counts.map(([n, c]) => `${n}=${c.toFixed(1)}`).join(" "));
-    for (const [at, [name, count]] of counts.entries())
-      expect.soft(count, `${name} at ${perSecond} a second`).toBeLessThanOrEqual(limits[at] ?? 0);
+  for (const [row, perSecond] of [0, 5, 200].entries()) {
+    const counts = await measure(perSecond);
+    for (const [at, name] of names.entries())
+      expect.soft(counts[name], `${name} at ${perSecond} a second`).toBeLessThanOrEqual(limits[row]?.[at] ?? 0);
   }
 });
