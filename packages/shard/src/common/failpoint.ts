@@ -7,8 +7,8 @@ export type ClusterFailpoint =
   | "own-shortage-decides"
   /** Log time follows every jump of the wall clock forward, at once. */
   | "wall-clock-believed"
-  /** A newly chosen forwarding service gets only the newest of the records in flight. */
-  | "new-service-gets-newest-record"
+  /** A newly chosen forwarding service does not get the record whose outcome is unknown. */
+  | "new-service-gets-no-record"
   /** A reader of events that resumes is not told the changes that it has missed. */
   | "missed-changes-not-told"
   /** A node continues as the same member although its disk was rolled back. */

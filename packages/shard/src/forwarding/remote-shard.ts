@@ -6,8 +6,8 @@
  *   caller → batcher → proposer → service-link ──► service → log → its replica
  *   caller ◄ applier ◄ remote-commands ◄────────── outcomes of the whole record
  *
- * If the service fails, the proposer sends all records without an outcome to the next service, in order. Record ids
- * make the repetition safe.
+ * One record is in flight at a time, and commands gather for the next one meanwhile. If the service fails, the proposer
+ * sends that record to the next service. Its id makes the repetition safe.
  */
 import type { MemberId } from "@quipu/consensus";
 import {
@@ -35,14 +35,13 @@ import {
   type RunOutcome,
 } from "@quipu/state";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
-import type { ReplicaLimits } from "../common/limits.ts";
+import { type ReplicaLimits, sharedReplicaLimits } from "../common/limits.ts";
 import { notInTime } from "../common/log-errors.ts";
 import { Applier } from "../replica/applier.ts";
 import type { Batch } from "../replica/batch.ts";
 import { BatchQueue } from "../replica/batch-queue.ts";
 import { Batcher } from "../replica/batcher.ts";
 import { type AppliedCommands, Result, returnedCommand } from "../replica/forwarded-results.ts";
-import { forwarderRecordsMax, forwarderReplicaLimits } from "../replica/forwarding-limits.ts";
 import type { StampClock } from "../replica/log-clock.ts";
 import type { WriterIdentity } from "../replica/replica-options.ts";
 import type { ReturnedRequest } from "../replica/returned-requests.ts";
@@ -82,7 +81,7 @@ export interface RemoteShardOptions {
   readonly onReplaced: () => void;
   /** Returns the clock for the timestamps of records, or undefined while this node starts. */
   readonly logClock: () => StampClock | undefined;
-  readonly limits?: Partial<ReplicaLimits> | undefined;
+  readonly limits?: Pick<ReplicaLimits, "recordBytesTarget" | "commandBytesMax" | "shortRecordBytesMax"> | undefined;
   readonly writeTimes?: WriteTimes | undefined;
   readonly gate?: WriteGate | undefined;
   readonly failpoint?: ClusterFailpoint | undefined;
@@ -110,12 +109,10 @@ export class RemoteShard implements ShardHandler {
   readonly #batcher: Batcher;
   readonly #reads: RemoteReads;
   readonly #waiting: WaitingCommands;
-  /** The results of records that wait for earlier records, by record number. */
-  readonly #results = new Map<number, Results>();
-  /** By record number: the nodes that do not remember the record's outcomes. */
-  readonly #forgottenBy = new Map<number, Set<MemberId>>();
-  /** The service has reported that records above this number are void, because the shard was split. */
-  #voidAbove = Infinity;
+  /** The nodes that do not remember the outcomes of the record in flight. */
+  readonly #forgottenBy = new Set<MemberId>();
+  /** True if the service has reported that the record in flight is void, because the shard was split. */
+  #isRecordVoid = false;
   #deliveringLsn: Lsn = lsn(0);
   /**
    * The highest position that a reply to a client of this node has reflected. Reads never see an older state, whichever
@@ -131,11 +128,7 @@ export class RemoteShard implements ShardHandler {
   constructor(options: RemoteShardOptions) {
     this.#options = options;
     const { shard, link, clock, random, replicas, writeTimes } = options;
-    const limits: ReplicaLimits = { ...forwarderReplicaLimits, ...options.limits };
-    invariant(
-      limits.recordsInFlightMax <= forwarderRecordsMax,
-      `replicas remember only ${forwarderRecordsMax} records of a forwarding node`,
-    );
+    const limits: ReplicaLimits = { ...sharedReplicaLimits, ...options.limits };
     const state = new RemoteState(clock);
     this.#state = state;
     this.#link = new ServiceLink({ shard, link, clock, random, replicas, onReport: (report) => state.heard(report) });
@@ -167,8 +160,16 @@ export class RemoteShard implements ShardHandler {
     const deadlineMs = limits.requestDeadlineMs;
     const onPosition = (position: Lsn): void => this.#delivers(position);
     const { epoch, onReturned } = options;
-    const ofReads = { epoch, onReturned, deadlineMs, late, onPosition };
-    this.#reads = new RemoteReads({ link: this.#link, clock, seen: () => this.seen, ...ofReads });
+    this.#reads = new RemoteReads({
+      link: this.#link,
+      clock,
+      seen: () => this.seen,
+      epoch,
+      onReturned,
+      deadlineMs,
+      late,
+      onPosition,
+    });
     this.#waiting = new WaitingCommands({
       link: this.#link,
       clock,
@@ -295,10 +296,8 @@ export class RemoteShard implements ShardHandler {
   async changeOver(finish: (returned: readonly ReturnedRequest[]) => void): Promise<void> {
     const { proposer } = this.#batcher;
     void this.#batcher.hold();
-    await this.#batcher.until(
-      () => this.#applier.owed.isEmpty && proposer.unresolved.every(({ number }) => number > this.#voidAbove),
-    );
-    this.#voidAbove = Infinity;
+    await this.#batcher.until(() => this.#applier.owed.isEmpty && (proposer.inFlight === 0 || this.#isRecordVoid));
+    this.#isRecordVoid = false;
     // A stop has answered all callers.
     finish(this.#isStopped ? [] : this.#batcher.returnAll(this.#options.epoch()));
     this.#batcher.resume();
@@ -351,34 +350,38 @@ export class RemoteShard implements ShardHandler {
   // Records
 
   /**
-   * The `append` that the proposer calls in place of the log's. Resolves when the outcomes have arrived. Outcomes are
-   * delivered in the order of the record numbers.
+   * The `append` that the proposer calls in place of the log's. It answers the record's callers, or rejects so that the
+   * proposer repeats or refuses the record.
    */
   async #append([record]: readonly Uint8Array[]): Promise<Appended> {
-    const id = record === undefined ? undefined : readRecordId(record);
-    invariant(record !== undefined && id !== undefined, "a remote shard appends one record at a time");
-    const { number } = id;
-    const isNewest = this.#batcher.proposer.unresolved.at(-1)?.number === number;
-    if (this.#options.failpoint === "new-service-gets-newest-record" && !isNewest) return appended(number);
-    // The results may have arrived already, while an earlier record was being repeated.
-    if (!this.#results.has(number)) {
-      const { answer, service } = await this.#link.ask({ type: "record", record });
-      if (answer.type === "split") {
-        // The record stays unresolved until the clients of this node have the new map.
-        this.#voidAbove = answer.lastNumber;
-        this.#options.onReturned(id.epoch, []);
-      } else if (!this.#isStopped) this.#results.set(number, this.#resultsOf(number, answer, service));
+    const { proposer } = this.#batcher;
+    const [batch] = proposer.unresolved;
+    const id = record && readRecordId(record);
+    invariant(id !== undefined && batch?.number === id.number, "a remote shard has one record in flight");
+    const appended = { first: lsn(batch.number), last: lsn(batch.number) };
+    if (this.#options.failpoint === "new-service-gets-no-record" && batch.copies > 1) return appended;
+    const { answer, service } = await this.#link.ask({ type: "record", record: batch.record });
+    if (this.#isStopped) return appended;
+    if (answer.type === "split") {
+      // The record stays unresolved until the clients of this node have the new map.
+      this.#isRecordVoid = true;
+      this.#options.onReturned(id.epoch, []);
+      this.#batcher.checkDrained();
+    } else {
+      const results = this.#resultsOf(batch, answer, service);
+      this.#forgottenBy.clear();
+      proposer.resolve(batch.number);
+      this.#batcher.finish(batch, () => this.#answer(batch, results));
+      this.#waiting.add(this.#commands.takeWaiting());
+      this.#batcher.requestClose();
     }
-    this.#applyReady();
-    this.#batcher.checkDrained();
-    return appended(number);
+    return appended;
   }
 
-  #resultsOf(number: number, answer: ForwardedAnswer, service: MemberId): Results {
+  #resultsOf(batch: Batch, answer: ForwardedAnswer, service: MemberId): Results {
     if (answer.type === "applied") {
       try {
-        const batch = this.#batcher.proposer.unresolved.find((other) => other.number === number);
-        if (batch === undefined || hasIndexes(batch, this.#commands.check(answer.results).count)) return answer.results;
+        if (hasIndexes(batch, this.#commands.check(answer.results).count)) return answer.results;
       } catch (error) {
         if (!(error instanceof DecodeError)) throw error;
       }
@@ -388,25 +391,8 @@ export class RemoteShard implements ShardHandler {
       this.#options.onReplaced();
       throw unknown("a newer writer has started on this node");
     }
-    const forgottenBy = this.#forgottenBy.get(number) ?? new Set();
-    this.#forgottenBy.set(number, forgottenBy);
-    if (!this.#link.askElsewhere(service, forgottenBy)) return "lost";
+    if (!this.#link.askElsewhere(service, this.#forgottenBy)) return "lost";
     throw unknown("the node that serves this shard does not remember the outcomes");
-  }
-
-  /** Answers the callers of the records whose results have arrived, in order. */
-  #applyReady(): void {
-    const { proposer } = this.#batcher;
-    for (let next = proposer.unresolved[0]; next !== undefined; next = proposer.unresolved[0]) {
-      const results = this.#results.get(next.number);
-      if (results === undefined || this.#isStopped) return;
-      this.#results.delete(next.number);
-      this.#forgottenBy.delete(next.number);
-      const batch = proposer.resolve(next.number);
-      this.#batcher.finish(batch, () => this.#answer(batch, results));
-      this.#waiting.add(this.#commands.takeWaiting());
-    }
-    this.#batcher.requestClose();
   }
 
   #answer(batch: Batch, results: Results): void {
@@ -420,10 +406,6 @@ export class RemoteShard implements ShardHandler {
     this.#delivers(this.#commands.begin(results));
     this.#applier.applyAndAnswer(batch, this.#deliveringLsn);
   }
-}
-
-function appended(number: number): Appended {
-  return { first: lsn(number), last: lsn(number) };
 }
 
 /**

@@ -3,7 +3,7 @@
  * switches to another one.
  *
  * A request ends in one of three ways: with an answer; with a definite error, if no service can have handled it; or
- * with an unknown one. Records never go to two services at the same time, so that they reach the log in order.
+ * with an unknown one.
  */
 import type { MemberId } from "@quipu/consensus";
 import { ByteReader, type Clock, DecodeError, QuipuError, type Random } from "@quipu/core";
@@ -39,11 +39,8 @@ interface Answered {
 }
 
 interface Call {
-  /** Number of this call of `ask`. */
-  readonly order: number;
   readonly body: Uint8Array;
-  /** True for records. All records in flight go to the same service. */
-  readonly isOrdered: boolean;
+  readonly isRecord: boolean;
   readonly replyMsMax: number;
   readonly resolve: (answered: Answered) => void;
   readonly reject: (error: QuipuError) => void;
@@ -89,11 +86,11 @@ export class ServiceLink {
   readonly #options: ServiceLinkOptions;
   readonly #reader = new ByteReader();
   /** Requests that are not sent yet. */
-  #waiting: Call[] = [];
+  readonly #waiting: Call[] = [];
   #service: ChosenService | undefined;
   /** The present service, and earlier ones that may still owe replies to reads. */
   #services: readonly ChosenService[] = [];
-  /** A better service. The link switches to it when no record is in flight. */
+  /** A better service. The link switches to it when no record is in flight, because it watches only one for failure. */
   #wanted: MemberId | undefined;
   /** Nodes whose service has failed, or has only forgotten an outcome, each with the time until which it is avoided. */
   readonly #avoided = new Map<MemberId, { readonly untilMs: number; readonly hasFailed: boolean }>();
@@ -101,7 +98,6 @@ export class ServiceLink {
   #unservedSinceMs: number | undefined;
   /** The time at which a service was last chosen. */
   #chosenMs = Number.NEGATIVE_INFINITY;
-  #calls = 0;
   #cancelCheck: (() => void) | undefined;
   #closedBecause: QuipuError | undefined;
 
@@ -126,9 +122,7 @@ export class ServiceLink {
         const text = `a request to a shard on another node can have at most ${forwardedBytesMax} bytes; use fewer keys`;
         return reject(new QuipuError("VALUE_TOO_LARGE", text));
       }
-      const isOrdered = request.type === "record";
-      const order = ++this.#calls;
-      this.#waiting.push({ order, body, isOrdered, replyMsMax, resolve, reject });
+      this.#waiting.push({ body, isRecord: request.type === "record", replyMsMax, resolve, reject });
       this.#pump();
     });
   }
@@ -216,18 +210,14 @@ export class ServiceLink {
     const service = this.#service;
     if (service?.isServing !== true) return;
     const isLeaving = this.#wanted !== undefined && this.#wanted !== service.member;
-    if (isLeaving && !service.client.calls.some(({ call }) => call?.isOrdered === true)) {
+    if (isLeaving && !service.client.calls.some(({ call }) => call?.isRecord === true)) {
       // Reads in flight at the old service continue.
       this.#service = undefined;
       return this.#open();
     }
     const { clock } = this.#options;
-    const held: Call[] = [];
-    for (const call of this.#waiting.splice(0)) {
-      if (isLeaving && call.isOrdered) held.push(call);
-      else service.client.call({ call, sentMs: clock.monotonicMs() }, call.body, call.replyMsMax);
-    }
-    this.#waiting.push(...held);
+    for (const call of this.#waiting.splice(0))
+      service.client.call({ call, sentMs: clock.monotonicMs() }, call.body, call.replyMsMax);
   }
 
   // Replies
@@ -276,11 +266,9 @@ export class ServiceLink {
   #answered(service: MemberId, call: Call, answer: ForwardedAnswer, report: ShardReport): void {
     if (answer.type !== "refused") return call.resolve({ answer, report, service });
     const { error, isElsewhere } = answer;
-    if (isElsewhere && error.outcome === "definite") {
-      // This service has not handled the request, so another one may.
-      this.#waiting.push(call);
-      this.#waiting.sort((left, right) => left.order - right.order);
-    } else call.reject(error);
+    // If this service has not handled the request, another one may.
+    if (isElsewhere && error.outcome === "definite") this.#waiting.push(call);
+    else call.reject(error);
     if (isElsewhere) this.#avoid(service);
   }
 

@@ -1,17 +1,11 @@
 /** The limits of remote shards and forwarding services, each with its reason. They keep queues and memory bounded. */
-import { defaultReplicaLimits, type ReplicaLimits } from "../common/limits.ts";
 
 /**
- * The maximum number of records of a remote shard that have no outcome yet. A record with the number n implies that its
- * writer has the outcomes of all records up to n - forwarderRecordsMax, so replicas forget those.
+ * The maximum number of records of a remote shard that have no outcome yet: one, or two on a node of version 1.0. A
+ * record with the number n implies that its writer has the outcomes of all records up to n - forwarderRecordsMax, so
+ * replicas forget those.
  */
-export const forwarderRecordsMax = 4;
-
-/**
- * The limits of a remote shard. It has two records in flight: one travels to the service while the other is in the log.
- * More would make smaller records, and each record costs every replica a sync.
- */
-export const forwarderReplicaLimits: ReplicaLimits = { ...defaultReplicaLimits, recordsInFlightMax: 2 };
+export const forwarderRecordsMax = 2;
 
 export interface ForwardingLimits {
   /**

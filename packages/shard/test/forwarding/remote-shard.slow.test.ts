@@ -55,6 +55,21 @@ test("additions of one delta to one key are one run in the log, and its outcome 
   expect(world.common.entries.length).toBe(before + 1);
 });
 
+test("commands that arrive while a record is in flight share the next one", async () => {
+  await open();
+  const remoteShard = world.remoteShard();
+  const caller = new RecordingCaller();
+  add(remoteShard, caller, 0, "a");
+  await world.pass(100, () => caller.replies.length === 1);
+  const before = world.common.entries.length;
+  for (let tag = 1; tag <= 10; tag++) {
+    add(remoteShard, caller, tag, `key ${tag}`);
+    await world.clock.settle();
+  }
+  await world.pass(100, () => caller.replies.length === 11);
+  expect([caller.replies.length, world.common.entries.length - before]).toEqual([11, 2]);
+});
+
 test("a host dies after it has appended a record: another one has the outcomes, and the caller sees no error", async () => {
   await open();
   const remoteShard = world.remoteShard();

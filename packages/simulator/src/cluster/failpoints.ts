@@ -305,7 +305,7 @@ const cluster: Readonly<Record<Exclude<ClusterFailpoint, "wall-clock-believed">,
   ],
   "settles-too-early": ["placement", moves],
   "merge-without-jump": ["merge", { ...merges, shards: 1, splits: 3_000 }],
-  "new-service-gets-newest-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
+  "new-service-gets-no-record": ["not-live", { ...forwarded, workloads: ["tallies"] }],
   "commit-before-all-accepted": ["bootstrap", bootstraps],
   "own-shortage-decides": ["state-hash", { ...splits, workloads: ["sale", "tallies"], shortages: 2 }],
   "segment-dropped-before-archived": [
