@@ -101,6 +101,16 @@ describe("what the planner sees", () => {
     ]);
   });
 
+  test("does not take a new shard for busier than the others while the load rises", () => {
+    const watch = new ClusterWatch();
+    const sightAt = (perSecond: number) => sightOf(report(1, { loads: [0, 1].map((shard) => [shard, perSecond]) }));
+    watch.sample(0, sightAt(1_000));
+    const sight = { ...sightAt(9_000), epochOf: (shard: number) => 1 + shard };
+    watch.sample(1_000, sight);
+    const [old, split] = watch.observe(1_000, sight)?.shards.values() ?? [];
+    expect(split?.commandsPerSecond).toBeCloseTo(old?.commandsPerSecond ?? 0);
+  });
+
   test("says since when a node is away, also after a short return", () => {
     const watch = new ClusterWatch();
     const without = sightOf(first);

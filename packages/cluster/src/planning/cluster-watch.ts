@@ -62,6 +62,7 @@ export class ClusterWatch {
   readonly #nodes: Map<string, Watched> = new Map();
   /** The average load of each shard. */
   #loads: ReadonlyMap<number, Load> = new Map();
+  #averageTotal = 0;
   /** The last sizes of each shard. Only its leader reports them, so nobody does for a moment after a hand-over. */
   #sizes: ReadonlyMap<number, Pick<FoundShard, "bytes" | "diskBytes">> = new Map();
   #lastMs: number | undefined;
@@ -83,15 +84,20 @@ export class ClusterWatch {
     for (const { loads = [] } of reports.values()) {
       for (const [shard, perSecond] of loads) now.set(shard, (now.get(shard) ?? 0) + perSecond);
     }
+    const total = sum([...now.values()], (perSecond) => perSecond);
+    this.#averageTotal = kept * this.#averageTotal + (1 - kept) * total;
     const loadOf = (shard: number): Load => {
       const last = this.#loads.get(shard);
       const epoch = epochOf(shard);
       const changedMs = this.#lastMs === undefined ? Number.NEGATIVE_INFINITY : nowMs;
       const splitMs = last?.epoch === epoch ? last.splitMs : changedMs;
-      // Discard the average from before a split, which covers both halves. With it, the planner would split the same
-      // shard again and again.
-      const share = nowMs - splitMs < settlingMs ? 0 : kept;
-      const commandsPerSecond = share * (last?.commandsPerSecond ?? 0) + (1 - share) * (now.get(shard) ?? 0);
+      const perSecond = now.get(shard) ?? 0;
+      // The average from before a split covers both halves, so the planner would split the same shard again and again.
+      // Each half gets its present share of the cluster's average instead, which compares with those of other shards.
+      const commandsPerSecond =
+        nowMs - splitMs < settlingMs
+          ? (perSecond / Math.max(1, total)) * this.#averageTotal
+          : kept * (last?.commandsPerSecond ?? 0) + (1 - kept) * perSecond;
       return { commandsPerSecond, epoch, splitMs };
     };
     this.#loads = new Map(shards.map((shard) => [shard, loadOf(shard)]));

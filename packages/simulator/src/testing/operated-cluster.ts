@@ -11,6 +11,8 @@ import {
   type ExposurePort,
   Evicted,
   type DatastoreMember,
+  defaultPlannerSettings,
+  type PlannerSettings,
 } from "@quipu/cluster";
 import {
   Beats,
@@ -39,6 +41,7 @@ export class OperatedCluster extends PlacedCluster {
   joinsThrough: readonly number[] = [1];
   /** True if the nodes that start from now on run the planner. */
   plans = false;
+  plannerSettings: PlannerSettings = defaultPlannerSettings;
   /** True if the nodes that start from now on refuse clients as a server does, for example while they stand aside. */
   hasGates = false;
   /** Returns the use of a host's memory and disk, in percent of 1 GiB. If it is set, nodes with gates watch them. */
@@ -165,6 +168,7 @@ export class OperatedCluster extends PlacedCluster {
       monitor,
       shards: undefined,
       paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
+      plannerSettings: this.plannerSettings,
       version: "test",
       hasLostFiles: () => false,
       onWaiting: (text) => this.waits.push(text),
