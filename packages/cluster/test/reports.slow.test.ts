@@ -72,6 +72,21 @@ test("the status shows the lag of a node that does not follow the log", async ()
   await cluster.until(() => (nodesSeenBy(cluster, leader)[behind - 1]?.lag ?? 0) >= 20, 5_500);
 });
 
+test("a resting node that turns slow has fresh reports to compare itself with at its next check", async () => {
+  const cluster = await resting();
+  const slow = (cluster.leader % 3) + 1;
+  const reports = () => [...(cluster.control(slow).peers?.reports.values() ?? [])];
+  const first = reports();
+  await cluster.until(() => reports().every((report) => !first.includes(report)));
+  const before = reports();
+  cluster.host(slow).complete = () => undefined;
+  await cluster.count(cluster.leader, "a");
+  await cluster.until(() => cluster.host(slow).up.monitor?.activity.isResting === false, 600);
+  await cluster.run(20);
+  expect(reports().filter((report) => before.includes(report))).toEqual([]);
+  await cluster.until(() => cluster.control(slow).sickness !== undefined, 1_100);
+});
+
 test("only a node that is not ready is told the members, and no node of this version the links", async () => {
   const cluster = await started(2_000);
   const received = () => cluster.control(2).peers?.reports.get("n1");

@@ -189,11 +189,6 @@ export class ClusterPeers {
     });
   }
 
-  /** The names of the peers to which this node has a direct link. */
-  get linked(): readonly string[] {
-    return this.#opened.peers().flatMap(({ name, reachable }) => (reachable ? [name] : []));
-  }
-
   get bootstrapLink(): BootstrapLink {
     const { name, initialMembers } = this.#own;
     return {
@@ -255,7 +250,7 @@ export class ClusterPeers {
     }
     const ready = peers.filter(({ name }) => this.reports.get(name)?.ready === true);
     const unready = peers.filter((peer) => !ready.includes(peer));
-    this.#control.sendReport(ready, briefReport({ ...own, links: undefined }));
+    this.#control.sendReport(ready, briefReport(own));
     this.#control.sendReport(unready, own);
   }
 

@@ -301,7 +301,6 @@ export class ControlPlane {
         const isPlaced = node.placementOf(each).phase !== "everywhere" && node.topology?.isInDatastore !== true;
         return leader !== undefined && isPlaced ? [[each, term, leader] as const] : [];
       }),
-      links: this.peers?.linked ?? [],
       differing: differing.length === 0 ? undefined : differing,
       secrets: settings?.secrets,
       failing: failing.length === 0 ? undefined : failing,
