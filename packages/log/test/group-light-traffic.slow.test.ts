@@ -83,12 +83,18 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect(sent).not.toContain("requestVote");
   });
 
-  test.each([1, 2, 3, 4])("an append that wakes a follower does not delay the failover (seed %i)", async (seed) => {
-    const { cluster, leader, follower, timeUntil } = await quiesced({ engine, seed });
-    cluster.crash(leader);
-    const appended = cluster.node(follower).log.append([bytesOf("y")]);
-    appended.catch(() => undefined);
-    expect(await timeUntil(() => cluster.leader() !== undefined)).toBeLessThan(1_050);
+  test("an append that wakes a follower early does not delay the failover", async () => {
+    const seeds = [1, 2, 3, 4, 5, 6, 7, 8];
+    let totalMs = 0;
+    for (const seed of seeds) {
+      const { cluster, leader, follower, timeUntil } = await quiesced({ engine, seed });
+      await cluster.forMs(30 * seed);
+      cluster.crash(leader);
+      const appended = cluster.node(follower).log.append([bytesOf("y")]);
+      appended.catch(() => undefined);
+      totalMs += await timeUntil(() => cluster.leader() !== undefined);
+    }
+    expect(totalMs / seeds.length).toBeLessThan(650);
   });
 
   test("a leader without a quorum steps down within two election timeouts", async () => {
