@@ -57,6 +57,7 @@ export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
 export { RpcServer } from "./rpc/server.ts";
 export { groupEngines, type GroupEngines } from "./engines/group/engine.ts";
 export { startTicks } from "./engines/group/ticks.ts";
+export { closedError, sealedError, unknownError } from "./engines/group/operation.ts";
 export type { NewGroup } from "./engines/group/options.ts";
 export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";

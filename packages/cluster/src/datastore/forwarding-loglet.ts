@@ -4,7 +4,8 @@
  */
 import type { MemberId } from "@quipu/consensus";
 import { type Clock, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
-import { type Appended, Forwarder, type Loglet, type OrderedStream, type Subscription, type Tail } from "@quipu/log";
+import { closedError, Forwarder, sealedError, unknownError } from "@quipu/log";
+import type { Appended, Loglet, OrderedStream, Subscription, Tail } from "@quipu/log";
 import type { ServiceAppend, ServiceAppendOutcome, ServiceAppendReply } from "@quipu/protocol";
 import type { ShardLink } from "@quipu/shard";
 import { activeMs } from "./batch-notices.ts";
@@ -97,7 +98,7 @@ export class ForwardingLoglet implements Loglet {
         else this.#write(content).then(resolve, reject);
       },
       onReply: (append, outcome) => this.#onOutcome(append, outcome),
-      onLost: ({ reject }, why) => reject(unknown(why)),
+      onLost: ({ reject }, why) => reject(unknownError(`the leader ${why}`)),
       onRefused: (_, appends) => (this.#refused = Math.max(this.#refused, ...appends.map(({ order }) => order))),
       onTimeout: ({ member }) => (this.#silent = { member, untilMs: clock.monotonicMs() + bypassMs }),
     });
@@ -156,10 +157,8 @@ export class ForwardingLoglet implements Loglet {
   async close(): Promise<void> {
     this.#onClose();
     this.#cancelCheck?.();
-    const closed = (outcome: "definite" | "unknown"): QuipuError =>
-      new QuipuError("SHUTTING_DOWN", "the log is closed", { outcome });
-    for (const { reject } of this.#forwarder.takeUnanswered()) reject(closed("unknown"));
-    for (const { reject } of this.#forwarder.takeWaiting()) reject(closed("definite"));
+    for (const { reject } of this.#forwarder.takeUnanswered()) reject(closedError("unknown"));
+    for (const { reject } of this.#forwarder.takeWaiting()) reject(closedError());
     await this.inner.close();
   }
 
@@ -204,12 +203,12 @@ export class ForwardingLoglet implements Loglet {
         this.#appended = Math.max(this.#appended, order);
         return resolve({ first: lsn(outcome.first), last: lsn(outcome.last) });
       case "sealed":
-        return reject(new QuipuError("LOG_SEALED", "the log is sealed"));
+        return reject(sealedError());
       case "failed":
         this.#refused = Math.max(this.#refused, order);
         return "declined";
       case "unknown":
-        return reject(unknown("does not know the outcome"));
+        return reject(unknownError("the leader does not know the outcome"));
     }
   }
 
@@ -234,11 +233,4 @@ export class ForwardingLoglet implements Loglet {
     else this.#forwarder.tick();
     this.#pump();
   }
-}
-
-function unknown(why: string): QuipuError {
-  return new QuipuError(
-    "LOG_APPEND_UNKNOWN",
-    `the append may still appear in the log: the node that writes to it ${why}`,
-  );
 }

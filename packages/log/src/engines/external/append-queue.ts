@@ -6,9 +6,14 @@
  * All logs of a node share a queue if the service can append to several at once. Otherwise each log has its own.
  */
 import { type Clock, invariant, QuipuError, TurnTask } from "@quipu/core";
-import { isUnreachable } from "./follower.ts";
+import { isUnreachable } from "./pauses.ts";
 import type { LogAppend, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
+
+/** A request is full at this size, which takes a small part of its timeout. */
+const requestBytesMax = 8 * 1024 * 1024;
+/** The share of a request's duration for which the next one may wait. Below 4 ms that is less than a timer can wait. */
+const lingerShare = 0.25;
 
 /** A log that has appends to write. */
 export interface QueuedLog {
@@ -57,7 +62,7 @@ export class AppendQueue {
     const appends: LogAppend[] = [];
     let bytes = 0;
     for (const log of this.#waiting) {
-      if (logs.length >= this.#settings.requestLogsMax || bytes >= this.#settings.requestBytesMax) break;
+      if (logs.length >= this.#settings.requestLogsMax || bytes >= requestBytesMax) break;
       this.#waiting.delete(log);
       const append = log.takeBatch();
       if (append === undefined) continue;
@@ -86,8 +91,8 @@ export class AppendQueue {
     this.requestMs += (tookMs - this.requestMs) / 8;
     // Callers that send again at once would miss the next request, and so alternate with those that are waiting now.
     if (logs.some(({ appendCount }) => appendCount > 1)) {
-      const { lingerShare, lingerMsMax } = this.#settings;
-      this.#lingerUntilMs = nowMs + Math.min(lingerMsMax, Math.floor(lingerShare * Math.min(tookMs, this.requestMs)));
+      this.#lingerUntilMs =
+        nowMs + Math.min(this.#settings.lingerMsMax, Math.floor(lingerShare * Math.min(tookMs, this.requestMs)));
     }
     for (const [at, log] of logs.entries()) log.onAnswer(heads[at]);
     this.#goOn();

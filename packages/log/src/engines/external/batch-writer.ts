@@ -11,9 +11,9 @@ import type { Appended, BatchExchange } from "../../loglet.ts";
 import type { AppendQueue, QueuedLog } from "./append-queue.ts";
 import { type Batch, batchBytesMax, drawBatchId, encodeBatch, isSameId } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
-import { type Follower, isUnreachable } from "./follower.ts";
+import type { Follower } from "./follower.ts";
 import { LogRewound } from "./known-batch.ts";
-import { backOffMs } from "./pauses.ts";
+import { isUnreachable } from "./pauses.ts";
 import type { ExternalLog, LogAppend, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
 import { smallBytesMax, type Throttle } from "./throttle.ts";
@@ -35,6 +35,11 @@ export interface BatchWriterOptions {
   readonly onRefusal: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
 }
+
+/** The maximum size of the appends that wait for a batch, as in a consensus group. */
+const pendingBytesMax = 64 * 1024 * 1024;
+/** The maximum length of one node's turn if several append. */
+const turnMsMax = 100;
 
 interface Pending {
   readonly records: readonly Uint8Array[];
@@ -103,7 +108,7 @@ export class BatchWriter implements QueuedLog {
       return Promise.reject(this.#error("VALUE_TOO_LARGE", `an append of ${bytes} bytes, at most ${valueBytesMax}`));
     }
     const waiting = this.appendCount;
-    if (waiting >= settings.appendsMax || this.#pendingBytes + bytes > settings.appendsBytesMax) {
+    if (waiting >= settings.appendsMax || this.#pendingBytes + bytes > pendingBytesMax) {
       return Promise.reject(
         this.#error("OVERLOADED", `${waiting} appends are waiting, with ${this.#pendingBytes} bytes`),
       );
@@ -426,14 +431,12 @@ export class BatchWriter implements QueuedLog {
   }
 
   #backOff(failures: number): Promise<"done"> {
-    const { random, settings } = this.#options;
-    return this.#pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
+    return this.#pause(this.#options.follower.pauses.backOffMs(failures));
   }
 
   /** The length of a turn in the ring: time for an append, and for the next writer to learn of it. */
   get #turnMs(): number {
-    const { queue, settings } = this.#options;
-    return Math.min(Math.ceil(queue.requestMs * settings.turnFactor), settings.turnMsMax);
+    return Math.min(Math.ceil(this.#options.queue.requestMs), turnMsMax);
   }
 
   /** If several nodes append, waits until the writers before this one have appended or missed their turn. */

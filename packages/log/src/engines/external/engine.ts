@@ -4,10 +4,9 @@ import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { type AppendAll, AppendQueue } from "./append-queue.ts";
 import { drawBatchId, hexOf } from "./batch.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
-import { isUnreachable } from "./follower.ts";
 import { LogRewound, type MarkStore } from "./known-batch.ts";
 import { ExternalLoglet } from "./loglet.ts";
-import { backOffMs, Pauses } from "./pauses.ts";
+import { Pauses } from "./pauses.ts";
 import { PollTicks } from "./poll-ticks.ts";
 import { type ExternalLog, type ExternalService, isMetadataLog, type LogHead } from "./service.ts";
 import { type ExternalEngineSettings, externalEngineSettings } from "./settings.ts";
@@ -48,19 +47,9 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
   const ticks = new PollTicks(clock, settings.pollMs);
   const throttle = new Throttle(service, clock);
   const sharedQueue = service.appendAll && new AppendQueue(service.appendAll, clock, settings);
-  /** The actions are idempotent, so an attempt without an answer is simply retried. */
-  const untilReached = async <Result>(action: () => Promise<Result>): Promise<Result> => {
-    const pauses = new Pauses(clock);
-    const sinceMs = clock.monotonicMs();
-    for (let failures = 1; ; failures++) {
-      try {
-        return await action();
-      } catch (error) {
-        if (!isUnreachable(error) || clock.monotonicMs() - sinceMs >= settings.deadlineMs) throw error;
-        await pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
-      }
-    }
-  };
+  const pauses = new Pauses(clock, random);
+  const untilReached = <Result>(action: () => Promise<Result>): Promise<Result> =>
+    pauses.untilReached(settings.deadlineMs, action);
   return {
     async prepare(): Promise<string> {
       const log = hexOf(drawBatchId(random));

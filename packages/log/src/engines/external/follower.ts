@@ -10,7 +10,7 @@ import { Readers, type ReaderSource } from "../reader.ts";
 import { type Batch, batchVersionError, checksumSeed, decodeBatch } from "./batch.ts";
 import { BatchIndex } from "./batch-index.ts";
 import { Heads } from "./heads.ts";
-import { backOffMs, Pauses } from "./pauses.ts";
+import { Pauses } from "./pauses.ts";
 import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -34,6 +34,8 @@ export interface FollowerOptions {
 
 /** One in this many polls of the head is linearizable; the others are cheap reads. */
 const pollsPerFresh = 16;
+/** The size of one read by a reader that is behind. */
+const readBytesMax = 2 * 1024 * 1024;
 
 export class Follower implements ReaderSource {
   readonly readers: Readers = new Readers(this);
@@ -67,7 +69,7 @@ export class Follower implements ReaderSource {
   constructor(options: FollowerOptions) {
     const { log, describe, head, clock, settings } = options;
     this.#options = options;
-    this.pauses = new Pauses(clock);
+    this.pauses = new Pauses(clock, options.random);
     this.#nextBatch = head.nextBatch;
     this.#end = head.tail;
     this.#window = new RecordWindow(settings.windowBytesMax);
@@ -78,9 +80,7 @@ export class Follower implements ReaderSource {
       damaged: (error) => this.fail(error),
     });
     const seed = checksumSeed(options.name);
-    this.batches = new BatchReader({
-      ...{ log, heads: this.heads, index: this.#index, describe, checksumSeed: seed },
-    });
+    this.batches = new BatchReader({ log, heads: this.heads, index: this.#index, describe, checksumSeed: seed });
     this.#catchUp = new SharedCall(() => this.#catchUpNow());
     this.#polledAtMs = clock.monotonicMs();
     this.#watch = log.watch?.((nextBatch) => this.#hint(nextBatch));
@@ -216,13 +216,12 @@ export class Follower implements ReaderSource {
   }
 
   async older(from: number): Promise<readonly Uint8Array[] | LogGap | undefined> {
-    const { random, settings } = this.#options;
     for (let failures = 1; !this.#isClosed; failures++) {
       try {
         return await this.#readFrom(from).catch((error: unknown) => this.#gapFrom(from, error));
       } catch (error) {
         if (isPermanent(error)) throw error;
-        await this.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
+        await this.pauses.pause(this.pauses.backOffMs(failures));
       }
     }
     return undefined;
@@ -232,7 +231,6 @@ export class Follower implements ReaderSource {
     const end = this.#end;
     const found = await this.batches.find(from);
     if (found === undefined) return undefined;
-    const { readBytesMax } = this.#options.settings;
     let batches = await this.batches.read(found, readBytesMax);
     const last = batches.at(-1);
     // The search has ended before a damaged batch.
@@ -267,10 +265,10 @@ export class Follower implements ReaderSource {
 
   /** Polls the head periodically, sooner after a hint, and fetches new batches. */
   async #follow(): Promise<void> {
-    const { clock, random, settings } = this.#options;
+    const { clock } = this.#options;
     let failures = 0;
     while (!this.#isClosed && !this.isFinal) {
-      await this.#untilPoll(failures === 0 ? 0 : backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
+      await this.#untilPoll(failures === 0 ? 0 : this.pauses.backOffMs(failures));
       if (this.isClosed) return;
       const isHinted = this.#isHinted;
       this.#hinted = false;
@@ -349,7 +347,7 @@ export class Follower implements ReaderSource {
   /** Fetches batches from number `from` on, which is not delivered yet, and delivers the new ones. */
   async #pull(from: number): Promise<void> {
     try {
-      const reading = this.batches.read(from, this.#options.settings.readBytesMax);
+      const reading = this.batches.read(from, readBytesMax);
       for (const batch of await reading.catch((error: unknown) => this.#passOverDamage(error))) {
         if (this.#isClosed) return;
         // Another read, or the answer to an append, may have delivered it already.
@@ -395,11 +393,6 @@ export class Follower implements ReaderSource {
 /** True for a bug, damage, or data of another version. Reading again would not help. */
 function isPermanent(error: unknown): boolean {
   return !(error instanceof QuipuError) || error.code === "LOG_CORRUPT" || isVersionError(error);
-}
-
-/** True for transient errors: the service may be reachable again later. */
-export function isUnreachable(error: unknown): boolean {
-  return error instanceof QuipuError && (error.code === "NOQUORUM" || error.code === "LOG_APPEND_UNKNOWN");
 }
 
 /** A batch is missing or does not decode. The others can still be read, and the log takes appends. */

@@ -4,10 +4,9 @@ import type { Appended, BatchExchange, LogDelivery, Loglet, Subscription, Tail }
 import type { AppendQueue } from "./append-queue.ts";
 import { checksumSeed } from "./batch.ts";
 import { BatchWriter } from "./batch-writer.ts";
-import { Follower, isUnreachable } from "./follower.ts";
+import { Follower } from "./follower.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { LogRewound } from "./known-batch.ts";
-import { backOffMs } from "./pauses.ts";
 import type { PollTicks } from "./poll-ticks.ts";
 import type { ExternalLog, LogHead } from "./service.ts";
 import type { ExternalEngineSettings } from "./settings.ts";
@@ -36,6 +35,9 @@ export interface ExternalLogletOptions {
   readonly onRefusal: (error: QuipuError) => void;
   readonly onRewind: ((check: () => Promise<unknown>) => Promise<void>) | undefined;
 }
+
+/** The maximum number of unanswered calls of `tail()`. */
+const tailsMax = 16_384;
 
 export class ExternalLoglet implements Loglet {
   readonly engine: string;
@@ -88,8 +90,8 @@ export class ExternalLoglet implements Loglet {
   }
 
   async tail(): Promise<Tail> {
-    const { settings, describe } = this.#options;
-    if (this.#tails >= settings.tailsMax) {
+    const { describe } = this.#options;
+    if (this.#tails >= tailsMax) {
       throw new QuipuError("OVERLOADED", `${describe}: ${this.#tails} reads are waiting for the tail of the log`);
     }
     this.#tails += 1;
@@ -152,20 +154,9 @@ export class ExternalLoglet implements Loglet {
     return Promise.resolve();
   }
 
-  /** Retries while the service is unreachable; rejects with its error after the deadline. */
   async #untilReached(action: () => Promise<unknown>): Promise<void> {
-    const { clock, random, settings } = this.#options;
-    const sinceMs = clock.monotonicMs();
-    for (let failures = 1; ; failures++) {
-      if (this.#closed !== undefined) throw this.#closed;
-      try {
-        await action();
-        return;
-      } catch (error) {
-        if (!isUnreachable(error) || clock.monotonicMs() - sinceMs >= settings.deadlineMs) throw error;
-        await this.#follower.pauses.pause(backOffMs(failures, settings.retryMs, settings.retryMsMax, random));
-      }
-    }
+    const unlessClosed = (): Promise<unknown> => (this.#closed === undefined ? action() : Promise.reject(this.#closed));
+    await this.#follower.pauses.untilReached(this.#options.settings.deadlineMs, unlessClosed);
   }
 
   #fail(error: unknown): void {
