@@ -1,14 +1,5 @@
 /** Copies of a cluster outside it: backups, the archive of its logs, restores, recoveries, histories and standby clusters. */
-export {
-  type ArchivedPiece,
-  type ArchiveReach,
-  type ArchiveSink,
-  firstMissing,
-  LogArchiver,
-  type LogArchiverOptions,
-  mergeRanges,
-  type SharedArchive,
-} from "./archive/archiver.ts";
+export { type ArchivedPiece, type ArchiveReach, firstMissing, mergeRanges } from "./archive/archiver.ts";
 export { type BackupKey, type BackupLocation, errorText, type OnRead, parseTime } from "./common/context.ts";
 export { adoptCluster } from "./datastore/adoption.ts";
 export { archivedShards, ArchiveFiles, plainPiecesText } from "./files/archive-files.ts";
@@ -41,12 +32,11 @@ export { chunksOfPart, PartWriter } from "./format/part-format.ts";
 export { type FoundHistory, readHistory } from "./history/archived-history.ts";
 export { BaseBackup, type BaseBackupOptions } from "./node/base-backup.ts";
 export { NodeArchive, type NodeArchiveOptions } from "./node/node-archive.ts";
-export { RestorePointWatch } from "./node/restore-point.ts";
 export { planRecovery, recoverInto, type RecoveryPlan } from "./recovery/recovery.ts";
 export type { NewClusterPorts } from "./restore/new-cluster.ts";
 export { type Chosen, RestoreChoice, type RestoreSelector } from "./restore/restore-choice.ts";
 export { restoreBackup, type RestoreBackupOptions, type RestoreReport, restoreStates } from "./restore/restore.ts";
-export { lastSystemState, restoreMachines } from "./restore/restored-machine.ts";
+export { lastSystemState } from "./restore/restored-machine.ts";
 export { verifyBackup } from "./restore/verify.ts";
 export { createBackup } from "./source/create.ts";
 export { NodeBackupSource } from "./source/node-source.ts";

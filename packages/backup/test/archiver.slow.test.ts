@@ -3,8 +3,9 @@ import { QuipuError } from "@quipu/core";
 import { SlotSet } from "@quipu/routing";
 import { announceSplit, TestCluster } from "@quipu/simulator/testing";
 import { describe, expect, test } from "vitest";
+import { LogArchiver, type SharedArchive } from "../src/archive/archiver.ts";
 import { recordsOf } from "../src/format/backup.ts";
-import type { ArchivedPiece, ArchiveReach, LogArchiver, SharedArchive } from "../src/mod.ts";
+import type { ArchivedPiece, ArchiveReach } from "../src/mod.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
 class MemoryArchive implements SharedArchive {

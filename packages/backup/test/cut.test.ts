@@ -11,11 +11,11 @@ import {
   type BackupSource,
   createBackup,
   type OpenedState,
-  restoreMachines,
   stateName,
   type StoredBackup,
   verifyBackup,
 } from "../src/mod.ts";
+import { restoreMachines } from "../src/restore/restored-machine.ts";
 import { MemoryBackup } from "./memory-backup.ts";
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text);

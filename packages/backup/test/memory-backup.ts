@@ -2,6 +2,7 @@
 import { prepareAlone } from "@quipu/cluster";
 import { QuipuError, SeededRandom } from "@quipu/core";
 import type { TestCluster } from "@quipu/simulator/testing";
+import { type LogArchiverOptions } from "../src/archive/archiver.ts";
 import {
   type ArchivedPiece,
   type ArchiveReach,
@@ -9,7 +10,6 @@ import {
   type BackupSink,
   type Chunks,
   createBackup,
-  type LogArchiverOptions,
   mergeRanges,
   NodeBackupSource,
   restoreBackup,

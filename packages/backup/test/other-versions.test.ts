@@ -4,7 +4,8 @@ import { TestCluster } from "@quipu/simulator/testing";
 import { readRecordId } from "@quipu/state";
 import { expect, test } from "vitest";
 import { type Chunks, recordsOf } from "../src/format/backup.ts";
-import { restoreMachines, type StoredBackup } from "../src/mod.ts";
+import { type StoredBackup } from "../src/mod.ts";
+import { restoreMachines } from "../src/restore/restored-machine.ts";
 import { backUp, during, MemoryLocation, sourceOf } from "./memory-backup.ts";
 
 /** A single server of an earlier version. With `keysMax` 1, it refuses a key that this version would create. */

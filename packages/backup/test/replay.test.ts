@@ -5,10 +5,10 @@ import { locationOn } from "@quipu/simulator";
 import { PlacedCluster } from "@quipu/simulator/testing";
 import { type Command, CounterMachine, RecordBuilder } from "@quipu/state";
 import { expect, test, vi } from "vitest";
+import { type ArchiveSink } from "../src/archive/archiver.ts";
 import { lastPositionOf } from "../src/format/backup.ts";
 import {
   ArchiveFiles,
-  type ArchiveSink,
   BackupFiles,
   ChunkBuilder,
   type Chunks,
@@ -16,11 +16,11 @@ import {
   type FollowedCluster,
   planRecovery,
   readHistory,
-  restoreMachines,
   StandbyFollower,
   type StoredBackup,
 } from "../src/mod.ts";
 import { Replay } from "../src/replay/replay.ts";
+import { restoreMachines } from "../src/restore/restored-machine.ts";
 import { during, sourceOf } from "./memory-backup.ts";
 
 const query = { database: 0, key: new TextEncoder().encode("key"), sinceMs: 0, untilMs: Infinity, limit: 9 };

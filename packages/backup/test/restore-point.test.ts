@@ -1,6 +1,6 @@
 /** A node reads its cluster's latest restorable moment from the archive, whichever node has written it. */
 import path from "node:path";
-import { ArchiveFiles, BackupFiles, ChunkBuilder, RestorePointWatch } from "../src/mod.ts";
+import { ArchiveFiles, BackupFiles, ChunkBuilder } from "../src/mod.ts";
 import { lsn, QuipuError } from "@quipu/core";
 import { ControllerMonitor } from "@quipu/shard";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
@@ -8,6 +8,7 @@ import { until } from "@quipu/testkit/fixtures/until";
 import { noState } from "@quipu/testkit/fixtures/written-cluster";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { DirectoryStore, locationOf } from "@quipu/testkit/fixtures/real-ports";
+import { RestorePointWatch } from "../src/node/restore-point.ts";
 
 const cutMs = Date.parse("2026-12-24T18:00:00Z");
 

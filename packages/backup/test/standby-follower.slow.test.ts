@@ -9,11 +9,11 @@ import { announceSplit, PlacedCluster, TestCluster } from "@quipu/simulator/test
 import type { CounterMachine, Operation, ReadOperation } from "@quipu/state";
 import type { StateFile } from "@quipu/store";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { type ArchiveSink } from "../src/archive/archiver.ts";
 import { recordsOf } from "../src/format/backup.ts";
 import {
   type ArchivedPiece,
   type ArchiveReach,
-  type ArchiveSink,
   type BackupDescription,
   Standby,
   StandbyFollower,

@@ -1,3 +1,3 @@
 /** Logs on etcd: implements the datastore port with etcd's JSON gateway. */
-export type { EtcdLimits, EtcdOptions, Pressure } from "./options.ts";
+export type { EtcdLimits } from "./options.ts";
 export { EtcdService } from "./service.ts";

@@ -1,7 +1,8 @@
 /** Creates engines on real etcd members. Each acts as a separate node. */
 import { type Clock, SeededRandom } from "@quipu/core";
 import { externalEngine, type Loglet, type LogletEngine } from "@quipu/log";
-import { type EtcdOptions, EtcdService } from "../src/mod.ts";
+import { EtcdService } from "../src/mod.ts";
+import { type EtcdOptions } from "../src/options.ts";
 
 export const clock: Clock = {
   monotonicMs: () => performance.now(),

@@ -4,8 +4,8 @@
  */
 import { lsn } from "@quipu/core";
 import { describe, expect, test } from "vitest";
-import type { Pressure } from "../src/mod.ts";
 import { etcdMissing, startEtcd } from "@quipu/processes";
+import { type Pressure } from "../src/options.ts";
 import { ask, encode, makeNode, pause, raiseAlarm } from "./harness.ts";
 
 const mebibyte = 1024 * 1024;

@@ -4,7 +4,7 @@ import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { etcdMissing, startEtcd } from "@quipu/processes";
 import { describe, expect, onTestFinished, test } from "vitest";
-import type { EtcdOptions } from "../src/mod.ts";
+import { type EtcdOptions } from "../src/options.ts";
 import { ask, encode, makeNode, raiseAlarm, record } from "./harness.ts";
 
 const quotaBytes = 8 * 1024 * 1024;

@@ -4,6 +4,6 @@
  */
 export { type Connection, type ConnectionSettings, endpointOf, openConnection } from "./connection.ts";
 export { connectFailure } from "./failure.ts";
-export type { PostgresqlOptions, PostgresqlServer, Replication, SslMode } from "./options.ts";
+export type { PostgresqlServer, SslMode } from "./options.ts";
 export { privateSql } from "./privileges.ts";
-export { postgresqlService } from "./service.ts";
+export { PostgresqlService } from "./service.ts";

@@ -17,11 +17,7 @@ const schemaDefault = "quipu";
 const valueBytesMaxDefault = 1024 * 1024;
 
 /** Does not contact the server before the first call. Throws INVALID_CONFIGURATION for invalid options. */
-export function postgresqlService(options: PostgresqlOptions): ExternalService {
-  return new Service(options);
-}
-
-class Service implements ExternalService {
+export class PostgresqlService implements ExternalService {
   readonly engine = "postgresql";
   readonly hasChains = true;
   readonly description: string;
@@ -29,6 +25,7 @@ class Service implements ExternalService {
   readonly registers: MetadataStore;
   readonly blobs: BlobStore;
   readonly appendAll: LogStatements["appendAll"];
+  /** True if the server is configured with a synchronous standby. Undefined until a log's head has been read. */
   isReplicated: boolean | undefined;
   readonly #options: PostgresqlOptions;
   readonly #client: PostgresqlClient;

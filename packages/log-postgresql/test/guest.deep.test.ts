@@ -5,7 +5,7 @@ import { lsn } from "@quipu/core";
 import { type Postgres, postgresMissing, startPostgres } from "@quipu/processes";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import type { ExternalService } from "@quipu/log";
-import type { Replication } from "../src/mod.ts";
+import { type Replication } from "../src/options.ts";
 import { ask, bytes, makeNode, newSchema, type NodeOptions } from "./harness.ts";
 
 let server: Postgres;

@@ -3,7 +3,8 @@ import { randomInt } from "node:crypto";
 import { type Clock, lsn, type QuipuError, SeededRandom } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine } from "@quipu/log";
 import pg from "pg";
-import { type PostgresqlOptions, type PostgresqlServer, postgresqlService } from "../src/mod.ts";
+import { type PostgresqlServer, PostgresqlService } from "../src/mod.ts";
+import { type PostgresqlOptions } from "../src/options.ts";
 
 export const clock: Clock = {
   monotonicMs: () => performance.now(),
@@ -70,7 +71,7 @@ export function makeNode(
     const { hostname: host, port, username: user, pathname } = new URL(endpoint);
     return { host, port: Number(port), user, database: pathname.slice(1), sslMode: "disable", ...server };
   });
-  const service = postgresqlService({ clock, servers, ...options });
+  const service = new PostgresqlService({ clock, servers, ...options });
   const random = new SeededRandom(randomInt(2 ** 40));
   return { service, engine: externalEngine({ service, clock, random, onDamage }) };
 }

@@ -1,2 +1,2 @@
 /** Logs on ZooKeeper. */
-export { type ZooKeeperOptions, ZooKeeperService } from "./service.ts";
+export { ZooKeeperService } from "./service.ts";

@@ -3,7 +3,8 @@ import { randomInt } from "node:crypto";
 import { type Clock, SeededRandom } from "@quipu/core";
 import { externalEngine, type ExternalService, type Loglet, type LogletEngine } from "@quipu/log";
 import zookeeper, { type Client } from "node-zookeeper-client";
-import { type ZooKeeperOptions, ZooKeeperService } from "../src/mod.ts";
+import { ZooKeeperService } from "../src/mod.ts";
+import { type ZooKeeperOptions } from "../src/service.ts";
 
 let prefixes = 0;
 const opened: ExternalService[] = [];

@@ -1,7 +1,8 @@
 /** Lua 5.1 as Redis has it: the language, its limits, and the same results on every replica. */
 import { readFileSync } from "node:fs";
 import { Budget } from "@quipu/core";
-import { Interpreter, type LuaLimits, luaLimits, LuaTable, type Value } from "../src/mod.ts";
+import { type LuaLimits, luaLimits } from "../src/limits.ts";
+import { Interpreter, LuaTable, type Value } from "../src/mod.ts";
 import { describe, expect, test } from "vitest";
 import { luaSnippets, printable, showing } from "@quipu/testkit/fixtures/lua-snippets";
 

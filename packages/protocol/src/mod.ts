@@ -3,9 +3,9 @@ export { appendCommand, encodeCommand } from "./command.ts";
 export { hexDigit, splitInline } from "./inline-arguments.ts";
 export { prefixPattern } from "./prefix-pattern.ts";
 export { ReplyError, replyText, type ReplyValue } from "./reply-value.ts";
-export { lineBytesMax, type ReplyLimits, replyLimits, type RequestLimits, requestLimits } from "./resp-limits.ts";
-export { type ReplyEvent, RespReplyParser } from "./resp-reply-parser.ts";
-export { type RequestEvent, RespRequestParser } from "./resp-request-parser.ts";
+export { type ReplyLimits, replyLimits, type RequestLimits, requestLimits } from "./resp-limits.ts";
+export { RespReplyParser } from "./resp-reply-parser.ts";
+export { RespRequestParser } from "./resp-request-parser.ts";
 export { type RespVersion, RespWriter } from "./resp-writer.ts";
 export { decodeUtf8, encodeUtf8, exactText, unitAt, utf8Length } from "./utf8.ts";
 export { decodeEntry, encodedEntry, encodeEntry } from "./peer/entry.ts";
@@ -15,7 +15,6 @@ export {
   encodeGroupState,
   encodeLogStart,
   type GroupEngine,
-  groupEngines,
   laterFormatError,
   type GroupState,
 } from "./peer/group-state.ts";

@@ -2,7 +2,7 @@
  * Request routing: the slot of a key (as defined by Redis Cluster), the shard of a slot, and the choice among several
  * endpoints. Pure.
  */
-export { Balancer, type BalancerOptions, type EndpointTraits, slowStartMs } from "./balancer.ts";
+export { Balancer, type EndpointTraits, slowStartMs } from "./balancer.ts";
 export { LatencyQuantile } from "./latency-quantile.ts";
 export {
   consecutiveFailuresMax,
@@ -16,7 +16,6 @@ export { retriesPerSecond, RetryBudget, savedRetriesMax } from "./retry-budget.t
 export {
   type AnnouncedMerge,
   firstEpoch,
-  type ShardHistory,
   ShardMap,
   type ShardMerge,
   type ShardSplit,

@@ -8,7 +8,7 @@ import type { ConnectSocket } from "quipudb-client/internal";
 import { VirtualClock } from "quipudb-client/testing";
 import { DirectSocket } from "../src/embedded/direct-socket.ts";
 import { memoryReplica } from "../src/embedded/memory-replica.ts";
-import { embeddedRespServer } from "../src/resp/resp-server.ts";
+import { RespServer } from "../src/resp/resp-server.ts";
 import { Users } from "../src/users/users.ts";
 
 /** `client` reaches the server through the `hosts`, which can fail. `other` always reaches it. */
@@ -19,7 +19,7 @@ export async function setUp(hosts = "a:1", options: ClientOptions = {}) {
   const watched = { map: ShardMap.even(1), machineOf: () => replica.machine };
   const events = new KeyEvents({ shards: () => watched, clock });
   const setup = { replica, users: new Users([]), clock, random, bind: "", port: 0, log: silentLog };
-  const server = embeddedRespServer({ ...setup, options: { events } });
+  const server = new RespServer({ ...setup, options: { events } });
   const down = new Set<string>();
   const wires: { host: string; silence(): void; reset(): void }[] = [];
   /** What `client` has sent. While `isDeaf`, its requests arrive but their replies are lost. */

@@ -25,14 +25,7 @@ export { EventLink } from "./events/event-messages.ts";
 export { EventService } from "./events/event-service.ts";
 export { EventSources } from "./events/event-sources.ts";
 export { EventReader } from "./events/event-reader.ts";
-export {
-  allDatabases,
-  type ChangeEvent,
-  type ChannelMessage,
-  type EventQuery,
-  parsePositions,
-  type ReadEvent,
-} from "./events/event.ts";
+export { allDatabases, type ChangeEvent, type EventQuery, parsePositions, type ReadEvent } from "./events/event.ts";
 export { Interest } from "./events/interest.ts";
 export { SendingTurns } from "./events/sending-turns.ts";
 export { KeyEvents, type WatchedShards } from "./events/key-events.ts";
@@ -49,7 +42,7 @@ export { LogClock, type VotersClocks } from "./replica/log-clock.ts";
 export { ReadQueue } from "./replica/read-queue.ts";
 export type { ReplicaOptions, WriterIdentity } from "./replica/replica-options.ts";
 export { drainInTime, Replica } from "./replica/replica.ts";
-export { splitState, refuseAll, type SplitApplied, type ReturnedRequest } from "./replica/returned-requests.ts";
+export { splitState, refuseAll, type ReturnedRequest } from "./replica/returned-requests.ts";
 export { storeVoided, VoidedCommands } from "./replica/voided-commands.ts";
 export {
   type AddRequest,
@@ -79,18 +72,15 @@ export { commandOf } from "./router/reach.ts";
 export { Router } from "./router/router.ts";
 export type { Coverage, KeyListing } from "./router/whole-operations.ts";
 export { divideMulti } from "./router/whole-in-multi.ts";
-export { changeRules, finishRules, missingRules, readRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
+export { changeRules, finishRules, missingRules, type RulesPort, searchHere } from "./rules/change-rules.ts";
 export { BlobCheckpoints } from "./snapshot/blob-checkpoints.ts";
 export { CheckpointLink } from "./snapshot/checkpoint-link.ts";
-export { type FetchedSnapshot, SnapshotFetcher } from "./snapshot/fetcher.ts";
-export { installSnapshot, restoreLogStart } from "./snapshot/install.ts";
 export {
   defaultSnapshotSettings,
   type ShardLink,
   type SnapshotLink,
   type SnapshotSettings,
 } from "./snapshot/settings.ts";
-export { type OfferedSnapshot, SnapshotSource } from "./snapshot/source.ts";
-export { type SnapshotBytes, snapshotOf, SnapshotReceiver } from "./snapshot/stream.ts";
+export { snapshotOf, SnapshotReceiver } from "./snapshot/stream.ts";
 export { Coordinator, type CoordinatorOptions, type TransactionRunner } from "./transactions/coordinator.ts";
 export type { ListedTransaction } from "./transactions/recovery.ts";

@@ -1,6 +1,7 @@
 /** The checkpoints in a datastore share their files, and no collection takes what a published one needs. */
 import { expect, test } from "vitest";
-import { BlobCheckpoints, type OfferedSnapshot } from "../src/mod.ts";
+import { BlobCheckpoints } from "../src/mod.ts";
+import { type OfferedSnapshot } from "../src/snapshot/source.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { offered, whole } from "./snapshot-wire.ts";
 

@@ -1,7 +1,8 @@
 /** Snapshots for members that disconnected, and snapshots that cannot be read. */
 import { QuipuError } from "@quipu/core";
 import { expect, test } from "vitest";
-import { defaultSnapshotSettings, SnapshotSource } from "../src/mod.ts";
+import { defaultSnapshotSettings } from "../src/mod.ts";
+import { SnapshotSource } from "../src/snapshot/source.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { anyRequest, member, offered } from "./snapshot-wire.ts";
 

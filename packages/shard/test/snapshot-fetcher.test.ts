@@ -5,16 +5,9 @@ import { effort } from "@quipu/processes/testing";
 import type { PeerMessage, SnapshotRequest } from "@quipu/protocol";
 import { type Checkpoint, StateStore } from "@quipu/store";
 import { describe, expect, test } from "vitest";
-import {
-  defaultSnapshotSettings,
-  type FetchedSnapshot,
-  type OfferedSnapshot,
-  SnapshotFetcher,
-  snapshotOf,
-  SnapshotReceiver,
-  type SnapshotSettings,
-  SnapshotSource,
-} from "../src/mod.ts";
+import { defaultSnapshotSettings, snapshotOf, SnapshotReceiver, type SnapshotSettings } from "../src/mod.ts";
+import { type FetchedSnapshot, SnapshotFetcher } from "../src/snapshot/fetcher.ts";
+import { type OfferedSnapshot, SnapshotSource } from "../src/snapshot/source.ts";
 import { text } from "../src/testing/busy-machine.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { newDisk } from "./disks.ts";

@@ -1,6 +1,7 @@
 /** The source of snapshots: what it creates, keeps, refuses and deletes. */
 import { describe, expect, test } from "vitest";
-import { defaultSnapshotSettings, type SnapshotSettings, SnapshotSource } from "../src/mod.ts";
+import { defaultSnapshotSettings, type SnapshotSettings } from "../src/mod.ts";
+import { SnapshotSource } from "../src/snapshot/source.ts";
 import { ManualClock } from "../src/testing/manual-clock.ts";
 import { anyRequest, member, offered } from "./snapshot-wire.ts";
 

@@ -4,7 +4,9 @@ import type { MemberId } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { CounterMachine } from "@quipu/state";
 import { type Checkpoint, type StateFile, StateStore, writeCheckpoint } from "@quipu/store";
-import { type OfferedSnapshot, type SnapshotBytes, snapshotOf, type SnapshotReceiver } from "../src/mod.ts";
+import { snapshotOf, type SnapshotReceiver } from "../src/mod.ts";
+import { type OfferedSnapshot } from "../src/snapshot/source.ts";
+import { type SnapshotBytes } from "../src/snapshot/stream.ts";
 import { applyBusy, text } from "../src/testing/busy-machine.ts";
 import { newDisk } from "./disks.ts";
 

@@ -1,16 +1,10 @@
 /** The replicated state machine: exact counters, bounds, expiry, exactly-once. Pure. */
 export { fingerprintOf, firstKeyOf, scopeOf } from "./apply/apply-once.ts";
 export { keysForStep, namedKeys } from "./apply/retention.ts";
-export { eachEntry, type EntryCursor, writeEntry } from "@quipu/tables/common/store-entry";
-export type { FrozenChanges, StoreEntry } from "./machine/checkpoint.ts";
+export type { EntryCursor } from "@quipu/tables/common/store-entry";
+export type { FrozenChanges } from "./machine/checkpoint.ts";
 export { readCommand, writeCommand } from "./record/codec.ts";
-export {
-  databaseCount,
-  type ExpiryChange,
-  itemsMax,
-  lsnCodec,
-  systemDatabase,
-} from "@quipu/tables/common/codec-fields";
+export { type ExpiryChange, lsnCodec, systemDatabase } from "@quipu/tables/common/codec-fields";
 export { digestOf } from "@quipu/tables/common/hash";
 export { outcomeCodec, readOutcome, writeOutcome } from "@quipu/tables/common/codec-outcome";
 export {
@@ -27,7 +21,6 @@ export {
   lookupCountOf,
   namesHold,
 } from "./record/command.ts";
-export { type Decimal, type DecimalFailure } from "./common/decimal.ts";
 export type { Moment } from "@quipu/tables/state";
 export { featureLevelMax, featureLevelMin, firstFeatureLevel, version2Level } from "@quipu/tables/common/feature-level";
 export { globMatches, literalStart } from "./common/glob.ts";
@@ -52,7 +45,7 @@ export {
 } from "./transactions/reply-plan.ts";
 export { decodeMoved } from "./access/moved-collection.ts";
 export { collectionValue } from "@quipu/tables/common/counter-entry";
-export { type Database, type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
+export { type KeyName, keyText, type Position } from "@quipu/tables/common/keys";
 export {
   bookLimits,
   clocksAgreeMsMax,
@@ -86,25 +79,23 @@ export {
   writeOperation,
 } from "./operations/operations.ts";
 export { type Erase, firstEraseStep, isPastChecks } from "./operations/erase.ts";
-export type { ExpireConditions } from "./operations/keys.ts";
 export { pairsByKey } from "./operations/strings.ts";
-export { refusalOfBucket, type ThrottleRate } from "./operations/buckets.ts";
-export { outcomeBytes, type OutcomeValue, RunOutcome } from "@quipu/tables/common/outcome";
+export { refusalOfBucket } from "./operations/buckets.ts";
+export { outcomeBytes, type OutcomeValue, RunOutcome, refusedAt } from "@quipu/tables/common/outcome";
 export { commandOf, commandsOf, eachKeyIn, featureLevelOf, type KeySource, RecordBuilder } from "./record/record.ts";
 export {
   type EndHash,
   type LoggedHash,
   readRecordId,
   recordVersionError,
-  recordHeaderBytes,
   type RecordId,
   type RecordOrigin,
   withEndHash,
   withoutCommands,
   withVoided,
+  withShortages,
 } from "@quipu/tables/common/record-header";
 export { ApplyFailure, commandIdText } from "./apply/apply-failure.ts";
-export { removalBucket } from "@quipu/tables/counters/removals";
 export { hasSplit, mergeIn, readableCommandsOf, readBehindCut } from "./machine/cut.ts";
 export { type Breach, BreachSearch, firstBreaches } from "./searches/breach-search.ts";
 export { LeastLeftSearch, type LeftOfCounter } from "./searches/least-left.ts";
@@ -129,11 +120,10 @@ export { decodeWindow, type Window, WindowTimes, type ZoneOffset } from "@quipu/
 export { isCustomerName, prefixOfCustomer } from "@quipu/tables/common/customer-name";
 export { type Period, windowOfPeriod } from "@quipu/tables/rules/period";
 export { offsetsOf, type ZoneRules, zoneRulesOf } from "@quipu/tables/rules/zone-rules";
-export { isWarningLevel, type WarningEnd, type WarningLevel } from "@quipu/tables/rules/warning-level";
+export { isWarningLevel, type WarningLevel } from "@quipu/tables/rules/warning-level";
 export { RuleSet } from "@quipu/tables/rules/rule-set";
 export {
   decodeRules,
-  prefixBytesMax,
   retentionMsMax,
   type Rule,
   type RuleList,
@@ -147,22 +137,15 @@ export { slotSetCodec, type SplitCommand } from "@quipu/tables/common/split-comm
 export { scriptBytesMax, scriptName } from "@quipu/tables/scripts/script-store";
 export { scanCursor, scanCursorEnd, slotOfCursor } from "@quipu/tables/storage/slot-lists";
 export { decodeStepAnswer, type IndexedOutcome, type StepAnswer } from "@quipu/tables/transactions/answers";
-export type {
-  AttemptCommand,
-  BranchWork,
-  CompleteCommand,
-  Condition,
-  DecideCommand,
-  FinishCommand,
-  ForgetCommand,
-  PreCommitCommand,
-  PrepareCommand,
-  RefuseCommand,
-  ResolveCommand,
-  TransactionStep,
-  Watch,
+export {
+  type BranchWork,
+  type Condition,
+  type FinishCommand,
+  type PrepareCommand,
+  type TransactionStep,
+  type Watch,
+  restoredAttempt,
 } from "./record/step-commands.ts";
-export { restoredAttempt } from "./record/step-commands.ts";
 export type { CommitProtocol, TransactionId, TransactionOnce } from "@quipu/tables/common/transaction-id";
 export type { TransactionInProgress } from "./transactions/view.ts";
 export { ChangeSearch, type FoundChange } from "./watch/change-search.ts";
@@ -177,8 +160,7 @@ export {
   type WatchedMessage,
 } from "./watch/key-watch.ts";
 export { warnedName, type WarnedName, type Warning } from "@quipu/tables/warnings/warning-store";
-export type { Admission } from "@quipu/tables/sessions/writers";
-export { type ChangeCause, type HoldName, type KeyChange, KeyHistory, ofGap } from "./history/key-history.ts";
+export { type ChangeCause, type KeyChange, KeyHistory, ofGap } from "./history/key-history.ts";
 export {
   isWithinShare,
   ownedId,
@@ -190,14 +172,12 @@ export {
 export { HoldSearch } from "./searches/hold-search.ts";
 export { type CountedUser, type Usage, UsageSearch } from "./searches/usage-search.ts";
 export { exhaustedOfSender, senderOf } from "./record/record-users.ts";
-export { withShortages } from "@quipu/tables/common/record-header";
 export { shortageBits, shortageMs } from "@quipu/tables/common/shortage";
 export { noChanges, type ScriptOperation, spansSlots } from "./operations/scripts.ts";
 export { type ImagedKey, type ScriptRun, ScriptSandbox } from "./scripts/sandbox.ts";
-export type { MergeCommand, MergeStep } from "@quipu/tables/common/merge-command";
+export type { MergeStep } from "@quipu/tables/common/merge-command";
 export type { MergeExport } from "./merge/merge-export.ts";
 export { isEmptyRule, type KeyRuleChange } from "@quipu/tables/rules/key-rule";
-export { refusedAt } from "@quipu/tables/common/outcome";
 export { collectionTexts, fieldsText } from "./common/fields-text.ts";
 export { isTimeInDoubt } from "./access/time-in-doubt.ts";
 export type { Lookups } from "@quipu/tables/retained/lookups";

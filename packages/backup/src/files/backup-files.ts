@@ -11,7 +11,7 @@
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
-import { dateMsMax, type ErrorCode, hasCode, QuipuError } from "@quipu/core";
+import { dateMsMax, hasCode, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupLocation, parseTime, randomBytes, timeText } from "../common/context.ts";
@@ -113,16 +113,11 @@ export function timeOf(id: string): number {
 }
 
 /**
- * The errors that concern one backup and not the whole store. NOT_FOUND means that the backup was removed meanwhile,
- * and INVALID_CONFIGURATION that it has another key or none.
+ * True if the error means that one backup is unreadable, while others in the same store may be readable. NOT_FOUND means
+ * that the backup was removed meanwhile, and INVALID_CONFIGURATION that it has another key or none.
  */
-const oneBackupCodes: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
-  ...(["BACKUP_CORRUPT", "VERSION_TOO_OLD", "INVALID_CONFIGURATION", "NOT_FOUND"] as const),
-]);
-
-/** True if the error means that one backup is unreadable, while others in the same store may be readable. */
 export function isUnreadable(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && oneBackupCodes.has(error.code);
+  return hasCode(error, "BACKUP_CORRUPT", "VERSION_TOO_OLD", "INVALID_CONFIGURATION", "NOT_FOUND");
 }
 
 export class BackupFiles {
@@ -191,8 +186,7 @@ export class BackupFiles {
     const bytes = idPattern.test(id) ? await this.#location.blobs.get(name) : undefined;
     if (bytes === undefined)
       throw new QuipuError("NOT_FOUND", `there is no backup ${id}; quipu backup list shows all backups`);
-    const chunks: Uint8Array[] = [];
-    for (const chunk of chunksOfPart(name, bytes, this.#location.key)) chunks.push(chunk);
+    const chunks = [...chunksOfPart(name, bytes, this.#location.key)];
     const manifest = manifestSchema.safeParse(jsonOf(chunks));
     if (!manifest.success) throw damaged(name, "it does not describe a backup");
     // Without a key, anyone with write access to the store can forge a manifest.

@@ -17,23 +17,20 @@ import { z } from "zod";
 import { timeText } from "../common/context.ts";
 import { predecessorsOf } from "../format/backup.ts";
 
-interface Successor {
+const successorSchema = z.object({
   /**
    * The id of the cluster that was replaced. A restored copy of its state has another id, so the notice does not apply
    * to it.
    */
-  readonly cluster: string;
+  cluster: z.string(),
   /** The time of the promotion. Null if this cluster accepts changes again. */
-  readonly sinceMs: number | null;
+  sinceMs: z.number().nullable(),
   /** The id of the standby that was promoted. Only one standby may be promoted. */
-  readonly by?: string | undefined;
-}
+  by: z.string().optional(),
+});
 
 /** The entry of the system database that has the notice. */
-const entry = new SystemEntry<Successor>(
-  "successor",
-  z.object({ cluster: z.string(), sinceMs: z.number().nullable(), by: z.string().optional() }),
-);
+const entry = new SystemEntry("successor", successorSchema);
 
 /** Returns the time at which the cluster was replaced, if it was. `first` is the state of its first shard. */
 function replacedSinceMs(cluster: string, first: CounterMachine): number | undefined {
@@ -123,7 +120,7 @@ export class PromotionWatch {
     const own = this.#options.node.backup?.clusterId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node is not currently serving");
     if (own !== cluster) throw new QuipuError("ABORTED", `this node belongs to cluster ${own}, not to ${cluster}`);
-    const first = (present: Successor): Successor => {
+    const first = (present: z.infer<typeof successorSchema>): z.infer<typeof successorSchema> => {
       if (present.cluster !== cluster || present.sinceMs === null)
         return { cluster, sinceMs: Math.round(this.#options.clock.wallMs()), by };
       if (present.by === undefined || present.by === by) return present;

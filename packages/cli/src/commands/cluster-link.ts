@@ -41,7 +41,7 @@ export class ClusterLink {
         }
         unready ??= status;
       } catch (error) {
-        if (!isUnanswered(error)) throw error;
+        if (!hasCode(error, "CONNECTION_LOST")) throw error;
         failure ??= error;
       }
     }
@@ -58,17 +58,12 @@ export class ClusterLink {
       } catch (error) {
         // The caller decides whether to retry. A retry goes to another node.
         this.#known = [...this.#known.filter((each) => each !== endpoint), endpoint];
-        if (!isUnanswered(error)) throw error;
+        if (!hasCode(error, "CONNECTION_LOST")) throw error;
         failure ??= error;
       }
     }
     throw failure;
   }
-}
-
-/** True if the request failed because the node did not answer. */
-function isUnanswered(error: unknown): boolean {
-  return hasCode(error, "CONNECTION_LOST");
 }
 
 export async function clusterOf(link: ClusterLink): Promise<ClusterStatus> {

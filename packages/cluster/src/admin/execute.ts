@@ -1,5 +1,5 @@
 /** Validates admin requests, and executes them with the operation of their type. */
-import { type ErrorCode, invariant, QuipuError, sleep, waitUntil } from "@quipu/core";
+import { hasCode, invariant, sleep, waitUntil } from "@quipu/core";
 import { z } from "zod";
 import { refuse } from "../topology/state.ts";
 import type { AdminContext, NodeKind } from "./admin-context.ts";
@@ -51,7 +51,6 @@ const refusals: Readonly<Record<NodeKind, string>> = {
 
 /** The longest wait for a new leader. An election takes less time if there is a majority. */
 const election = { timeoutMs: 2_000, pollMs: 5 };
-const lostLeadershipCodes: ReadonlySet<ErrorCode> = new Set(["OVERLOADED", "NOQUORUM"]);
 
 /**
  * Executes a request on this node. Rejects with OVERLOADED (definite) if it needs the leader and this node does not
@@ -67,10 +66,7 @@ export async function execute(request: LeaderRequest, admin: AdminContext): Prom
     // The cluster may change its leader by itself, for example after an engine switch. Forward the request, so that
     // the operator need not repeat it.
     const mayGoOn =
-      operation.isResumable === true &&
-      admin.kind !== "datastore" &&
-      error instanceof QuipuError &&
-      lostLeadershipCodes.has(error.code);
+      operation.isResumable === true && admin.kind !== "datastore" && hasCode(error, "OVERLOADED", "NOQUORUM");
     if (!mayGoOn || !(await hasSuccessor(admin))) throw error;
     return await admin.askLeader(request);
   }

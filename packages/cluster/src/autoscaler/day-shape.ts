@@ -2,17 +2,8 @@
  * Learns the daily pattern of a cluster's demand: one average for each half hour, in UTC. The forecast is this pattern,
  * scaled by how today compares with it (docs/design/sharding.md#autoscaler).
  */
-
-/** The learned daily pattern, as it is stored. Its size does not grow with the age of the cluster. */
-export interface DayShape {
-  /** The average demand of each half hour. Null for a half hour that was not observed yet. */
-  readonly averages: readonly (number | null)[];
-  /** The samples of the current half hour. */
-  readonly present: { readonly slot: number; readonly sum: number; readonly count: number };
-  /** The ratio of today's demand to the usual demand. */
-  readonly level: number;
-  readonly atMs: number;
-}
+import { type Frozen } from "@quipu/core";
+import { z } from "zod";
 
 export const slotsPerDay = 48;
 const slotMs = 30 * 60_000;
@@ -28,6 +19,19 @@ const levelMax = 1.5;
  * double `level`.
  */
 const levelFloor = 0.5;
+
+/** The learned daily pattern, as it is stored. Its size does not grow with the age of the cluster. */
+export type DayShape = Frozen<z.infer<typeof dayShapeSchema>>;
+
+export const dayShapeSchema = z.object({
+  /** The average demand of each half hour. Null for a half hour that was not observed yet. */
+  averages: z.array(z.number().nullable()).length(slotsPerDay),
+  /** The samples of the current half hour. */
+  present: z.object({ slot: z.number(), sum: z.number(), count: z.number() }),
+  /** The ratio of today's demand to the usual demand. */
+  level: z.number(),
+  atMs: z.number(),
+});
 
 export const noShape: DayShape = {
   averages: Array.from({ length: slotsPerDay }, () => null),

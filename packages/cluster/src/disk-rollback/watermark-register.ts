@@ -5,6 +5,7 @@
 import type { MemberId } from "@quipu/consensus";
 import type { Clock } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
+import { z } from "zod";
 import { OwnRegister } from "../metadata/own-register.ts";
 
 // Disk watermarks: counters that only grow on a disk, and so reveal when it was rolled back to an earlier state.
@@ -62,7 +63,7 @@ const recentMax = 256;
 const framesEveryMs = 60_000;
 
 export class WatermarkRegister {
-  readonly #register: OwnRegister<StoredWatermarks>;
+  readonly #register: OwnRegister<DiskHistory & { readonly seen: readonly (readonly [MemberId, DiskWatermark])[] }>;
   readonly #clock: Pick<Clock, "monotonicMs">;
   #history: DiskHistory = { starts: 0, recent: [] };
   readonly #seen: Map<MemberId, DiskWatermark> = new Map();
@@ -74,7 +75,7 @@ export class WatermarkRegister {
   #next: Promise<void> | undefined;
 
   constructor(metadata: MetadataStore, clock: Pick<Clock, "monotonicMs">) {
-    this.#register = new OwnRegister(metadata, "disk-watermarks", isStored);
+    this.#register = new OwnRegister(metadata, "disk-watermarks", (value) => storedSchema.safeParse(value).success);
     this.#clock = clock;
     this.#storedMs = clock.monotonicMs();
   }
@@ -143,21 +144,8 @@ export class WatermarkRegister {
   }
 }
 
-interface StoredWatermarks extends DiskHistory {
-  readonly seen: readonly (readonly [MemberId, DiskWatermark])[];
-}
-
-function isStored({ starts, recent, seen }: Partial<StoredWatermarks>): boolean {
-  const areStarts = Number.isSafeInteger(starts) && Array.isArray(recent) && recent.every(isStart);
-  return areStarts && Array.isArray(seen) && seen.every(isSeen);
-}
-
-function isStart(start: Partial<DiskStart> | null): boolean {
-  return [start?.tag, start?.frames].every((value) => Number.isSafeInteger(value));
-}
-
-function isSeen(entry: unknown): boolean {
-  if (!Array.isArray(entry)) return false;
-  const [member, watermark] = entry as [unknown, Partial<DiskWatermark> | null];
-  return [member, watermark?.starts, watermark?.tag, watermark?.frames].every((value) => Number.isSafeInteger(value));
-}
+const storedSchema = z.object({
+  starts: z.int(),
+  recent: z.array(z.object({ tag: z.int(), frames: z.int() })),
+  seen: z.array(z.tuple([z.int(), z.object({ starts: z.int(), tag: z.int(), frames: z.int() })])),
+});

@@ -2,7 +2,7 @@
 import { clusterNodesMax, type Frozen, namePattern, nodeNumberMax } from "@quipu/core";
 import { z } from "zod";
 import type { Recommendation } from "../autoscaler/autoscaler.ts";
-import { slotsPerDay } from "../autoscaler/day-shape.ts";
+import { dayShapeSchema } from "../autoscaler/day-shape.ts";
 
 export interface AutoscalePolicy {
   readonly min: number;
@@ -19,12 +19,7 @@ const recommendationSchema: z.ZodType<Recommendation> = z.object({
   reason: z.string(),
   demand: z.number(),
   fewer: z.object({ sinceMs: z.number(), nodes }).nullable(),
-  shape: z.object({
-    averages: z.array(z.number().nullable()).length(slotsPerDay),
-    present: z.object({ slot: z.number(), sum: z.number(), count: z.number() }),
-    level: z.number(),
-    atMs: z.number(),
-  }),
+  shape: dayShapeSchema,
 });
 
 /** The machine of a node that has left the cluster, or is about to. */

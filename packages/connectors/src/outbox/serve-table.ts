@@ -1,5 +1,5 @@
 /** Runs the commands of the table, as long as this process is the one that serves it. */
-import { type Clock, QuipuError, withTimeout } from "@quipu/core";
+import { type Clock, ignoring, QuipuError, withTimeout } from "@quipu/core";
 import type { Fence } from "quipudb-client";
 import type { OnceSender, Sent } from "./once-sender.ts";
 import { PostgresAway } from "./postgres-link.ts";
@@ -58,7 +58,7 @@ export async function serveTable(service: TableService, fence: Fence, signal: Ab
     if (result.done.length + result.answered.length + result.refused.length === 0) await pause(retryMs);
   }
   // If this fails, the next process sends these rows again, and gets the same replies.
-  if (settled !== nothingSettled) await service.rows.exchange(settled, 0).catch(ignoreLoss);
+  if (settled !== nothingSettled) await service.rows.exchange(settled, 0).catch(ignoring());
 }
 
 /** Retries the exchange while the database refuses it. Resolves to undefined if `signal` aborts first. */
@@ -80,10 +80,6 @@ async function exchange(
     }
   }
   return undefined;
-}
-
-function ignoreLoss(error: unknown): void {
-  if (!(error instanceof QuipuError)) throw error;
 }
 
 /**

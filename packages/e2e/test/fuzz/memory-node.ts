@@ -13,7 +13,7 @@ import { channelDatabases, type CounterFailpoint, CounterMachine, type MachineLi
 import { claimChecker, nextHoldEndMs, storedEntries, type StoredEntry } from "@quipu/state/testing";
 import { filesFrom, loadIntoMemory } from "@quipu/store";
 import type { RedisClusterView } from "quipudb/resp/base/cluster-view";
-import { embeddedRespServer, type RespServer } from "quipudb/resp/resp-server";
+import { RespServer } from "quipudb/resp/resp-server";
 import { keepRules } from "quipudb/rules/keep-rules";
 import { User } from "quipudb/users/rights";
 import { Users } from "quipudb/users/users";
@@ -238,8 +238,8 @@ export class MemoryNode {
     };
     const events = new KeyEvents({ shards: () => node.openShards && watchedShards(node.openShards, "7"), clock });
     const options = { allowFlush: true, events };
-    const plain = embeddedRespServer({ ...setup, options });
-    const cluster = embeddedRespServer({ ...setup, options: { ...options, cluster: () => redisClusterOfOne } });
+    const plain = new RespServer({ ...setup, options });
+    const cluster = new RespServer({ ...setup, options: { ...options, cluster: () => redisClusterOfOne } });
     keepRules({
       clock,
       get replica() {

@@ -4,7 +4,7 @@
  */
 import { type Chunks, type FollowedCluster, type OpenedState, readFrames } from "@quipu/backup";
 import type { NodeStatus } from "@quipu/cluster";
-import { type ErrorCode, QuipuError } from "@quipu/core";
+import { type ErrorCode, hasCode, QuipuError } from "@quipu/core";
 import {
   askCluster,
   type ClientEnvironment,
@@ -148,7 +148,7 @@ export class RemoteSource implements FollowedCluster {
         return { node, stream: await openStream(node, path, this.#environment, silenceMsMax) };
       } catch (error) {
         this.#forget(shard, node);
-        if (this.endpoints.includes(node) || !isWrongAddress(error)) throw error;
+        if (this.endpoints.includes(node) || !hasCode(error, ...wrongAddressCodes)) throw error;
         this.#unreachable.add(node);
         tried.set(node, error);
       }
@@ -202,10 +202,6 @@ const wrongAddressCodes: readonly ErrorCode[] = [
   "ORIGIN_REFUSED",
   "INVALID_ARGUMENT",
 ];
-
-function isWrongAddress(error: unknown): error is QuipuError {
-  return error instanceof QuipuError && wrongAddressCodes.includes(error.code);
-}
 
 function unreachableError(shard: number, addresses: readonly string[], cause: QuipuError): QuipuError {
   const what = `cannot read shard ${shard} from ${addresses.join(" or ")}`;

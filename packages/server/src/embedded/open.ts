@@ -15,7 +15,7 @@ import { openClusterRuntime } from "../cluster/cluster-runtime.ts";
 import { loggingMonitor } from "../cluster/node-warnings.ts";
 import { loadConfiguration } from "../config/load.ts";
 import { startFailure } from "../node/node.ts";
-import { embeddedRespServer } from "../resp/resp-server.ts";
+import { RespServer } from "../resp/resp-server.ts";
 import { keepRules } from "../rules/keep-rules.ts";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import { Users } from "../users/users.ts";
@@ -237,7 +237,7 @@ async function openInMemory(start: Date | number | string, { closers, onFatal, g
 
 /** Starts a RESP server without a port. Returns the function that connects to it. */
 function serve({ runtime, clock }: EmbeddedNode, { log, closers }: Setup): ConnectSocket {
-  const server = embeddedRespServer({
+  const server = new RespServer({
     replica: runtime.handler,
     users: new Users([]),
     clock,

@@ -81,8 +81,8 @@ async function zooKeeper(
 async function postgresql(options: ConnectOptions, prefix: string): Promise<ExternalService> {
   const { clock, log, marks, isStorageReplicated, onNotice } = options;
   const { servers = [], login, tls } = options.settings;
-  const { endpointOf, postgresqlService } = await import("@quipu/log-postgresql");
-  return postgresqlService({
+  const { endpointOf, PostgresqlService } = await import("@quipu/log-postgresql");
+  return new PostgresqlService({
     servers,
     // The default prefix starts with a slash, because etcd and ZooKeeper need a path.
     schema: prefix.replace(/^\//, ""),

@@ -68,27 +68,6 @@ export interface RespServerSetup {
   readonly log: Log;
 }
 
-export interface RespServer {
-  /** Adds a client that did not connect through the port. With `user`, it is logged in already. */
-  accept(socket: ClientStream, user?: User): void;
-  readonly port: number;
-  readonly connectionCount: number;
-  readonly memory: ClientMemory;
-  readonly statistics: ServerStatistics;
-  isFlushAllowed: boolean;
-  /** Ends loading, and sends all further commands to `replica`. */
-  serve(replica: RequestHandler): void;
-  /** Ends the connections that rely on a reply to `Q.LINEAGE`. Call it when that reply no longer holds. */
-  endPinned(): void;
-  /**
-   * Closes the current connections once they have their replies, so that their clients look for another node. Returns a
-   * function that drops those that are still waiting, as the end of the process would.
-   */
-  endClients(): () => void;
-  /** Accepts no more commands, replies to those in progress, and closes the connections. */
-  close(): Promise<void>;
-}
-
 const keepAliveDelayMs = 300_000;
 
 /** The interval at which connections that wait for an overloaded replica try again. */
@@ -96,17 +75,13 @@ const stallPollMs = 5;
 
 /** Starts listening. Rejects with PORT_IN_USE or INVALID_CONFIGURATION. */
 export async function startRespServer(setup: RespServerSetup): Promise<RespServer> {
-  const server = new ListeningRespServer(setup);
+  const server = new RespServer(setup);
   await server.listen();
   return server;
 }
 
-/** A server without a port. Clients connect only with {@link RespServer.accept}. */
-export function embeddedRespServer(setup: RespServerSetup): RespServer {
-  return new ListeningRespServer(setup);
-}
-
-class ListeningRespServer implements RespServer, ConnectionOwner {
+/** Until it listens, clients connect only with {@link RespServer.accept}. */
+export class RespServer implements ConnectionOwner {
   replica: RequestHandler;
   readonly clock: Clock;
   readonly random: Random;
@@ -202,6 +177,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     return this.#setup.options?.aside?.();
   }
 
+  /** Ends loading, and sends all further commands to `replica`. */
   serve(replica: RequestHandler): void {
     this.replica = replica;
     this.#loading = undefined;
@@ -209,10 +185,15 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     for (const connection of this.#connections.values()) connection.resume();
   }
 
+  /** Ends the connections that rely on a reply to `Q.LINEAGE`. Call it when that reply no longer holds. */
   endPinned(): void {
     for (const connection of this.#connections.values()) if (connection.client.isPinned) connection.closeWhenAnswered();
   }
 
+  /**
+   * Closes the current connections once they have their replies, so that their clients look for another node. Returns a
+   * function that drops those that are still waiting, as the end of the process would.
+   */
   endClients(): () => void {
     const connections = [...this.#connections.values()];
     for (const connection of connections) connection.closeWhenAnswered();
@@ -268,6 +249,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     this.#server.on("error", (error) => this.#setup.log.error({ error: error.message }, "the RESP listener failed"));
   }
 
+  /** Adds a client that did not connect through the port. With `user`, it is logged in already. */
   accept(socket: ClientStream, user?: User): void {
     if (this.#admit(socket)) this.#begin(socket, user);
   }
@@ -323,6 +305,7 @@ class ListeningRespServer implements RespServer, ConnectionOwner {
     });
   }
 
+  /** Accepts no more commands, replies to those in progress, and closes the connections. */
   close(): Promise<void> {
     this.#closed ??= this.#close();
     return this.#closed;

@@ -2,7 +2,7 @@
  * The errors of a replica, mainly for a log and a state that do not match, and tests that tell temporary errors from
  * permanent ones.
  */
-import { type ErrorCode, hasCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
+import { hasCode, InvariantViolation, type Lsn, QuipuError } from "@quipu/core";
 import { type ApplyFailure, recordVersionError } from "@quipu/state";
 import type { VirtualLog } from "@quipu/log";
 
@@ -48,11 +48,9 @@ export function notInTime(log: Pick<VirtualLog, "isLeaderless">, text: string): 
   return new QuipuError("NOQUORUM", `${text}: its members have no leader or are unreachable`);
 }
 
-const temporaryCodes: readonly ErrorCode[] = ["OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN", "LOG_FULL"];
-
 /** True for errors that pass without a change on this node, such as a missing quorum or a full datastore. */
 export function isTemporary(error: unknown): boolean {
-  return error instanceof QuipuError && temporaryCodes.includes(error.code);
+  return hasCode(error, "OVERLOADED", "NOQUORUM", "LOG_APPEND_UNKNOWN", "LOG_FULL");
 }
 
 /** True if a datastore refuses the login. The node continues by itself once an operator has repaired that. */

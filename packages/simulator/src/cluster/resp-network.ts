@@ -6,7 +6,7 @@ import { silentLog } from "@quipu/platform/process/log";
 import { slotCount, type SlotRange } from "@quipu/routing";
 import type { ClientSocket, ConnectSocket, SocketEvents } from "quipudb-client/internal";
 import { InProcessSocket } from "quipudb/clients/in-process-socket";
-import { embeddedRespServer, type RespServer } from "quipudb/resp/resp-server";
+import { RespServer } from "quipudb/resp/resp-server";
 import { Users } from "quipudb/users/users";
 import { SimulatedClock } from "../clock.ts";
 import { check } from "../failure.ts";
@@ -66,7 +66,7 @@ export class RespNetwork {
     // A connection catches its own exceptions, and logs them.
     const error = (fields: object, message: string): void =>
       guard(() => check(!incarnation.alive, "threw", () => `node ${node}: ${message} ${JSON.stringify(fields)}`));
-    const server = embeddedRespServer({
+    const server = new RespServer({
       replica: process.clientHandler,
       users: new Users([]),
       clock: new SimulatedClock(scheduler, wall, incarnation, random),
