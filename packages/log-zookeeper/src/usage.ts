@@ -2,7 +2,7 @@
  * Estimates the memory that the data under a prefix takes. ZooKeeper reports sizes only to administrators, so this adds
  * up the sizes of the blobs, and extrapolates each log from a sample of its batches. No batch or blob is read.
  */
-import { QuipuError } from "@quipu/core";
+import { ignoring } from "@quipu/core";
 import type { Client } from "./client.ts";
 import { blobBuckets, decodeHead, type Layout, type LogPaths, pathsOf } from "./layout.ts";
 
@@ -58,12 +58,8 @@ export class Usage {
 
   async #measureInBackground(writtenBytes: number): Promise<void> {
     this.#due = { ms: Infinity, bytes: Infinity };
-    try {
-      await this.measure();
-    } catch (error) {
-      // The last result stays. The logs report an ensemble that is unreachable or damaged.
-      if (!(error instanceof QuipuError)) throw error;
-    }
+    // The last result stays. The logs report an ensemble that is unreachable or damaged.
+    await this.measure().catch(ignoring());
     this.#due = { ms: performance.now() + this.#interval.ms, bytes: writtenBytes + this.#interval.bytes };
   }
 

@@ -17,6 +17,8 @@ import { z } from "zod";
 import { timeText } from "../common/context.ts";
 import { predecessorsOf } from "../format/backup.ts";
 
+type Successor = z.infer<typeof successorSchema>;
+
 const successorSchema = z.object({
   /**
    * The id of the cluster that was replaced. A restored copy of its state has another id, so the notice does not apply
@@ -120,7 +122,7 @@ export class PromotionWatch {
     const own = this.#options.node.backup?.clusterId ?? undefined;
     if (own === undefined) throw new QuipuError("OVERLOADED", "this node is not currently serving");
     if (own !== cluster) throw new QuipuError("ABORTED", `this node belongs to cluster ${own}, not to ${cluster}`);
-    const first = (present: z.infer<typeof successorSchema>): z.infer<typeof successorSchema> => {
+    const first = (present: Successor): Successor => {
       if (present.cluster !== cluster || present.sinceMs === null)
         return { cluster, sinceMs: Math.round(this.#options.clock.wallMs()), by };
       if (present.by === undefined || present.by === by) return present;
