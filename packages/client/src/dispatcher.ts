@@ -37,7 +37,7 @@ import {
   type ResolvedOptions,
 } from "./options.ts";
 import type { AttemptResult, Pool } from "./pool.ts";
-import { isTemporary, replyErrorCode, replyQuipuError } from "./reply-errors.ts";
+import { isTemporary, replyErrorCode, replyQuipuError, shardErrorCode } from "./reply-errors.ts";
 import { Route } from "./route.ts";
 import { type Session, SessionSource } from "./session.ts";
 import { SharingLimit } from "./sharing.ts";
@@ -246,7 +246,7 @@ export class Dispatcher implements AttemptOwner, Lane {
   refused(attempt: Attempt, error: ReplyError): void {
     const { batch } = attempt;
     // A recovery ends a session on one shard. The others apply their part of a batch, and no repetition completes it.
-    const isHalfApplied = replyErrorCode(error) === "INDOUBT" && error.text.endsWith(": SESSION_EXPIRED");
+    const isHalfApplied = shardErrorCode(error) === "SESSION_EXPIRED";
     const code = isHalfApplied ? "SESSION_EXPIRED" : replyErrorCode(error);
     // This attempt changed nothing. Only another answer can show whether an earlier attempt was applied, or still will
     // be.

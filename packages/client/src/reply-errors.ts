@@ -1,5 +1,12 @@
 /** Converts the replies of a server that mean failure to QuipuErrors. */
-import { type ErrorCode, type Outcome, parseRefusalFields, QuipuError, splitRefusal } from "@quipu/core";
+import {
+  errorCatalogue,
+  type ErrorCode,
+  type Outcome,
+  parseRefusalFields,
+  QuipuError,
+  splitRefusal,
+} from "@quipu/core";
 import { encodeUtf8, type ReplyError } from "@quipu/protocol";
 
 // Converts error replies to QuipuErrors: by their first word, or by Redis' own texts if that word is `ERR`.
@@ -60,6 +67,12 @@ export function replyErrorCode(error: ReplyError): ErrorCode {
   if (code !== undefined) return code;
   if (error.code !== "ERR") return "INDOUBT";
   return codeOfErrText.find(([text]) => text.test(error.text))?.[1] ?? "INVALID_ARGUMENT";
+}
+
+/** If only some shards have executed a request, returns the code with which another refused: the reply's last word. */
+export function shardErrorCode({ code, text }: ReplyError): ErrorCode | undefined {
+  const word = text.slice(text.lastIndexOf(" ") + 1);
+  return code === "INDOUBT" && Object.hasOwn(errorCatalogue, word) ? (word as ErrorCode) : undefined;
 }
 
 /**

@@ -219,3 +219,6 @@ export class InternalError extends QuipuError {
     super(outcome === "definite" ? "INTERNAL" : "INDOUBT", message, { cause });
   }
 }
+
+/** An error whose message already tells the operator what to do. */
+export class AdvisedError extends QuipuError {}

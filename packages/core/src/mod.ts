@@ -14,6 +14,7 @@ export {
   writeWatchName,
 } from "./engine-names.ts";
 export {
+  AdvisedError,
   errorCatalogue,
   type ErrorCode,
   type ErrorDescription,

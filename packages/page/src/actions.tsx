@@ -85,7 +85,7 @@ async function drain(name: string): Promise<string> {
     try {
       return await operate({ type: "drain", name, isCancelled: false });
     } catch (error) {
-      if (!(error instanceof RequestFailed && error.message.startsWith(`${name} is being drained`))) throw error;
+      if (!(error instanceof RequestFailed && error.code === "INDOUBT")) throw error;
     }
   }
 }

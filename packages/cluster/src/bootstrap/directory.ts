@@ -1,5 +1,5 @@
 /** Classifies a data directory before a node bootstraps or joins a cluster. */
-import { type Disk, QuipuError } from "@quipu/core";
+import { AdvisedError, type Disk, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import type { StateStore } from "@quipu/store";
 import { CacheRegister } from "../datastore/cache-directory.ts";
@@ -43,5 +43,5 @@ export async function kindOfDirectory(
  */
 export function withoutIdentity(what: string): QuipuError {
   const text = `${what}, but the node identity is missing from ${clusterMetadataDirectory}/: was it removed?`;
-  return new QuipuError("LOG_CORRUPT", `${text} Restore the entire data directory.`);
+  return new AdvisedError("LOG_CORRUPT", `${text} Restore the entire data directory.`);
 }

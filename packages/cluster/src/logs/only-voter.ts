@@ -13,7 +13,7 @@
  * continues without it (stopped-node.ts).
  */
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
+import { AdvisedError, QuipuError } from "@quipu/core";
 import type { MetadataStore } from "@quipu/log";
 import { onlyMemberOf } from "../metadata/group-numbers.ts";
 import type { ClusterIdentity } from "../metadata/identity.ts";
@@ -78,7 +78,7 @@ export function onlyVoterDamage(damage: string): QuipuError {
   const what = "No other node has everything that was in this log, so nothing was moved or deleted";
   const advice =
     "Restore a backup (quipu restore). A single server can also start from a copy of its entire data directory, taken while the directory was not in use";
-  return new QuipuError("LOG_CORRUPT", `${damage}. ${what}. ${advice}.`);
+  return new AdvisedError("LOG_CORRUPT", `${damage}. ${what}. ${advice}.`);
 }
 
 /** Returns the error for a rolled-back disk whose missing data no other node has. */

@@ -14,7 +14,6 @@ import {
   type ClusterStatus,
   type ReleasedMachine,
   type PlanningStatus,
-  unknownNodeText,
 } from "@quipu/cluster";
 import { type Clock, hasCode, QuipuError, withTimeout } from "@quipu/core";
 
@@ -205,8 +204,10 @@ export class Provisioner {
     try {
       await this.#repeat({ type: "remove", name });
     } catch (error) {
-      // An earlier request has already removed the node.
-      if (!(error instanceof QuipuError && error.message.includes(unknownNodeText(name)))) throw error;
+      if (!(error instanceof QuipuError && error.code === "INVALID_ARGUMENT")) throw error;
+      // An earlier request may have removed the node already. One that is still starting lists only itself.
+      const { nodes, leader } = await this.#options.status();
+      if (leader === null || nodes.some((each) => each.name === name)) throw error;
     }
     this.#away.delete(name);
     if (machine !== undefined) await this.#returnMachine(machine);

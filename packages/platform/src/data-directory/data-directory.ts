@@ -26,7 +26,7 @@ import {
 } from "node:fs";
 import { readFile } from "node:fs/promises";
 import { hostname } from "node:os";
-import { hasCode, QuipuError } from "@quipu/core";
+import { AdvisedError, hasCode, QuipuError } from "@quipu/core";
 import type { StateStore } from "@quipu/store";
 import { undefinedIfMissing } from "../ports/known-files.ts";
 import { SpareFile, spareName } from "../ports/spare-file.ts";
@@ -148,10 +148,10 @@ function syncNames(parent: string): void {
 /** Adds advice to errors about damage that a single node cannot repair. Other errors stay as they are. */
 export function withAdvice(error: unknown): unknown {
   if (!(error instanceof QuipuError) || (error.code !== "LOG_CORRUPT" && error.code !== "STORE_CORRUPT")) return error;
-  if (error.message.includes("Restore")) return error;
+  if (error instanceof AdvisedError) return error;
   const advice =
     "This is the only copy of the data. Restore a backup into a new data directory (quipu restore), or restore the entire directory from a copy taken while the server was stopped";
-  return new QuipuError(error.code, `${error.message}. ${advice}.`, { cause: error });
+  return new AdvisedError(error.code, `${error.message}. ${advice}.`, { cause: error });
 }
 
 /** Takes only the lock, which changes only `guard/`. Rejects like {@link takeDataDirectory}. */

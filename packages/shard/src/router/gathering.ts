@@ -157,6 +157,7 @@ export function joinAnswers(
   if (!changes || (outcomes.length === 0 && !isUnknown)) return failure;
   if (outcomes.length === answers.length)
     return new QuipuError("INDOUBT", "the request was executed, but its reply is too long");
+  // The code as the last word is part of the protocol (docs/reference/resp.md).
   const reason = failure instanceof QuipuError ? failure.message : failure.type === "error" ? failure.code : "";
   return new QuipuError(
     "INDOUBT",
