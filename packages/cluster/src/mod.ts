@@ -43,13 +43,7 @@ export {
   type MachinePort,
   type SharedSettingsPort,
 } from "./peers/node-context.ts";
-export {
-  type NodeReport,
-  type ProcessUsage,
-  type ScanReport,
-  type StoppedReplica,
-  stoppedReplicas,
-} from "./peers/node-report.ts";
+export { type NodeReport, type ProcessUsage, type ScanReport, type StoppedReplica } from "./peers/node-report.ts";
 export { firstPositionAboveLost, isLogBeginning } from "./topology/log-beginning.ts";
 export { clusterWalDirectory, isUsed } from "./logs/node-wal.ts";
 export { logStartAbove } from "./logs/stored-state.ts";
@@ -100,6 +94,7 @@ export { CallTimes } from "./health/call-times.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane } from "./runtime/control-plane.ts";
 export type { DatastoreEntry } from "./runtime/datastore-start.ts";
+export { type AssemblyStatus, NodeAssembly } from "./runtime/node-assembly.ts";
 export { NodeShards, watchedShards } from "./shards/node-shards.ts";
 export { clusterStatus, leadershipOf, slotsByLeader } from "./status/cluster-status.ts";
 export type {
@@ -117,7 +112,7 @@ export type {
   StandbyStatus,
 } from "./status/node-status.ts";
 export { nodeStatusSchema } from "./status/node-status.ts";
-export { chainOf, presentEngine, shardStatus } from "./status/shard-status.ts";
+export { presentEngine, shardStatus } from "./status/shard-status.ts";
 export { CapacityWatch } from "./controllers/capacity-watch.ts";
 export type { SurvivingLog } from "./logs/surviving-log.ts";
 export type { Readiness } from "./runtime/control-plane.ts";

@@ -1,5 +1,5 @@
 /** Serves backups from a node: the state of a replica as its store has it, and the log above it. */
-import { type NodeShards, toStoredMap } from "@quipu/cluster";
+import { type ClusterNode, type NodeShards, toStoredMap } from "@quipu/cluster";
 import { type Clock, hasCode, lsn, type Lsn, QuipuError, waitUntil, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type Replica, replicaStopped } from "@quipu/shard";
@@ -35,6 +35,13 @@ export class NodeBackupSource implements FollowedCluster {
 
   constructor(options: NodeBackupOptions) {
     this.#options = options;
+  }
+
+  /** Returns undefined until the node has opened its shards. */
+  static of(node: ClusterNode, cluster: string, clock: NodeBackupOptions["clock"]): NodeBackupSource | undefined {
+    const shards = node.openShards;
+    const logOf = (shard: number): VirtualLog => node.logOf(shard).log;
+    return shards && new NodeBackupSource({ cluster, shards, logOf, leads: (shard) => node.leads(shard), clock });
   }
 
   get clusterId(): string {

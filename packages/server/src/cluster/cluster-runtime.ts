@@ -1,55 +1,34 @@
 /**
- * The runtime of an ordinary node (not a standby). It gives `ClusterNode` its disk, network and settings, and reports
- * the node's status to operators. `ControlPlane` does everything that involves the other nodes.
+ * The runtime of an ordinary node (not a standby). It gives a `NodeAssembly` its disk, network and settings,
+ * and tells the servers what they need to know of it.
  */
 import { createHash } from "node:crypto";
-import { networkInterfaces } from "node:os";
-import { performance } from "node:perf_hooks";
 import { lineageOf, NodeBackupSource } from "@quipu/backup";
 import {
-  chainOf,
   type ClusterAnswer,
-  ClusterHandler,
-  type ClusterMember,
-  ClusterNode,
+  type ClusterHandler,
+  type ClusterNode,
   type ClusterPeers,
   type ClusterRequest,
-  type ClusterStatus,
-  clusterStatus,
-  ControlPlane,
+  type ControlPlane,
   ClientPositions,
-  type DatastoreMember,
   defaultPlannerSettings,
   leadershipOf,
-  type MachinePort,
+  NodeAssembly,
   type NodeEndpoints,
   type NodeOptions,
   type NodeReport,
   presentEngine,
-  type ProcessUsage,
-  shardStatus,
   slotsByLeader,
-  stoppedReplicas,
   watchedShards,
   MustRejoin,
   type Readiness,
 } from "@quipu/cluster";
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import {
-  type Clock,
-  clusterText,
-  type Disk,
-  DiskError,
-  invariant,
-  type Lineage,
-  type PeerStatus,
-  QuipuError,
-  version,
-} from "@quipu/core";
+import { clusterText, type Disk, DiskError, type Lineage, type PeerStatus, QuipuError, version } from "@quipu/core";
 import { type ExternalService, LogRewound } from "@quipu/log";
 import { type DataDirectory, takeDataDirectory, withAdvice } from "@quipu/platform/data-directory/data-directory";
 import { isOfMissingFile } from "@quipu/platform/data-directory/directory-watch";
-import { PeerTransport } from "@quipu/platform/peers/peer-transport";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
 import { slotCount } from "@quipu/routing";
 import { defaultSnapshotSettings, Controller, type RequestHandler, Router, longRestMs } from "@quipu/shard";
@@ -62,6 +41,7 @@ import type { NodeAddress } from "../resp/base/connection-interface.ts";
 import { BootTime } from "../runtime/boot-time.ts";
 import type { NodeRuntime, RuntimeStatus } from "../runtime/node-runtime.ts";
 import { loadingText, memoryBytesOf, type RuntimeOptions, RuntimeStart } from "../runtime/runtime-start.ts";
+import { nodeMachine } from "./node-machine.ts";
 import { nodeWarnings, tellIgnoredSettings } from "./node-warnings.ts";
 import { isLoopbackElsewhere, mastersOf, redisClusterOf } from "./redis-cluster.ts";
 import { ScanCoverage } from "./scan-coverage.ts";
@@ -80,14 +60,12 @@ class ClusterRuntime implements NodeRuntime {
   positions: ClientPositions | undefined;
   readonly #options: RuntimeOptions;
   readonly #start: RuntimeStart;
+  readonly #assembly: NodeAssembly;
   readonly #control: ControlPlane;
-  #membership: Pick<ClusterMember, "cluster" | "node"> | undefined;
-  #node: ClusterNode | undefined;
   #service: ExternalService | undefined;
   #marks: LogMarks | undefined;
   /** Set while the datastore may have only one copy of each change. */
   #notice: string | undefined;
-  #opened: ClusterHandler | undefined;
   #scans: { readonly coverage: ScanCoverage; readonly checks: Controller } | undefined;
   readonly leads = (shard: number): boolean => this.#node?.leads(shard) === true;
   /** The start-up step in progress. It reads the data directory, which must stay open until the step ends. */
@@ -101,21 +79,31 @@ class ClusterRuntime implements NodeRuntime {
     const { cluster } = configuration;
     const location = configuration.datastore?.text;
     this.#start = new RuntimeStart(location ?? (cluster === undefined ? "its log" : "the start"));
-    this.#control = new ControlPlane({
-      ...{ cluster, log, onFatal, settings, monitor, gate, version },
+    this.#assembly = new NodeAssembly({
+      cluster,
+      log,
+      onFatal,
+      settings,
+      monitor,
+      gate,
+      version,
       clock: ports.clock,
       random: new CryptoRandom(),
       machine: nodeMachine(options),
       exposure: options.exposure ?? new Exposure(configuration, log),
       shards: configuration.shards,
       plannerSettings: { ...defaultPlannerSettings, splitCommandsMin: configuration.splitLoad },
-      node: () => this.#node,
       hasLostFiles: () => options.watch.lost !== undefined,
       scans: () => this.#scans?.coverage.report,
       wasEvicted: options.wasEvicted,
       onWaiting: (text) => this.#wait(text),
       waitingFor: () => this.#obstacle,
     });
+    this.#control = this.#assembly.control;
+  }
+
+  get #node(): ClusterNode | undefined {
+    return this.#assembly.node;
   }
 
   /** Undefined if this is a single node, or has not joined its cluster yet. */
@@ -137,7 +125,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get transactions(): ClusterHandler["transactions"] {
-    return this.#opened?.transactions;
+    return this.#assembly.clients?.transactions;
   }
 
   get peers(): readonly PeerStatus[] {
@@ -159,15 +147,14 @@ class ClusterRuntime implements NodeRuntime {
     this.dataDirectory = taken.path;
     closers.add("the data directory", () => taken.release());
     closers.add("the data directory watcher", () => watch.stop());
-    if (configuration.datastore === undefined) await this.#control.startMode.begin(ports.openDisk(taken.path));
     // A node leaves its datastore when it closes its links.
     closers.add("the marks of the logs", () => this.#marks?.close());
     closers.add("the datastore connections", async () => await this.#service?.close());
     closers.add("the links to other nodes", () => this.#control.closeLinks());
     closers.add("the node", () => this.#close());
+    await this.#assembly.connect(configuration.datastore === undefined ? ports.openDisk(taken.path) : undefined);
     // This handles only failures of the start. Once the node serves, it reports failures as fatal itself.
     this.#run(taken).catch((error: unknown) => this.#start.fail(this.#withAdvice(error)));
-    this.#control.start();
   }
 
   get isServing(): boolean {
@@ -205,54 +192,8 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   status(isHashed: boolean = false): RuntimeStatus {
-    const node = this.#node;
-    const shard = node?.openShard;
-    // The source of a merge stays for a while, but its keys count for the target.
-    const replicas = [...(node?.openShards?.entries() ?? [])].filter(
-      ([number]) => node?.shards.map.hasEnded(number) !== true,
-    );
-    const engine = node === undefined || shard === undefined ? "none" : presentEngine(node.log);
-    return {
-      node: this.#membership?.node ?? shard?.status.identity?.node ?? 0,
-      incarnation: shard?.status.identity?.incarnation ?? 0,
-      overloaded: node !== undefined && this.isServing && this.handler.overloaded,
-      ...{ engine, chain: node === undefined || shard === undefined ? [] : chainOf(node.log) },
-      shards: replicas.map(([number, { machine, parts, failure, status }]) => {
-        const failures = { isStopped: failure !== undefined, applyFailures: status.applyFailures };
-        const { log } = (node as ClusterNode).logOf(number);
-        return shardStatus({ shard: number, machine, log, ...parts, failures }, isHashed);
-      }),
-      ...this.#stoppedReplicas(),
-      ...(node === undefined ? {} : { scrub: node.scrub }),
-      cluster: this.#clusterStatus(),
-      ...(this.#notice === undefined ? {} : { notice: this.#notice }),
-    };
-  }
-
-  #stoppedReplicas(): Pick<RuntimeStatus, "stoppedReplicas"> {
-    const others = (this.#clusterPeers?.peers ?? []).flatMap(({ name, reachable }) => {
-      const stopped = reachable ? this.#clusterPeers?.reports.get(name)?.stopped : undefined;
-      return (stopped ?? []).map((each) => ({ ...each, node: name }));
-    });
-    const all = [...stoppedReplicas(this.#node).map((each) => ({ ...each, node: this.#name })), ...others];
-    return all.length === 0 ? {} : { stoppedReplicas: all };
-  }
-
-  #clusterStatus(): ClusterStatus {
-    const node = this.#node;
-    return clusterStatus({
-      name: this.#name,
-      cluster: this.#membership?.cluster ?? 0,
-      datastore: this.#options.configuration.datastore?.text,
-      listed: this.#control.startMode.listed,
-      peers: this.#clusterPeers?.peers ?? [],
-      node: node?.openShard === undefined ? undefined : node,
-      view: node?.view,
-      own: this.#control.report,
-      reports: this.#clusterPeers?.reports ?? new Map(),
-      waitingFor: this.#obstacle,
-      removal: this.#control.removal,
-    });
+    const status = this.#assembly.status(this.#options.configuration.datastore?.text, isHashed);
+    return this.#notice === undefined ? status : { ...status, notice: this.#notice };
   }
 
   nodeAddresses(): readonly NodeAddress[] | undefined {
@@ -277,7 +218,7 @@ class ClusterRuntime implements NodeRuntime {
     const map = node?.openShards?.map;
     return redisClusterOf({
       name: this.#name,
-      cluster: this.#membership?.cluster ?? 0,
+      cluster: this.#assembly.cluster,
       own: this.#control.reportWithoutWork,
       peerHost: this.#clusterPeers.address.host,
       peers: this.#clusterPeers.peers,
@@ -337,7 +278,7 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get #clusterId(): string {
-    return clusterText(this.#membership?.cluster ?? 0);
+    return clusterText(this.#assembly.cluster);
   }
 
   get lineage(): Lineage | undefined {
@@ -359,7 +300,8 @@ class ClusterRuntime implements NodeRuntime {
   }
 
   get backup(): NodeRuntime["backup"] {
-    return backupSourceOf(this.#node, this.#clusterId, this.#options.ports.clock);
+    const node = this.#node;
+    return node?.isServing === true ? NodeBackupSource.of(node, this.#clusterId, this.#options.ports.clock) : undefined;
   }
 
   get inDatastore(): NodeRuntime["inDatastore"] {
@@ -389,44 +331,23 @@ class ClusterRuntime implements NodeRuntime {
     const { ports, configuration, watch } = this.#options;
     const disk = ports.openDisk(data.path);
     watch.start({ data, disk, onChange: (lost) => this.#onDirectory(lost) });
-    const backend = await this.#enter(data, disk);
-    if (backend === undefined || this.#isClosed) return;
-    const isArchived = (): boolean => this.#options.settings?.mayArchive === true;
+    const { service } = configuration;
+    this.#preparing = service ? this.#enterDatastore(service, data, disk) : this.#assembly.enter(disk, data.store);
+    await this.#preparing;
+    if (this.#isClosed) return;
     const bootTime = new BootTime(data.path, ports.clock);
-    const node = new ClusterNode({
-      isClockConfirmed: (offsetMs) => bootTime.confirms(offsetMs),
-      ...this.#nodeOptions(data),
-      ...backend,
-      isArchived,
-      monitor: this.#options.monitor,
-    });
-    this.#node = node;
+    const node = this.#assembly.createNode(this.#nodeOptions(data, bootTime));
     await node.start();
     const clockOffsetMs = (): number | undefined =>
       watch.lost !== undefined ? undefined : node.openShard?.parts.replica?.statistics.clockOffsetMs;
     if (!this.#isClosed) this.#bootTimeKeeper = bootTime.keep(clockOffsetMs, this.#options.monitor);
     const protocol = configuration.commitProtocol;
     const onHandler = (handler: RequestHandler): void => this.#start.serve(handler);
-    const { gate } = this.#options;
-    this.#opened = new ClusterHandler({
-      ...{ node, clock: ports.clock, random: new CryptoRandom(), protocol, onHandler },
-      ...(gate === undefined ? {} : { gate }),
-    });
-    onHandler(this.#opened.handler);
+    onHandler(this.#assembly.serve({ protocol, onHandler }).handler);
     tellIgnoredSettings(this.#options.log, node, configuration);
   }
 
-  #enter(data: DataDirectory, disk: Disk): Promise<ClusterMember | DatastoreMember | undefined> {
-    const { service } = this.#options.configuration;
-    if (service !== undefined) {
-      const entering = this.#enterDatastore(service, data, disk);
-      this.#preparing = entering;
-      return entering;
-    }
-    return this.#joinCluster(data, disk);
-  }
-
-  async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<DatastoreMember> {
+  async #enterDatastore(settings: ServiceSettings, { store }: DataDirectory, disk: Disk): Promise<void> {
     const { configuration, log, monitor } = this.#options;
     const marks = (this.#marks = new LogMarks(this.dataDirectory, log));
     const service = await this.#connect(settings, marks);
@@ -444,10 +365,8 @@ class ClusterRuntime implements NodeRuntime {
       mayFound: configuration.init,
       memoryBytes: () => Math.floor(memoryBytesOf(configuration)),
     };
-    const member = await this.#control.enterDatastore({ service, disk, store, ...own, engine: { onDamage, marks } });
-    this.#membership = member;
+    const member = await this.#assembly.enterDatastore({ service, disk, store, ...own, engine: { onDamage, marks } });
     this.positions = new ClientPositions({ datastore: member.datastore, node: () => this.#node, monitor });
-    return member;
   }
 
   async #connect(settings: ServiceSettings, marks: LogMarks): Promise<ExternalService> {
@@ -457,31 +376,20 @@ class ClusterRuntime implements NodeRuntime {
     return (this.#service = await connectDatastore({ settings, clock: ports.clock, log, monitor, onNotice, ...own }));
   }
 
-  async #joinCluster(data: DataDirectory, disk: Disk): Promise<ClusterMember | undefined> {
-    const preparing = this.#control.enter(disk, data.store);
-    this.#preparing = preparing;
-    const membership = await preparing;
-    if (this.#isClosed) return undefined;
-    this.#membership = membership;
-    return membership;
-  }
-
-  #nodeOptions({ store }: DataDirectory): NodeOptions {
-    const { configuration, ports, watch, writeTimes, gate } = this.#options;
-    const { engine, shards, replicas, checkpointSeconds } = configuration;
+  #nodeOptions({ store }: DataDirectory, bootTime: BootTime): Omit<NodeOptions, "clock" | "random"> {
+    const { configuration, ports, watch, writeTimes } = this.#options;
+    const { engine, replicas, checkpointSeconds } = configuration;
     const isAlone = !this.#control.startMode.bootstrapsWithOthers;
     const initialEngine = engine ?? (isAlone ? "local" : undefined);
     // A log is in memory until it is trimmed, and must fit beside a full state.
     const logBytes = Math.min(defaultSnapshotSettings.heldLogBytesMax, Math.floor(memoryBytesOf(configuration) / 16));
     return {
       store,
-      clock: ports.clock,
-      random: new CryptoRandom(),
+      isClockConfirmed: (offsetMs) => bootTime.confirms(offsetMs),
+      isArchived: () => this.#options.settings?.mayArchive === true,
       ...(initialEngine === undefined ? {} : { initialEngine }),
-      ...(shards === undefined ? {} : { shards }),
       ...(replicas === undefined ? {} : { replicas }),
       ...(writeTimes === undefined ? {} : { writeTimes }),
-      ...(gate === undefined ? {} : { gate }),
       settings: {
         ...(ports.beforeApply === undefined ? {} : { machine: { beforeApply: ports.beforeApply } }),
         checkpoints: { intervalMs: checkpointSeconds * 1000, recordBytesSoon: logBytes / 2 },
@@ -558,12 +466,11 @@ class ClusterRuntime implements NodeRuntime {
 
   async #close(): Promise<void> {
     this.#isClosed = true;
-    this.#control.close();
+    this.#assembly.close();
     void this.#scans?.checks.close();
     void this.#bootTimeKeeper?.close();
     this.#start.fail(new QuipuError("SHUTTING_DOWN", "the node is stopping"));
     await this.#preparing.catch(() => undefined);
-    this.#opened?.transactions?.close();
     await this.#options.watch.check();
     await this.#node?.stop();
   }
@@ -575,66 +482,5 @@ class ClusterRuntime implements NodeRuntime {
     const next =
       "If a majority of the voters report this, stop all nodes and run quipu cluster recover on a node that does not, or on all nodes with --accept-log-loss";
     this.#wait(`its cluster to readmit it: its log was moved aside (wal.damaged-*) because ${damage}. ${next}`);
-  }
-}
-
-/** Returns the node as a source of backups, or undefined while it does not serve. */
-function backupSourceOf(node: ClusterNode | undefined, cluster: string, clock: Clock): NodeBackupSource | undefined {
-  const shards = node?.openShards;
-  if (node?.isServing !== true || shards === undefined) return undefined;
-  const logOf = (shard: number): ReturnType<ClusterNode["logOf"]>["log"] => node.logOf(shard).log;
-  return new NodeBackupSource({ cluster, shards, logOf, leads: (shard) => node.leads(shard), clock });
-}
-
-// Gives the control plane the real machine: its sockets, its addresses, and the load of this process.
-
-/** The half-life of the moving average of processor usage. */
-const halfLifeMs = 10_000;
-const mebibyte = 1024 * 1024;
-
-function nodeMachine({ configuration, ports, log }: RuntimeOptions): MachinePort {
-  // Created at the first sample, so that the work of the start does not count as load.
-  let meter: UsageMeter | undefined;
-  return {
-    openLinks: (options, stored) => {
-      const { secrets = stored === undefined ? undefined : { values: [stored] }, tls } = configuration.cluster ?? {};
-      invariant(secrets !== undefined, "a node without a secret opens a peer port");
-      return PeerTransport.start({ ...options, secrets, tls, clock: ports.clock, random: new CryptoRandom(), log });
-    },
-    ownHosts,
-    measure: () => (meter ??= new UsageMeter()).measure(memoryBytesOf(configuration)),
-    cpuMs: () => {
-      const { user, system } = process.cpuUsage();
-      return (user + system) / 1000;
-    },
-  };
-}
-
-/** Returns this machine's addresses, except loopback and IPv6 link-local ones. IPv4 addresses come first. */
-function ownHosts(): readonly string[] {
-  const all = Object.values(networkInterfaces()).flatMap((each) => each ?? []);
-  const outward = all.filter(({ internal, address }) => !internal && !address.startsWith("fe80:"));
-  return outward.toSorted((left, right) => left.family.localeCompare(right.family)).map(({ address }) => address);
-}
-
-class UsageMeter {
-  #last = performance.eventLoopUtilization();
-  #lastMs = performance.now();
-  #busyShare = 0;
-
-  /** Samples the utilization of the event loop. */
-  measure(memoryBytesMax: number): ProcessUsage {
-    const now = performance.eventLoopUtilization();
-    const nowMs = performance.now();
-    const { utilization } = performance.eventLoopUtilization(now, this.#last);
-    const kept = 0.5 ** ((nowMs - this.#lastMs) / halfLifeMs);
-    this.#busyShare = kept * this.#busyShare + (1 - kept) * utilization;
-    this.#last = now;
-    this.#lastMs = nowMs;
-    return {
-      busyPercent: Math.round(100 * this.#busyShare),
-      memoryMebibytes: Math.round(process.memoryUsage.rss() / mebibyte),
-      memoryMebibytesMax: Math.round(memoryBytesMax / mebibyte),
-    };
   }
 }

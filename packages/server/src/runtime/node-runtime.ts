@@ -4,6 +4,7 @@
  */
 import type { NodeBackupSource } from "@quipu/backup";
 import type {
+  AssemblyStatus,
   ClientPositions,
   ClusterAnswer,
   ClusterRequest,
@@ -21,21 +22,7 @@ import type { RedisClusterView } from "../resp/base/cluster-view.ts";
 import type { NodeAddress } from "../resp/base/connection-interface.ts";
 
 /** The part of a node's status that the runtime knows. The servers add the rest. */
-export type RuntimeStatus = Pick<
-  NodeStatus,
-  | "node"
-  | "incarnation"
-  | "overloaded"
-  | "engine"
-  | "chain"
-  | "shards"
-  | "cluster"
-  | "waitingFor"
-  | "notice"
-  | "follows"
-  | "stoppedReplicas"
-  | "scrub"
->;
+export type RuntimeStatus = AssemblyStatus & Pick<NodeStatus, "waitingFor" | "notice" | "follows">;
 
 export interface NodeRuntime {
   /** How full the node's datastore is. Undefined without one, or if it has no known limit. */

@@ -1,26 +1,22 @@
 /**
- * The node under test: `ControlPlane` and `ClusterNode` of @quipu/cluster and the request handler, started as the server
- * starts them, with the sizes that a seed has drawn.
+ * The node under test: the server's `NodeAssembly`, with the sizes that a seed has drawn.
  */
 import { NodeBackupSource } from "@quipu/backup";
 import {
   CapacityWatch,
-  chainOf,
   type ClusterAnswer,
-  ClusterHandler,
   type ClusterMember,
-  ClusterNode,
+  type ClusterNode,
   type ClusterNodeSettings,
   type ClusterRequest,
-  clusterStatus,
   type ControlPaces,
-  ControlPlane,
+  type ControlPlane,
   type DatastoreMember,
   defaultMembershipSettings,
   defaultPlannerSettings,
+  NodeAssembly,
   type NodeStatus,
   type PlannerSettings,
-  presentEngine,
   slotsByLeader,
   watchedShards,
 } from "@quipu/cluster";
@@ -53,9 +49,8 @@ const shortPercent = { memory: 87, disk: 99 };
 
 export class WholeNode implements NodeUnderTest {
   readonly #options: IncarnationOptions;
+  readonly #assembly: NodeAssembly;
   readonly #control: ControlPlane;
-  #node: ClusterNode | undefined;
-  #opened: ClusterHandler | undefined;
   readonly events: KeyEvents;
   clientPort: NodeUnderTest["clientPort"];
   adminPort: AdminPort | undefined;
@@ -63,7 +58,6 @@ export class WholeNode implements NodeUnderTest {
   readonly #groups = new WeakMap<ConsensusGroup, ObservedGroup>();
   #copies: NodeCopies | undefined;
   readonly #gate = new WriteGate();
-  readonly #monitor: ControllerMonitor;
   readonly #capacity: CapacityWatch | undefined;
   readonly #shortUntilMs = { memory: -Infinity, disk: -Infinity };
   #isStopping = false;
@@ -72,13 +66,18 @@ export class WholeNode implements NodeUnderTest {
     this.#options = options;
     const { cluster, clock, random, swarm, failpoints, onFatal, openLinks, note } = options;
     const write = (fields: object, message: string): void => note(`${message} ${JSON.stringify(fields)}`);
-    const monitor = (this.#monitor = new ControllerMonitor(clock, () => undefined, options.activity));
-    this.#control = new ControlPlane({
-      ...{ cluster, clock, monitor, random, failpoints, onFatal, wasEvicted: options.wasEvicted },
+    const monitor = new ControllerMonitor(clock, () => undefined, options.activity);
+    this.#assembly = new NodeAssembly({
+      cluster,
+      clock,
+      monitor,
+      random,
+      failpoints,
+      onFatal,
+      wasEvicted: options.wasEvicted,
       // The control plane logs an error only for a bug.
       log: { info: write, warn: write, error: ({ error }, text) => onFatal(new Error(`${text}: ${String(error)}`)) },
       machine: { openLinks, ownHosts: () => [], measure: () => usage, cpuMs: () => 0 },
-      node: () => this.#node,
       gate: swarm.sickness === "none" && swarm.shortages === 0 ? undefined : this.#gate,
       shards: swarm.shards,
       plannerSettings: plannerSettingsOf(swarm),
@@ -88,6 +87,7 @@ export class WholeNode implements NodeUnderTest {
       hasLostFiles: () => false,
       onWaiting: (text) => note(`waits for ${text}`),
     });
+    this.#control = this.#assembly.control;
     this.events = new KeyEvents({
       shards: () => this.#node?.openShards && watchedShards(this.#node.openShards),
       clock: options.clock,
@@ -112,37 +112,32 @@ export class WholeNode implements NodeUnderTest {
     });
   }
 
+  get #node(): ClusterNode | undefined {
+    return this.#assembly.node;
+  }
+
   runShort(resource: "memory" | "disk", ms: number): void {
     this.#shortUntilMs[resource] = this.#options.clock.monotonicMs() + ms;
     void this.#capacity?.check();
   }
 
   async start(): Promise<void> {
-    const { disk, store, clock, random, swarm, failpoints } = this.#options;
+    const { disk, store, clock, swarm } = this.#options;
     const { onFatal, observeLog, observeGroup, recovered, diverged, archive, entered } = this.#options;
     const control = this.#control;
-    if (!swarm.isInDatastore) await control.startMode.begin(disk);
-    control.start();
+    await this.#assembly.connect(swarm.isInDatastore ? undefined : disk);
     control.announce(endpoints, "unready");
     const member = await this.#enter();
     entered(member, control.startMode.name);
     const gate = this.#gate;
     const isGated = swarm.isFollowed || swarm.shortages > 0 || swarm.sickness !== "none" || swarm.plansShards;
     const gated = isGated ? { gate } : {};
-    this.#node = new ClusterNode({
+    const node = this.#assembly.createNode({
       ...gated,
-      ...member,
       store,
-      clock,
-      random,
-      monitor: this.#monitor,
       settings: settingsOf(swarm),
       initialEngine: swarm.initialEngine,
-      shards: swarm.shards,
-      featureLevelMax: this.#options.featureLevelMax,
       isArchived: () => archive !== undefined,
-      failpoints,
-      onFatal,
       observeLog,
       observeGroup: (group, raft) => observeGroup(group, this.#observed(raft)),
       recovered,
@@ -152,18 +147,14 @@ export class WholeNode implements NodeUnderTest {
       },
       onDivergence: (report) => diverged(JSON.stringify(report)),
     });
-    await this.#node.start();
+    await node.start();
     const onHandler = (handler: RequestHandler): void => this.clientPort?.serve(handler);
-    const opened = new ClusterHandler({
-      node: this.#node,
-      clock,
-      random,
+    const opened = this.#assembly.serve({
       protocol: swarm.protocol,
       limits: { tidyMs: swarm.tidyMs, keysPerTurn: swarm.keysPerTurn },
       onHandler,
       ...gated,
     });
-    this.#opened = opened;
     this.adminPort = {
       clock,
       // The first split replaces the handler.
@@ -177,7 +168,7 @@ export class WholeNode implements NodeUnderTest {
     if (swarm.workloads.includes("quotas")) this.#stopKeepingRules = keepRules(this.adminPort);
     const inDatastore = member.datastore && member.archiving;
     const options = { ...this.#options, archive: archive && { ...archive, node: member.node, inDatastore } };
-    this.#copies = new NodeCopies(options, this, gate, () => this.#leads(0));
+    this.#copies = new NodeCopies(options, this, gate, () => node.leads(0));
     control.announce(endpoints, "ready");
   }
 
@@ -185,9 +176,9 @@ export class WholeNode implements NodeUnderTest {
     const { disk, store, swarm, service } = this.#options;
     if (service !== undefined) {
       const own = { mayFound: true, hash: modelHash, memoryBytes: () => 2 ** 30, settings: membershipOf(swarm) };
-      return this.#control.enterDatastore({ ...service, disk, store, ...own });
+      return this.#assembly.enterDatastore({ ...service, disk, store, ...own });
     }
-    const entering = this.#control.enter(disk, store);
+    const entering = this.#assembly.enter(disk, store);
     if (this.#options.cluster?.peers.size === 1) void this.#initCluster();
     return entering;
   }
@@ -222,10 +213,9 @@ export class WholeNode implements NodeUnderTest {
     this.#isStopping = true;
     this.#control.announce(endpoints, "unready");
     if (this.clientPort !== undefined) await this.clientPort.close();
-    this.#control.close();
+    this.#assembly.close();
     this.#stopKeepingRules?.();
     void this.#capacity?.close();
-    this.#opened?.transactions?.close();
     await this.#copies?.close();
     await this.#node?.stop();
     await this.#control.closeLinks();
@@ -236,7 +226,7 @@ export class WholeNode implements NodeUnderTest {
   }
 
   get clientHandler(): RequestHandler | undefined {
-    return this.#opened?.handler;
+    return this.#assembly.clients?.handler;
   }
 
   get slotsByLeader(): NodeUnderTest["slotsByLeader"] {
@@ -253,43 +243,18 @@ export class WholeNode implements NodeUnderTest {
   }
 
   get status(): NodeStatus | undefined {
-    const [node, control] = [this.#node, this.#control];
-    if (node === undefined || this.#opened === undefined) return undefined;
-    const { name, listed } = control.startMode;
-    const { peers = [], reports = new Map() } = control.peers ?? {};
-    const cluster = clusterStatus({
-      ...{ name, listed, node, peers, reports, cluster: 1, view: node.view, own: control.report },
-      ...{ datastore: this.#options.service?.service.description, waitingFor: undefined, removal: control.removal },
-    });
-    const shards = [...(node.openShards?.entries() ?? [])].map(([shard, { failure }]) => {
-      return { chain: chainOf(node.logOf(shard).log), isStopped: failure !== undefined };
-    });
-    const [ready, engine, { overloaded }] = [control.isServing, presentEngine(node.log), this.#opened.handler];
+    if (this.#assembly.clients === undefined) return undefined;
+    const status = this.#assembly.status(this.#options.service?.service.description, false);
     // The rest is about parts that only a server has.
-    return { ready, engine, overloaded, cluster, shards } as Partial<Record<keyof NodeStatus, unknown>> as NodeStatus;
+    return { ...status, ready: this.#control.isServing } as NodeStatus;
   }
 
   get hasInstalledSnapshot(): boolean {
     return (this.#node?.openShard?.status.snapshotsInstalled ?? 0) > 0;
   }
 
-  #leads(shard: number): boolean {
-    return this.#node?.leads(shard) === true;
-  }
-
   get backup(): NodeBackupSource | undefined {
-    const node = this.#node;
-    const shards = node?.openShards;
-    if (node === undefined || shards === undefined) return undefined;
-    const { clock } = this.#options;
-    const leads = (shard: number): boolean => this.#leads(shard);
-    return new NodeBackupSource({
-      cluster: "simulated",
-      shards,
-      logOf: (shard) => node.logOf(shard).log,
-      leads,
-      clock,
-    });
+    return this.#node && NodeBackupSource.of(this.#node, "simulated", this.#options.clock);
   }
 
   get promotion(): NodeUnderTest["promotion"] {
@@ -339,7 +304,7 @@ export class WholeNode implements NodeUnderTest {
   }
 
   get transactionsInFlight(): number {
-    return this.#opened?.transactions?.inFlight ?? 0;
+    return this.#assembly.clients?.transactions?.inFlight ?? 0;
   }
 
   get groups(): readonly GroupUnderTest[] {
