@@ -164,7 +164,7 @@ test("idle connections are pinged a few times a minute", async () => {
   const { n1, first, second, beat } = await pair();
   for (let beats = 0; beats < idleBeats; beats++) await beat();
   for (const { out, back } of [first, second])
-    expect([...out, ...back].flat().sort()).toEqual([ping, ping, pong, pong]);
+    expect([...out, ...back].flat().sort((left, right) => left - right)).toEqual([ping, ping, pong, pong]);
   expect(n1.status("n2")).toMatchObject({ reachable: true, isIdle: true });
 });
 
@@ -202,12 +202,12 @@ test("a second process with the same name is refused although the first one's ow
 });
 
 test("a node that is refused later loses the connection that was opened to it too", async () => {
-  let refusal: string | undefined;
+  const refusals: string[] = [];
   const n2 = await startNode("n2");
   const peers = new Map([["n2", addressOf(n2)]]);
-  const n1 = await startNode("n1", { peers, admit: () => refusal });
+  const n1 = await startNode("n1", { peers, admit: () => refusals[0] });
   await until(() => n1.reachable.get("n2") === true);
-  refusal = "n2 was removed";
+  refusals.push("n2 was removed");
   n1.transport.setPeers(peers);
-  expect(n1.status("n2")).toMatchObject({ reachable: false, problem: refusal });
+  expect(n1.status("n2")).toMatchObject({ reachable: false, problem: "n2 was removed" });
 });
