@@ -4,7 +4,8 @@ import { ManualClock } from "@quipu/shard/testing";
 import { SimulatedDisk, storeOn } from "@quipu/simulator";
 import { clockOfProcess } from "@quipu/simulator/testing";
 import type { StateStore } from "@quipu/store";
-import { type ClusterMembership, type BootstrapLink, BootstrapResponder, prepareCluster } from "../src/mod.ts";
+import { type BootstrapLink } from "../src/metadata/bootstrap-messages.ts";
+import { type ClusterMembership, BootstrapResponder, prepareCluster } from "../src/mod.ts";
 
 const delayMsMax = 50;
 const complete = (action: () => void): void => queueMicrotask(action);

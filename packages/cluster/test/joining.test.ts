@@ -5,15 +5,11 @@
 import { type PeerSelf, SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { describe, expect, test } from "vitest";
-import {
-  BootstrapResponder,
-  joinCluster,
-  type JoiningLink,
-  type JoinReply,
-  type JoinRequest,
-  type KnownCluster,
-  readKnownDirectory,
-} from "../src/mod.ts";
+import { joinCluster } from "../src/bootstrap/join.ts";
+import { type JoiningLink } from "../src/bootstrap/joining.ts";
+import { type JoinReply, type JoinRequest } from "../src/metadata/bootstrap-messages.ts";
+import { type KnownCluster } from "../src/metadata/known-cluster.ts";
+import { BootstrapResponder, readKnownDirectory } from "../src/mod.ts";
 import { BootstrapHost } from "./bootstrap-world.ts";
 
 type Handler = (from: string, message: unknown) => void;

@@ -17,14 +17,9 @@ export type {
 } from "./loglet.ts";
 export { localEngine } from "./engines/local.ts";
 export { memoryEngine } from "./engines/memory.ts";
-export {
-  type TornTail,
-  type WriteAheadLogLimits,
-  writeAheadLogLimits,
-  type WriteAheadLogOptions,
-} from "./write-ahead-log/options.ts";
+export type { TornTail, WriteAheadLogLimits, WriteAheadLogOptions } from "./write-ahead-log/options.ts";
 export type { GroupWrite } from "./write-ahead-log/format.ts";
-export { type Completion, WriteAheadLog } from "./write-ahead-log/write-ahead-log.ts";
+export { WriteAheadLog } from "./write-ahead-log/write-ahead-log.ts";
 export { readStoredLog, type StoredLog } from "./write-ahead-log/stored-log.ts";
 export { unfinishedName } from "./write-ahead-log/segment-preparer.ts";
 export { setAside } from "./write-ahead-log/set-aside.ts";
@@ -38,19 +33,11 @@ export {
   positionInLog,
   positionInLoglet,
 } from "./virtual-log/chain.ts";
-export type { ChainMembers } from "./virtual-log/chain-members.ts";
-export { decodeSegmentStart, encodeSegmentStart } from "./virtual-log/chain-replication.ts";
+export { encodeSegmentStart } from "./virtual-log/chain-replication.ts";
 export type { VirtualLogFailpoint } from "./virtual-log/failpoint.ts";
-export { openVirtualLog, type VirtualLogOptions } from "./virtual-log/virtual-log.ts";
+export { openVirtualLog } from "./virtual-log/virtual-log.ts";
 export type { LogFailpoint } from "./write-ahead-log/failpoint.ts";
-export {
-  openPeerHub,
-  type PeerHandler,
-  type PeerHub,
-  type PeerHubOptions,
-  type PeerHubStatistics,
-  type PeerMessageType,
-} from "./peer/peer-hub.ts";
+export { openPeerHub, type PeerHub, type PeerHubStatistics } from "./peer/peer-hub.ts";
 export { RpcClient } from "./rpc/client.ts";
 export { Forwarder } from "./rpc/forwarder.ts";
 export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
@@ -59,12 +46,11 @@ export { groupEngines, type GroupEngines } from "./engines/group/engine.ts";
 export { startTicks } from "./engines/group/ticks.ts";
 export { closedError, sealedError, unknownError } from "./engines/group/operation.ts";
 export type { NewGroup } from "./engines/group/options.ts";
-export type { GroupEnginesOptions } from "./engines/group/options.ts";
 export type { ConsensusGroup } from "./engines/group/group.ts";
 export type { GroupFailpoint, GroupFailpoints } from "./engines/group/failpoint.ts";
-export { decodeGroupParameters, encodeGroupParameters, type GroupParameters } from "./engines/group/parameters.ts";
+export { decodeGroupParameters, encodeGroupParameters } from "./engines/group/parameters.ts";
 export { bootstrapStart, joiningStart, restoreGroup, type RestoredGroup } from "./engines/group/restore.ts";
-export { type GroupPlacement, learnersToPromote } from "./engines/group/next-members.ts";
+export type { GroupPlacement } from "./engines/group/next-members.ts";
 export { groupSettings, type GroupSettings } from "./engines/group/settings.ts";
 export {
   type BlobStore,
@@ -79,4 +65,4 @@ export { unsentAfter } from "./engines/external/append-queue.ts";
 export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
 export { KnownBatch, LogRewound, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
 export type { ExternalFailpoint } from "./engines/external/failpoint.ts";
-export { type ExternalEngineSettings, externalEngineSettings } from "./engines/external/settings.ts";
+export { externalEngineSettings } from "./engines/external/settings.ts";

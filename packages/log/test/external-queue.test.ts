@@ -3,14 +3,8 @@ import { createHook } from "node:async_hooks";
 import { QuipuError, SeededRandom } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
 import { expect, onTestFinished, test, vi } from "vitest";
-import {
-  externalEngine,
-  type ExternalEngineSettings,
-  type ExternalService,
-  type LogAppend,
-  type Loglet,
-  type LogHead,
-} from "../src/mod.ts";
+import { type ExternalEngineSettings } from "../src/engines/external/settings.ts";
+import { externalEngine, type ExternalService, type LogAppend, type Loglet, type LogHead } from "../src/mod.ts";
 
 const record = Uint8Array.of(1);
 const empty = { nextBatch: 1, tail: 1, firstBatch: 1, trimmedUpTo: 0, sealed: false, token: "0", needsRollover: false };

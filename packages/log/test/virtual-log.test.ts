@@ -7,7 +7,6 @@ import { describe, expect, test } from "vitest";
 import {
   type Appended,
   fileMetadataStore,
-  decodeSegmentStart,
   encodeSegmentStart,
   localEngine,
   type Loglet,
@@ -19,6 +18,7 @@ import {
   openVirtualLog,
   type VirtualLog,
 } from "../src/mod.ts";
+import { decodeSegmentStart } from "../src/virtual-log/chain-replication.ts";
 import { makeDisk, openLog } from "./wal-harness.ts";
 
 const record = (text: string): Uint8Array => new TextEncoder().encode(text);

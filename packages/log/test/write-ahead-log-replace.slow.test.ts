@@ -5,8 +5,8 @@
 import { SeededRandom } from "@quipu/core";
 import type { SimulatedDisk } from "@quipu/simulator";
 import { describe, expect, test, vi } from "vitest";
-import { type GroupWrite, type WriteAheadLog, writeAheadLogLimits } from "../src/mod.ts";
-import { checkLimits, reserveBytes } from "../src/write-ahead-log/options.ts";
+import { type GroupWrite, type WriteAheadLog } from "../src/mod.ts";
+import { checkLimits, reserveBytes, writeAheadLogLimits } from "../src/write-ahead-log/options.ts";
 import { append, crashAndOpen, makeDisk, openLog, readAll, record, smallLimits, trim } from "./wal-harness.ts";
 
 function write(wal: WriteAheadLog, group: number, groupWrite: GroupWrite): Promise<void> {
