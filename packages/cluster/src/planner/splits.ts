@@ -49,14 +49,11 @@ export function enoughShards({ nodes }: Draft): number {
 }
 
 export function maySplit(draft: Draft): boolean {
-  const { nodes, replicas } = draft;
+  const { nodes, replicas, shards, settings } = draft;
   const staying = nodes.filter(({ availability }) => availability !== "draining" && availability !== "lost");
   if (staying.length <= replicas && !expectsNodes(draft)) return false;
-  return hasRoomForShard(draft) && nodes.every(({ availability }) => availability !== "away");
-}
-
-function hasRoomForShard({ nodes, shards, settings }: Draft): boolean {
-  return shards.length < settings.shardsPerNodeMax * nodes.length;
+  if (shards.length >= settings.shardsPerNodeMax * nodes.length) return false;
+  return nodes.every(({ availability }) => availability !== "away");
 }
 
 /** True if the shard is busy or large enough for two. `factor` multiplies its load. */
@@ -182,9 +179,10 @@ function spareFirstShard(draft: Draft, first: DraftShard): boolean {
   return splitOff(draft, first, first.slots, `${why}; all its slots move to the new shard`);
 }
 
-/** Plans a split that takes all slots of the first shard, if they are worth it and fit into the memory at once. */
+/** Before one more node joins, splits off all slots of the first shard, if they are worth it and fit into the memory at once. */
 export function emptyFirstShard(draft: Draft, first: DraftShard, why: string): void {
-  if (!hasRoomForShard(draft) || !isWorthIt(draft, first)) return;
+  const { nodes, shards, settings } = draft;
+  if (shards.length >= settings.shardsPerNodeMax * (nodes.length + 1) || !isWorthIt(draft, first)) return;
   if (slotsIn(pieceThatFits(draft, first, first.slots).slots) === slotsIn(first.slots))
     splitOff(draft, first, first.slots, `${why}; all its slots move to the new shard`);
 }

@@ -26,7 +26,9 @@ export interface GrowthOptions {
   readonly note: (text: string) => void;
 }
 
-/** The time by which all new nodes have been started. */
+/** After this time the planner knows the load, and prepares the shards for a new node. */
+const busyUs = 3_000_000;
+/** The time within which all new nodes are started. */
 const joinUsMax = 1_000_000;
 const cancelUsMax = 2_000_000;
 const lookEveryUs = 100_000;
@@ -66,14 +68,15 @@ export class Growth {
   start(): void {
     const { swarm, hosts, scheduler, random, note, guard } = this.#options;
     if (!swarm.grows) return;
+    const firstUs = swarm.plansShards && !swarm.isInDatastore && random.chance(2, 3) ? busyUs : 0;
     for (const host of hosts.slice(swarm.initialMembers)) {
-      scheduler.schedule(random.below(joinUsMax), undefined, () => {
+      scheduler.schedule(firstUs + random.below(joinUsMax), undefined, () => {
         note(`node ${host.node} is new`);
         host.isRetired = false;
         guard(() => host.start());
       });
     }
-    scheduler.schedule(joinUsMax, undefined, () => this.#look(scheduler.nowUs));
+    scheduler.schedule(firstUs + joinUsMax, undefined, () => this.#look(scheduler.nowUs));
   }
 
   #look(sinceUs: number): void {

@@ -367,7 +367,8 @@ function plannerSettingsOf({ plansShards, shards, nodes }: ClusterSwarm): Planne
     mergeCalmMs: 500,
     splitBytesMin: 1,
     growthBytesMin: 1,
-    splitCommandsMin: 5,
+    // A run has about one command a second.
+    splitCommandsMin: 0.1,
     // About two more shards: a simulated node has room for few groups.
     shardsPerNodeMax: plansShards ? (shards + 2) / Math.min(nodes, 6) : 0,
   };
