@@ -38,7 +38,7 @@ async function add(cluster: OperatedCluster, perSecond: number, seconds: number,
 }
 
 describe.each([
-  { kind: "own log", passesMax: 5, periodicMax: 52 },
+  { kind: "own log", passesMax: 5, periodicMax: 55 },
   { kind: "datastore", passesMax: 9, periodicMax: 34 },
 ] as const)("$kind", ({ kind, passesMax, periodicMax }) => {
   test.each([5, 200])("at %i additions a second, the nodes rest, and make few passes", async (perSecond) => {

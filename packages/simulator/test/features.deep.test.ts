@@ -15,6 +15,8 @@ const rareEffects: readonly string[] = [
   "operator switched the engine",
   "refused for a time in doubt",
   "damaged batch repaired",
+  // It takes more than a second without a fault or a change, which about a third of the runs have.
+  "traffic met a resting node",
   // Only some customers do these, and faults leave time for few customers: about 40 % of the runs.
   "window dropped",
   "customer erased",
