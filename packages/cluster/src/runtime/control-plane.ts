@@ -1,9 +1,6 @@
 /**
  * The part of a node that deals with the rest of its cluster: it bootstraps or joins the cluster, exchanges reports with
- * the other nodes, and executes admin requests. The server and the simulator both start a node with it:
- *
- *     startMode.begin → start → enter → new ClusterNode
- *     start → enterDatastore → new ClusterNode
+ * the other nodes, and executes admin requests.
  */
 import { membersOf } from "@quipu/consensus";
 import { clusterText, type Disk, type PeerAddress, QuipuError, type Sickness, waitUntil } from "@quipu/core";

@@ -2,7 +2,7 @@
  * A test cluster in a model of a datastore. Each start on a host makes a new node, so hosts and node numbers agree only
  * until the first restart.
  */
-import type { ClusterNodeOptions, ControlPlane, DatastoreMember } from "@quipu/cluster";
+import type { ClusterNodeOptions, NodeAssembly, DatastoreMember } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { SeededRandom } from "@quipu/core";
 import { type ExternalService, LogRewound, type MarkStore } from "@quipu/log";
@@ -73,11 +73,11 @@ export class DatastoreCluster extends OperatedCluster {
     return this.host(host).up.topology?.registry?.nodes.map(({ name }) => name) ?? [];
   }
 
-  protected override begin(): Promise<void> {
-    return Promise.resolve();
+  protected override diskWithPeers(): undefined {
+    return undefined;
   }
 
-  protected override enter(control: ControlPlane, { number, disk, store, fatal }: TestHost): Promise<DatastoreMember> {
+  protected override enter(assembly: NodeAssembly, { number, disk, store, fatal }: TestHost): Promise<DatastoreMember> {
     const marks = this.marksByHost.get(number);
     const service = this.datastore.connect(marks);
     this.#services.set(number, service);
@@ -89,7 +89,7 @@ export class DatastoreCluster extends OperatedCluster {
     const own = { disk, store, memoryBytes, secrets, hash: modelHash, mayFound, settings: { checkpointRecords: 8 } };
     // The cluster itself ends a node after a rewind.
     const onDamage = (error: Error): void => void (error instanceof LogRewound || fatal.push(error));
-    return control.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage, marks } });
+    return assembly.enterDatastore({ service: this.wrap(service, number), ...own, engine: { onDamage, marks } });
   }
 
   protected override nameOf(number: number): string | undefined {

@@ -7,10 +7,11 @@ import {
   type ClusterMember,
   type ClusterNodeOptions,
   type ClusterRequest,
-  ControlPlane,
+  type ControlPlane,
   type ExposurePort,
   Evicted,
   type DatastoreMember,
+  NodeAssembly,
   defaultPlannerSettings,
   type PlannerSettings,
 } from "@quipu/cluster";
@@ -59,7 +60,10 @@ export class OperatedCluster extends PlacedCluster {
   /** The monitor of the nodes that start from now on. By default, each has its own. */
   monitor: ControllerMonitor | undefined;
   readonly #initialMembers: readonly number[];
-  readonly #processes = new Map<number, { readonly control: ControlPlane; readonly incarnation: ProcessIncarnation }>();
+  readonly #processes = new Map<
+    number,
+    { readonly assembly: NodeAssembly; readonly incarnation: ProcessIncarnation }
+  >();
   readonly #ports: PeerPorts;
   #starts = 0;
 
@@ -141,7 +145,7 @@ export class OperatedCluster extends PlacedCluster {
     const gate = this.hasGates ? { gate: new WriteGate() } : {};
     const monitor = this.monitor ?? new ControllerMonitor(clock, () => undefined);
     const featureLevelMax = this.featureLevelsByHost.get(number);
-    const control = new ControlPlane({
+    const assembly = new NodeAssembly({
       ...gate,
       featureLevelMax,
       exposure: this.exposuresByHost.get(number),
@@ -164,7 +168,6 @@ export class OperatedCluster extends PlacedCluster {
         measure: () => usage,
         cpuMs: () => 0,
       },
-      node: () => host.node,
       monitor,
       shards: undefined,
       paces: { reportMs: 500, planner: { listenMs: this.plans ? 500 : Infinity } },
@@ -174,19 +177,15 @@ export class OperatedCluster extends PlacedCluster {
       onWaiting: (text) => this.waits.push(text),
       onFatal: (error) => host.fatal.push(error),
     });
-    this.#processes.set(number, { control, incarnation });
+    const { control } = assembly;
+    this.#processes.set(number, { assembly, incarnation });
     if (gate.gate !== undefined && this.useOf !== undefined)
       this.#watchCapacity(number, control, gate.gate, { clock, monitor });
-    await this.begin(control, host);
-    control.start();
+    await assembly.connect(this.diskWithPeers(host));
     control.announce(endpoints, "unready");
-    await super.start(number, false, {
-      ...(await this.enter(control, host)),
-      ...gate,
-      clock,
-      monitor,
-      featureLevelMax,
-    });
+    await this.enter(assembly, host);
+    const own = { ...gate, clock, monitor, featureLevelMax };
+    await super.start(number, false, own, (options) => assembly.createNode(options));
     control.announce(endpoints, "ready");
   }
 
@@ -209,7 +208,7 @@ export class OperatedCluster extends PlacedCluster {
 
   /** The control plane of a running node. */
   control(number: number): ControlPlane {
-    const control = this.#processes.get(number)?.control;
+    const control = this.#processes.get(number)?.assembly.control;
     if (control === undefined) throw new Error(`node ${number} is down`);
     return control;
   }
@@ -230,12 +229,12 @@ export class OperatedCluster extends PlacedCluster {
     return this.#ports.open({ node: number, incarnation, beforeSend: () => undefined }, options);
   }
 
-  protected begin(control: ControlPlane, host: TestHost): Promise<void> {
-    return control.startMode.begin(host.disk);
+  protected diskWithPeers(host: TestHost): TestHost["disk"] | undefined {
+    return host.disk;
   }
 
-  protected enter(control: ControlPlane, host: TestHost): Promise<ClusterMember | DatastoreMember> {
-    return control.enter(host.disk, host.store);
+  protected enter(assembly: NodeAssembly, host: TestHost): Promise<ClusterMember | DatastoreMember> {
+    return assembly.enter(host.disk, host.store);
   }
 
   /** Returns the value of `--name` for a host. */

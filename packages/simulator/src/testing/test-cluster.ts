@@ -83,9 +83,14 @@ export class TestCluster {
   }
 
   /** Starts a node; it serves some time later, if the cluster has a quorum. */
-  start(number: number, joins = false, options: Partial<ClusterNodeOptions> = {}): Promise<void> {
+  start(
+    number: number,
+    joins = false,
+    options: Partial<ClusterNodeOptions> = {},
+    create = (all: ClusterNodeOptions): ClusterNode => new ClusterNode(all),
+  ): Promise<void> {
     const host = this.host(number);
-    const node = new ClusterNode({
+    const node = create({
       disk: host.disk,
       store: host.store,
       ...(this.isAlone ? {} : { network: this.network(host) }),
