@@ -74,7 +74,7 @@ export class ShardChain implements ShardLog, ShardGroups {
   /** The chain that the log adopted last. */
   #chain: Chain | undefined;
   /** True if this node has a replica of the shard, or is about to get one. */
-  #hasReplica: boolean;
+  #hasReplica = false;
   #initialMembers: readonly MemberId[] = [];
   #isClosed = false;
   /** The highest group that was on the disk and ahead of the chain at the time `sinceMs`. */
@@ -90,12 +90,12 @@ export class ShardChain implements ShardLog, ShardGroups {
       link,
       clock,
       configuration: () => this.configuration,
-      isNeeded: () => this.#hasReplica && this.#needsStoredPositions,
+      isNeeded: () => this.#needsStoredPositions,
     });
     // A node that still has groups of the shard on disk may still be needed. It keeps its replica until the usual
     // checks release it.
     const isPlacedHere = hasReplicaOn(this.#placement, this.#node);
-    this.#hasReplica = isPlacedHere || this.groupsMade.some((group) => group > options.renounced.of(shard));
+    this.#setHasReplica(isPlacedHere || this.groupsMade.some((group) => group > options.renounced.of(shard)));
   }
 
   get #node(): number {
@@ -151,6 +151,13 @@ export class ShardChain implements ShardLog, ShardGroups {
     return this.#chain?.segments.at(-1)?.base ?? 1;
   }
 
+  /** Only a replica reports its position. A timer for each other shard would grow with the cluster. */
+  #setHasReplica(hasReplica: boolean): void {
+    this.#hasReplica = hasReplica;
+    if (hasReplica && !this.#isClosed) this.#stored.resume();
+    else this.#stored.close();
+  }
+
   /** See {@link ChainMembers.haveAll}. */
   #haveAll(upTo: number): boolean {
     const { phase, nodes } = this.#placement;
@@ -196,7 +203,7 @@ export class ShardChain implements ShardLog, ShardGroups {
   /** Closes the log and opens it again, with or without a replica on this node. */
   async reopen(hasReplica: boolean): Promise<VirtualLog> {
     await this.#view?.log.close();
-    this.#hasReplica = hasReplica;
+    this.#setHasReplica(hasReplica);
     if (!hasReplica) this.follow(undefined);
     return await this.open(this.#initialMembers);
   }
@@ -242,7 +249,7 @@ export class ShardChain implements ShardLog, ShardGroups {
   /** Closes the log of a merged shard for good, and deletes its groups from the disk. */
   async drop(): Promise<void> {
     const { shard, floors, identity, onlyVoter } = this.#options;
-    this.#hasReplica = false;
+    this.#setHasReplica(false);
     if (floors.of(shard) < lastGroupOf(shard)) await this.renounce(lastGroupOf(shard));
     await this.close();
     this.#stored.follow(undefined);

@@ -54,6 +54,12 @@ export class StoredPositions {
     this.#later();
   }
 
+  /** Resumes the periodic reports after {@link close}. */
+  resume(): void {
+    if (this.#cancelTimer === undefined) this.#later();
+  }
+
+  /** Ends the periodic reports. Those of other members are still recorded. */
   close(): void {
     this.#cancelTimer?.();
     this.#cancelTimer = undefined;
