@@ -26,6 +26,7 @@ const forwardingWarmUpSeconds = 10;
 const secondsPerRun = 5;
 /** New connections first find the leaders. */
 const leadInSeconds = 1;
+/** `--scale` doesn't shorten this, because the planner keeps its pace too. */
 const windowSeconds = 15;
 /** The planner measures for ten seconds after a step. A layout that lasts for two windows is its last. */
 const steadySeconds = 2 * windowSeconds;
@@ -77,8 +78,8 @@ async function measure(start: Start, log: string, { suffix }: Checkout, options:
   const large = await start(largeNodes);
   const rates = await growUnderLoad(large, scale);
   heading(`Three nodes grow to nine under load, using ${log}${suffix}`, "afterward");
-  printGrowth(rates, scale);
-  print(`\nThe last step came after ${rates.length - Math.ceil(steadySeconds * scale)} s. ${await describe(large)}`);
+  printGrowth(rates);
+  print(`\nThe last step came after ${rates.length - steadySeconds} s. ${await describe(large)}`);
 
   const separate: QuipuCluster[] = [];
   while (separate.length < largeNodes / smallNodes) separate.push(await start(smallNodes));
@@ -113,7 +114,7 @@ async function growUnderLoad(cluster: QuipuCluster, scale: number): Promise<read
   const grow = async (): Promise<void> => {
     try {
       await cluster.addNodes(largeNodes - smallNodes);
-      await untilSteady(cluster, steadySeconds * scale);
+      await untilSteady(cluster);
     } finally {
       isSteady = true;
     }
@@ -128,8 +129,8 @@ async function growUnderLoad(cluster: QuipuCluster, scale: number): Promise<read
   }
 }
 
-/** Waits until every node has a part of the shards, and no shard has changed its slots or replicas for `seconds`. */
-async function untilSteady(cluster: QuipuCluster, seconds: number): Promise<void> {
+/** Waits until every node has a part of the shards, and no shard has changed its slots or replicas for `steadySeconds`. */
+async function untilSteady(cluster: QuipuCluster): Promise<void> {
   const deadlineMs = performance.now() + 1_000 * growthSecondsMax;
   let before = "";
   let sinceMs = performance.now();
@@ -143,22 +144,21 @@ async function untilSteady(cluster: QuipuCluster, seconds: number): Promise<void
     const isChanging = shards.some(({ move, split, merge }) => (move ?? split ?? merge) !== null);
     const layout = JSON.stringify(shards.map(({ slots, replicas }) => [slots, replicas]));
     if (!isSpread || isChanging || layout !== before) sinceMs = performance.now();
-    else if (performance.now() - sinceMs >= 1_000 * seconds) return;
+    else if (performance.now() - sinceMs >= 1_000 * steadySeconds) return;
     before = layout;
     await pause(1_000);
   }
   throw new Error(`the shards are not spread over all nodes after ${growthSecondsMax} s. ${await describe(cluster)}`);
 }
 
-function printGrowth(rates: readonly number[], scale: number): void {
-  const seconds = Math.ceil(windowSeconds * scale);
+function printGrowth(rates: readonly number[]): void {
   const meanFrom = (first: number): number =>
-    rates.slice(first, first + seconds).reduce((sum, rate) => sum + rate) / seconds;
-  const means = Array.from({ length: rates.length - seconds + 1 }, (_, first) => meanFrom(first));
+    rates.slice(first, first + windowSeconds).reduce((sum, rate) => sum + rate) / windowSeconds;
+  const means = Array.from({ length: rates.length - windowSeconds + 1 }, (_, first) => meanFrom(first));
   const worst = Math.min(...means);
   const afterward = means.at(-1) ?? Number.NaN;
   const summary = { ours: spread([worst]), theirs: spread([afterward]), ratio: spread([worst / afterward]) };
-  row(`SDK, the worst ${seconds} s, from second ${means.indexOf(worst)}`, summary, "≥ 0.6");
+  row(`SDK, the worst ${windowSeconds} s, from second ${means.indexOf(worst)}`, summary, "≥ 0.6");
 }
 
 /** A cluster in which few nodes do all the work is fast on one machine too, so the reader must see the layout. */
