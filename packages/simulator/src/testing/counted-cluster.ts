@@ -3,7 +3,7 @@ import type { ClusterNode } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
 import { type Clock, invariant, type PeerLinks, type PeerLinksOptions, SeededRandom } from "@quipu/core";
 import { decodePeerFrame, encodeControl } from "@quipu/protocol";
-import { Activity, ControllerMonitor, submit } from "@quipu/shard";
+import { Activity, ControllerMonitor, longRestMs, submit } from "@quipu/shard";
 import { SimulatedDisk } from "../disk.ts";
 import type { ProcessIncarnation } from "../scheduler.ts";
 import { OperatedCluster } from "./operated-cluster.ts";
@@ -31,13 +31,16 @@ export interface Count extends Rate {
 /** The additions that each node gets in a second. At so light a load, background work is not lost among them. */
 export const additionsPerSecond = 50;
 const replicas = 3;
-/** One interval of checkpoints. */
-const windowMs = 5_000;
+/** Each resting controller makes one pass in this time. */
+const windowMs = longRestMs;
 /** Long enough for each node to open a stream to each shard that it uses. */
 const warmUpMs = 2_000;
 /** The rounds for which nodes stay alert after a change. A server's half minute would only take longer to simulate. */
 const alertRounds = 4;
-const restMs = 2_000;
+const roundMs = 500;
+/** The alert rounds, and a few reports that tell everybody. */
+const restsWithinMs = 15_000;
+const batchNodes = 7;
 const keysPerShard = 16;
 
 const settings = {
@@ -60,7 +63,10 @@ export class CountedCluster extends OperatedCluster {
       host.disk = new SimulatedDisk({
         random: new SeededRandom(host.number),
         complete: (action) => host.complete(action),
-        onSync: (path) => void this.#add(host.number, "syncs", path.replaceAll(/\d+/g, "N")),
+        onSync: (path) => {
+          this.#add(host.number, "syncs", path.replaceAll(/\d+/g, "N"));
+          return undefined;
+        },
       });
     }
     this.passes = (from, to, frame) => {
@@ -72,21 +78,46 @@ export class CountedCluster extends OperatedCluster {
     };
   }
 
-  /** Starts all nodes, and moves each shard to its nodes. */
+  /**
+   * Starts all nodes, moves each shard to its nodes, and waits until their controllers rest.
+   *
+   * Each running node follows each step of each join and move. To save most of that work, the nodes join in batches, and
+   * stop when their shards are in place. They catch up when all start again.
+   */
   async form(): Promise<void> {
-    const numbers = this.hosts.map(({ number }) => number);
+    const all = this.hosts.map(({ number }) => number);
     await this.startAll();
     // Otherwise each new node would copy every shard.
-    await this.#placeAll(() => numbers.slice(0, replicas));
-    await this.result(Promise.all(numbers.slice(replicas).map((number) => this.start(number))));
-    await this.result(this.#registerAsServing());
-    // Hosts that join together get their node numbers in any order.
-    const nodes = this.hosts.map(({ up }) => nodeOf(up.member));
-    await this.#placeAll((shard) => [...nodes, ...nodes].slice(shard - 1, shard - 1 + replicas));
-    // The nodes would do this themselves, but only after several seconds.
-    for (const { number, up } of this.hosts) up.logOf(number).group?.transferLeadership(up.member);
-    await this.until(() => numbers.every((number) => this.leads(number, number)));
-    await this.#untilMetadataRests();
+    await this.#place(all, () => all.slice(0, replicas));
+
+    const replicaHostsOf = (shard: number): readonly number[] =>
+      [...all, ...all].slice(shard - 1, shard - 1 + replicas);
+    let unplaced = all;
+    for (let joined = replicas; unplaced.length > 0; joined += batchNodes) {
+      await this.#join(all.slice(joined, joined + batchNodes));
+      const placeable = unplaced.filter((shard) => Math.max(...replicaHostsOf(shard)) <= joined + batchNodes);
+      await this.#place(placeable, replicaHostsOf);
+      unplaced = unplaced.filter((shard) => !placeable.includes(shard));
+      // The first batch has the voters of the metadata group.
+      const done = placeable.filter((number) => number > replicas + batchNodes);
+      if (unplaced.length > 0) for (const number of done) this.crash(number);
+    }
+    await this.result(Promise.all(this.hosts.filter(({ node }) => !node).map(({ number }) => this.start(number))));
+
+    await this.#untilResting();
+  }
+
+  /** Also gives each shard its leader. The nodes would do that themselves, but only after several seconds. */
+  async #untilResting(): Promise<void> {
+    const deadlineMs = this.clock.nowMs + restsWithinMs;
+    // Two rounds in a row, because a node notices a change of leader only in its next round.
+    for (let restingRounds = 0; restingRounds < 2; await this.run(roundMs)) {
+      invariant(this.clock.nowMs < deadlineMs, `the nodes do not rest within ${restsWithinMs} ms`);
+      const misplaced = this.hosts.filter(({ number }) => !this.leads(number, number));
+      for (const { number, up } of misplaced) up.logOf(number).group?.transferLeadership(up.member);
+      const isResting = misplaced.length === 0 && this.hosts.every(({ up }) => up.monitor?.activity.isResting === true);
+      restingRounds = isResting ? restingRounds + 1 : 0;
+    }
   }
 
   /** Runs the load, and returns the counts after a warm-up. */
@@ -145,12 +176,23 @@ export class CountedCluster extends OperatedCluster {
     return super.openLinks(number, incarnation, { ...options, onControl });
   }
 
-  /** The leader would do this itself, but only for two nodes a second. */
-  async #registerAsServing(): Promise<void> {
-    const topology = this.#topology;
-    await topology.sync();
-    for (const { node, address, labels = [] } of topology.registry?.nodes ?? [])
-      await topology.change({ type: "updateNode", node, from: address, address, labels, hasServed: true });
+  async #join(numbers: readonly number[]): Promise<void> {
+    await this.result(Promise.all(numbers.map((number) => this.start(number))));
+    // The leader would do this itself, but only for two nodes a second.
+    const markServing = async (): Promise<void> => {
+      await this.#topology.sync();
+      const nodes = numbers.map((number) => this.#nodeOf(number));
+      for (const { node, address, labels = [] } of this.#topology.registry?.nodes ?? []) {
+        if (!nodes.includes(node)) continue;
+        await this.#topology.change({ type: "updateNode", node, from: address, address, labels, hasServed: true });
+      }
+    };
+    await this.result(markServing());
+  }
+
+  /** Hosts that join together get their node numbers in any order. */
+  #nodeOf(number: number): number {
+    return nodeOf(this.host(number).up.member);
   }
 
   get #topology(): NonNullable<ClusterNode["topology"]> {
@@ -159,21 +201,15 @@ export class CountedCluster extends OperatedCluster {
     return topology;
   }
 
-  async #placeAll(nodesOf: (shard: number) => readonly number[]): Promise<void> {
-    const shards = this.hosts.map(({ number }) => number);
-    const topology = this.#topology;
+  async #place(shards: readonly number[], hostsOf: (shard: number) => readonly number[]): Promise<void> {
     const move = async (): Promise<void> => {
-      for (const shard of shards)
-        await topology.change({ type: "moveShard", shard, nodes: nodesOf(shard), reason: "test", nowMs: 1 });
+      for (const shard of shards) {
+        const nodes = hostsOf(shard).map((number) => this.#nodeOf(number));
+        await this.#topology.change({ type: "moveShard", shard, nodes, reason: "test", nowMs: 1 });
+      }
     };
     await this.result(move());
     await this.until(() => shards.every((shard) => this.placement(shard).phase === "placed"));
-  }
-
-  /** The old replicas of a shard still publish that they have left, after its move has ended. */
-  async #untilMetadataRests(): Promise<void> {
-    const position = (): number | undefined => this.host(1).up.metadataGroup?.inspect().committed;
-    for (let before: number | undefined; before !== position(); await this.run(restMs)) before = position();
   }
 
   /** Submits additions at random times for `durationMs`, and returns their replies. */
