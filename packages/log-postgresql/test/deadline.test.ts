@@ -1,5 +1,5 @@
 /** A deadline follows its last setting, in both directions, with few timers. */
-import { ManualClock } from "@quipu/shard/testing";
+import { ManualClock } from "@quipu/simulator/testing";
 import { expect, test, vi } from "vitest";
 import { Deadline } from "../src/deadline.ts";
 

@@ -1,7 +1,7 @@
 /** The appends of all logs of a node wait in one queue, and leave in one request in the `store` stage of a turn. */
 import { createHook } from "node:async_hooks";
 import { QuipuError, SeededRandom } from "@quipu/core";
-import { ManualClock } from "@quipu/shard/testing";
+import { ManualClock } from "@quipu/simulator/testing";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { type ExternalEngineSettings } from "../src/engines/external/settings.ts";
 import { externalEngine, type ExternalService, type LogAppend, type Loglet, type LogHead } from "../src/mod.ts";

@@ -48,7 +48,8 @@ export class ChainController {
       const chain = this.#options.chainOf(shard);
       const hasPart = chain.hasReplica || (chain.groups?.groupsMade.length ?? 0) > 0;
       // Any node may complete a switch. The rest is up to the nodes that have a part of the log.
-      if (hasPart || view.log.chain().next !== undefined) await this.#loop.attempt(() => this.#maintain(view, chain), shard);
+      if (hasPart || view.log.chain().next !== undefined)
+        await this.#loop.attempt(() => this.#maintain(view, chain), shard);
     }
   }
 

@@ -52,9 +52,9 @@ export function writeAllAndSync(file: DiskFile, path: string, bytes: Uint8Array,
 /** The rest of some work on the disk, or undefined if it is done. */
 export type Pending = Promise<void> | undefined;
 
-/** Calls `next` with the result: at once, unless that is a promise. */
-export function after<Result>(result: Result | Promise<Result>, next: (result: Result) => Pending | void): Pending {
-  return result instanceof Promise ? result.then(next) : (next(result) ?? undefined);
+/** Calls `step` with the result: at once, unless that is a promise. */
+export function after<Result>(result: Result | Promise<Result>, step: (result: Result) => Pending | void): Pending {
+  return result instanceof Promise ? result.then(step) : (step(result) ?? undefined);
 }
 
 /**

@@ -1,4 +1,5 @@
 /** Clusters in memory, without faults of their own, for the tests of other packages. */
+export { ManualClock } from "@quipu/shard/testing";
 export { OperatedCluster } from "./operated-cluster.ts";
 export { PlacedCluster } from "./placed-cluster.ts";
 export { TestCluster, TestHost } from "./test-cluster.ts";
