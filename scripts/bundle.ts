@@ -90,8 +90,11 @@ function withConstants(bundle: string): string {
 // V8 keeps the source in memory, with two bytes for each character if one comment has a character outside Latin-1.
 const compact = { minifyWhitespace: true, lineLimit: 120, legalComments: "none" } as const;
 for (const file of Object.keys(metafile.outputs)) {
-  const { code } = await transform(withConstants(readFileSync(file, "utf8")), compact);
-  writeFileSync(file, code);
+  const text = withConstants(readFileSync(file, "utf8"));
+  // Of the comments that name each module's file, one for each package stays.
+  const origins = new Set(text.match(/^\/\/ .*node_modules\/(@[^/]+\/)?[^/\n]+/gm));
+  const { code } = await transform(text, compact);
+  writeFileSync(file, [code, ...origins, ""].join("\n"));
 }
 
 // The page for browsers, which the server reads from these files (http/page.ts).

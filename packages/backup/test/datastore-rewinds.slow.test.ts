@@ -152,14 +152,16 @@ test("a node of a physical copy gets no link to the original, although that has 
   const snapshot = site.datastore.copy();
   await site.startEach(2);
   site.datastore = snapshot;
+  const linksOf = (number: number) =>
+    (site.control(number).peers?.peers ?? []).flatMap(({ name, reachable }) => (reachable ? name : []));
   const starting = site.start(3);
   for (let step = 0; step < 30; step++) {
     await site.run(100);
-    expect(site.control(3).peers?.linked ?? []).toEqual([]);
+    expect(linksOf(3)).toEqual([]);
   }
   await site.result(starting);
   expect([site.control(3).startMode.name, site.nodeOn(3)]).toEqual([site.control(2).startMode.name, site.nodeOn(2)]);
-  expect(site.control(2).peers?.linked).toEqual(["n1"]);
+  expect(linksOf(2)).toEqual(["n1"]);
 });
 
 describe("the archive", () => {

@@ -342,7 +342,9 @@ test("a node whose disk hangs while it starts isn't taken for ready because its 
   await cluster.run(2_000);
   const speedUp = slowDown(cluster, 3, 100);
   void cluster.start(3);
-  await cluster.until(() => cluster.control(1).peers?.linked.includes("n3") === true);
+  await cluster.until(
+    () => cluster.control(1).peers?.peers.some(({ name, reachable }) => name === "n3" && reachable) === true,
+  );
   speedUp();
   const heal = slowDown(cluster, 3, Infinity);
   await cluster.run(2_000);

@@ -36,7 +36,7 @@ test.skipIf(toolsMissing("helm"))("a release lists its files and components, and
   const { components } = JSON.parse(run("cat", `quipu-${version}.cdx.json`)) as { components: readonly Component[] };
   const files = components.flatMap(({ hashes, "bom-ref": file }) => (hashes ? `${hashes[0].content}  ${file}` : []));
   expect(files).toEqual(sums.split("\n").slice(0, 4));
-  // The bundle names the file that each of its modules came from.
+  // The bundle names the packages that its modules came from.
   run("tar", "-xzf", `quipudb-${version}.tgz`);
   const paths = run("grep", "-rhoP", String.raw`^// .*node_modules/\K(@[^/]+/)?[^/]+`, "package/bundle");
   const bundled = new Set(paths.trim().split("\n"));
