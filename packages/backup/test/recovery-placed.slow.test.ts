@@ -439,6 +439,8 @@ test("a node whose state has a split that its shard map lacks is not recovered w
 test("if the log is older than a split, the advice to recover another node helps", async () => {
   const [before, after] = [await counted(), await counted()];
   await split(after);
+  // The cluster's map gets the split after the replicas, and then the node stores it. Only that shows what the log lacks.
+  await after.until(() => after.host(1).up.topology?.map?.shards.length === 2);
   await after.run(100);
   const disk = after.host(1).disk.crash("all");
   await replaceAll(disk, "wal/", before.host(1).disk.crash("all"));

@@ -58,7 +58,10 @@ async function untilSplit(cluster: PlacedCluster, child: number): Promise<void> 
   await cluster.until(() => up.topology?.map?.shards.includes(child) === true && cluster.serving(child).includes(1));
 }
 
-/** Keeps all changes of the cluster's metadata from node 3. Returns the function that ends this. */
+/**
+ * Keeps all changes of the cluster's metadata from node 3. Returns the function that ends this. A shard's leader carries
+ * out its split, so another node must lead each shard that is split meanwhile. Any node may win a new shard's election.
+ */
 function holdMetadata(cluster: PlacedCluster): () => void {
   const held = [{ to: 3 }, { from: 3 }].map((link) => cluster.holdFrames({ ...link, log: "metadata" }));
   return () => held.forEach((frames) => frames.release());
@@ -92,6 +95,7 @@ describe("a node that learns of splits late", () => {
     const releaseMetadata = holdMetadata(cluster);
     await split(cluster, 0, lowerHalf);
     await cluster.until(() => shardsAt(cluster, 3).length === 2);
+    await cluster.elect(1, 1);
     client.round();
     await split(cluster, 1, firstQuarter);
     expect(client.isAnswered).toBe(false);
@@ -129,6 +133,7 @@ describe("a node that learns of splits late", () => {
   /** Splits shard 0. Node 3 applies that and stores the new shard, but its metadata has the split only as announced. */
   async function splitUnheard(): Promise<{ cluster: PlacedCluster; releaseMetadata: () => void }> {
     const cluster = await counted(new PlacedCluster(3, { shards: 1 }));
+    await cluster.elect(0, 1);
     await beginSplit(cluster, 3, 0, lowerHalf);
     const releaseMetadata = holdMetadata(cluster);
     await untilSplit(cluster, 1);
@@ -152,6 +157,7 @@ describe("a node that learns of splits late", () => {
     "sends no command to a replica whose %s has given the key away in another split",
     async (from) => {
       const { cluster, releaseMetadata } = await splitUnheard();
+      await cluster.elect(1, 1);
       const links = from === "snapshot" ? [{ to: 3 }, { from: 3 }] : [];
       const missed = links.map((link) => cluster.holdFrames({ ...link, log: 1 }));
       await split(cluster, 1, firstQuarter);
