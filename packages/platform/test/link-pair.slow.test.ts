@@ -38,13 +38,13 @@ class BeatClock extends NodeClock {
 
 /** Stands in front of a node, and records the kinds of the frames in each chunk that passes after the handshake. */
 async function tap(node: TestNode) {
-  const seen = { out: [] as number[][], back: [] as number[][], isHole: false, port: 0 };
+  const seen = { out: [] as number[][], back: [] as number[][], isHole: false, lostChunks: 0, port: 0 };
   const pass = (from: net.Socket, to: net.Socket, chunks: number[][], last: number) => {
     const parser = new LinkFrameParser();
     onTestFinished(() => void from.destroy());
     from.on("error", () => undefined);
     from.on("data", (chunk: Buffer) => {
-      if (seen.isHole) return;
+      if (seen.isHole) return void seen.lostChunks++;
       const kinds: number[] = [];
       for (parser.push(chunk); parser.next(); parser.isOpen ||= parser.kind === last)
         if (parser.isOpen) kinds.push(parser.kind);
@@ -140,6 +140,20 @@ test("while frames flow, each beat measures the round trip without a packet of i
   expect([first.out.length, first.back.length, second.out.length, second.back.length]).toEqual([21, 11, 0, 0]);
   for (const chunks of [first.out, first.back])
     for (const kind of [ping, pong]) expect(chunks.filter((kinds) => kinds.includes(kind))).toHaveLength(10);
+});
+
+test("frames that arrive without the pong show a slow round trip at the next beat", async () => {
+  const { clock, n1, n2, first, send, exchange, beat } = await pair();
+  await exchange();
+  await beat();
+  first.isHole = true;
+  n1.transport.network.send(2, Uint8Array.of(1));
+  await until(() => first.lostChunks > 0);
+  first.isHole = false;
+  clock.nowMs += 450;
+  await send(n2);
+  clock.nowMs += 50;
+  expect(n1.status("n2")?.roundTripMs).toBe(450);
 });
 
 test("a pong that finds no frame leaves with the next beat", async () => {

@@ -97,7 +97,9 @@ export class PeerConnection {
   get overdueMs(): number {
     if (this.#pingedMs === undefined) return 0;
     const { clock, settings } = this.#services;
-    return Math.max(0, clock.monotonicMs() - this.#pingedMs - (this.isDuplex ? settings.beatMs : 0));
+    // The pong may wait for a beat, but any frame that left after the ping had arrived would have brought it.
+    const dueMs = Math.max(this.heardMs, clock.monotonicMs() - (this.isDuplex ? settings.beatMs : 0));
+    return Math.max(0, dueMs - this.#pingedMs);
   }
 
   /** Bytes that wait in this process; the operating system may hold more. */
