@@ -73,6 +73,23 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect(sent).not.toContain("requestVote");
   });
 
+  test.each(["forward", "barrier"])("a lost %s is repeated about as soon as in a group that is awake", async (type) => {
+    const seeds = [1, 2, 3, 4, 5];
+    let totalMs = 0;
+    for (const seed of seeds) {
+      const { cluster, follower, sent, toLose, append, timeUntil } = await quiesced({ engine, seed });
+      await append(follower);
+      await cluster.forMs(50 * seed);
+      sent.length = 0;
+      toLose.push(type);
+      const { log } = cluster.node(follower);
+      const done = type === "forward" ? log.append([bytesOf("y")]) : log.tail();
+      totalMs += await timeUntil(() => sent.filter((each) => each === type).length === 2);
+      await cluster.until<unknown>(done);
+    }
+    expect(totalMs / seeds.length).toBeLessThan(270);
+  });
+
   test("followers that miss the notice wake their leader instead of replacing it", async () => {
     const { cluster, leader, areQuiesced, sent, toLose } = await quiesced({ engine });
     const { term } = cluster.group(leader).leadership;
@@ -97,10 +114,18 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect(totalMs / seeds.length).toBeLessThan(650);
   });
 
-  test("a leader without a quorum steps down within two election timeouts", async () => {
-    const { cluster, leader, timeUntil } = await quiesced({ engine });
-    cluster.isolate(leader);
-    expect(await timeUntil(() => cluster.group(leader).leadership.role !== "leader")).toBeLessThan(1_100);
+  // A leader that sends but hears nothing is not replaced until then.
+  test("a leader without a quorum steps down as soon as one that is awake: after 1.5 election timeouts on average", async () => {
+    const timesMs: number[] = [];
+    for (const seed of [1, 2, 3, 4, 5, 6, 7, 8]) {
+      const { cluster, leader, timeUntil } = await quiesced({ engine, seed });
+      await cluster.forMs(30 * seed);
+      cluster.isolate(leader);
+      timesMs.push(await timeUntil(() => cluster.group(leader).leadership.role !== "leader"));
+    }
+    expect(timesMs.reduce((sum, each) => sum + each) / timesMs.length).toBeLessThan(750);
+    expect(Math.min(...timesMs)).toBeGreaterThan(450);
+    expect(Math.max(...timesMs)).toBeLessThan(1_000);
   });
 
   test("a member of version 1.0 gets heartbeats as a follower, and consent to quiesce as the leader", async () => {

@@ -318,8 +318,10 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   /** `count` ticks have passed on the node. */
   tick(count: number): void {
-    if (this.quiesce.isBusy(this.delivery.delivered, count)) this.wake();
-    else if (this.isQuiesced && (this.#controller.mustExpel || this.quiesce.mayPromote)) this.wake();
+    if (this.quiesce.isBusy(this.delivery.delivered, count)) {
+      this.#nowTicks += this.quiesce.waitedTicks;
+      this.wake();
+    } else if (this.isQuiesced && (this.#controller.mustExpel || this.quiesce.mayPromote)) this.wake();
     this.run(() => {
       if (this.isQuiesced) return this.#trimming.tick();
       this.quiesce.tick();

@@ -99,6 +99,11 @@ export class Quiescence {
     return !this.#isQuiesced || this.#workingTicks > 0;
   }
 
+  /** The ticks for which the work of this quiesced follower has waited. They count towards repeating its requests. */
+  get waitedTicks(): number {
+    return this.#isQuiesced && this.#host.leadership.role !== "leader" ? this.#workingTicks : 0;
+  }
+
   /** The members without which this leader is quiesced, because their nodes are unreachable. */
   get absent(): readonly MemberId[] {
     return this.#isQuiesced ? (this.#premise?.absent ?? []) : [];
@@ -237,7 +242,8 @@ export class Quiescence {
     this.#isQuiesced = true;
     this.#premise = premise;
     this.#quiescedTicks = this.#host.nowTicks;
-    this.#missedTicks = this.#electionTicks;
+    // A leader's core looks for its quorum once in each election timeout, and may just have found it.
+    this.#missedTicks = this.#electionTicks + (premise.leader === this.#host.member ? missedTicksEach : 0);
   }
 
   #wakeOthers(members: readonly MemberId[]): void {
