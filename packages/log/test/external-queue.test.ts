@@ -134,3 +134,17 @@ test("an append costs one turn, no timer, and two promises besides the service's
   // The test's own are the service's, a `catch` and an `await`.
   expect(promises - 3).toBe(2);
 });
+
+test("in an outage, the appends behind one that is late are refused with it", async () => {
+  const { clock, requests, append } = await logsOf(1);
+  const outcomes = append(0);
+  await clock.settle();
+  clock.advance(5_000);
+  outcomes.push(...append(0));
+  clock.advance(1_000);
+  requests[0]?.fail(new QuipuError("NOQUORUM", "unreachable"));
+  const codes: unknown[] = [];
+  for (const outcome of outcomes) void outcome.then((error) => codes.push((error as QuipuError).code));
+  await clock.settle();
+  expect(codes).toEqual(["NOQUORUM", "NOQUORUM"]);
+});

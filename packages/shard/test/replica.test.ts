@@ -176,6 +176,23 @@ describe("go-back-N", () => {
     expect(caller.replies).toEqual(["1:1", "2:2", "3:3", "4:!DISK_FULL/definite"]);
   });
 
+  test("records that are refused one after the other give definite errors, and are not appended again", async () => {
+    const { clock, add, log } = await world({ recordsInFlightMax: 2 });
+    const caller = new RecordingCaller();
+    log.automatic = false;
+    for (const tag of [1, 2]) {
+      add(caller, tag, "a");
+      await clock.settle();
+    }
+    for (let refusals = 0; refusals < 2; refusals++) {
+      clock.advance(1_000);
+      log.settle("refused");
+      await clock.settle();
+    }
+    expect(caller.replies).toEqual(["1:!DISK_FULL/definite", "2:!DISK_FULL/definite"]);
+    expect(log.pending).toEqual([]);
+  });
+
   test("a refused record before one that may be in the log is repeated and never abandoned", async () => {
     const { clock, add, log } = await world({ recordsInFlightMax: 2 });
     const caller = new RecordingCaller();

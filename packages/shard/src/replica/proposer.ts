@@ -42,6 +42,8 @@ export class Proposer {
   /** Unresolved records in the order of their numbers, which are consecutive. */
   readonly #unresolved: Batch[] = [];
   #nextNumber = 1;
+  /** The number of appends that have not ended. */
+  #appending = 0;
   /** Set by a failed append. Nothing new is appended until the unresolved records are refused or repeated. */
   #failure: QuipuError | undefined;
   #retryTimer: (() => void) | undefined;
@@ -184,9 +186,11 @@ export class Proposer {
   #append(batch: Batch): void {
     const { record } = batch;
     batch.copies += 1;
-    this.#log.append([record]).catch((error: unknown) => {
+    this.#appending += 1;
+    this.#log.append([record]).then(this.#appendEnded, (error: unknown) => {
       // Otherwise the record was applied or returned in the meantime, and the batch may be in use for another.
       if (batch.record === record && this.#unresolved.includes(batch)) this.#failed(batch, asQuipuError(error));
+      this.#appendEnded();
     });
   }
 
@@ -195,12 +199,18 @@ export class Proposer {
     invariant(batch.copies >= 0, `record ${batch.number} was refused more often than it was appended`);
     if (error.code === "VALUE_TOO_LARGE") batch.tooLarge = error;
     this.#failure ??= error;
-    if (this.#refuseIfAbsent(this.#failure) || this.#retryTimer !== undefined) return;
+  }
+
+  /** Recovers from a failure once all appends have ended. Earlier repetitions would keep `copies` above 0 for ever. */
+  readonly #appendEnded = (): void => {
+    this.#appending -= 1;
+    const failure = this.#failure;
+    if (failure === undefined || this.#appending > 0 || this.#closed || this.#refuseIfAbsent(failure)) return;
     const { retryDelayMs, retryDelayMsMax } = this.#limits;
     const delayMs = Math.min(retryDelayMs * 2 ** Math.min(this.#repetitions, 16), retryDelayMsMax);
     this.#repetitions += 1;
-    this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat(error));
-  }
+    this.#retryTimer = this.#clock.setTimer(delayMs, () => this.#repeat(failure));
+  };
 
   /**
    * Refuses either all records or none. If one may be in the log, it and every number before it must be filled. And a

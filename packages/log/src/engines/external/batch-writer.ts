@@ -374,16 +374,15 @@ export class BatchWriter implements QueuedLog {
   }
 
   /**
-   * Handles a failure that wrote nothing. If the service is unreachable, refuses the appends that waited too long, with
-   * a definite error. Any other error refuses all waiting appends.
+   * Handles a failure that wrote nothing. It refuses all waiting appends, but for an unreachable service only once one
+   * is late. The others go with it, because a replica can give a definite error only if all its records are refused.
    */
   #wroteNothing(error: unknown): Result {
     if (!(error instanceof QuipuError)) throw error;
     if (isUnreachable(error)) {
-      const late = this.#pending.filter((pending) => this.#isLate(pending));
-      this.#pending = this.#pending.slice(late.length);
-      this.#refuse(late, new QuipuError("NOQUORUM", error.message, { cause: error }));
-      if (late.length > 0) this.#reportRefusal(error);
+      if (!this.#pending.some((pending) => this.#isLate(pending))) return "unreachable";
+      this.#refuse(this.#pending.splice(0), new QuipuError("NOQUORUM", error.message, { cause: error }));
+      this.#reportRefusal(error);
       return "unreachable";
     }
     this.#refuse(this.#pending.splice(0), error);
