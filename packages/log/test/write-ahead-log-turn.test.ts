@@ -1,7 +1,7 @@
 /** The write-ahead log in the loop of a node, on a disk whose syncs block. */
 import { SeededRandom, Turn } from "@quipu/core";
 import { SimulatedDisk } from "@quipu/simulator";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { WriteAheadLog } from "../src/mod.ts";
 import { openLog, record, smallLimits, testClock } from "./wal-harness.ts";
 
@@ -73,4 +73,21 @@ test("closing completes the queued writes without another turn", async () => {
   append(1);
   await wal.close();
   expect(events).toEqual(["1 durable"]);
+});
+
+test("the log waits for the disk in an application that has replaced the global Promise", async () => {
+  const { disk, wal, due, events, append } = await openInTurn();
+  vi.stubGlobal("Promise", class extends Promise<unknown> {});
+  onTestFinished(() => void vi.unstubAllGlobals());
+  // More than a segment holds, so that the log has to wait for the next one.
+  const count = Math.ceil(smallLimits.segmentBytes / 2_000) + 1;
+  for (let i = 0; i < count; i++) {
+    append(1, 2_000);
+    for (let turns = 0; turns < 10; turns++) due.shift()?.();
+    await new Promise(setImmediate);
+  }
+  await wal.close();
+  expect(events).toEqual(Array.from({ length: count }, () => "1 durable"));
+  const reopened = await openLog(disk.crash("none"));
+  expect(reopened.wal.nextIndex(1)).toBe(count + 1);
 });

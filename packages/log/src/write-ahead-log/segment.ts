@@ -53,8 +53,12 @@ export function writeAllAndSync(file: DiskFile, path: string, bytes: Uint8Array,
 export type Pending = Promise<void> | undefined;
 
 /** Calls `step` with the result: at once, unless that is a promise. */
-export function after<Result>(result: Result | Promise<Result>, step: (result: Result) => Pending | void): Pending {
-  return result instanceof Promise ? result.then(step) : (step(result) ?? undefined);
+export function after<Result extends number | void>(
+  result: Result | Promise<Result>,
+  step: (result: Result) => Pending | void,
+): Pending {
+  // `instanceof` fails in an application that has replaced the global Promise.
+  return typeof result === "object" ? result.then(step) : (step(result) ?? undefined);
 }
 
 /**
