@@ -34,3 +34,19 @@ test.each([
   // The others share the node's beat.
   expect(timers.mock.calls.filter(([delayMs]) => delayMs !== 250).length).toBeLessThanOrEqual(4 * limits.timersMax);
 });
+
+test("the last commit of a burst is synced, whenever the burst ends", async () => {
+  for (let endMs = 900; endMs <= 1_200; endMs += 30) {
+    const disk = makeDisk();
+    const clock = new EventClock();
+    await disk.makeDirectory("wal");
+    await disk.syncDirectory(".");
+    const file = await SyncedEndFile.open(disk, "wal", clock);
+    for (let ms = 0; ms <= endMs + 1_000; ms += 10) {
+      if (ms <= endMs && ms % 30 === 0) file?.advance(ms + 1, 7);
+      clock.advance(10);
+      await clock.settle();
+    }
+    expect((await readSyncedEnd(disk.crash("none"), "wal"))?.frameNumber).toBe(endMs + 1);
+  }
+});

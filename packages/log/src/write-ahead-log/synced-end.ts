@@ -94,8 +94,9 @@ export class SyncedEndFile {
   advance(number: number, checksum: number): void {
     this.#number = number;
     this.#checksum = checksum;
-    if (this.#isOver || this.#cancelWrite !== undefined) return;
+    if (this.#isOver) return;
     if (this.#cancelBeat === undefined) this.#awaitBeat(1);
+    if (this.#cancelWrite !== undefined) return;
     if (this.#promptWrites++ < promptWritesMax) return this.#write();
     const write = (): void => {
       this.#cancelWrite = undefined;
