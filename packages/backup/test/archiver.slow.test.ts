@@ -181,6 +181,8 @@ describe("the archive", () => {
     await addSome(cluster, leader);
     await cluster.run(3_000);
     for (const { number, up } of cluster.hosts) if (number !== behind) await during(cluster, up.checkpoint());
+    // The leader trims once it has heard of the other checkpoint, which is reported on the next beat.
+    await cluster.until(() => (cluster.host(leader).up.logGroup?.inspect().start.index ?? 0) > applied, 500);
     cluster.host(behind).isCut = false;
     await cluster.until(() => cluster.host(behind).up.shard.status.snapshotsInstalled === 1, 8_000);
     expect(sink.end >= applied).toBe(!isAway);
