@@ -177,6 +177,18 @@ describe.each(bothEngines)("%s:", (engine) => {
       expect(cluster.group(old).namedLeadership.leader).toBeUndefined();
     });
 
+    test("a leader that learns of its successor from a third member still names a leader", async () => {
+      const cluster = await openAt({ engine, seed: 17 });
+      const old = await cluster.untilLeader();
+      const next = cluster.follower();
+      await cluster.forMs(100);
+      cluster.cut(next, old);
+      cluster.group(old).transferLeadership(next);
+      await cluster.until(() => cluster.group(old).leadership.role === "follower");
+      expect(cluster.group(old).leadership.leader).toBeUndefined();
+      expect(cluster.group(old).namedLeadership.leader).toBe(old);
+    });
+
     test("an append of a leader that was deposed is not acknowledged, and not in the log", async () => {
       const cluster = await openAt({ engine, seed: 18 });
       const old = await cluster.untilLeader();

@@ -189,6 +189,11 @@ export class TestCluster {
     }
   }
 
+  /** Drops the frames of one direction. */
+  cut(from: MemberId, to: MemberId): void {
+    this.#cuts.add(`${from}>${to}`);
+  }
+
   heal(): void {
     this.#cuts.clear();
   }

@@ -290,7 +290,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       const effects = this.#core.step(input);
       // Observe first: the process may end while effects are carried out.
       this.#observe?.(this.group, this);
-      for (const effect of effects) this.#carryOut(effect);
+      for (const effect of effects) this.#carryOut(effect, input);
     } finally {
       this.#isStepping = false;
     }
@@ -467,7 +467,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
   }
 
-  #carryOut(effect: Effect<Message>): void {
+  #carryOut(effect: Effect<Message>, cause: LocalInput | Input<Message>): void {
     switch (effect.type) {
       case "persist":
         this.#persist(effect);
@@ -491,7 +491,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
         for (const handler of this.#onSnapshotNeeded) handler(effect.from, effect.atLeast);
         return;
       case "role":
-        this.#changeLeadership({ role: effect.role, term: effect.term, leader: effect.leader });
+        this.#changeLeadership({ role: effect.role, term: effect.term, leader: effect.leader }, cause);
         return;
       case "configuration":
         this.#configuration = effect.configuration;
@@ -502,10 +502,12 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     }
   }
 
-  #changeLeadership(next: Leadership): void {
+  #changeLeadership(next: Leadership, cause: LocalInput | Input<Message>): void {
     const { term, leader } = this.#leadership;
+    // A Multi-Paxos leader that is rejected for a higher ballot steps down, but keeps its term until it promises that one.
+    const hasLaterTerm = next.term > term || (cause.type === "receive" && cause.message.type === "rejected");
     if (next.leader !== undefined) this.#handedOver = undefined;
-    else if (leader !== undefined && next.term > term)
+    else if (leader !== undefined && hasLaterTerm)
       this.#handedOver = { term, leader, untilTicks: this.#nowTicks + raftSettings(this.settings).electionTicks };
     this.#leadership = next;
     this.#forwards.onLeadership();
