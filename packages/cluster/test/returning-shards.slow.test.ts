@@ -8,10 +8,12 @@ test("a node that is deleting its replica does not return to the group whose vot
   const cluster = await started({ nodes: 3 });
   await move(cluster, [1, 3]);
   await cluster.untilMoved(1, [1, 3]);
+  await cluster.elect("metadata", 1);
   await count(cluster, 1);
   // A replica closes only after its checkpoint in progress, and the others go by its last report: that it serves.
   const checkpoint = holdWrites(cluster.host(3), 1);
-  const isDrained = (): boolean => cluster.placement(1).drained.includes(3);
+  let wasDrained = false;
+  const isDrained = (): boolean => (wasDrained ||= cluster.placement(1).drained.includes(3));
   const news = cluster.holdFrames({ to: 3, log: "metadata", where: isDrained });
   await move(cluster, [1]);
   cluster
