@@ -70,13 +70,11 @@ test("heavy load on one node makes all nodes measure at the usual pace, and wake
   expect(samples.mock.calls.length).toBeLessThanOrEqual(nodes.length);
 });
 
-test("a resting node writes a checkpoint every 30 s at 5 additions a second, and every 5 s at 300", async () => {
+test("a resting node keeps the interval of its checkpoints, for which repairs wait", async () => {
   const cluster = await resting("own log");
   const checkpoints = (): number => cluster.host(1).up.shard.parts.checkpointer?.statistics.checkpoints ?? 0;
   const first = checkpoints();
-  await add(cluster, 5, 40);
-  expect(checkpoints() - first).toBe(2);
-  await add(cluster, 300, 11);
+  await add(cluster, 5, 20);
   expect(checkpoints() - first).toBe(4);
 });
 

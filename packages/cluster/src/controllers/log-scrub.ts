@@ -4,10 +4,10 @@
  */
 import { type Clock, QuipuError } from "@quipu/core";
 import type { MetadataStore, WriteAheadLog } from "@quipu/log";
-import { Controller, type ControllerContext } from "@quipu/shard";
+import { Controller } from "@quipu/shard";
 import type { Scrubber } from "@quipu/store";
 
-export interface LogScrubOptions extends Pick<ControllerContext, "monitor"> {
+export interface LogScrubOptions {
   readonly wal: Pick<WriteAheadLog, "scrub" | "retireDamaged" | "sizeBytes">;
   readonly metadata: Pick<MetadataStore, "scrub">;
   readonly scrubber: Scrubber;
@@ -48,12 +48,9 @@ export class LogScrub {
     const damage = wal.retireDamaged();
     scrubber.otherDamaged = damage.length;
     for (let left = before; left > damage.length; left--) scrubber.countRepair();
-    if (damage.length === 0) return;
-    // Resting nodes would put off the checkpoints that the repair waits for.
-    this.#options.monitor?.activity.alert();
     const next =
       "The file will be deleted once a majority has checkpointed its records and no archive, backup or standby needs them: start the nodes that are down";
-    this.#report(`${damage[0]}. ${next}, and keep this one running`);
+    if (damage.length > 0) this.#report(`${damage[0]}. ${next}, and keep this one running`);
   }
 
   async #readFiles(): Promise<void> {

@@ -197,7 +197,7 @@ class SettingTable {
     type: number((seconds) => seconds >= 1 && seconds <= 86_400, "a number from 1 to 86400"),
     default: 5,
     argument: "SECONDS",
-    help: "interval between checkpoints while data changes, longer for few changes; a restart replays the log since the last one",
+    help: "interval between checkpoints while data changes; a restart replays the log since the last one",
   };
   readonly "archive": Setting<string | undefined> = {
     type: text,

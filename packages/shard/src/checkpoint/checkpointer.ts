@@ -19,7 +19,6 @@ import {
   type StateStore,
   writeCheckpoint,
 } from "@quipu/store";
-import type { Activity } from "../common/activity.ts";
 import { isForOperator, isTemporary } from "../common/log-errors.ts";
 
 export interface CheckpointerOptions {
@@ -28,7 +27,6 @@ export interface CheckpointerOptions {
   readonly machine: CounterMachine;
   readonly log: Pick<VirtualLog, "trim">;
   readonly clock: Clock;
-  readonly activity?: Activity | undefined;
   readonly onFatal: (error: unknown) => void;
   /**
    * Returns true while the store's files are not where the next start would look for them. No checkpoint starts
@@ -100,8 +98,6 @@ const forLater: ReadonlySet<string> = new Set(["DISK_FULL", "DATA_DIRECTORY_LOST
  */
 const quietCheckpointsMax = 16;
 const quietRecordsMax = 1_000;
-/** The intervals between the checkpoints of a quiet shard while its node rests, and so nothing waits for them. */
-const restingIntervals = 6;
 /**
  * The interval between checks for a due checkpoint. A shard without changes uses {@link idleCheckIntervalMs}, because
  * there may be hundreds of them.
@@ -316,7 +312,7 @@ export class Checkpointer {
 
   #isDue(): boolean {
     if (this.#running !== undefined || this.#isRetired) return false;
-    const { store, clock, isStoreMissing, activity } = this.#options;
+    const { store, clock, isStoreMissing } = this.#options;
     const { appliedLsn } = this.#machine;
     if ((appliedLsn === this.#trimmedUpTo && !this.#mustRewrite) || isStoreMissing?.() === true || this.#isHeld())
       return false;
@@ -326,10 +322,7 @@ export class Checkpointer {
     if (intervals < 1) return !this.#hasFailed && this.#pressure >= 1;
     const isQuiet =
       !this.#isStored && appliedLsn - this.#checkpointedUpTo < quietRecordsMax && this.#pressure < pressedMin;
-    if (!isQuiet) return true;
-    return (
-      intervals >= Math.max(store.shardCount / quietCheckpointsMax, activity?.isResting === true ? restingIntervals : 1)
-    );
+    return !isQuiet || intervals >= store.shardCount / quietCheckpointsMax;
   }
 
   #failed(error: unknown): void {

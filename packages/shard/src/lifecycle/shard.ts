@@ -497,15 +497,14 @@ export class Shard {
   }
 
   #newCheckpointer({ machine, origin, logStart: stored }: InitialState): Checkpointer {
-    const { link } = this.#options;
+    const { store, shard, log, clock, link, isStoreMissing, onGivenUp } = this.#options;
     const logStart = {
       member: link.member,
       at: (position: Lsn): Uint8Array | undefined => this.#replication?.startAt(position),
       stored,
     };
     return new Checkpointer({
-      ...this.#options,
-      machine,
+      ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
       settings: this.#options.checkpoints,
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
