@@ -72,7 +72,8 @@ export async function adoptCluster(options: AdoptOptions): Promise<AdoptionRepor
 /** Lets `prepareSystem` ask its questions, or reject, while the old cluster is untouched. Only the first shard is read. */
 async function rehearse(old: Datastore, options: AdoptOptions): Promise<void> {
   const { store, clock } = options;
-  const [pins, workspace] = [store.pin(), new Workspace(store, clock)];
+  const pins = store.pin();
+  const workspace = new Workspace(store, clock);
   try {
     const backup = await asBackup(old, { store, pins, clock }, [0]);
     const machine = await lastSystemState(backup, { ...options, workspace });
@@ -108,7 +109,8 @@ async function asBackup(old: Datastore, ports: Ports, only?: readonly number[]):
   const startOf = (shard: number): number =>
     shards.find((each) => each.shard === shard)?.position ?? (state.chainOf(shard)?.segments[0]?.base ?? 1) - 1;
   async function* read(name: string): Chunks {
-    const [file, shard] = [files.get(name), logs.get(name)];
+    const file = files.get(name);
+    const shard = logs.get(name);
     if (file !== undefined) yield* ports.store.chunksOf(file);
     if (shard !== undefined) yield* logAbove(old, shard, startOf(shard), ports.clock);
   }
@@ -144,7 +146,8 @@ async function fetchUpload(
   upload: number,
   { store, pins }: Ports,
 ): Promise<Checkpoint | undefined> {
-  const [blobs, receiver] = [old.checkpointsOf(shard), new SnapshotReceiver(store)];
+  const blobs = old.checkpointsOf(shard);
+  const receiver = new SnapshotReceiver(store);
   const manifest = await blobs.manifest(upload);
   if (manifest === undefined) return undefined;
   try {
@@ -162,7 +165,8 @@ async function fetchUpload(
 }
 
 async function* logAbove(old: Datastore, shard: number, after: number, clock: Clock): Chunks {
-  const [chunk, voided] = [new ChunkBuilder(), new VoidedCommands(old.metadata)];
+  const chunk = new ChunkBuilder();
+  const voided = new VoidedCommands(old.metadata);
   for await (const delivery of storedRecords(old, shard, after, clock)) {
     if (delivery.type === "gap") {
       const lacking = delivery.damage ?? `positions ${after + 1} to ${delivery.trimmedUpTo}`;

@@ -109,7 +109,8 @@ export class BaseBackup {
   /** Verifies that the base backup and the archive after it still exist. */
   async #verify(): Promise<void> {
     const { isMaker, log } = this.#options;
-    const [base, nowMs] = [this.#base, this.#nowMs];
+    const base = this.#base;
+    const nowMs = this.#nowMs;
     if (base === undefined || nowMs - base.presentMs < presentEveryMs) return;
     base.presentMs = nowMs;
     try {

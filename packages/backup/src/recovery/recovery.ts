@@ -63,7 +63,8 @@ export async function planRecovery(
     }
     const [first] = nodes;
     invariant(first !== undefined, "a recovery has no source");
-    const [best, latest] = [bestCopies(copies, { acceptsDivergence, warn }), latestOf(first, nodes)];
+    const best = bestCopies(copies, { acceptsDivergence, warn });
+    const latest = latestOf(first, nodes);
     const withLog = nodes.filter(({ logLoss }) => logLoss === undefined).map(({ identity }) => identity);
     const voting = withLog.filter(({ node, generation }) => latest.voters.includes(memberOf(node, generation)));
     const isMajority = 2 * voting.length > latest.voters.length && best.shards.every((each) => !each.lacksRest);
@@ -124,7 +125,8 @@ export async function recoverInto(
     machine.abandonMerge();
     // Nothing else runs in this process, so it needs no pauses.
     if (!plan.isComplete) Array.from(jumpOverLostChanges(machine, map.slotsOf(shard), { ...jumps, jumpsTo, rules }));
-    const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
+    const files = retainedFilesOf(machine).map(({ file }) => file);
+    const pins = store.pin();
     await store.import(files, (file) => source.chunksOf(file), pins);
     machine.markUnstored();
     await writeCheckpoint(store, shard, machine, { logStart: cluster.logStartAbove(shard, machine) });
@@ -156,7 +158,9 @@ function readOnly(disk: Disk): Disk {
     },
     list: (directory) => disk.list(directory),
     exists: (path) => disk.exists(path),
-    ...{ makeDirectory: refuse, rename: refuse, remove: refuse },
+    makeDirectory: refuse,
+    rename: refuse,
+    remove: refuse,
     // Nothing relies on what a crash would leave of a source.
     syncDirectory: () => Promise.resolve(),
   };

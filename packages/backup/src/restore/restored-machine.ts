@@ -229,7 +229,8 @@ async function noteGivenOut(
   noted: Noted,
   options: Parameters<typeof replayed>[0] & Pick<RestoredMachinesOptions, "nowMs">,
 ): Promise<Pick<GivenOut, "token" | "position">> {
-  let [token, position] = [0, 0];
+  let token = 0;
+  let position = 0;
   for await (const { replay } of replayed(options, Infinity)) {
     const { machine } = replay;
     for (const counter of onlyUpCounters(machine, options.nowMs ?? 0)) noteNumber(noted.numbers, counter);
@@ -259,7 +260,8 @@ export async function givenOutBy(
 ): Promise<GivenOut> {
   const related: Noted = { numbers: new Map(), rules: noLaterRules };
   const unrelated: Noted = { numbers: new Map(), rules: noLaterRules };
-  let [token, position] = [0, 0];
+  let token = 0;
+  let position = 0;
   for (const backup of backups) {
     const noted = backup.isUnrelated === true ? unrelated : related;
     try {

@@ -137,7 +137,8 @@ export class NodeBackupSource implements FollowedCluster {
     after: number,
     trimmed: (upTo: Lsn, damage?: string) => QuipuError,
   ): AsyncIterableIterator<Uint8Array> {
-    const [replica, chunk] = [this.#replica(shard), new ChunkBuilder()];
+    const replica = this.#replica(shard);
+    const chunk = new ChunkBuilder();
     const end = replica.machine.appliedLsn;
     const endHash = end > after ? replica.endHash() : undefined;
     for (let next = after + 1; next <= end;) {
@@ -202,7 +203,8 @@ export class NodeBackupSource implements FollowedCluster {
   /** Writes ticks until the shard's log time is after `pastMs`. Rejects with OVERLOADED if that takes too long. */
   async #passTime(shard: number, pastMs: number): Promise<void> {
     const { clock } = this.#options;
-    let [tickedMs, behindMs] = [-Infinity, 0];
+    let tickedMs = -Infinity;
+    let behindMs = 0;
     const hasPassed = await waitUntil(clock, { timeoutMs, pollMs: checkIntervalMs }, () => {
       const replica = this.#replica(shard);
       if (replica.machine.logTimeMs > pastMs) return true;

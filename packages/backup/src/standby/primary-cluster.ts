@@ -56,7 +56,8 @@ export class PrimaryCluster {
    * token, or changes are still arriving.
    */
   async serves(follower: Follower): Promise<boolean> {
-    const [name, clock] = [this.name, this.#clock];
+    const name = this.name;
+    const clock = this.#clock;
     const deadlineMs = clock.monotonicMs() + answerMsMax;
     for (let leftMs = answerMsMax; leftMs > 0; leftMs = deadlineMs - clock.monotonicMs()) {
       const failure = await this.#within(leftMs, follower.finish());

@@ -73,7 +73,8 @@ export async function notifyReplaced({
   log,
   monitor,
 }: NoticeOptions): Promise<Controller | undefined> {
-  const [files, { clock }] = [new StandbyFiles(directory), directory.location];
+  const files = new StandbyFiles(directory);
+  const { clock } = directory.location;
   const { untold: cluster, id: by } = await files.promotion().catch((error: unknown): PromotionRecord => {
     if (!(error instanceof SyntaxError)) throw error;
     log.warn(
@@ -190,8 +191,12 @@ export class Standby {
     const spool = this.#spool ?? this.#newSpool();
     for (const [shard, position] of ends) spool.collect(cluster, shard, position);
     const follower: StandbyFollower = await StandbyFollower.load(stored, {
-      ...{ source: spool.forFollower(cluster), sink: this.#timedSink(cluster), clock, random },
-      ...{ monitor, store: directory.scratchStore() },
+      source: spool.forFollower(cluster),
+      sink: this.#timedSink(cluster),
+      clock,
+      random,
+      monitor,
+      store: directory.scratchStore(),
       readOnly: () => this.readOnly(),
       stepsMax: this.#options.stepsMax,
       onHandler: serve,
@@ -220,7 +225,8 @@ export class Standby {
   }
 
   #timedSink(cluster: string): ArchiveSink {
-    const [sink, { time }] = [this.#files.sink(cluster), this.#writes];
+    const sink = this.#files.sink(cluster);
+    const { time } = this.#writes;
     return {
       write: (...parameters) => time(sink.write(...parameters)),
       reaches: (reaches) => time(sink.reaches(reaches)),

@@ -28,7 +28,9 @@ export const recoverShard = adminOperation({
   runsOn: ["cluster", "datastore", "single"],
   isResumable: true,
   async run(request, admin) {
-    const [{ shard, skip = 0, acceptDataLoss }, { topology }, untilMs] = [request, admin, admin.deadlineMs()];
+    const { shard, skip = 0, acceptDataLoss } = request;
+    const { topology } = admin;
+    const untilMs = admin.deadlineMs();
     if (admin.kind === "datastore") throw refuse(inDatastore);
     await topology.sync();
     const { map } = topology;
@@ -173,14 +175,16 @@ function majorityText({ node, nameOf }: AdminContext, shard: number, copies: rea
 }
 
 function absentNames(admin: AdminContext, shard: number): string {
-  const [{ topology, nameOf }, running] = [admin, reachableMembers(admin).map(nodeOf)];
+  const { topology, nameOf } = admin;
+  const running = reachableMembers(admin).map(nodeOf);
   const absent = replicaNodes(topology.placementOf(shard)).filter((node) => !running.includes(node));
   return absent.length === 0 ? "its old machines" : absent.map(nameOf).join(", ");
 }
 
 /** Returns what is wrong with the jump of ONLYUP counters. The first shard has the rules of all. */
 function problemOfRequest({ node, topology }: AdminContext, request: RecoverShardRequest): string | undefined {
-  const [{ skip, acceptRepeatedNumbers }, onlyUp] = [request, onlyUpPrefixes(node.machine)];
+  const { skip, acceptRepeatedNumbers } = request;
+  const onlyUp = onlyUpPrefixes(node.machine);
   if (typeof skip === "object" && topology.featureLevel < version2Level)
     return "--skip takes no prefix until the upgrade is finished (quipu cluster upgrade --finish). Pass one number";
   const ofFloors =
@@ -198,9 +202,11 @@ function lossText(
   const { shard } = request;
   const { member, position, timeMs, transactions } = copy;
   const problem = problemOfRequest(admin, request);
-  const [name, absent] = [admin.nameOf(nodeOf(member)), absentNames(admin, shard)];
+  const name = admin.nameOf(nodeOf(member));
+  const absent = absentNames(admin, shard);
   const { map, state } = admin.topology;
-  const [merge, { split }] = [map?.mergeOf(shard), state.placementOf(shard)];
+  const merge = map?.mergeOf(shard);
+  const { split } = state.placementOf(shard);
   // oxlint-disable-next-line no-restricted-globals -- It formats a time, and reads no clock.
   const time = timeMs === 0 ? "" : `, at ${new Date(timeMs).toISOString()}`;
   const open =

@@ -128,7 +128,8 @@ async function current(admin: AdminContext, name: string): Promise<RegisteredNod
 
 /** Begins the departure of a node, and resolves when it is complete or was cancelled. */
 function decommission(admin: AdminContext, change: DecommissionNode, untilMs: number): Promise<void> {
-  const [{ topology }, { node }] = [admin, change];
+  const { topology } = admin;
+  const { node } = change;
   return admin.inTurn(async () => {
     // A refusal says that the node stays, but a departure that is stored goes on as soon as the voters are back.
     if (topology.registry?.nodes.find(isDeparting)?.node !== node) requireOthers(admin, node);

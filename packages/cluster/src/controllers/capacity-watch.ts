@@ -88,7 +88,8 @@ export class CapacityWatch {
 
   /** True if the node rests, has little load, and still has half the room that it had at the last check. */
   async #isFarFromFull(): Promise<boolean> {
-    const [{ clock, monitor, glance, datastoreRoom }, checked] = [this.#options, this.#checked];
+    const { clock, monitor, glance, datastoreRoom } = this.#options;
+    const checked = this.#checked;
     if (monitor?.activity.restsFrom("load") !== true || checked === undefined || datastoreRoom?.() !== undefined)
       return false;
     if (clock.monotonicMs() - checked.atMs >= restingCheckMs) return false;
@@ -118,7 +119,8 @@ export class CapacityWatch {
     this.#checked = { readings, atMs: clock.monotonicMs() };
     const { diskBytes, freeDiskBytes } = readings;
     const reserveBytes = diskReserveBytes(diskBytes);
-    const [before, room] = [this.#short, this.#options.datastoreRoom?.()];
+    const before = this.#short;
+    const room = this.#options.datastoreRoom?.();
     this.status = [
       this.#memory(readings),
       // Some file systems report no size.
@@ -132,7 +134,8 @@ export class CapacityWatch {
     );
     let shortages = 0;
     for (const { resource, fullInSeconds, usedBytes, limitBytes } of this.status) {
-      const [isFull, wasFull] = [this.#short.includes(resource), before.includes(resource)];
+      const isFull = this.#short.includes(resource);
+      const wasFull = before.includes(resource);
       if (isFull && !wasFull) log.warn({ usedBytes, limitBytes }, advice[resource]);
       if (wasFull && fullInSeconds !== 0) log.info({ usedBytes, limitBytes }, `the ${resource} has free space again`);
       if (!isFull) continue;
@@ -166,8 +169,10 @@ export class CapacityWatch {
 
   #memory(readings: MachineReadings): Capacity {
     const { usedBytes, limitBytes, budget } = this.#account.update(this.#options.clock.monotonicMs(), readings, {
-      ...{ memoryBytes: this.#sum("memoryBytes"), filterBytes: this.#sum("filterBytes") },
-      ...{ copyBytes: this.#sum("copyBytes"), unfreedBytes: this.#sum("unfreedBytes") },
+      memoryBytes: this.#sum("memoryBytes"),
+      filterBytes: this.#sum("filterBytes"),
+      copyBytes: this.#sum("copyBytes"),
+      unfreedBytes: this.#sum("unfreedBytes"),
     });
     this.#options.gate.resources.report({ memory: budget });
     const ofFilters = this.#haveFiltersNoRoom(readings) ? readings.residentBytes : 0;

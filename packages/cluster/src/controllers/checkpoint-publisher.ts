@@ -226,13 +226,21 @@ export class CheckpointPublisher {
   #track(shard: number, replica: Shard, published: Published): Tracked {
     const { datastore, clock } = this.#options;
     const tracked = this.#tracked.get(replica) ?? {
-      ...{ blobs: datastore.checkpointsOf(shard), seen: published, seenMs: clock.monotonicMs() },
-      ...{ recordBytesBefore: 0, begun: undefined, ownUpload: undefined, collected: undefined },
-      ...{ scrubbedMs: clock.monotonicMs(), damagedUpload: undefined, logBytes: 0 },
+      blobs: datastore.checkpointsOf(shard),
+      seen: published,
+      seenMs: clock.monotonicMs(),
+      recordBytesBefore: 0,
+      begun: undefined,
+      ownUpload: undefined,
+      collected: undefined,
+      scrubbedMs: clock.monotonicMs(),
+      damagedUpload: undefined,
+      logBytes: 0,
     };
     this.#tracked.set(replica, tracked);
     const recordBytes = replica.applied?.recordBytes ?? 0;
-    const [newest, { begun }] = [published.checkpoints.at(-1)?.upload, tracked];
+    const newest = published.checkpoints.at(-1)?.upload;
+    const { begun } = tracked;
     if (newest !== tracked.seen?.checkpoints.at(-1)?.upload)
       tracked.recordBytesBefore = begun !== undefined && begun.upload === newest ? begun.recordBytes : recordBytes;
     if (begun?.upload !== published.lastUpload) tracked.begun = { upload: published.lastUpload, recordBytes };
@@ -264,10 +272,8 @@ export class CheckpointPublisher {
     const { logBytesMin, logRecordsMin } = this.#settings;
     const share = tracked.ownUpload === newest?.upload ? ownLogShare : otherLogShare;
     const factor = Math.max(1, (share * (newest?.bytes ?? 0)) / logBytesMin);
-    const [bytes, records] = [
-      applied.recordBytes - tracked.recordBytesBefore,
-      applied.position - (newest?.position ?? 0),
-    ];
+    const bytes = applied.recordBytes - tracked.recordBytesBefore;
+    const records = applied.position - (newest?.position ?? 0);
     return bytes >= logBytesMin * factor || records >= logRecordsMin * factor;
   }
 

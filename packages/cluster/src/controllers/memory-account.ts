@@ -85,7 +85,8 @@ export class MemoryAccount {
     const { memoryBytes, residentBytes, heapBytes, heapBytesMax } = readings;
     const { memoryBytes: stateBytes, filterBytes, copyBytes, unfreedBytes } = sizes;
     const headroomBytes = headroomOf(memoryBytes);
-    const [limitBytes, spareBytes] = [Math.round(memoryBytes - headroomBytes), copyShare * headroomBytes];
+    const limitBytes = Math.round(memoryBytes - headroomBytes);
+    const spareBytes = copyShare * headroomBytes;
     const marks = {
       limitBytes,
       highBytes: limitBytes + highShare * headroomBytes,
@@ -125,7 +126,8 @@ export class MemoryAccount {
     const { memoryBytes, residentBytes, heapBytes, heapBytesMax } = readings;
     const { limitBytes, highBytes, noticeableBytes } = marks;
     const ofHeapBytes = (heapBytes / heapBytesMax) * memoryBytes;
-    const [processBytes, low] = [Math.max(residentBytes, ofHeapBytes), this.#low];
+    const processBytes = Math.max(residentBytes, ofHeapBytes);
+    const low = this.#low;
     // Deletions and their checkpoint take memory too. Only growth with new entries makes a new peak.
     const hasGrown = stateBytes > low.stateBytes + noticeableBytes / 4;
     const isRegrown = hasGrown && processBytes > Math.max(highBytes, low.processBytes + noticeableBytes);

@@ -39,7 +39,8 @@ export class NodeController {
 
   async #reconcile(): Promise<void> {
     const { groups, topology, clock } = this.#options;
-    const [group, departing] = [groups.group(metadataGroup), topology.registry?.nodes.find(isDeparting)?.node];
+    const group = groups.group(metadataGroup);
+    const departing = topology.registry?.nodes.find(isDeparting)?.node;
     if (group?.leadership.role !== "leader" || (departing === undefined && topology.draining.length === 0)) return;
     const view = group.inspect();
     const successor = this.#successor(view, departing);

@@ -118,7 +118,9 @@ export class PlacementController {
   #observe(shard: number, { log, segment, group, segmentMembers }: LogView): ObservedLog | undefined {
     const { chainOf, clock, failpoint, topology, shards, hub, member: self } = this.#options;
     if (segment === undefined || segmentMembers === undefined) return undefined;
-    const [chain, replica, cluster] = [chainOf(shard), shards.find(shard), membersOf(topology.members)];
+    const chain = chainOf(shard);
+    const replica = shards.find(shard);
+    const cluster = membersOf(topology.members);
     const { phase, leaving } = topology.placementOf(shard);
     const ofGroup =
       segmentMembers === "datastore" || (failpoint === "settles-too-early" && phase !== "everywhere")

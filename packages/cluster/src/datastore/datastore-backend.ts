@@ -121,7 +121,8 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
   }
 
   get identity(): LogBackend["identity"] {
-    const [{ member }, { cluster }] = [this, this.datastore.root];
+    const { member } = this;
+    const { cluster } = this.datastore.root;
     const { generation = 0 } = registeredAs(this.topology.registry, member)?.process ?? {};
     const own = { cluster, node: nodeOf(member), generation, incarnation: this.#incarnation };
     return { member, present: { ...own, state: "member", initialMembers: [], startsAfter: 0 } };

@@ -150,7 +150,8 @@ export class Membership {
    */
   async handOverShards(): Promise<void> {
     const { datastore, clock } = this.#options;
-    const [{ topology }, node] = [datastore, nodeOf(this.member)];
+    const { topology } = datastore;
+    const node = nodeOf(this.member);
     const isNeeded = (): boolean =>
       (isOnlyReplica(topology.state, node) && !topology.planning.isPaused) ||
       liveShards(topology.state).some((shard) => needsRepair(publishedOf(topology.state, shard)));
@@ -194,7 +195,8 @@ export class Membership {
       return onFatal(new Evicted(`${self.name} stopped responding and was evicted`));
     }
     if (own.process?.isSuspected === true) await topology.change({ type: "refuteSuspicion", member: this.member });
-    const [isAside, memoryBytes] = [this.#options.isAside(), this.#options.loadableBytes()];
+    const isAside = this.#options.isAside();
+    const memoryBytes = this.#options.loadableBytes();
     if ((own.process?.isAside ?? false) !== isAside || own.process?.memoryBytes !== memoryBytes)
       await topology.change({ type: "updateProcess", member: this.member, isAside, memoryBytes });
     if (own.state !== "joining" || !isServing()) return;
@@ -205,7 +207,8 @@ export class Membership {
   async #watchOthers(): Promise<void> {
     const { datastore, clock, settings } = this.#options;
     const others = (datastore.topology.registry?.nodes ?? []).filter((each) => memberOfNode(each) !== this.member);
-    const [nowMs, reachable] = [clock.monotonicMs(), this.#options.reachable()];
+    const nowMs = clock.monotonicMs();
+    const reachable = this.#options.reachable();
     const { problem } = datastore.metadata;
     if (problem !== undefined) this.#awayMs = nowMs;
     this.#logOutage(problem);
@@ -227,7 +230,8 @@ export class Membership {
   }
 
   #logOutage(problem: string | undefined): void {
-    const [{ log }, causes] = [this.#options, this.#causes];
+    const { log } = this.#options;
+    const causes = this.#causes;
     if (problem === undefined) {
       if (causes.size > 0) log.info({}, "the datastore is available again");
       causes.clear();
@@ -287,7 +291,8 @@ export class Membership {
   async #checkpoint(): Promise<void> {
     const { metadata, topology } = this.#options.datastore;
     const isDue = metadata.recordsSinceCheckpoint >= this.#options.settings.checkpointRecords;
-    const [isLeader, nowMs] = [topology.clusterLeader === this.member, this.#options.clock.monotonicMs()];
+    const isLeader = topology.clusterLeader === this.member;
+    const nowMs = this.#options.clock.monotonicMs();
     // Every node answers a request, because it may be the leader's.
     if ((isDue && isLeader) || metadata.isCheckpointRequested) return await metadata.checkpoint();
     if (!isLeader || nowMs - this.#scrubbedMs < scrubIntervalMs) return;
@@ -324,7 +329,8 @@ export async function enterCluster(
     const oldest = nodes.length < clusterNodesMax ? undefined : nodes[0];
     const other = namesake ?? oldest;
     if (other?.process !== undefined && enteredBy(topology.registry, request) === undefined) {
-      const [member, { isSuspected, suspicions }] = [memberOfNode(other), other.process];
+      const member = memberOfNode(other);
+      const { isSuspected, suspicions } = other.process;
       const suspicion = isSuspected ? suspicions : suspicions + 1;
       await topology.change({ type: "suspectNode", member, suspicion });
       await sleep(clock, settings.refuteMs);

@@ -138,7 +138,8 @@ export class RollbackCheck {
   get #watermark(): DiskWatermark | undefined {
     const { register, durableFrames } = this.#options;
     if (!this.#hasBegun) return undefined;
-    const [{ starts, recent }, { tag }] = [register.history, this.#start];
+    const { starts, recent } = register.history;
+    const { tag } = this.#start;
     invariant(recent.at(-1)?.tag === tag, `D1: the start that this node reports is not start ${starts} of its disk`);
     return { starts, tag, frames: durableFrames() };
   }

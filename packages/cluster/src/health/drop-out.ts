@@ -82,7 +82,8 @@ export class DropOut {
 
   /** Takes each measurement. Returns true if no shard has to refuse new keys for this node's memory or disk. */
   check(capacities: readonly Capacity[], ceilings: Ceilings): boolean {
-    const [node, before] = [this.#options.node(), this.shortage];
+    const node = this.#options.node();
+    const before = this.shortage;
     const uses = capacities.filter((each): each is Use => each.resource !== "datastore");
     if (node?.isServing === true && this.#firstServedMs === Infinity)
       [this.#firstServedMs, this.#hasCheckedStart] = [this.#nowMs, true];
@@ -127,7 +128,8 @@ export class DropOut {
       return;
     }
     const { resource, usedBytes, limitBytes } = full;
-    const [fullSinceMs, nowMs] = [sinceMs ?? this.#nowMs, this.#nowMs];
+    const fullSinceMs = sinceMs ?? this.#nowMs;
+    const nowMs = this.#nowMs;
     const isUrgent = resource === "memory" && 2 * usedBytes > limitBytes + ceilings.memory;
     // The others have room, but one of them is about to stop, and then they need this node. One that has yet to
     // load its shards drops out anyway, and returns if they fit into its memory at all.
@@ -160,8 +162,10 @@ export class DropOut {
   }
 
   #whileAway(node: ClusterNode, uses: readonly Use[], ceilings: Ceilings, state: Away): void {
-    const [others, needs] = [this.#others, this.#needs(node)];
-    const [awayMs, isMinority] = [this.#nowMs - state.sinceMs, canGoOn(node, others, hasRoom)];
+    const others = this.#others;
+    const needs = this.#needs(node);
+    const awayMs = this.#nowMs - state.sinceMs;
+    const isMinority = canGoOn(node, others, hasRoom);
     // The margin prevents flapping. If the others are short too, this node cannot drop out again anyway.
     const missingOf = (use: Use): number => missing(use, needs[use.resource], isMinority ? 1 / 2 : 0);
     const lacking = uses.find((use) => missingOf(use) > 0);
@@ -240,7 +244,9 @@ export class DropOut {
     for (const { work } of this.#others)
       for (const [shard, memory, disk] of work?.led ?? [])
         this.#sizes.set(shard, { memory: memory * 1024, disk: disk * 1024 });
-    let [memory, disk, largestBytes] = [0, 0, 0];
+    let memory = 0;
+    let disk = 0;
+    let largestBytes = 0;
     for (const [shard, { machine }] of node.openShards?.entries() ?? []) {
       const size = this.#sizes.get(shard);
       if (size === undefined || node.topology?.map?.hasEnded(shard) === true) continue;

@@ -131,7 +131,10 @@ export class HealthWatch {
       // A node that has been serving alone keeps its clients.
       if (this.isAside || this.#options.node()?.isServing !== true) this.#beginTrial();
     }
-    const [nowMs, node, earlier, before] = [clock.monotonicMs(), this.#options.node(), this.#earlier, this.#aside];
+    const nowMs = clock.monotonicMs();
+    const node = this.#options.node();
+    const earlier = this.#earlier;
+    const before = this.#aside;
     this.#links.sample(nowMs, peers, this.#pauses?.longestMs ?? 0);
     this.#earlier = reports;
     // Without a peer, no lag is a reason to stay aside (K2).
@@ -193,7 +196,8 @@ export class HealthWatch {
   }
 
   get #ofProbes(): Reading | undefined {
-    const [whole, sync] = [this.#probes.reading, this.syncs.reading];
+    const whole = this.#probes.reading;
+    const sync = this.syncs.reading;
     // A single probe may wait for a large checkpoint, and no change waits for the probe.
     if (whole?.isHung !== undefined) return whole.isHung ? whole : { delayMs: whole.delayMs };
     return this.syncs.slowCalls < slowProbesMin ? sync && { delayMs: sync.delayMs } : sync;

@@ -41,7 +41,8 @@ export class LinkDelays {
 
   /** Undefined without a link. */
   get reading(): Reading | undefined {
-    const [samples, last] = [this.#samples, this.#samples.at(-1)];
+    const samples = this.#samples;
+    const last = this.#samples.at(-1);
     if (last === undefined) return undefined;
     const meanOf = (key: "delayMs" | "ofNetworkMs"): number =>
       samples.reduce((sum, each) => sum + each[key], 0) / samples.length;

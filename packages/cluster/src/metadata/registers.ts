@@ -68,7 +68,9 @@ export function encodeCommand({ id, versions, values }: MetadataCommand): Uint8A
  */
 export function decodeCommand(position: number, bytes: Uint8Array): MetadataCommand {
   return decoded(`the metadata record at ${position}`, commandFormat, bytes, (reader) => {
-    const [id, versions, values] = [reader.f64(), new Map<string, number>(), new Map<string, Uint8Array | undefined>()];
+    const id = reader.f64();
+    const versions = new Map<string, number>();
+    const values = new Map<string, Uint8Array | undefined>();
     for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--) versions.set(text(reader), reader.varint());
     for (let rest = reader.itemCount(registersMax, 2); rest > 0; rest--)
       values.set(text(reader), reader.u8() === 0 ? undefined : reader.bytes().slice());
@@ -79,7 +81,8 @@ export function decodeCommand(position: number, bytes: Uint8Array): MetadataComm
 /** Applies a command. Returns false, and changes nothing, if a version differs or a size limit would be exceeded. */
 export function applyCommand(registers: Map<string, Register>, { versions, values }: MetadataWrites): boolean {
   if (!hasVersions(registers, versions)) return false;
-  let [count, bytes] = [registers.size, sizeOf(registers)];
+  let count = registers.size;
+  let bytes = sizeOf(registers);
   for (const [key, value] of values) {
     const old = registers.get(key)?.value;
     count += Number(value !== undefined) - Number(old !== undefined);

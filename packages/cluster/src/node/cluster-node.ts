@@ -293,7 +293,8 @@ export class ClusterNode {
 
   /** The options in which the shards of a node in a datastore differ. Empty on other nodes. */
   get #optionsInDatastore(): Partial<ShardOptions> {
-    const [topology, { onFatal }] = [this.#datastore?.topology, this.#options];
+    const topology = this.#datastore?.topology;
+    const { onFatal } = this.#options;
     if (topology === undefined) return {};
     return {
       leaderOf: (shard) => topology.leaderOf(shard),
@@ -325,7 +326,8 @@ export class ClusterNode {
   #exchangeClocks({ hub, opening }: LogBackend): WallClocks | undefined {
     if (this.#options.network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    const [cluster, service] = [() => opening.topology.members, this.#options.datastore?.service];
+    const cluster = () => opening.topology.members;
+    const service = this.#options.datastore?.service;
     const datastoreOffsetMs = () => service?.clockOffsetMs;
     const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster, datastoreOffsetMs });
     this.#controllers.push(clocks);
@@ -338,7 +340,8 @@ export class ClusterNode {
     shards: NodeShards,
     votersClocks: WallClocks | undefined,
   ): void {
-    const [{ topology, engines: groups }, { datastore, settings, initialEngine }] = [opening, this.#options];
+    const { topology, engines: groups } = opening;
+    const { datastore, settings, initialEngine } = this.#options;
     const chainOf = (shard: number) => opening.chainOf(shard);
     for (const [shard, replica] of shards.entries()) chainOf(shard).follow(replica);
     const context = { ...this.#context, member, topology, groups, chainOf, shards, isSick: this.isSick };
@@ -372,7 +375,8 @@ export class ClusterNode {
   }
 
   #followRecoveries(context: ClusterControllerContext, votersClocks: WallClocks | undefined): RecoveryController {
-    const [{ store, random }, { machine }] = [this.#options, shardExtras(this.#options)];
+    const { store, random } = this.#options;
+    const { machine } = shardExtras(this.#options);
     const onChange = (): void => this.#remoteShards?.replaceRecovered();
     return new RecoveryController({ ...context, store, random, machine, votersClocks, onChange });
   }
@@ -486,7 +490,8 @@ export class ClusterNode {
 
   /** True if all replicas serve, and no change of nodes, shards or logs is in progress. */
   get isSettled(): boolean {
-    const [topology, shards] = [this.topology, this.#shards];
+    const topology = this.topology;
+    const shards = this.#shards;
     if (topology === undefined || shards === undefined) return false;
     const { splits = [], merges = [] } = topology.map ?? {};
     const isInPlace = (placement: Placement): boolean =>

@@ -250,7 +250,8 @@ export function lostShards(node: ClusterNode): readonly number[] {
   return (node.openShards?.map.shards ?? []).filter((shard) => {
     const { group } = node.logOf(shard);
     if (group === undefined || group.leadership.leader !== undefined || node.topology === undefined) return false;
-    const [{ configuration }, members] = [group, membersOf(node.topology.members)];
+    const { configuration } = group;
+    const members = membersOf(node.topology.members);
     return (
       configuration.voters.length > 0 && quorumIndex(configuration, (voter) => Number(members.includes(voter))) === 0
     );

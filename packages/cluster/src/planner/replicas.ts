@@ -181,7 +181,8 @@ function repair(draft: Draft, shard: DraftShard): void {
   const { nodes } = shard;
   const nodesThatAre = (availability: DraftNode["availability"]): readonly number[] =>
     nodes.filter((node) => draft.availabilityOf(node) === availability);
-  const [away, draining] = [nodesThatAre("away"), nodesThatAre("draining")];
+  const away = nodesThatAre("away");
+  const draining = nodesThatAre("draining");
   // If the only running replica is about to go, there is no time to wait for the others.
   const isStranded = draining.length === 1 && away.length === nodes.length - 1;
   const lost = nodesThatAre("lost")[0] ?? (isStranded ? away[0] : undefined);

@@ -259,19 +259,19 @@ export class ControlPlane {
   /** The part of {@link report} that is enough to route clients, and much cheaper. */
   get reportWithoutWork(): NodeReport | undefined {
     const { version, settings, monitor, cluster } = this.#options;
-    const [node, endpoints, isReady, peer] = [
-      this.#options.node(),
-      this.#endpoints,
-      this.#isReady,
-      this.peers?.address,
-    ];
+    const node = this.#options.node();
+    const endpoints = this.#endpoints;
+    const isReady = this.#isReady;
+    const peer = this.peers?.address;
     if (node === undefined || endpoints === undefined) return undefined;
     const { isServing } = this;
     const differing = settings?.differing ?? [];
     const failing = monitor?.status.filter(({ needsAttention }) => needsAttention).map(({ name }) => name) ?? [];
     const { openShard: shard, openShards: shards, view } = node;
     if (shard === undefined || shards === undefined || view === undefined) return undefined;
-    const [stalled, refusing, lost] = [this.#stalled, refusingShards(node), lostShards(node)];
+    const stalled = this.#stalled;
+    const refusing = refusingShards(node);
+    const lost = lostShards(node);
     // A server that listens on all addresses is reported with the host that the other nodes already know.
     const reachableAt = ({ host, port }: PeerAddress): PeerAddress => {
       const isEvery = host === "0.0.0.0" || host === "::";
@@ -356,7 +356,9 @@ export class ControlPlane {
     this.#options.monitor?.activity.alert();
     const kind = this.#startMode.datastore === undefined ? "cluster" : "datastore";
     this.#admin ??= new AdminContext({
-      ...{ node, clock, waitingFor },
+      node,
+      clock,
+      waitingFor,
       kind: cluster === undefined ? "single" : kind,
       risk: this.#options.exposure?.risk,
       planning: () => this.peers?.planning,

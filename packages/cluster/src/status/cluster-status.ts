@@ -288,7 +288,8 @@ export function leadershipOf(
   shard: number,
   reports: Iterable<NodeReport>,
 ): Pick<ReturnType<ClusterNode["leadershipOf"]>, "leader" | "term"> {
-  const [known, { phase, nodes }] = [node.leadershipOf(shard), node.placementOf(shard)];
+  const known = node.leadershipOf(shard);
+  const { phase, nodes } = node.placementOf(shard);
   if (known.leader !== undefined || phase === "everywhere") return known;
   // A replica that has left the group hears no leader, although its term goes on.
   const term = (nodes.includes(nodeOf(node.member)) ? known.term : 0) as typeof known.term;

@@ -123,7 +123,10 @@ export class QuipuReader {
   async *#readLargeSortedSet(key: Uint8Array): AsyncGenerator<readonly Entry[], void, undefined> {
     const ask = (...commands: readonly (readonly (string | Uint8Array)[])[]): Promise<readonly ReplyValue[]> =>
       this.#link.ask(commands.length, (out) => commands.forEach((words) => appendCommand(out, words)));
-    let [score, skipped, count, pages] = [encodeUtf8("-inf"), 0, membersPerPageMax, 0];
+    let score = encodeUtf8("-inf");
+    let skipped = 0;
+    let count = membersPerPageMax;
+    let pages = 0;
     const [watching] = await ask(["WATCH", key]);
     for (let isLast = false; !isLast;) {
       const range = ["ZRANGEBYSCORE", key, score, "inf", "WITHSCORES", "LIMIT", `${skipped}`, `${count}`];

@@ -67,7 +67,8 @@ const repairsOpenMax = 1024;
 
 export async function recount(options: RecountOptions): Promise<RecountResult> {
   const result: RecountResult = { compared: 0, changing: 0, repaired: 0, drifts: [] };
-  const [earlier, lasting] = [new Set<string>(), [] as Pending[]];
+  const earlier = new Set<string>();
+  const lasting = [] as Pending[];
   const rows = (onPending: (pending: Pending) => void): AsyncIterable<TrueCount> =>
     options.truth.rows(options.target === undefined ? undefined : onPending);
   const differing = await findDiffering(

@@ -467,7 +467,8 @@ class ChainedLog implements VirtualLog {
 
   /** Tells the last segment if this node knows of a successor, even if it has not adopted that chain yet. */
   #noteSuccessor(chain = this.#newerKnown()): void {
-    const [last, newest] = [this.#segments.at(-1), chain?.segments.at(-1)];
+    const last = this.#segments.at(-1);
+    const newest = chain?.segments.at(-1);
     if (last !== undefined && newest !== undefined && !last.is(newest)) last.supersede();
   }
 

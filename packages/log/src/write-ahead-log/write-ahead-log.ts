@@ -316,14 +316,16 @@ export class WriteAheadLog {
    * of that. Damaged frames are left to {@link retireDamaged}.
    */
   async scrub(pace: Pace): Promise<readonly string[]> {
-    const [disk, { segments }] = [this.#options.disk, this.#tables];
+    const disk = this.#options.disk;
+    const { segments } = this.#tables;
     const wiped: string[] = [];
     for (const path of [
       ...segments.map((each) => each.path),
       segmentPath(this.#options.directory, this.#active().number + 1),
     ]) {
       const segment = (): Segment | undefined => segments.find((each) => each.path === path);
-      const [begun, usedBytes] = [segment(), (): number => segment()?.endPosition ?? 0];
+      const begun = segment();
+      const usedBytes = (): number => segment()?.endPosition ?? 0;
       const damage = begun && (await findDamagedFrame(disk, begun, pace));
       if (damage !== undefined) this.#damaged.set(begun as Segment, damage);
       for (const offset of await findUnclean(disk, path, usedBytes, pace)) {

@@ -76,7 +76,8 @@ const dayMs = 86_400_000;
 const expiryWarningDays = 14;
 
 /** The pause after a failed login doubles from the first of these to the second, while the content stays the same. */
-const [loginPauseMsMin, loginPauseMsMax] = [60_000, 900_000];
+const loginPauseMsMin = 60_000;
+const loginPauseMsMax = 900_000;
 
 class Watch {
   /** Why the content of the files is not in use. */
@@ -98,7 +99,8 @@ class Watch {
     const { clock, log, monitor } = this.#context;
     const { setting } = this.#files;
     this.#warnOfExpiry();
-    const [before, change] = [this.#seen, this.#findChange()];
+    const before = this.#seen;
+    const change = this.#findChange();
     this.#seen = change?.content;
     if (this.#seen !== before) this.#pause = undefined;
     if (change === undefined) return void (this.problem = undefined);

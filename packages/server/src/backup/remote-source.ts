@@ -46,7 +46,8 @@ export class RemoteSource implements FollowedCluster {
   constructor(endpoints: readonly string[], environment: ClientEnvironment, cluster?: string) {
     this.endpoints = endpoints;
     this.#environment = clusterLogin(environment, endpoints);
-    [this.#required, this.#cluster] = [cluster, cluster];
+    this.#required = cluster;
+    this.#cluster = cluster;
   }
 
   /** Returns a source with the same endpoints that refuses to read from any cluster but this one. */

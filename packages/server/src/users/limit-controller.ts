@@ -79,11 +79,13 @@ class LimitCheck {
   }
 
   async run(list: readonly ListedUser[]): Promise<void> {
-    const [options, resources] = [this.#options, this.#resources];
+    const options = this.#options;
+    const resources = this.#resources;
     const { users, clock, log } = options;
     const isNeeded = resources.some((resource) => mayBeExhausted(options, list, this.#limits, resource));
     if (isNeeded && this.#isResting(list)) return;
-    const [beganMs, room] = [clock.monotonicMs(), roomLeft(options, this.#limits, resources)];
+    const beganMs = clock.monotonicMs();
+    const room = roomLeft(options, this.#limits, resources);
     const measured = isNeeded
       ? await measureUsers(options, list, this.#limits, resources)
       : list.map(({ name }) => ({ name, exhausted: [], usage: {} }));

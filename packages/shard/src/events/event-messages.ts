@@ -52,7 +52,8 @@ const { copiedBytes, flag, int64, list, oneOf, optional, u8, varint } = codec;
 /** More than the queue of a reader holds. */
 const itemsMax = 100_000;
 
-const [encoder, decoder] = [new TextEncoder(), new TextDecoder()];
+const encoder = new TextEncoder();
+const decoder = new TextDecoder();
 
 /** Only the owner: the limits of a user are checked on the node of its client. */
 const user = codec.mapped(

@@ -14,7 +14,8 @@ export function isTight(machine: CounterMachine, { gate }: Options): boolean {
 
 /** Gives up the machine's keys, a part in each turn of the event loop. */
 export async function discardKeys(machine: CounterMachine, options: Options): Promise<void> {
-  const [wasTight, steps] = [isTight(machine, options), machine.discardKeys()];
+  const wasTight = isTight(machine, options);
+  const steps = machine.discardKeys();
   while (steps.next().done !== true) await new Promise<void>((resolve) => options.clock.endOfTurn(resolve));
   if (wasTight) options.gate?.resources.collectGarbage?.();
 }

@@ -42,8 +42,15 @@ const latin1: Codec<string> = {
 };
 
 const requestCodec = struct<PatchRequest>({
-  ...{ name: latin1, isRetained: flag, interval: struct({ after: varint, upTo: varint }) },
-  ...{ start: varint, end: varint, from: latin1, to: latin1, positionMin: varint, positionMax: varint },
+  name: latin1,
+  isRetained: flag,
+  interval: struct({ after: varint, upTo: varint }),
+  start: varint,
+  end: varint,
+  from: latin1,
+  to: latin1,
+  positionMin: varint,
+  positionMax: varint,
 });
 
 const messageCodec = codec.union<Message>("type", {

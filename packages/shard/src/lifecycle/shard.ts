@@ -136,7 +136,9 @@ export class Shard {
       },
     });
     this.#patches = new PatchLink({
-      ...{ ...common, random, recoveredAt: () => options.recoveredAt?.(shard) ?? 0 },
+      ...common,
+      random,
+      recoveredAt: () => options.recoveredAt?.(shard) ?? 0,
       read: async (request) => (this.#isTrusted ? await readPatch(options.store, shard, request) : undefined),
       onFatal: (error) => this.#isStopped || this.#fail(error),
     });
@@ -307,7 +309,8 @@ export class Shard {
   // Phases
 
   #enter(next: ShardPhase): void {
-    const [{ type }, before] = [this.#phase, this.#incarnation];
+    const { type } = this.#phase;
+    const before = this.#incarnation;
     const isAllowed = next.type === "stopping" || next.type === "stopped" || nextPhases[type].includes(next.type);
     invariant(isAllowed, `shard ${this.#options.shard} goes from "${type}" to "${next.type}"`);
     this.#phase = next;
@@ -504,7 +507,13 @@ export class Shard {
       stored,
     };
     return new Checkpointer({
-      ...{ machine, store, shard, log, clock, isStoreMissing, onGivenUp },
+      machine,
+      store,
+      shard,
+      log,
+      clock,
+      isStoreMissing,
+      onGivenUp,
       settings: this.#options.checkpoints,
       storedUpTo: origin === "parent" ? lsn(0) : machine.appliedLsn,
       logStart: this.#replication === undefined ? undefined : logStart,
@@ -524,8 +533,16 @@ export class Shard {
     const { shard, log, clock, random, nextIdentity, voided, votersClocks, latest, writeTimes, gate } = this.#options;
     const { onRecord, forwardingLimits, failpoint } = this.#options;
     return new Replica({
-      ...{ log, clock, identity, votersClocks, latest, writeTimes, gate },
-      ...{ onRecord, forwardingLimits, failpoint },
+      log,
+      clock,
+      identity,
+      votersClocks,
+      latest,
+      writeTimes,
+      gate,
+      onRecord,
+      forwardingLimits,
+      failpoint,
       machine: this.machine,
       limits: this.#options.replica,
       hasSnapshotAt: this.#sources.hasSnapshotAt,
@@ -610,7 +627,8 @@ export class Shard {
    * looks ahead until the scrub has read the files after a start, because that is when clients retry.
    */
   #screenAndReportDamage(): void {
-    const [{ damage, machine }, replica] = [this, this.#replica];
+    const { damage, machine } = this;
+    const replica = this.#replica;
     replica?.screenWith((request) => {
       if (mayHaveDamage(machine)) return refusalOfDamaged(machine, request);
       replica.screenWith(undefined);
@@ -707,7 +725,8 @@ export class Shard {
 
   /** Fetches snapshots until one is installed, or `isOver`. Whenever no replica has one, it tries to repair the store. */
   async #fetchAndInstall(wanted: WantedSnapshot, isOver: () => boolean): Promise<InitialState | undefined> {
-    const [{ store, shard, clock }, { atLeast, damage }] = [this.#options, wanted];
+    const { store, shard, clock } = this.#options;
+    const { atLeast, damage } = wanted;
     const repair = new StoreRepair(store, shard);
     let installed: InitialState | undefined;
     for (let [source, repairAtMs] = [wanted.source, -Infinity]; installed === undefined && !isOver();) {
@@ -741,7 +760,8 @@ export class Shard {
   }
 
   async #install(fetched: FetchedSnapshot): Promise<InitialState> {
-    const [{ store, shard, link, clock, mayReplaceLog }, replication] = [this.#options, this.#replication];
+    const { store, shard, link, clock, mayReplaceLog } = this.#options;
+    const replication = this.#replication;
     if (replication === undefined) throw new QuipuError("LOG_CORRUPT", "a log on one node has no place for a snapshot");
     const options = { store, shard, member: link.member, replication, checkStopped: () => this.#requireRoom() };
     await this.#makeRoomForState();
@@ -767,7 +787,8 @@ export class Shard {
         release();
         return undefined;
       }
-      const [bytes, recordBytesBefore] = [snapshotOf(store, manifest, release), this.#recordBytesApplied];
+      const bytes = snapshotOf(store, manifest, release);
+      const recordBytesBefore = this.#recordBytesApplied;
       return { bytes, logStart: manifest.logStart.bytes, recordBytesBefore };
     } catch (error) {
       // If the disk is full, the requester asks another node. The checkpointer reports its

@@ -651,7 +651,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
     command: Own,
     submit: (shard: number, from: Caller, command: Own) => void,
   ): void {
-    const [index, { slots }] = [replyQueue.take(tag, slotNone), reachOf(this.#presentMap(), command)];
+    const index = replyQueue.take(tag, slotNone);
+    const { slots } = reachOf(this.#presentMap(), command);
     const join = ([answer]: readonly ShardAnswer[]): OutcomeValue | QuipuError => {
       replyQueue.crossed(slots);
       return (answer as ShardAnswer).outcome;
@@ -676,7 +677,8 @@ export class Router implements RequestHandler, ReplyQueueOwner {
   #spreadInOrder(replyQueue: ReplyQueue, tag: number, operation: DatabaseOperation): void {
     // A merge makes a shard run the command again, which must not come after the caller's next one.
     if (operation.type === "flush" || this.map.merges.length > 0) {
-      const [take, alone] = [this.#parked.keep(operation), replyQueue.take(tag, slotNone)];
+      const take = this.#parked.keep(operation);
+      const alone = replyQueue.take(tag, slotNone);
       return replyQueue.sendAlone(alone, () => {
         const copy = take();
         this.#afterFreezes(replyQueue, alone, () => this.#spread(replyQueue, alone, copy, this.#inOrder));

@@ -61,7 +61,8 @@ export function snapshotOf(
     const pieces: Uint8Array[] = offset < head.length ? [head.bytes().subarray(offset, offset + length)] : [];
     let start = head.length;
     for (const file of all) {
-      const [from, to] = [Math.max(0, offset - start), Math.min(file.bytes, offset + length - start)];
+      const from = Math.max(0, offset - start);
+      const to = Math.min(file.bytes, offset + length - start);
       if (from < to) for await (const piece of store.chunksOf(file, from, to)) pieces.push(piece);
       start += file.bytes;
     }

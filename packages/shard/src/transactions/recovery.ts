@@ -128,7 +128,8 @@ export class Recovery {
     entries: Iterable<TransactionInProgress>,
     logTimeMs: number,
   ): ReadonlyMap<string, number> | undefined {
-    const [known, lags] = [this.#lags.get(shard), new Map<string, number>()];
+    const known = this.#lags.get(shard);
+    const lags = new Map<string, number>();
     for (const { transaction, startedAtMs } of entries) {
       const lagMs = known?.get(transactionText(transaction)) ?? startedAtMs - logTimeMs;
       if (lagMs > 0) lags.set(transactionText(transaction), lagMs);

@@ -104,7 +104,8 @@ export function readUsers(marks: Uint8Array, commandCount: number): readonly (st
       const next = names[number];
       if (next === undefined || command >= commandCount) throw new DecodeError(`user ${number} at command ${command}`);
       users.fill(user, from, command);
-      [from, user] = [command, next];
+      from = command;
+      user = next;
     }
     return users.fill(user, from);
   } catch (error) {

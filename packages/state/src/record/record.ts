@@ -218,7 +218,8 @@ export function readSent(reader: ByteReader): Command {
 
 /** Returns the commands of a record that this node has written, in order. */
 export function commandsOf(record: Uint8Array): readonly Command[] {
-  const [header, reader] = [new RecordHeader(), new ByteReader()];
+  const header = new RecordHeader();
+  const reader = new ByteReader();
   reader.reset(record);
   if (!header.read(reader, Infinity)) return [];
   return Array.from({ length: header.commandCount }, () => readSent(reader));

@@ -238,7 +238,8 @@ export class Compactor {
   async #compactRetained(pins: Pins): Promise<boolean> {
     const { store, machine } = this.#options;
     const horizon = this.#safeHorizon;
-    const [files, slots] = [retainedFilesOf(machine), horizon.slots && SlotSet.of(horizon.slots)];
+    const files = retainedFilesOf(machine);
+    const slots = horizon.slots && SlotSet.of(horizon.slots);
     const compaction = this.#firstThatFits(retainedCompactions(files, horizon, store.settings), (span) => {
       const live = files.slice(...span).filter(({ counts }) => counts.lastEndMs > horizon.nowMs);
       const expected = live.reduce((sum, open) => sum + liveEntriesOf(open, horizon) * open.shareOf(slots), 0);
@@ -273,7 +274,8 @@ export class Compactor {
   /** Resolves to false if the other replicas cannot fill the holes at present. */
   async #repairFile(open: OpenRetainedFile, pins: Pins): Promise<boolean> {
     const { store, shard, clock, fetchPatch = () => Promise.resolve(undefined) } = this.#options;
-    const [{ file, damage }, { signal }] = [open, this.#abort];
+    const { file, damage } = open;
+    const { signal } = this.#abort;
     if (damage === undefined) return true;
     const options = { store, fetchPatch, pins, signal };
     const holes = this.#holes.get(damage) ?? (await findHoles(store, file, signal));
@@ -386,7 +388,8 @@ export class Compactor {
   }
 
   #verify(file: StateFile): Promise<void> {
-    const [{ store, clock }, { signal }] = [this.#options, this.#abort];
+    const { store, clock } = this.#options;
+    const { signal } = this.#abort;
     if (this.#isUrgent) return store.verify(file, signal);
     return this.#slowly(() => store.scrubber.run(clock, (pace) => store.verify(file, signal, pace)));
   }

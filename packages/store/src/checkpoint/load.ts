@@ -71,7 +71,8 @@ export async function loadIntoMemory(
     },
   );
   machine.finishLoad(from);
-  const [found, { position, stateHash }] = [machine.stateHash(), checkpoint];
+  const found = machine.stateHash();
+  const { position, stateHash } = checkpoint;
   const lost = machine.retained.dropped - checkpoint.dropped;
   const isSame = machine.appliedLsn === position && found === stateHash;
   if (isSame && lost === 0) return;
@@ -105,7 +106,8 @@ export async function readRetained(
   visit: (entry: EntryCursor) => void,
   between: () => Promise<void>,
 ): Promise<void> {
-  const [files, pins] = [retainedFilesOf(machine).map(({ file }) => file), store.pin()];
+  const files = retainedFilesOf(machine).map(({ file }) => file);
+  const pins = store.pin();
   try {
     pins.add(files);
     await readNewest(files, filesOn(store.disk), visit, between);

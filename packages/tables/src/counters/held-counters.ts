@@ -119,7 +119,9 @@ class EndTimes {
 
   #dropUnused(): void {
     const counts = this.#counts;
-    [this.#counts, this.#heap, this.#used] = [new Map(), [], 0];
+    this.#counts = new Map();
+    this.#heap = [];
+    this.#used = 0;
     for (const [timeMs, count] of counts) if (count > 0) this.change(timeMs, count);
   }
 
@@ -210,7 +212,8 @@ export class OutlivingHolds {
   }
 
   change(name: KeyName, mark: Position, by: number): void {
-    const [table, found] = [this.#table, this.#find(name, mark)];
+    const table = this.#table;
+    const found = this.#find(name, mark);
     const count = by + (found < 0 ? 0 : table.entries.word(found, ownerField));
     const id = found < 0 ? table.insert(name.database, this.#name.buffer, 0, this.#name.length) : found;
     if (found < 0) this.#bySlot.change(groupOf(name), id, name.key.length, 1);

@@ -205,7 +205,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
   found(id: number): FoundHold {
     const contentBytes = this.hasContent(id) ? this.contentBytes(id) : 0;
     const content = (): HoldContent => this.content(id);
-    const [state, user] = [this.state(id), this.#userOf(id)];
+    const state = this.state(id);
+    const user = this.#userOf(id);
     const receipt = state === grantReceipt ? this.#receipts.get(id) : undefined;
     return {
       id,
@@ -423,7 +424,9 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** `sum` is what the hold has of the portion's counter, or 0 if another portion stands for that. Returns 0 if it is gone. */
   #changePortion(change: Change, key: Uint8Array, portion: Portion, sum: Int64, found?: number): 0 | 1 {
-    const [counters, { database, expiresAtMs, sign }, { delta, mark }] = [this.#counters, change, portion];
+    const counters = this.#counters;
+    const { database, expiresAtMs, sign } = change;
+    const { delta, mark } = portion;
     const counter = mark === null ? counters.find(database, key) : (found ?? this.counterOf(database, key, portion));
     if (mark !== null && counter < 0) {
       // A name that a flush has lost has no real mark.
@@ -476,7 +479,8 @@ export class HoldStore implements EndingTable, TrackedEntries {
 
   /** Returns the image of an entry with an end that is `byMs` later. */
   postponedImage(image: Uint8Array, byMs: number): Uint8Array {
-    const [reader, writer] = [this.#reader, this.#writer];
+    const reader = this.#reader;
+    const writer = this.#writer;
     reader.reset(image);
     const { hasTwoTimes } = readHead(reader);
     writer.reset();

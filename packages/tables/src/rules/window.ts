@@ -91,7 +91,8 @@ export class WindowTimes {
   at(timeMs: number): Span {
     // The spans before a period's first window overlap. A cached one would make the result depend on earlier calls.
     if (timeMs < (this.window.first?.startMs ?? 0)) return spanAt(this.window, timeMs);
-    const [last, other] = [this.#last, this.#other];
+    const last = this.#last;
+    const other = this.#other;
     if (timeMs >= last.startMs && timeMs < last.endMs) return last;
     const isOther = timeMs >= other.startMs && timeMs < other.endMs;
     this.#other = last;
