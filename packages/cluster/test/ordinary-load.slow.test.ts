@@ -41,6 +41,6 @@ test("at 200 a second through all nodes, each takes one record, three syncs and 
   expect(counts.records).toBe(additions);
   expect(counts.syncs / additions).toBeCloseTo(3, 1);
   expect(counts.frames / additions).toBeGreaterThanOrEqual(6);
-  expect(counts.frames / additions).toBeLessThanOrEqual(6.8);
-  expect(counts.timers / additions).toBeLessThanOrEqual(2.6);
+  expect(counts.frames / additions).toBeLessThanOrEqual(6.6);
+  expect(counts.timers / additions).toBeLessThanOrEqual(1.8);
 });
