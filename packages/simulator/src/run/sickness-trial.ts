@@ -5,6 +5,7 @@
  */
 import { QuipuError } from "@quipu/core";
 import { healthOf, nodesToSpare } from "quipudb/admin/node-health";
+import { systemDatabase } from "@quipu/state";
 import type { Effects } from "../effects.ts";
 import { check } from "../failure.ts";
 import { CallbackCaller } from "../workloads/asker.ts";
@@ -24,6 +25,7 @@ export interface SicknessTrialOptions extends SicknessesOptions {
 
 /** The client of one shard. */
 interface Writer {
+  readonly database: number;
   readonly key: Uint8Array;
   /** The name of the host that it uses. */
   through?: string;
@@ -118,7 +120,10 @@ export class SicknessTrial {
     [this.#part, this.#sinceMs] = ["healthy", this.#nowMs];
     const keys = Array.from({ length: 100 }, (_, at) => new TextEncoder().encode(`never set ${at}`));
     const byShard = new Map(keys.map((key) => [this.#well[0]?.process?.shardOf(key), key]));
-    this.#writers = [...byShard.values()].map((key) => ({ key, sinceMs: undefined, tookMs: [] }));
+    const names = [...byShard.values()].map((key) => ({ database: 0, key }));
+    // A node may have no other shard than an empty shard 0, and an idle node knows nothing about its disk.
+    if (!byShard.has(0)) names.push({ database: systemDatabase, key: new TextEncoder().encode("never set") });
+    this.#writers = names.map((name) => ({ ...name, sinceMs: undefined, tookMs: [] }));
     for (const writer of this.#writers) this.#write(writer);
   }
 
@@ -143,7 +148,7 @@ export class SicknessTrial {
         (answer) => answered(!(answer instanceof QuipuError) && answer.type !== "error"),
         undefined,
       );
-      const command = { type: "delete", database: 0, keys: [writer.key] } as const;
+      const command = { type: "delete", database: writer.database, keys: [writer.key] } as const;
       host.process?.clientHandler?.submit(caller, 0, { type: "write", command });
     });
   }
