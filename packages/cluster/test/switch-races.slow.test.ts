@@ -28,6 +28,7 @@ async function pausedSwitch(
 test("a switch does not make the log wait for a node that was removed meanwhile", async () => {
   const cluster = await started({ nodes: 4 });
   // A node cannot reach the metadata during its switch, so it must not be the one that leads the log.
+  await cluster.elect(1, 2);
   const resume = await pausedSwitch(cluster, "barrier", 3);
   // Three nodes remain, so one of them may fail.
   await cluster.result(remove(cluster, 4, [2]));
