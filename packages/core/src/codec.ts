@@ -1,9 +1,11 @@
 /**
  * Codecs: descriptions of a type's bytes, from which both the writing and the reading follow.
  *
- *   const position = codec.struct<Position>({ lsn: codec.varint, index: codec.varint });
+ *   const positionCodec = codec.struct({ lsn: codec.varint, index: codec.varint });
+ *   type Position = codec.ValueOf<typeof positionCodec>;
  *
- * The order of the fields is their order in the bytes, and the compiler checks that each field of the type has a codec.
+ * The order of the fields is their order in the bytes. For a type that exists already, write `codec.struct<Position>(…)`,
+ * and the compiler checks that each of its fields has a codec.
  * The hottest encodings (additions, appends to the log) have their own code, which allocates less.
  */
 import { type ByteReader, type ByteWriter, DecodeError } from "./bytes.ts";
@@ -21,6 +23,27 @@ export interface Codec<Value> {
 
 /** A codec for each field of an object, in the order of the bytes. */
 export type Fields<Value> = { readonly [Name in keyof Value]-?: Codec<Value[Name]> };
+
+/**
+ * The type of the values of a codec, or of the objects that have some fields. A field that may be undefined is optional.
+ * The comments on the fields are those of the type.
+ */
+export type ValueOf<Encoding> = Encoding extends { readonly read: (reader: ByteReader) => infer Value }
+  ? Value
+  : Flat<
+      {
+        readonly [Name in keyof Encoding as undefined extends ValueOf<Encoding[Name]> ? never : Name]: ValueOf<
+          Encoding[Name]
+        >;
+      } & {
+        readonly [Name in keyof Encoding as undefined extends ValueOf<Encoding[Name]> ? Name : never]?: ValueOf<
+          Encoding[Name]
+        >;
+      }
+    >;
+
+type AnyFields = Readonly<Record<string, { readonly bytesMin: number }>>;
+type Flat<Value> = { [Name in keyof Value]: Value[Name] };
 
 function outOfBounds(fault: string): never {
   throw new InvariantViolation(`cannot encode ${fault}`);
@@ -149,6 +172,8 @@ export function list<Item>(item: Codec<Item>, itemsMax: number): Codec<readonly 
 }
 
 /** The fields of an object, one after another. */
+export function struct<Given extends AnyFields>(fields: Given): Codec<ValueOf<Given>>;
+export function struct<Value>(fields: Fields<Value>): Codec<Value>;
 export function struct<Value>(fields: Fields<Value>): Codec<Value> {
   // Compiled at the first use, because most processes use few codecs, and the SDK none.
   let compiled: Omit<Codec<Value>, "bytesMin"> | undefined;
@@ -243,7 +268,7 @@ export type Body<Value, Key extends string> = Fields<Omit<Value, Key>> | Codec<V
 /** Returns the codec of a variant whose field `key` is always `name`. */
 export function variant<Value, Key extends string>(key: Key, name: string, body: Body<Value, Key>): Codec<Value> {
   if ("bytesMin" in body) return body as Codec<Value>;
-  return struct({ [key]: constant(name), ...body } as unknown as Fields<Value>);
+  return struct<Value>({ [key]: constant(name), ...body } as unknown as Fields<Value>);
 }
 
 export interface Variant<Value> {
@@ -267,7 +292,21 @@ export type Variants<Value extends Readonly<Record<Key, string>>, Key extends st
   readonly [Name in Value[Key]]: readonly [tag: number, body: Body<Named<Value, Key, Name>, Key>];
 };
 
+/** The union that some variants encode. */
+type UnionOf<Key extends string, Given extends AnyVariants> = {
+  [Name in keyof Given]: Flat<Readonly<Record<Key, Name>> & ValueOf<Given[Name][1]>>;
+}[keyof Given];
+type AnyVariants = Readonly<Record<string, readonly [tag: number, body: object]>>;
+
 /** A union with the discriminant `key`: one byte with the tag of the variant, and then its body. Never reuse a tag. */
+export function union<Key extends string, Given extends AnyVariants>(
+  key: Key,
+  variants: Given,
+): Union<UnionOf<Key, Given>>;
+export function union<Value extends Readonly<Record<Key, string>>, Key extends string = "type">(
+  key: Key,
+  variants: Variants<Value, Key>,
+): Union<Value>;
 export function union<Value extends Readonly<Record<Key, string>>, Key extends string = "type">(
   key: Key,
   variants: Variants<Value, Key>,

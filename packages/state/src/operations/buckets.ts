@@ -23,19 +23,13 @@ import type { Moment, State } from "@quipu/tables/state";
 import { changeExpiry, refusalOfExpiry } from "../access/apply-expiry.ts";
 import { stay, type Step, takeStep } from "../access/steps.ts";
 import { itemsOf, numberOf } from "../common/outcome-parts.ts";
-import { type Kinds, oneKey, type WriteKind } from "./kind.ts";
+import { define, oneKey, type OperationOf } from "./kind.ts";
 
 /** `count` tokens come back in each period, and the bucket holds one more than `maxBurst`. */
 export interface ThrottleRate {
   readonly maxBurst: Int64;
   readonly count: Int64;
   readonly periodSeconds: Int64;
-}
-
-export interface Throttle extends KeyName, ThrottleRate {
-  readonly type: "throttle";
-  /** The number of tokens to take. 0 only reads the bucket, and a negative number gives tokens back. */
-  readonly quantity: Int64;
 }
 
 const secondNs = 1_000_000_000n;
@@ -80,19 +74,18 @@ function mayHaveFraction({ counters }: State, { database, key }: KeyName): boole
 }
 
 /** CL.THROTTLE: array [1 if it was limited, limit, remaining, retry after, reset after], in seconds. */
-export const throttle: WriteKind<Throttle> = {
+const throttle = define("throttle", {
+  ...keyFields,
+  maxBurst: codec.int64,
+  count: codec.int64,
+  periodSeconds: codec.int64,
+  /** The number of tokens to take. 0 only reads the bucket, and a negative number gives tokens back. */
+  quantity: codec.int64,
+}).writes({
   opcode: 110,
   level: 1,
-  mode: "write",
   dependsOnTime: () => true,
   keys: oneKey,
-  encoding: {
-    ...keyFields,
-    maxBurst: codec.int64,
-    count: codec.int64,
-    periodSeconds: codec.int64,
-    quantity: codec.int64,
-  },
   apply(state, operation) {
     const knowsFractions = state.featureLevel >= version2Level;
     const bucket = bucketOf(operation, knowsFractions);
@@ -118,7 +111,9 @@ export const throttle: WriteKind<Throttle> = {
       (id) => refusalOfExpiry(state, id, expiresAtMs),
     );
   },
-};
+});
+
+export type Throttle = OperationOf<typeof throttle>;
 
 /** Returns the time until a stored bucket is full, or undefined if the value is no bucket. */
 function ticksToFill(
@@ -218,6 +213,4 @@ function later(left: bigint, right: bigint): bigint {
   return left > right ? left : right;
 }
 
-export type BucketKind = typeof throttle;
-
-export const bucketKinds: Kinds<BucketKind> = { throttle };
+export const bucketKinds = [throttle];

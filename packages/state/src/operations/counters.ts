@@ -2,6 +2,7 @@
 import { isFieldDatabase } from "@quipu/tables/common/field-name";
 import {
   codec,
+  type Codec,
   DecodeError,
   type Int64,
   int64FromBigInt,
@@ -11,16 +12,9 @@ import {
   resultItems,
   unreachable,
 } from "@quipu/core";
-import {
-  bytesOrNull,
-  type ExpiryChange,
-  expiryCodec,
-  int64OrNull,
-  keyFields,
-  positionCodec,
-} from "@quipu/tables/common/codec-fields";
+import { bytesOrNull, expiryCodec, int64OrNull, keyFields, positionCodec } from "@quipu/tables/common/codec-fields";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
-import { type KeyName, type Position, positionText, samePosition } from "@quipu/tables/common/keys";
+import { type KeyName, positionText, samePosition } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -68,7 +62,7 @@ import {
   subtractDecimals,
   zeroDecimal,
 } from "../common/decimal.ts";
-import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+import { allKeys, define, keysFields, oneKey, type OperationOf } from "./kind.ts";
 
 export interface Add extends KeyName {
   readonly type: "add";
@@ -77,52 +71,48 @@ export interface Add extends KeyName {
 
 const outcome = new RunOutcome();
 
+/** Written by hand, because the SDK's batches have thousands of additions. */
+const addCodec: Codec<Add> = {
+  bytesMin: 8,
+  write: (writer, { database, key, delta }) => writeRun(writer, database, 1, delta, key, 0, key.length),
+  read(reader) {
+    const { database, count, delta, start, end } = readRun(reader);
+    if (count !== 1) throw new DecodeError(`a run of ${count} where one operation belongs`);
+    return { type: "add", database, key: reader.source.subarray(start, end), delta };
+  },
+};
+
 /**
  * INCR, DECR, INCRBY, DECRBY: exact, within bounds. integer | error.
  *
  * A single addition in a record is a run, which apply-run.ts applies directly from the record's bytes, without this
  * object.
  */
-export const add: WriteKind<Add> = {
+const add = define("add", addCodec).writes({
   opcode: opcodeRun,
   level: 1,
   mode: "add",
   keys: oneKey,
   growsOnly: () => true,
-  // Written by hand, because the SDK's batches have thousands of additions.
-  encoding: {
-    bytesMin: 8,
-    write: (writer, { database, key, delta }) => writeRun(writer, database, 1, delta, key, 0, key.length),
-    read(reader) {
-      const { database, count, delta, start, end } = readRun(reader);
-      if (count !== 1) throw new DecodeError(`a run of ${count} where one operation belongs`);
-      return { type: "add", database, key: reader.source.subarray(start, end), delta };
-    },
-  },
   apply(state, { database, key, delta }) {
     state.index--; // A run counts its own index.
     applyRun(state, database, key, 0, key.length, delta, 1, outcome);
     return outcome.admitted === 1 ? integer(outcome.first) : failure(outcome.rejection, outcome.detail);
   },
-};
-
-export interface AddDecimal extends KeyName {
-  readonly type: "addDecimal";
-  readonly increment: Uint8Array;
-}
+});
 
 /** INCRBYFLOAT: exact decimal addition, 17 digits after the point kept. bytes | error. Keeps the expiry. */
-export const addDecimal: WriteKind<AddDecimal> = {
+const addDecimal = define("addDecimal", { ...keyFields, increment: codec.bytes }).writes({
   opcode: 16,
   level: 1,
-  mode: "write",
   stepsMax: 2 * decimalStepsMax,
   keys: oneKey,
   growsOnly: () => true,
   keepsUsage: () => false,
-  encoding: { ...keyFields, increment: codec.bytes },
   apply: (state, operation) => takeStep(state, operation, (current) => sum(state, current, operation)),
-};
+});
+
+type AddDecimal = OperationOf<typeof addDecimal>;
 
 function sum(state: State, current: Int64 | Uint8Array, { database, increment }: AddDecimal): Step {
   spendOnDecimals(state, current, increment);
@@ -138,30 +128,7 @@ function sum(state: State, current: Int64 | Uint8Array, { database, increment }:
   return { next: storedForm(text), outcome: bytes(text) };
 }
 
-interface ByInteger {
-  readonly type: "integer";
-  readonly delta: Int64;
-  readonly lower: Int64 | null;
-  readonly upper: Int64 | null;
-}
-
-interface ByDecimal {
-  readonly type: "decimal";
-  readonly increment: Uint8Array;
-  readonly lower: Uint8Array | null;
-  readonly upper: Uint8Array | null;
-}
-
-export interface AddWithin extends KeyName {
-  readonly type: "addWithin";
-  readonly by: ByInteger | ByDecimal;
-  readonly saturate: boolean;
-  readonly expiry: ExpiryChange;
-  /** ENX: sets the expiry only if the key has none. */
-  readonly expiryOnlyIfNone: boolean;
-}
-
-const byCodec = codec.union<AddWithin["by"]>("type", {
+const byCodec = codec.union("type", {
   integer: [0, { delta: codec.int64, lower: int64OrNull, upper: int64OrNull }],
   decimal: [1, { increment: codec.bytes, lower: bytesOrNull, upper: bytesOrNull }],
 });
@@ -171,16 +138,21 @@ const byCodec = codec.union<AddWithin["by"]>("type", {
  * bits, the outcome is [current, 0] and nothing changes; with SATURATE, the value moves to the end of the range.
  * Leaving the counter's bounds is an error.
  */
-export const addWithin: WriteKind<AddWithin> = {
+const addWithin = define("addWithin", {
+  ...keyFields,
+  by: byCodec,
+  saturate: codec.flag,
+  expiry: expiryCodec,
+  /** ENX: sets the expiry only if the key has none. */
+  expiryOnlyIfNone: codec.flag,
+}).writes({
   opcode: 17,
   level: 1,
-  mode: "write",
   stepsMax: 4 * decimalStepsMax,
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   growsOnly: ({ expiry }) => expiry.type === "keep",
   keepsUsage: ({ by }) => by.type === "integer",
-  encoding: { ...keyFields, by: byCodec, saturate: codec.flag, expiry: expiryCodec, expiryOnlyIfNone: codec.flag },
   apply(state, operation) {
     const { by, saturate } = operation;
     const resolved = resolveExpiry(state, operation.expiry);
@@ -197,9 +169,13 @@ export const addWithin: WriteKind<AddWithin> = {
       (id) => (setsExpiry(id) ? refusalOfExpiry(state, id, resolved) : undefined),
     );
   },
-};
+});
 
-function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boolean): Step {
+export type AddWithin = OperationOf<typeof addWithin>;
+
+type By<Type> = Extract<AddWithin["by"], { readonly type: Type }>;
+
+function integerStep(current: Int64 | Uint8Array, by: By<"integer">, saturate: boolean): Step {
   if (typeof current === "object") return stay(failure("NOT_AN_INTEGER"));
   const lower = by.lower === null ? int64Min : BigInt(by.lower);
   const upper = by.upper === null ? int64Max : BigInt(by.upper);
@@ -215,7 +191,7 @@ function integerStep(current: Int64 | Uint8Array, by: ByInteger, saturate: boole
   return { next, outcome: array([integer(next), integer(applied)]) };
 }
 
-function decimalStep(state: State, current: Int64 | Uint8Array, by: ByDecimal, saturate: boolean): Step {
+function decimalStep(state: State, current: Int64 | Uint8Array, by: By<"decimal">, saturate: boolean): Step {
   spendOnDecimals(state, current, by.increment, by.lower, by.upper);
   const parsed = [
     decimalOf(current),
@@ -241,18 +217,7 @@ function decimalStep(state: State, current: Int64 | Uint8Array, by: ByDecimal, s
   return { next: storedForm(text), outcome: array([bytes(text), bytes(formatDecimal(applied))]) };
 }
 
-type Expectation =
-  | { readonly type: "absent" }
-  | { readonly type: "value"; readonly value: Int64 }
-  | { readonly type: "version"; readonly version: Position };
-
-export interface CompareAndSet extends KeyName {
-  readonly type: "compareAndSet";
-  readonly expected: Expectation;
-  readonly value: Int64;
-}
-
-const expectationCodec = codec.union<Expectation>("type", {
+const expectationCodec = codec.union("type", {
   absent: [0, {}],
   value: [1, { value: codec.int64 }],
   version: [2, { version: positionCodec }],
@@ -262,13 +227,11 @@ const expectationCodec = codec.union<Expectation>("type", {
  * Q.CAS, the SDK's compareAndSet, and HTTP's If-Match: array [1, new value] or [0, present value | nil] | error
  * (bounds). Keeps the expiry.
  */
-export const compareAndSet: WriteKind<CompareAndSet> = {
+const compareAndSet = define("compareAndSet", { ...keyFields, expected: expectationCodec, value: codec.int64 }).writes({
   opcode: 26,
   level: 1,
   returnsValues: () => true,
-  mode: "write",
   keys: oneKey,
-  encoding: { ...keyFields, expected: expectationCodec, value: codec.int64 },
   apply(state, operation) {
     const { counters } = state;
     const { database, key, value } = operation;
@@ -283,7 +246,9 @@ export const compareAndSet: WriteKind<CompareAndSet> = {
     counters.write(found >= 0 ? found : ensureCounter(state, database, key), value, state.lsn, state.index);
     return array([one, integer(value)]);
   },
-};
+});
+
+export type CompareAndSet = OperationOf<typeof compareAndSet>;
 
 function isExpected(state: State, { expected, ...name }: CompareAndSet, id: number): boolean {
   switch (expected.type) {
@@ -298,26 +263,20 @@ function isExpected(state: State, { expected, ...name }: CompareAndSet, id: numb
   }
 }
 
-export interface Describe extends KeyName {
-  readonly type: "describe";
-}
-
 /**
  * Reads value, version, bounds and expiry at once: nil, or the result `describe` of `resultFields`.
  */
-export const describe: ReadKind<Describe> = {
+const describe = define("describe", keyFields).reads({
   opcode: 73,
   level: 1,
   returnsValues: () => true,
-  mode: "read",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     return id < 0 ? nil : array(resultItems("describe", descriptionOf(state, id)));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
-};
+});
 
 function descriptionOf(state: State, id: number): ResultFields<"describe", OutcomeValue> {
   const { counters } = state;
@@ -334,17 +293,11 @@ function integerOrNil(value: Int64 | null): OutcomeValue {
   return value === null ? nil : integer(value);
 }
 
-export interface Available extends KeyNames {
-  readonly type: "available";
-}
-
 /** Q.AVAILABLE: what is left of each counter (amount-left.ts). array, with nil for no limit | error. */
-export const available: ReadKind<Available> = {
+const available = define("available", keysFields).reads({
   opcode: 90,
   level: 1,
-  mode: "read",
   keys: allKeys,
-  encoding: keysFields,
   evaluate(state, { database, keys }, bytesMax) {
     if (keys.length * itemBytes > bytesMax) return failure("VALUE_TOO_LARGE");
     const amounts: OutcomeValue[] = [];
@@ -357,22 +310,16 @@ export const available: ReadKind<Available> = {
     }
     return array(amounts);
   },
-};
-
-export interface Info extends KeyName {
-  readonly type: "info";
-}
+});
 
 /**
  * Q.INFO: the result `info` of `resultFields`. The amounts are nil for a byte string. A quota that does not exist has the
  * value 0, or its floor, and no version; any other missing key is nil.
  */
-export const info: ReadKind<Info> = {
+export const info = define("info", keyFields).reads({
   opcode: 91,
   level: 1,
-  mode: "read",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }, _, nowMs) {
     const { counters } = state;
     const id = findForRead(state, database, key);
@@ -396,23 +343,6 @@ export const info: ReadKind<Info> = {
     );
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
-};
+});
 
-export type CounterKind =
-  | typeof add
-  | typeof addDecimal
-  | typeof addWithin
-  | typeof compareAndSet
-  | typeof describe
-  | typeof available
-  | typeof info;
-
-export const counterKinds: Kinds<CounterKind> = {
-  add,
-  addDecimal,
-  addWithin,
-  compareAndSet,
-  describe,
-  available,
-  info,
-};
+export const counterKinds = [add, addDecimal, addWithin, compareAndSet, describe, available, info];

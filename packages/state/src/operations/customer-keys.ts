@@ -19,23 +19,14 @@ import { spendOnOthers } from "../access/steps.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
 import { oneKey } from "./kind.ts";
 
-interface OfCustomer {
-  readonly level: number;
-  readonly on: "anything";
-  readonly stepsMax: number;
-  dependsOnTime(): boolean;
-  readonly keys: typeof oneKey;
-  readonly covers: "customer";
-}
-
-export const ofCustomer: OfCustomer = {
+export const ofCustomer = {
   level: 1,
   on: "anything",
   stepsMax: Infinity,
   dependsOnTime: () => true,
   keys: oneKey,
   covers: "customer",
-};
+} as const;
 
 export const isValid = ({ database, key }: KeyName): boolean => database < systemDatabase && isCustomerName(key);
 

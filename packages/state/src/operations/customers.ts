@@ -17,9 +17,9 @@ import { type StoredPeriod, windowOfPeriod } from "@quipu/tables/rules/period";
 import { encodeWindow } from "@quipu/tables/rules/window";
 import type { State } from "@quipu/tables/state";
 import { findForRead } from "../access/overdue.ts";
-import { describeWindows, holdsInClosed, rangeCodec, type WindowRange, windowsOf } from "../access/window-history.ts";
+import { describeWindows, holdsInClosed, rangeCodec, windowsOf } from "../access/window-history.ts";
 import { info } from "./counters.ts";
-import type { Kinds, ReadKind } from "./kind.ts";
+import { define } from "./kind.ts";
 import {
   ofCustomer,
   isValid,
@@ -33,17 +33,10 @@ import {
 import { erase } from "./erase.ts";
 import { newPeriod, renewZone, setPeriod } from "./periods.ts";
 
-export interface Customer extends KeyName {
-  readonly type: "customer";
-  readonly range: WindowRange;
-}
-
 /** Q.CUSTOMER: the result `customer` of `resultFields`. Its period is a window that `decodeWindow` reads. */
-export const customer: ReadKind<Customer> = {
+const customer = define("customer", { ...keyFields, range: rangeCodec }).reads({
   ...ofCustomer,
   opcode: 97,
-  mode: "read",
-  encoding: { ...keyFields, range: rangeCodec },
   evaluate(state, operation, bytesMax, readClock) {
     const [{ counters }, { database, key: name, range }, nowMs] = [state, operation, readClock()];
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
@@ -69,7 +62,7 @@ export const customer: ReadKind<Customer> = {
     const outcome = array(resultItems("customer", { ...periodFields(state, operation, nowMs), keys: array(keys) }));
     return outcomeBytes(outcome) > bytesMax ? failure("VALUE_TOO_LARGE") : outcome;
   },
-};
+});
 
 /** Describes the period that the customer has, or else the one of its first longer name. */
 function periodFields(
@@ -97,6 +90,4 @@ export function shownPeriod(stored: StoredPeriod): OutcomeValue {
   return bytes(encodeWindow({ ...window, offsets: window.offsets.slice(0, 1) }));
 }
 
-export type CustomerKind = typeof setPeriod | typeof renewZone | typeof newPeriod | typeof erase | typeof customer;
-
-export const customerKinds: Kinds<CustomerKind> = { setPeriod, renewZone, newPeriod, erase, customer };
+export const customerKinds = [setPeriod, renewZone, newPeriod, erase, customer];

@@ -1,7 +1,7 @@
 /** The operations on whole databases: counting, listing and flushing keys, and ending sessions. */
 import type { KeyType } from "@quipu/tables/common/counter-entry";
 import { periodDatabaseOf, ruleDatabaseOf } from "@quipu/tables/common/field-name";
-import { codec, DecodeError, tableWalkSteps } from "@quipu/core";
+import { codec, type Codec, DecodeError, tableWalkSteps } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import {
   allDatabases,
@@ -28,39 +28,24 @@ import { isOverdue } from "../access/overdue.ts";
 import { isAnyKeyInDoubt } from "../access/time-in-doubt.ts";
 import { rangeCodec, type WindowRange } from "../access/window-history.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
-import type { Kinds, ReadKind, WriteKind } from "./kind.ts";
+import { define, type OperationOf } from "./kind.ts";
 import { scanWindows } from "./windows.ts";
 
-export interface DatabaseSize {
-  readonly type: "databaseSize";
-  readonly database: Database;
-}
-
 /** DBSIZE: integer. */
-export const databaseSize: ReadKind<DatabaseSize> = {
+const databaseSize = define("databaseSize", { database: databaseCodec }).reads({
   opcode: 69,
   level: 1,
-  mode: "read",
   keys: null,
-  encoding: { database: databaseCodec },
   evaluate: (state, { database }) => integer(state.keysIn(database)),
-};
-
-export interface Keys {
-  readonly type: "keys";
-  readonly database: Database;
-  readonly pattern: Uint8Array;
-}
+});
 
 /** KEYS: array of keys that match a glob. */
-export const keys: ReadKind<Keys> = {
+const keys = define("keys", { database: databaseCodec, pattern: codec.bytes }).reads({
   opcode: 71,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
-  encoding: { database: databaseCodec, pattern: codec.bytes },
   evaluate(state, { database, pattern }, bytesMax) {
     state.budget.spend(slotCount >> 3);
     const search = new Search(state, pattern, bytesMax);
@@ -71,7 +56,7 @@ export const keys: ReadKind<Keys> = {
     }
     return array(search.found());
   },
-};
+});
 
 export interface Scan {
   readonly type: "scan";
@@ -104,42 +89,42 @@ const slotSteps = 2;
  */
 const pageKeySteps = 12;
 
+const scanCodec: Codec<Scan> = {
+  bytesMin: 4,
+  write(writer, { database, cursor, count, pattern, of, range }) {
+    databaseCodec.write(writer, database);
+    writer.varint(cursor);
+    writer.varint(count);
+    // The first bit says whether there is a pattern.
+    writer.u8((types.indexOf(range === undefined ? of : "range") << 1) | (pattern === null ? 0 : 1));
+    if (pattern !== null) writer.bytesWithLength(pattern);
+    if (range !== undefined) rangeCodec.write(writer, range);
+  },
+  read(reader) {
+    const database = databaseCodec.read(reader);
+    const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
+    if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
+    const of = types[flags >> 1];
+    const pattern = (flags & 1) === 0 ? null : reader.bytes();
+    if (of === "range") return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
+    return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
+  },
+};
+
 /**
  * SCAN: array [next cursor (integer, 0 = done), array of keys]. Walks slots, in each by position: see slot-lists.ts.
  */
-export const scan: ReadKind<Scan> = {
+const scan = define("scan", scanCodec).reads({
   opcode: 70,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
-  encoding: {
-    bytesMin: 4,
-    write(writer, { database, cursor, count, pattern, of, range }) {
-      databaseCodec.write(writer, database);
-      writer.varint(cursor);
-      writer.varint(count);
-      // The first bit says whether there is a pattern.
-      writer.u8((types.indexOf(range === undefined ? of : "range") << 1) | (pattern === null ? 0 : 1));
-      if (pattern !== null) writer.bytesWithLength(pattern);
-      if (range !== undefined) rangeCodec.write(writer, range);
-    },
-    read(reader) {
-      const database = databaseCodec.read(reader);
-      const [cursor, count, flags] = [reader.varint(), reader.varint(), reader.u8()];
-      if (flags >> 1 >= types.length) throw new DecodeError(`unknown flags ${flags} of a scan`);
-      const of = types[flags >> 1];
-      const pattern = (flags & 1) === 0 ? null : reader.bytes();
-      if (of === "range") return { type: "scan", database, cursor, count, pattern, range: rangeCodec.read(reader) };
-      return { type: "scan", database, cursor, count, pattern, ...(of === undefined ? {} : { of }) };
-    },
-  },
   evaluate: (state, operation, bytesMax, nowMs) =>
     operation.range === undefined
       ? scanFrom(state, operation, bytesMax)
       : scanWindows(state, operation, operation.range, bytesMax, nowMs()),
-};
+});
 
 const noPage = { ids: [], end: positionEnd };
 
@@ -176,26 +161,20 @@ function scanFrom(state: State, operation: Scan, bytesMax: number): OutcomeValue
   return array([integer(slot === slotCount ? 0 : next), array(found)]);
 }
 
-export interface RandomKey {
-  readonly type: "randomKey";
-  readonly database: Database;
-  readonly choice: number;
-}
-
 /** The most slots that are tried while all their keys have expired. Redis tries as often. */
 const randomKeyTriesMax = 100;
 
 /** RANDOMKEY: bytes | nil; `choice` is a random unsigned 32-bit integer drawn by the caller. */
-export const randomKey: ReadKind<RandomKey> = {
+const randomKey = define("randomKey", { database: databaseCodec, choice: codec.u32 }).reads({
   opcode: 72,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   dependsOnTime: isAnyKeyInDoubt,
   keys: null,
-  encoding: { database: databaseCodec, choice: codec.u32 },
   evaluate: anyKey,
-};
+});
+
+type RandomKey = OperationOf<typeof randomKey>;
 
 /** The low bits choose a slot, the others a key of the first slot from there that has one. */
 function anyKey(state: State, { database, choice }: RandomKey): OutcomeValue {
@@ -226,11 +205,6 @@ function firstFrom(state: State, lists: SlotLists, slot: number, start: number):
   return ids.length > 0 ? ids : firstFrom(state, lists, slot, 0);
 }
 
-export interface Flush {
-  readonly type: "flush";
-  readonly database: Database | null;
-}
-
 /**
  * The most keys, and bytes, that a flush records as removed one by one, which takes a few milliseconds. After a larger
  * flush, every missing key looks as if it was just removed.
@@ -244,13 +218,11 @@ const notedBytesMax = 16 * 1024 * 1024;
  * The keys are hidden at once, however many there are, and each replica removes them later
  * (docs/design/state-machine.md#flush).
  */
-export const flush: WriteKind<Flush> = {
+const flush = define("flush", { database: databaseOrAll }).writes({
   opcode: 27,
   level: 1,
-  mode: "write",
   stepsMax: Infinity,
   keys: null,
-  encoding: { database: databaseOrAll },
   apply(state, operation) {
     const { counters, holds } = state;
     const all = Array.from({ length: systemDatabase }, (_, database) => database);
@@ -273,7 +245,7 @@ export const flush: WriteKind<Flush> = {
     removeSome(counters, noted, state.limits.flushedAtOnceMax);
     return ok;
   },
-};
+});
 
 /** Records the removal of every key of the database, for watchers. Returns the ids of the keys. */
 function noteRemovals(state: State, database: number): readonly number[] {
@@ -306,35 +278,19 @@ function removeSome(counters: KeyStore, ids: readonly number[], count: number): 
   }
 }
 
-export interface EndSessions {
-  readonly type: "endSessions";
-  readonly database: null;
-  readonly owner: string;
-}
-
 /**
  * Ends all sessions of a user: ok. Their stored replies are dropped, and they no longer count. Each stays refused until
  * its own expiry, so a late copy of a batch is not applied again. Nodes send it to every shard when an admin asks for
  * it.
  */
-export const endSessions: WriteKind<EndSessions> = {
+const endSessions = define("endSessions", { database: allDatabases, owner: userNameCodec }).writes({
   opcode: 36,
   level: 1,
-  mode: "write",
   keys: null,
-  encoding: { database: allDatabases, owner: userNameCodec },
   apply({ sessions }, { owner }) {
     sessions.revokeAll(owner);
     return ok;
   },
-};
+});
 
-export type DatabaseKind =
-  | typeof databaseSize
-  | typeof keys
-  | typeof scan
-  | typeof randomKey
-  | typeof flush
-  | typeof endSessions;
-
-export const databaseKinds: Kinds<DatabaseKind> = { databaseSize, keys, scan, randomKey, flush, endSessions };
+export const databaseKinds = [databaseSize, keys, scan, randomKey, flush, endSessions];

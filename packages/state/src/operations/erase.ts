@@ -14,7 +14,7 @@ import { findForRead } from "../access/overdue.ts";
 import { entriesFrom } from "../access/slot-entries.ts";
 import { spendOnOthers } from "../access/steps.ts";
 import { changeSteps, fewEntriesOf, isBusy, isKnown, isValid, keysOf, ofCustomer, refusal } from "./customer-keys.ts";
-import type { WriteKind } from "./kind.ts";
+import { define, type OperationOf } from "./kind.ts";
 
 /** Says where erasing goes on. Each command handles one page of the customer's keys. */
 export interface EraseStep {
@@ -35,12 +35,6 @@ export const firstEraseStep: EraseStep = { cursor: 0, erased: 0, count: 2_048 };
 const pageBytesMax = 256 * 1024;
 const periodsCursor = 2 * positionEnd;
 
-export interface Erase extends KeyName {
-  readonly type: "erase";
-  /** Default: {@link firstEraseStep}. */
-  readonly step?: EraseStep | undefined;
-}
-
 /** True if the customer has passed all checks, so that earlier steps may have erased some of it. */
 export const isPastChecks = ({ step }: Erase): boolean => step !== undefined && step.cursor >= positionEnd;
 
@@ -57,17 +51,16 @@ const { varint } = codec;
  * of keys that had any of that | the result `eraseStep` of `resultFields`, for all steps but the last | error HELD, ONLY_UP.
  * The ids of grants, new periods and requests stay.
  */
-export const erase: WriteKind<Erase> = {
+export const erase = define("erase", {
+  ...keyFields,
+  /** Default: {@link firstEraseStep}. */
+  step: codec.optional(codec.struct<EraseStep>({ cursor: varint, erased: varint, count: varint })),
+}).writes({
   ...ofCustomer,
   opcode: 58,
-  mode: "write",
   isFinal: true,
   // It checks the rule of each key, and is the one way to drop what KEEP has kept.
   growsOnly: () => true,
-  encoding: {
-    ...keyFields,
-    step: codec.optional(codec.struct<EraseStep>({ cursor: varint, erased: varint, count: varint })),
-  },
   apply(state, operation) {
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
     const [{ counters, budget }, { database, step = firstEraseStep }] = [state, operation];
@@ -92,7 +85,9 @@ export const erase: WriteKind<Erase> = {
     if (!isLast) return goOnAt(positionEnd + page.end, erased);
     return periods.end < positionEnd ? goOnAt(periodsCursor + periods.end, erased) : integer(erased);
   },
-};
+});
+
+export type Erase = OperationOf<typeof erase>;
 
 function goOnAt(cursor: number, erased: number): OutcomeValue {
   return array(resultItems("eraseStep", { cursor, erased }).map(integer));

@@ -31,7 +31,7 @@ import { refusalOfAmount } from "../access/hold-refusal.ts";
 import { isEndInDoubt } from "../access/time-in-doubt.ts";
 import { ensureCounter, markOf } from "../access/windows.ts";
 import { afterSteps } from "../common/fold.ts";
-import { type Kinds, oneKey, type WriteKind } from "./kind.ts";
+import { define, oneKey, type OperationOf } from "./kind.ts";
 
 interface GrantName extends KeyName {
   readonly id: Uint8Array;
@@ -39,36 +39,27 @@ interface GrantName extends KeyName {
   readonly user?: string | undefined;
 }
 
-export interface AddGrant extends GrantName {
-  readonly type: "grant";
-  readonly amount: number;
-  /** Unix time in ms, or null for credit that never ends. */
-  readonly expiresAtMs: number | null;
-  /** Unix time in ms. Without it, or if it has passed, the grant starts at once. */
-  readonly startsAtMs?: number | undefined;
-}
-
 /**
  * Q.GRANT: adds to a counter, once for each id. The result `grant` of `resultFields` | error. A repetition may have
  * other times, because clients compute them from the current time; the first ones stay.
  */
-export const grant: WriteKind<AddGrant> = {
+const grant = define("grant", {
+  ...keyFields,
+  id: codec.bytes,
+  amount: codec.varint,
+  user: userBeforeFlag,
+  /** Unix time in ms, or null for credit that never ends. */
+  expiresAtMs: codec.nullable(codec.varint),
+  /** Unix time in ms. Without it, or if it has passed, the grant starts at once. */
+  startsAtMs: codec.optional(codec.varint),
+}).writes({
   opcode: 46,
   level: 1,
-  mode: "write",
   stepsMax: listStepsMax,
   dependsOnTime: (state, { startsAtMs = 0, expiresAtMs }) =>
     isEndInDoubt(state, expiresAtMs ?? 0) || isEndInDoubt(state, startsAtMs),
   keys: oneKey,
   growsOnly: () => true,
-  encoding: {
-    ...keyFields,
-    id: codec.bytes,
-    amount: codec.varint,
-    user: userBeforeFlag,
-    expiresAtMs: codec.nullable(codec.varint),
-    startsAtMs: codec.optional(codec.varint),
-  },
   apply(state, operation) {
     const { id, amount } = operation;
     const found = amount > 0 ? findGrant(state, operation) : failure("INVALID_ARGUMENT");
@@ -80,7 +71,9 @@ export const grant: WriteKind<AddGrant> = {
     if (granted !== undefined) return failure("IDEMPOTENCY_MISMATCH", { type: "usedGrant", id: id.slice(), granted });
     return addGrant(state, operation, found);
   },
-};
+});
+
+type AddGrant = OperationOf<typeof grant>;
 
 interface FoundGrant {
   /** The live counter, or -1. */
@@ -153,24 +146,22 @@ function problemOf(
   return Number.isSafeInteger(sumLeft(grants) + amount) ? undefined : "tooMuch";
 }
 
-export interface Revoke extends GrantName {
-  readonly type: "revoke";
-  /** If true, it also takes what was spent of the grant, even below the minimum. */
-  readonly isChargeback: boolean;
-}
-
 /**
  * Q.REVOKE: takes what is left of one grant, once. The result `revoke` of `resultFields` | error. If the grant has not
  * come yet, it never will.
  */
-export const revoke: WriteKind<Revoke> = {
+const revoke = define("revoke", {
+  ...keyFields,
+  id: codec.bytes,
+  user: userBeforeFlag,
+  /** If true, it also takes what was spent of the grant, even below the minimum. */
+  isChargeback: codec.flag,
+}).writes({
   opcode: 47,
   level: 1,
-  mode: "write",
   stepsMax: listStepsMax,
   keys: oneKey,
   keepsUsage: () => true,
-  encoding: { ...keyFields, id: codec.bytes, user: userBeforeFlag, isChargeback: codec.flag },
   apply(state, operation) {
     const found = findGrant(state, operation);
     if ("type" in found) return found;
@@ -204,7 +195,7 @@ export const revoke: WriteKind<Revoke> = {
     counters.setVersion(counter, state.lsn, state.index);
     return revokedOutcome(true, after.value, after.grants.find(({ id }) => id === before.id) as Grant);
   },
-};
+});
 
 /** Closes the grant. It keeps what the open holds would have taken of it. */
 function revoked({ counters, logTimeMs }: State, counter: number, { value, grants }: Credit, own: Grant): Credit {
@@ -239,6 +230,4 @@ function revokedOutcome(isNew: boolean, value: Int64, totals: GrantTotals & Pick
   return array(resultItems("revoke", fields).map(integer));
 }
 
-export type GrantKind = typeof grant | typeof revoke;
-
-export const grantKinds: Kinds<GrantKind> = { grant, revoke };
+export const grantKinds = [grant, revoke];

@@ -1,9 +1,8 @@
 /** The operations on whole hashes. A single field uses those of counters and strings, under its own name. */
-import { codec, SeededRandom } from "@quipu/core";
+import { codec, type Codec, SeededRandom } from "@quipu/core";
 import { orderedFieldsMax } from "@quipu/tables/collections/hash-fields";
 import { bytesOrNull, keyFields } from "@quipu/tables/common/codec-fields";
 import { fieldStartOf, hashNameOf } from "@quipu/tables/common/field-name";
-import type { KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -25,32 +24,21 @@ import { findForRead } from "../access/overdue.ts";
 import { globMatches } from "../common/glob.ts";
 import { orderOf, type PackedStrings } from "../common/sort-bytes.ts";
 import { pageBytesMax } from "./databases.ts";
-import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+import { define, oneKey, type OperationOf } from "./kind.ts";
 import { type SetMany, setMany } from "./strings.ts";
 
-export interface CountFields extends KeyName {
-  readonly type: "countFields";
-}
-
 /** HLEN: integer, the number of fields; 0 if there is no such hash. */
-export const countFields: ReadKind<CountFields> = {
+const countFields = define("countFields", keyFields).reads({
   opcode: 100,
   level: 1,
-  mode: "read",
   on: "hash",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     return id < 0 ? zero : integer(state.counters.fields.count(id));
   },
   hits: (outcome) => (isZero(outcome) ? 0 : 1),
-};
-
-export interface Fields extends KeyName {
-  readonly type: "fields";
-  readonly what: "all" | "names" | "values";
-}
+});
 
 /**
  * Returns the size of the items in the outcome, and the steps for long names. `start` is the offset at which each field
@@ -75,14 +63,12 @@ function measure(
 }
 
 /** HGETALL, HKEYS, HVALS: array of fields, values, or both in turn, in the order of {@link SortedFields}. */
-export const fields: ReadKind<Fields> = {
+const fields = define("fields", { ...keyFields, what: codec.oneOf(["all", "names", "values"]) }).reads({
   opcode: 101,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
-  encoding: { ...keyFields, what: codec.oneOf(["all", "names", "values"]) },
   evaluate(state, { database, key, what }, bytesMax) {
     const { counters } = state;
     const hash = findForRead(state, database, key);
@@ -108,26 +94,24 @@ export const fields: ReadKind<Fields> = {
     return array(items);
   },
   hits: (outcome) => (outcome.type === "array" && outcome.items.length > 0 ? 1 : 0),
-};
+});
 
-export interface ScanFields extends KeyName {
-  readonly type: "scanFields";
-  /** The position of the next field: see {@link SlotLists}. */
-  readonly cursor: number;
-  readonly count: number;
-  readonly pattern: Uint8Array | null;
-  readonly withValues: boolean;
-}
+type Fields = OperationOf<typeof fields>;
 
 /** HSCAN: array [next cursor (integer, 0 = done), array of fields, or of fields and values in turn]. */
-export const scanFields: ReadKind<ScanFields> = {
+const scanFields = define("scanFields", {
+  ...keyFields,
+  /** The position of the next field: see {@link SlotLists}. */
+  cursor: codec.varint,
+  count: codec.varint,
+  pattern: bytesOrNull,
+  withValues: codec.flag,
+}).reads({
   opcode: 102,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
-  encoding: { ...keyFields, cursor: codec.varint, count: codec.varint, pattern: bytesOrNull, withValues: codec.flag },
   evaluate(state, { database, key, cursor, count, pattern, withValues }, bytesMax) {
     const { counters, budget } = state;
     const id = findForRead(state, database, key);
@@ -152,14 +136,9 @@ export const scanFields: ReadKind<ScanFields> = {
     }
     return array([integer(end >= positionEnd ? 0 : end), array(items)]);
   },
-};
+});
 
-export interface RandomFields extends KeyName {
-  readonly type: "randomFields";
-  /** The most distinct fields. If it is negative, exactly that many, of which some may be the same. */
-  readonly count: number;
-  readonly withValues: boolean;
-}
+export type ScanFields = OperationOf<typeof scanFields>;
 
 /** Returns at least `count` fields, or all. In a large hash they follow a random position, in the order of HSCAN. */
 function someFields(state: State, hash: number, count: number, random: SeededRandom): readonly number[] {
@@ -174,14 +153,17 @@ function someFields(state: State, hash: number, count: number, random: SeededRan
 }
 
 /** HRANDFIELD: array of fields, or of fields and values in turn. */
-export const randomFields: ReadKind<RandomFields> = {
+const randomFields = define("randomFields", {
+  ...keyFields,
+  /** The most distinct fields. If it is negative, exactly that many, of which some may be the same. */
+  count: codec.safeInteger,
+  withValues: codec.flag,
+}).reads({
   opcode: 84,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "hash",
   keys: oneKey,
-  encoding: { ...keyFields, count: codec.safeInteger, withValues: codec.flag },
   evaluate(state, { database, key, count, withValues }, bytesMax) {
     const { counters, budget } = state;
     const hash = findForRead(state, database, key);
@@ -206,32 +188,36 @@ export const randomFields: ReadKind<RandomFields> = {
     }
     return outcomeBytes(array(items)) > bytesMax ? failure("VALUE_TOO_LARGE") : array(items);
   },
-};
+});
 
 export interface SetFields extends Pick<SetMany, "database" | "pairs"> {
   readonly type: "setFields";
 }
 
+const setFieldsCodec: Codec<SetFields> = codec.mapped(
+  codec.variant("type", "setMany", setMany.encoding),
+  asSetMany,
+  ({ database, pairs }) => ({
+    type: "setFields",
+    database,
+    pairs,
+  }),
+);
+
 /**
  * HSET: integer, how many fields are new | error. All or nothing, as MSET. Its keys are those of fields
  * (common/field-name.ts), all of one hash.
  */
-export const setFields: WriteKind<SetFields> = {
+const setFields = define("setFields", setFieldsCodec).writes({
   opcode: 62,
   level: 1,
-  mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
-  encoding: codec.mapped(codec.variant("type", "setMany", setMany.encoding), asSetMany, ({ database, pairs }) => ({
-    type: "setFields",
-    database,
-    pairs,
-  })),
   apply(state, operation) {
     const before = countOf(state, operation);
     const outcome = setMany.apply(state, asSetMany(operation));
     return outcome.type === "error" ? outcome : integer(countOf(state, operation) - before);
   },
-};
+});
 
 function asSetMany({ database, pairs }: SetFields): SetMany {
   return { type: "setMany", database, pairs, ifNoneExists: false };
@@ -244,9 +230,7 @@ function countOf({ counters }: State, { database, pairs: [first] }: SetFields): 
   return id < 0 ? 0 : counters.fields.count(id);
 }
 
-export type HashKind = typeof countFields | typeof fields | typeof scanFields | typeof randomFields | typeof setFields;
-
-export const hashKinds: Kinds<HashKind> = { countFields, fields, scanFields, randomFields, setFields };
+export const hashKinds = [countFields, fields, scanFields, randomFields, setFields];
 
 /**
  * The fields of a small hash in the order of insertion, and of a large one in alphabetical order.

@@ -1,16 +1,7 @@
 /** The operations on holds. `holds/` has the work of opening and settling one. */
-import { type Codec, codec, type Int64, resultItems, tableWalkSteps } from "@quipu/core";
-import {
-  bytesList,
-  bytesOrNull,
-  userBeforeFlag,
-  databaseCodec,
-  fingerprintCodec,
-  keyFields,
-  listOf,
-} from "@quipu/tables/common/codec-fields";
+import { codec, resultItems, tableWalkSteps } from "@quipu/core";
+import { bytesList, bytesOrNull, databaseCodec, keyFields } from "@quipu/tables/common/codec-fields";
 import { version2Level } from "@quipu/tables/common/feature-level";
-import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -27,7 +18,6 @@ import {
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {
   type Amount,
-  amountFields,
   bookedOf,
   grantReceipt,
   type HoldContent,
@@ -36,9 +26,7 @@ import {
   holdOpen,
   holdReleased,
   idOfPart,
-  indexesCodec,
   partsOf,
-  spreadCodec,
   stillHeld,
 } from "@quipu/tables/holds/hold";
 import { endAt, endIn } from "@quipu/tables/holds/hold-ends";
@@ -48,10 +36,10 @@ import { isHoldInDoubt } from "../access/time-in-doubt.ts";
 import { FirstOf } from "../common/first-of.ts";
 import {
   expiryFields,
-  type Hold,
-  type LimitedToWritable,
+  holdFields,
   mayChangeAll,
   type Settle,
+  settleFields,
   writableFields,
 } from "../holds/commands.ts";
 import {
@@ -63,26 +51,21 @@ import {
   isAsAssumed,
   isLargeHold,
   isTooWideForBatch,
-  type MayBeInBatch,
-  type MayHaveExpired,
   spendOnHold,
   spreadHold,
   unknownHold,
 } from "../holds/known-hold.ts";
 import { openHold } from "../holds/open-hold.ts";
 import { bookAmount, settleHold } from "../holds/settle-hold.ts";
-import { type Kinds, oneKey, type ReadKind, type TakeKey, type WriteKind } from "./kind.ts";
-
-export const amountsCodec: Codec<readonly Amount[]> = listOf(codec.struct(amountFields));
+import { define, oneKey, type OperationOf, type TakeKey } from "./kind.ts";
 
 /**
  * Q.HOLD: reserves amounts of counters for a limited time. array of the held amounts | error. While the hold is open,
  * the same request gets the same reply.
  */
-export const hold: WriteKind<Hold> = {
+const hold = define("hold", holdFields).writes({
   opcode: 40,
   level: 1,
-  mode: "write",
   on: "anything",
   dependsOnTime: isHoldInDoubt,
   keys({ key, amounts }, take) {
@@ -90,17 +73,8 @@ export const hold: WriteKind<Hold> = {
     takeAmounts(amounts, take);
   },
   growsOnly: () => true,
-  encoding: {
-    ...keyFields,
-    lifetimeMs: codec.safeInteger,
-    owner: bytesOrNull,
-    user: userBeforeFlag,
-    upTo: codec.flag,
-    amounts: amountsCodec,
-    spread: spreadCodec({ request: fingerprintCodec }),
-  },
   apply: openHold,
-};
+});
 
 /** Holds only add to their counters, so they wait for no other additions. */
 export function takeAmounts(amounts: readonly Amount[], take: TakeKey): void {
@@ -121,10 +95,9 @@ function takeHeldCounters({ holds, budget }: State, { database, key, parts }: Se
  * Q.SETTLE, Q.GROW: settles a hold, or lets it grow. The result `settle` of `resultFields` | error,
  * which leaves the hold unchanged.
  */
-export const settle: WriteKind<Settle> = {
+const settle = define("settle", settleFields).writes({
   opcode: 41,
   level: 1,
-  mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -135,57 +108,39 @@ export const settle: WriteKind<Settle> = {
   },
   impliedKeys: takeHeldCounters,
   growsOnly: () => true,
-  encoding: {
-    ...keyFields,
-    step: codec.oneOf([undefined, "part", "grow"]),
-    unheld: codec.optional(codec.bytes),
-    amounts: codec.nullable(amountsCodec),
-    counters: bytesList,
-    indexes: indexesCodec,
-    parts: codec.varint,
-    ...expiryFields,
-    ...writableFields,
-  },
   apply: settleHold,
-};
-
-export interface Book extends KeyName {
-  readonly type: "book";
-  readonly delta: Int64;
-}
+});
 
 /**
  * The share of a Q.SETTLE over shards for a counter that the hold did not name: integer, the new value | error. Unlike
  * an addition, it may overdraw where the rule says so, and an amount of 0 creates no counter.
  */
-export const book: WriteKind<Book> = {
+const book = define("book", { ...keyFields, delta: codec.int64 }).writes({
   opcode: 45,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...keyFields, delta: codec.int64 },
   apply: (state, operation) => bookAmount(state, operation.database, operation),
-};
-
-/** Releases a hold. `key` is the id of the hold. */
-export interface Release extends KeyName, LimitedToWritable, MayBeInBatch, MayHaveExpired {
-  readonly type: "release";
-  /** The counters of the hold, if a cross-shard transaction must put intents on them. */
-  readonly counters?: readonly Uint8Array[] | undefined;
-  /** The number of parts of the hold that get the same command in the same transaction. */
-  readonly parts: number;
-}
+});
 
 /**
  * Q.RELEASE: gives back the amounts of a hold and ends it for good, so that an expired hold can no longer be settled
  * late. integer, the number of counters that got something back | error.
+ *
+ * `key` is the id of the hold.
  */
-export const release: WriteKind<Release> = {
+const release = define("release", {
+  ...keyFields,
+  /** The counters of the hold, if a cross-shard transaction must put intents on them. */
+  counters: codec.optional(bytesList),
+  /** The number of parts of the hold that get the same command in the same transaction. */
+  parts: codec.varint,
+  ...expiryFields,
+  ...writableFields,
+}).writes({
   opcode: 42,
   level: 1,
-  mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
@@ -195,13 +150,6 @@ export const release: WriteKind<Release> = {
   },
   impliedKeys: takeHeldCounters,
   growsOnly: () => true,
-  encoding: {
-    ...keyFields,
-    counters: codec.optional(bytesList),
-    parts: codec.varint,
-    ...expiryFields,
-    ...writableFields,
-  },
   apply(state, operation) {
     const { key } = operation;
     const { holds } = state;
@@ -218,7 +166,9 @@ export const release: WriteKind<Release> = {
     holds.finish(operation, found, holdReleased, state.clockMs);
     return integer(count);
   },
-};
+});
+
+type Release = OperationOf<typeof release>;
 
 /** Returns the number of counters that still exist, and so get something back. Throws OutOfSteps. */
 function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): number {
@@ -236,27 +186,25 @@ function giveBackAll(state: State, id: number, amounts: readonly HeldAmount[]): 
   return holds.giveBack(id, amounts);
 }
 
-/** Extends a hold. `key` is the id of the hold. */
-export interface Extend extends KeyName, LimitedToWritable, MayBeInBatch {
-  readonly type: "extend";
-  /** The new lifetime, counted from the time at which the command is applied. */
-  readonly lifetimeMs: number;
-}
-
 /**
  * Q.EXTEND: integer, the new end of the hold (Unix time in ms) | error. Never shortens the hold, so a retry is
  * harmless.
+ *
+ * `key` is the id of the hold.
  */
-export const extend: WriteKind<Extend> = {
+const extend = define("extend", {
+  ...keyFields,
+  /** The new lifetime, counted from the time at which the command is applied. */
+  lifetimeMs: codec.safeInteger,
+  ...writableFields,
+}).writes({
   opcode: 43,
   level: 1,
-  mode: "write",
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...keyFields, lifetimeMs: codec.safeInteger, ...writableFields },
   apply(state, operation) {
     const { key, lifetimeMs } = operation;
     const { holds, limits } = state;
@@ -272,31 +220,28 @@ export const extend: WriteKind<Extend> = {
     holds.extend(found.id, wanted);
     return integer(holds.expiresAtMs(found.id));
   },
-};
-
-/** `key` is the name of the part. */
-export interface FollowPrimary extends KeyName {
-  readonly type: "followPrimary";
-  readonly isOpen: boolean;
-  /**
-   * If the hold is open, the time to ask again. Otherwise the time at which it ended, so that the part is forgotten
-   * together with its primary; 0 if the primary is forgotten already.
-   */
-  readonly expiresAtMs: number;
-}
+});
 
 /**
  * Applies to a part of a hold the answer of its primary shard: the hold has ended, or will end later. ok, even if the
  * part has ended meanwhile.
+ *
+ * `key` is the name of the part.
  */
-export const followPrimary: WriteKind<FollowPrimary> = {
+const followPrimary = define("followPrimary", {
+  ...keyFields,
+  isOpen: codec.flag,
+  /**
+   * If the hold is open, the time to ask again. Otherwise the time at which it ended, so that the part is forgotten
+   * together with its primary; 0 if the primary is forgotten already.
+   */
+  expiresAtMs: codec.varint,
+}).writes({
   opcode: 44,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...keyFields, isOpen: codec.flag, expiresAtMs: codec.varint },
   apply(state, { database, key, isOpen, expiresAtMs }) {
     const { holds } = state;
     const id = holds.find(database, key);
@@ -306,29 +251,24 @@ export const followPrimary: WriteKind<FollowPrimary> = {
     else holds.expire(id, Math.min(expiresAtMs, state.clockMs), state);
     return ok;
   },
-};
+});
 
 function keysOutcome(keys: readonly Uint8Array[]): OutcomeValue {
   return array(keys.map(bytes));
-}
-
-/** `key` is the id of the hold. */
-export interface HoldHead extends KeyName {
-  readonly type: "holdHead";
 }
 
 /**
  * Reads the state of a hold on its primary shard, for other shards: nil if it is forgotten, or array [1 if it is open,
  * else 0; the log time before which it does not end; its counters; their indexes in the request, if it has parts; array
  * of its parts, each [name, counters, indexes]].
+ *
+ * `key` is the id of the hold.
  */
-export const holdHead: ReadKind<HoldHead> = {
+const holdHead = define("holdHead", keyFields).reads({
   opcode: 93,
   level: 1,
-  mode: "read",
   on: "anything",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { holds } = state;
     const found = holds.lookUp(database, key);
@@ -352,23 +292,20 @@ export const holdHead: ReadKind<HoldHead> = {
       ),
     ]);
   },
-};
+});
 
-/** `key` is the id of the hold, or the name of a part. */
-export interface HoldInfo extends KeyName {
-  readonly type: "holdInfo";
-}
-
-/** Reads one entry of a hold, for Q.HOLDINFO: nil if there is none, or the result `holdInfo` of `resultFields`. */
-export const holdInfo: ReadKind<HoldInfo> = {
+/**
+ * Reads one entry of a hold, for Q.HOLDINFO: nil if there is none, or the result `holdInfo` of `resultFields`.
+ *
+ * `key` is the id of the hold, or the name of a part.
+ */
+const holdInfo = define("holdInfo", keyFields).reads({
   opcode: 120,
   level: 1,
-  mode: "read",
   stepsMax: holdStepsMax,
   on: "anything",
   dependsOnTime: isHoldInDoubt,
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const found = state.holds.lookUp(database, key);
     if (found === undefined || found.state === grantReceipt) return nil;
@@ -388,42 +325,31 @@ export const holdInfo: ReadKind<HoldInfo> = {
     );
     return array([...items, ...described]);
   },
-};
-
-export interface HoldsList {
-  readonly type: "holdsList";
-  readonly database: Database;
-  /**
-   * If set, lists only holds on this counter, and only their amount of it, because the part of a hold on one shard does
-   * not know the other counters.
-   */
-  readonly counter: Uint8Array | null;
-  readonly owner: Uint8Array | null;
-  /** Lists only holds that have been open for at least this many ms. */
-  readonly olderThanMs: number;
-  /** The most holds in the reply. */
-  readonly count: number;
-}
+});
 
 /**
  * Q.HOLDS: open holds of a database, the oldest first, then by id. array of arrays [id, owner | nil, opened at, ends
  * at, counter, amount, counter, amount, …], with the counters in the order of their keys. Each part of a hold over
  * shards has an array of its own. It looks at every hold.
  */
-export const holdsList: ReadKind<HoldsList> = {
+const holdsList = define("holdsList", {
+  database: databaseCodec,
+  /**
+   * If set, lists only holds on this counter, and only their amount of it, because the part of a hold on one shard does
+   * not know the other counters.
+   */
+  counter: bytesOrNull,
+  owner: bytesOrNull,
+  /** Lists only holds that have been open for at least this many ms. */
+  olderThanMs: codec.varint,
+  /** The most holds in the reply. */
+  count: codec.varint,
+}).reads({
   opcode: 92,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   dependsOnTime: ({ holds }) => holds.ownSize > 0,
   keys: null,
-  encoding: {
-    database: databaseCodec,
-    counter: bytesOrNull,
-    owner: bytesOrNull,
-    olderThanMs: codec.varint,
-    count: codec.varint,
-  },
   evaluate(state, operation, bytesMax, nowMs) {
     const items: OutcomeValue[] = [];
     const { counter } = operation;
@@ -438,7 +364,9 @@ export const holdsList: ReadKind<HoldsList> = {
     }
     return array(items);
   },
-};
+});
+
+type HoldsList = OperationOf<typeof holdsList>;
 
 /** Steps to sort a hold among the oldest, and to decode it. */
 const candidateSteps = 20;
@@ -517,25 +445,4 @@ export function describeHold({ holds }: State, id: number, isShown: (key: Uint8A
   return array(items);
 }
 
-export type HoldKind =
-  | typeof hold
-  | typeof settle
-  | typeof book
-  | typeof release
-  | typeof extend
-  | typeof followPrimary
-  | typeof holdHead
-  | typeof holdInfo
-  | typeof holdsList;
-
-export const holdKinds: Kinds<HoldKind> = {
-  hold,
-  settle,
-  book,
-  release,
-  extend,
-  followPrimary,
-  holdHead,
-  holdInfo,
-  holdsList,
-};
+export const holdKinds = [hold, settle, book, release, extend, followPrimary, holdHead, holdInfo, holdsList];

@@ -1,9 +1,9 @@
 /** The operations on keys with any value: existence, expiry, deletion, size. */
 import { codec, int64Parse } from "@quipu/core";
-import { keyFields, type TimedExpiry, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
+import { keyFields, timedExpiryCodec } from "@quipu/tables/common/codec-fields";
 import { keyTypes } from "@quipu/tables/common/counter-entry";
 import { fieldOf } from "@quipu/tables/common/field-name";
-import { type KeyName, positionText } from "@quipu/tables/common/keys";
+import { positionText } from "@quipu/tables/common/keys";
 import {
   array,
   failure,
@@ -28,70 +28,46 @@ import { findForRead } from "../access/overdue.ts";
 import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { versionAt } from "../access/version.ts";
 import { pageBytesMax } from "./databases.ts";
-import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
-
-export interface Exists extends KeyNames {
-  readonly type: "exists";
-}
+import { allKeys, define, keysFields, oneKey } from "./kind.ts";
 
 /** EXISTS, TOUCH: integer; a key named twice counts twice. */
-export const exists: ReadKind<Exists> = {
+export const exists = define("exists", keysFields).reads({
   opcode: 66,
   level: 1,
-  mode: "read",
   on: "anything",
   keys: allKeys,
-  encoding: keysFields,
   evaluate: (state, { database, keys }) => integer(keys.filter((key) => findForRead(state, database, key) >= 0).length),
   hits: (outcome) => (outcome.type === "integer" ? Number(outcome.value) : 0),
-};
-
-export interface TypeOf extends KeyName {
-  readonly type: "typeOf";
-}
+});
 
 /** TYPE: integer 0 if the key does not exist, otherwise one more than the index in `keyTypes`. */
-export const typeOf: ReadKind<TypeOf> = {
+const typeOf = define("typeOf", keyFields).reads({
   opcode: 67,
   level: 1,
-  mode: "read",
   on: "anything",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     if (id < 0) return zero;
     return integer(1 + keyTypes.indexOf(state.counters.collections.typeOf(id)));
   },
   hits: (outcome) => (isZero(outcome) ? 0 : 1),
-};
-
-export interface VersionOf extends KeyName {
-  readonly type: "versionOf";
-}
+});
 
 /**
  * Reads the version of a key for WATCH: bytes, `lsn-index`. The version of a missing key is the position of its last
  * removal (removals.ts).
  */
-export const versionOf: ReadKind<VersionOf> = {
+const versionOf = define("versionOf", keyFields).reads({
   opcode: 74,
   level: 1,
-  mode: "read",
   on: "anything",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, name) {
     const { lsn, index } = versionAt(state, name);
     return textOutcome(positionText(lsn, index));
   },
-};
-
-export interface TimeToLive extends KeyName {
-  readonly type: "timeToLive";
-  readonly unit: "ms" | "s";
-  readonly absolute: boolean;
-}
+});
 
 const noKey = -2;
 const noExpiry = -1;
@@ -100,14 +76,12 @@ const noExpiry = -1;
  * TTL, PTTL (remaining), EXPIRETIME, PEXPIRETIME (absolute): integer ms or s; -2 no key, -1 no expiry. Seconds round as
  * Redis rounds them: half up.
  */
-export const timeToLive: ReadKind<TimeToLive> = {
+const timeToLive = define("timeToLive", { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag }).reads({
   opcode: 68,
   level: 1,
-  mode: "read",
   on: "anything",
   dependsOnTime: (state, { database, key, absolute }) => !absolute && hasExpiry(state, database, key),
   keys: oneKey,
-  encoding: { ...keyFields, unit: codec.oneOf(["ms", "s"]), absolute: codec.flag },
   evaluate(state, { database, key, unit, absolute }, _, nowMs) {
     const id = findForRead(state, database, key);
     if (id < 0) return integer(noKey);
@@ -119,7 +93,7 @@ export const timeToLive: ReadKind<TimeToLive> = {
     return integer(unit === "ms" ? ms : Math.floor((ms + 500) / 1000));
   },
   hits: (outcome) => (outcome.type === "integer" && outcome.value === noKey ? 0 : 1),
-};
+});
 
 /** True if the key exists and expires. */
 export function hasExpiry(state: State, database: number, key: Uint8Array): boolean {
@@ -135,30 +109,22 @@ export interface ExpireConditions {
   readonly ifEarlier: boolean;
 }
 
-export interface Expire extends KeyName {
-  readonly type: "expire";
-  readonly expiry: TimedExpiry;
-  readonly conditions: ExpireConditions;
-}
-
 /**
  * EXPIRE, PEXPIRE, EXPIREAT, PEXPIREAT: integer 1 or 0. If the time has come already, deletes the key and returns 1, as
  * in Redis.
  */
-export const expire: WriteKind<Expire> = {
+const expire = define("expire", {
+  ...keyFields,
+  expiry: timedExpiryCodec,
+  conditions: codec.bits(["ifNone", "ifSome", "ifLater", "ifEarlier"]),
+}).writes({
   opcode: 23,
   level: 1,
-  mode: "write",
   on: "anything",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   // The end of a window belongs to its rule, so this changes nothing there.
   keepsUsage: () => true,
-  encoding: {
-    ...keyFields,
-    expiry: timedExpiryCodec,
-    conditions: codec.bits(["ifNone", "ifSome", "ifLater", "ifEarlier"]),
-  },
   apply(state, { database, key, expiry, conditions }) {
     const { counters } = state;
     const id = counters.find(database, key);
@@ -172,7 +138,7 @@ export const expire: WriteKind<Expire> = {
     changeExpiry(state, id, timeMs);
     return one;
   },
-};
+});
 
 /**
  * True if the conditions allow the new expiry. `present` is -1 if the key does not expire, which counts as later than
@@ -185,19 +151,13 @@ function conditionsHold(conditions: ExpireConditions, present: number, timeMs: n
   return !(conditions.ifEarlier && present >= 0 && timeMs >= present);
 }
 
-export interface Persist extends KeyName {
-  readonly type: "persist";
-}
-
 /** PERSIST: integer 1 or 0. */
-export const persist: WriteKind<Persist> = {
+const persist = define("persist", keyFields).writes({
   opcode: 24,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: keyFields,
   apply(state, { database, key }) {
     const { counters } = state;
     const id = counters.find(database, key);
@@ -206,20 +166,14 @@ export const persist: WriteKind<Persist> = {
     counters.setVersion(id, state.lsn, state.index);
     return one;
   },
-};
-
-export interface Delete extends KeyNames {
-  readonly type: "delete";
-}
+});
 
 /** DEL, UNLINK: integer, how many existed | error HELD. */
-export const deleteKeys: WriteKind<Delete> = {
+export const deleteKeys = define("delete", keysFields).writes({
   opcode: 22,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: allKeys,
-  encoding: keysFields,
   apply(state, { database, keys }) {
     for (const key of keys) {
       const held = refusalOfRemoval(state.counters, state.counters.find(database, key));
@@ -234,24 +188,20 @@ export const deleteKeys: WriteKind<Delete> = {
     }
     return integer(removed);
   },
-};
-
-export interface DeleteIf extends KeyName {
-  readonly type: "deleteIf";
-  readonly value: Uint8Array;
-  /** True if the key must have this value; false if it must have a different one. */
-  readonly isEqual: boolean;
-}
+});
 
 /**
  * DELEX with a condition: integer 1 if the key was deleted, otherwise 0. A key that does not exist meets no condition.
  */
-export const deleteIf: WriteKind<DeleteIf> = {
+const deleteIf = define("deleteIf", {
+  ...keyFields,
+  value: codec.bytes,
+  /** True if the key must have this value; false if it must have a different one. */
+  isEqual: codec.flag,
+}).writes({
   opcode: 31,
   level: 1,
-  mode: "write",
   keys: oneKey,
-  encoding: { ...keyFields, value: codec.bytes, isEqual: codec.flag },
   apply({ counters, lsn, index }, { database, key, value, isEqual }) {
     const found = counters.find(database, key);
     if (found < 0) return unmet(zero);
@@ -263,25 +213,19 @@ export const deleteIf: WriteKind<DeleteIf> = {
     counters.remove(found, lsn, index);
     return one;
   },
-};
-
-export interface Measure extends KeyName {
-  readonly type: "measure";
-}
+});
 
 /**
  * Measures the size of a value, for tools that search for large keys: nil, or array [kind, fields, measured fields,
  * their bytes, the longest]. Kind 0 is an integer; the others are those of TYPE. The fields of a set are its pages. Only some
  * fields of a large hash are measured.
  */
-export const measure: ReadKind<Measure> = {
+const measure = define("measure", keyFields).reads({
   opcode: 103,
   level: 1,
-  mode: "read",
   on: "anything",
   stepsMax: pageEndSteps + slotPageKeys * listSteps,
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const id = findForRead(state, database, key);
@@ -304,7 +248,7 @@ export const measure: ReadKind<Measure> = {
     return numbers(kind, fields.count(id), ids.length, bytes, longest);
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
-};
+});
 
 /** Integers are stored in the entry itself. */
 function valueBytes(counters: KeyStore, id: number): number {
@@ -315,25 +259,4 @@ function numbers(...values: readonly number[]): OutcomeValue {
   return array(values.map(integer));
 }
 
-export type KeyKind =
-  | typeof exists
-  | typeof typeOf
-  | typeof versionOf
-  | typeof timeToLive
-  | typeof expire
-  | typeof persist
-  | typeof deleteKeys
-  | typeof deleteIf
-  | typeof measure;
-
-export const keyKinds: Kinds<KeyKind> = {
-  exists,
-  typeOf,
-  versionOf,
-  timeToLive,
-  expire,
-  persist,
-  delete: deleteKeys,
-  deleteIf,
-  measure,
-};
+export const keyKinds = [exists, typeOf, versionOf, timeToLive, expire, persist, deleteKeys, deleteIf, measure];

@@ -17,6 +17,7 @@ import type { IntentMode } from "@quipu/tables/storage/intents";
 export type TakeKey = (key: Uint8Array, mode?: IntentMode) => void;
 
 interface Kind<Operation extends { readonly type: string }> {
+  readonly type: Operation["type"];
   /** First byte of the encoding. Never reused, because new code replays old logs. */
   readonly opcode: number;
   /**
@@ -103,9 +104,30 @@ export const keysFields: codec.Fields<KeyNames> = { database: databaseCodec, key
 
 export const allKeys = ({ keys }: KeyNames, take: (key: Uint8Array) => void): void => keys.forEach((key) => take(key));
 
-/** The operations of the kinds that write, or of those that read. */
+/** The operations of a kind, or of a union of kinds. */
+export type OperationOf<Each> = WrittenBy<Each> | ReadBy<Each>;
 export type WrittenBy<Each> = Each extends WriteKind<infer Operation> ? Operation : never;
 export type ReadBy<Each> = Each extends ReadKind<infer Operation> ? Operation : never;
 
-/** Some kinds, by the type of their operations. The compiler refuses a table that lacks one. */
-export type Kinds<All> = { readonly [Each in All as (WrittenBy<Each> | ReadBy<Each>)["type"]]: Each };
+/** What a kind has besides its type and its encoding. */
+type Rest<Whole extends { readonly mode: string }> = Omit<Whole, "type" | "encoding" | "mode"> &
+  Partial<Pick<Whole, "mode">>;
+
+/** The second half of a definition. Its functions can name the type of the operation, because the first half fixes that. */
+interface Definition<Operation extends { readonly type: string }> {
+  writes(kind: Rest<WriteKind<Operation>>): WriteKind<Operation>;
+  reads(kind: Rest<ReadKind<Operation>>): ReadKind<Operation>;
+}
+
+/** Defines a kind of operation: `define(type, encoding).writes(…)` or `.reads(…)`. The fields follow from the encoding. */
+export function define<Type extends string, Encoding>(
+  type: Type,
+  encoding: Encoding,
+): Definition<{ readonly type: Type } & codec.ValueOf<Encoding>> {
+  // The type of the operation is derived from the encoding, which the compiler does not see while both are generic.
+  const head = { type: type as never, encoding: encoding as never };
+  return {
+    writes: (kind) => ({ ...head, mode: "write", ...kind }),
+    reads: (kind) => ({ ...head, mode: "read", ...kind }),
+  };
+}

@@ -3,7 +3,6 @@ import { codec, resultItems, tableWalkSteps } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { bytesOrNull, databaseCodec, databaseCount, keyFields } from "@quipu/tables/common/codec-fields";
 import { deadlineIn, isReached } from "@quipu/tables/common/deadline";
-import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -23,45 +22,35 @@ import type { State } from "@quipu/tables/state";
 import { fenced, holderOf, lockOfCommand } from "../access/present-lock.ts";
 import { FirstOf } from "../common/first-of.ts";
 import { globMatches } from "../common/glob.ts";
-import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
-
-/** `key` is the name of the lock. A lock is not a counter, and a counter may have the same name. */
-export interface TakeLock extends KeyName {
-  readonly type: "lock";
-  /** The lock is lost after this time, unless it is renewed. */
-  readonly leaseMs: number;
-  /** The longest time to wait for the lock; 0 means not to wait. */
-  readonly waitMs: number;
-  /**
-   * The number of clients that may hold the lock at once: 1 for an exclusive lock, 0 for a shared lock with any number.
-   */
-  readonly permits: number;
-  /** The time for which nobody gets the lock after its lease was lost. */
-  readonly delayMs: number;
-  readonly owner: Uint8Array | null;
-}
+import { define, oneKey, type OperationOf } from "./kind.ts";
 
 /**
  * Q.LOCK: asks for a lock. integer: the fencing token, and the lock is held | array [token]: the request waits, see
  * {@link awaitLock} | nil: the lock is taken, and the client does not want to wait | error.
+ *
+ * `key` is the name of the lock. A lock is not a counter, and a counter may have the same name.
  */
-export const takeLock: WriteKind<TakeLock> = {
+const takeLock = define("lock", {
+  ...keyFields,
+  /** The lock is lost after this time, unless it is renewed. */
+  leaseMs: codec.varint,
+  /** The longest time to wait for the lock; 0 means not to wait. */
+  waitMs: codec.varint,
+  /**
+   * The number of clients that may hold the lock at once: 1 for an exclusive lock, 0 for a shared lock with any number.
+   */
+  permits: codec.varint,
+  /** The time for which nobody gets the lock after its lease was lost. */
+  delayMs: codec.varint,
+  owner: bytesOrNull,
+}).writes({
   opcode: 50,
   level: 1,
-  mode: "write",
   on: "anything",
   stepsMax: 10_000,
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  encoding: {
-    ...keyFields,
-    leaseMs: codec.varint,
-    waitMs: codec.varint,
-    permits: codec.varint,
-    delayMs: codec.varint,
-    owner: bytesOrNull,
-  },
   apply(state, operation) {
     const { locks, limits } = state;
     const { database, key, leaseMs, waitMs, delayMs } = operation;
@@ -82,7 +71,9 @@ export const takeLock: WriteKind<TakeLock> = {
     locks.enter({ database, key }, { token, permits, owner, delayMs, ...times, answerTo: null }, state);
     return isFree ? integer(token) : array([integer(token)]);
   },
-};
+});
+
+type TakeLock = OperationOf<typeof takeLock>;
 
 function nextToken({ fencingTokens }: State, key: Uint8Array): number {
   return fencingTokens.next(keySlot(key));
@@ -100,11 +91,6 @@ function isValid({ limits }: State, { database, key, leaseMs, waitMs, permits, d
   );
 }
 
-export interface AwaitLock extends KeyName {
-  readonly type: "awaitLock";
-  readonly token: number;
-}
-
 /**
  * Asks if a waiting request has got its lock. integer 1: it holds the lock | integer 0: it waits | nil: neither,
  * because its wait or its lease has ended.
@@ -113,42 +99,34 @@ export interface AwaitLock extends KeyName {
  * {@link MachineLimits.lockAnswerMs}). The client's node then asks again. So a node that fails leaves no waiters
  * behind.
  */
-export const awaitLock: WriteKind<AwaitLock> = {
+const awaitLock = define("awaitLock", { ...keyFields, token: codec.varint }).writes({
   opcode: 53,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  encoding: { ...keyFields, token: codec.varint },
   apply(state, operation) {
     const lock = lockOfCommand(state, operation);
     if (holderOf(lock, operation.token) !== undefined) return one;
     return lock?.waiters.some(({ token }) => token === operation.token) === true ? zero : nil;
   },
-};
+});
 
-export interface RenewLock extends KeyName {
-  readonly type: "renewLock";
-  readonly token: number;
-  readonly leaseMs: number;
-}
+export type AwaitLock = OperationOf<typeof awaitLock>;
 
 /**
  * Q.RENEW: extends the lease of a lock, counted from now; never shortens it. integer, the new end of the lease | error
  * FENCED if the lock is lost.
  */
-export const renewLock: WriteKind<RenewLock> = {
+const renewLock = define("renewLock", { ...keyFields, token: codec.varint, leaseMs: codec.varint }).writes({
   opcode: 52,
   level: 1,
   stepsMax: 10_000,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  encoding: { ...keyFields, token: codec.varint, leaseMs: codec.varint },
   apply(state, operation) {
     const { token, leaseMs } = operation;
     if (leaseMs === 0 || leaseMs > state.limits.lockTimeMaxMs) return failure("INVALID_ARGUMENT");
@@ -157,56 +135,44 @@ export const renewLock: WriteKind<RenewLock> = {
     if (lock === undefined || holder === undefined) return fenced(operation, token);
     return integer(state.locks.renew(lock, holder, leaseMs, state));
   },
-};
-
-export interface Unlock extends KeyName {
-  readonly type: "unlock";
-  readonly token: number;
-}
+});
 
 /**
  * Q.UNLOCK: releases a lock, or leaves its wait queue. integer 1; 0 if the token neither holds the lock nor waits for
  * it.
  */
-export const unlock: WriteKind<Unlock> = {
+const unlock = define("unlock", { ...keyFields, token: codec.varint }).writes({
   opcode: 51,
   level: 1,
   stepsMax: 10_000,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  encoding: { ...keyFields, token: codec.varint },
   apply(state, operation) {
     const lock = lockOfCommand(state, operation);
     if (lock === undefined) return zero;
     return state.locks.leave(lock, operation.token, state) === "nothing" ? zero : one;
   },
-};
-
-export interface LocksList {
-  readonly type: "locksList";
-  readonly database: Database;
-  /** If set, lists only locks whose names match this glob. */
-  readonly pattern: Uint8Array | null;
-  readonly owner: Uint8Array | null;
-  /** The most holders and waiters in the reply. */
-  readonly count: number;
-}
+});
 
 /**
  * Q.LOCKS: lists the holders and waiters of the locks of a database. array of arrays [name, token, "held" | "waiting" |
  * "lost", permits or 0 for a shared lock, owner | nil, since | nil, ends at], by name and token. It looks at every
  * lock.
  */
-export const locksList: ReadKind<LocksList> = {
+const locksList = define("locksList", {
+  database: databaseCodec,
+  /** If set, lists only locks whose names match this glob. */
+  pattern: bytesOrNull,
+  owner: bytesOrNull,
+  /** The most holders and waiters in the reply. */
+  count: codec.varint,
+}).reads({
   opcode: 95,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   keys: null,
-  encoding: { database: databaseCodec, pattern: bytesOrNull, owner: bytesOrNull, count: codec.varint },
   evaluate(state, operation, bytesMax) {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
@@ -221,7 +187,9 @@ export const locksList: ReadKind<LocksList> = {
     }
     return array(items);
   },
-};
+});
+
+type LocksList = OperationOf<typeof locksList>;
 
 /** Steps to sort a holder or waiter into the reply. */
 const contenderSteps = 40;
@@ -275,6 +243,4 @@ function* contendersOf(
   for (const waiter of waiters.filter(isWanted)) yield shown(waiter, "waiting", nil, waiter.untilMs);
 }
 
-export type LockKind = typeof takeLock | typeof awaitLock | typeof renewLock | typeof unlock | typeof locksList;
-
-export const lockKinds: Kinds<LockKind> = { lock: takeLock, awaitLock, renewLock, unlock, locksList };
+export const lockKinds = [takeLock, awaitLock, renewLock, unlock, locksList];

@@ -18,47 +18,25 @@ import type { IntentMode, KeyIntents } from "@quipu/tables/storage/intents";
 import { mayHaveField } from "../access/apply-run.ts";
 import { findForRead, removeExpiredKey, removeOverdueKey } from "../access/overdue.ts";
 import { isKeyInDoubt, isTimeInDoubt, timeInDoubt } from "../access/time-in-doubt.ts";
-import { type BucketKind, bucketKinds } from "./buckets.ts";
-import { type ChannelKind, channelKinds } from "./channels.ts";
-import { type CounterKind, counterKinds } from "./counters.ts";
-import { type CustomerKind, customerKinds } from "./customers.ts";
-import { type DatabaseKind, databaseKinds } from "./databases.ts";
-import { type GrantKind, grantKinds } from "./grants.ts";
-import { type HashKind, hashKinds } from "./hashes.ts";
-import { type HoldKind, holdKinds } from "./holds.ts";
-import { hasExpiry, type KeyKind, keyKinds } from "./keys.ts";
-import type { Kinds, ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
-import { type LockKind, lockKinds } from "./locks.ts";
-import { type RuleKind, ruleKinds } from "./rules.ts";
-import { type ScriptKind, scriptKinds } from "./scripts.ts";
-import { type RenameKind, renameKinds } from "./rename.ts";
-import { type SetKind, setKinds } from "./sets.ts";
-import { type SetMany, type StringKind, stringKinds } from "./strings.ts";
-import { type WindowKind, windowKinds } from "./windows.ts";
+import { bucketKinds } from "./buckets.ts";
+import { channelKinds } from "./channels.ts";
+import { counterKinds } from "./counters.ts";
+import { customerKinds } from "./customers.ts";
+import { databaseKinds } from "./databases.ts";
+import { grantKinds } from "./grants.ts";
+import { hashKinds } from "./hashes.ts";
+import { holdKinds } from "./holds.ts";
+import { hasExpiry, keyKinds } from "./keys.ts";
+import type { ReadBy, ReadKind, WriteKind, WrittenBy } from "./kind.ts";
+import { lockKinds } from "./locks.ts";
+import { ruleKinds } from "./rules.ts";
+import { scriptKinds } from "./scripts.ts";
+import { renameKinds } from "./rename.ts";
+import { setKinds } from "./sets.ts";
+import { type SetMany, stringKinds } from "./strings.ts";
+import { windowKinds } from "./windows.ts";
 
-type EveryKind =
-  | BucketKind
-  | ChannelKind
-  | CounterKind
-  | StringKind
-  | KeyKind
-  | DatabaseKind
-  | GrantKind
-  | HashKind
-  | HoldKind
-  | LockKind
-  | RenameKind
-  | SetKind
-  | RuleKind
-  | ScriptKind
-  | WindowKind
-  | CustomerKind;
-
-export type WriteOperation = WrittenBy<EveryKind>;
-export type ReadOperation = ReadBy<EveryKind>;
-export type Operation = WriteOperation | ReadOperation;
-
-const table: Kinds<EveryKind> = {
+const table = [
   ...bucketKinds,
   ...channelKinds,
   ...counterKinds,
@@ -75,23 +53,24 @@ const table: Kinds<EveryKind> = {
   ...scriptKinds,
   ...windowKinds,
   ...customerKinds,
-};
+];
+
+type EveryKind = (typeof table)[number];
+
+export type WriteOperation = WrittenBy<EveryKind>;
+export type ReadOperation = ReadBy<EveryKind>;
+export type Operation = WriteOperation | ReadOperation;
 
 type AnyKind = WriteKind<Operation> | ReadKind<Operation>;
 
 // The cast loses the link between an operation's type and its kind. It is safe, because a kind is only used for
 // operations of the type by which it was found, or that it has decoded.
-const kinds = table as unknown as Readonly<Record<Operation["type"], AnyKind>>;
+const kinds = table as unknown as readonly AnyKind[];
 
 /** The kinds with all properties that any of them has, in one order. V8 reads objects of a single shape much faster. */
-const blank = Object.fromEntries(
-  Object.values(kinds).flatMap((kind) => Object.keys(kind).map((name) => [name, undefined])),
-);
-const kindsByType = new Map(
-  Object.entries(kinds).map(([type, kind]) => [
-    type,
-    Object.fromEntries(Object.entries({ ...blank, ...kind })) as unknown as AnyKind,
-  ]),
+const blank = Object.fromEntries(kinds.flatMap((kind) => Object.keys(kind).map((name) => [name, undefined])));
+const kindsByType = new Map<string, AnyKind>(
+  kinds.map((kind) => [kind.type, Object.fromEntries(Object.entries({ ...blank, ...kind })) as unknown as AnyKind]),
 );
 
 /** The type that was asked for last. Each operation is asked about several times in a row. */
@@ -107,12 +86,12 @@ function kindOf({ type }: Operation): AnyKind {
 export const operationCodec: codec.Union<Operation> = codec.union<Operation>(
   "type",
   Object.fromEntries(
-    Object.entries(kinds).map(([type, { opcode, encoding }]) => [type, [opcode, encoding]]),
+    kinds.map(({ type, opcode, encoding }) => [type, [opcode, encoding]]),
   ) as unknown as codec.Variants<Operation, "type">,
 );
 
 /** First bytes of operations. */
-export const operationOpcodes: readonly number[] = Object.values(kinds).map(({ opcode }) => opcode);
+export const operationOpcodes: readonly number[] = kinds.map(({ opcode }) => opcode);
 
 export function isRead(operation: Operation): operation is ReadOperation {
   return kindOf(operation).mode === "read";
@@ -125,7 +104,7 @@ export type DatabaseOperation = Exclude<
 >;
 
 export function isOnDatabase(command: { readonly type: string }): command is DatabaseOperation {
-  return kinds[command.type as Operation["type"]]?.keys === null;
+  return kindsByType.get(command.type)?.keys === null;
 }
 
 /** Returns the mode in which the operation uses its keys. */

@@ -29,7 +29,7 @@ import { zoneRulesOf } from "@quipu/tables/rules/zone-rules";
 import type { State } from "@quipu/tables/state";
 import { closedWindowsForRead, findForRead, removeExpiredKey } from "../access/overdue.ts";
 import { sortBytes } from "../common/sort-bytes.ts";
-import type { WriteKind } from "./kind.ts";
+import { define, type OperationOf } from "./kind.ts";
 import {
   ofCustomer,
   isValid,
@@ -192,23 +192,16 @@ function periodOutcome(isNew: boolean, { startMs, endMs }: Span): OutcomeValue {
   return array(resultItems("period", { isNew: Number(isNew), startMs, endMs }).map(integer));
 }
 
-export interface SetPeriod extends KeyName {
-  readonly type: "setPeriod";
-  readonly period: Period;
-}
-
 /**
  * Q.PERIOD: gives the keys of a customer that have windows these ones. The result `period` of `resultFields` | error. The
  * current window keeps its use, and ends as after a change of a rule (`endAfterChange`). After a sign-up, it lasts at least
  * as long as the first period, or a call that came just before would give that period's limit twice.
  */
-export const setPeriod: WriteKind<SetPeriod> = {
+export const setPeriod = define("setPeriod", { ...keyFields, period: periodCodec }).writes({
   ...ofCustomer,
   opcode: 48,
-  mode: "write",
   isFinal: true,
   growsOnly: () => true,
-  encoding: { ...keyFields, period: periodCodec },
   apply(state, operation) {
     const [{ counters, logTimeMs }, { database, key, period }] = [state, operation];
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
@@ -242,26 +235,24 @@ export const setPeriod: WriteKind<SetPeriod> = {
     const isStored = putPeriod(state, operation, affected, { period, first: first ?? null }, span.endMs);
     return isStored ? periodOutcome(true, span) : failure("OVERLOADED");
   },
-};
+});
 
-export interface RenewZone extends KeyName {
-  readonly type: "renewZone";
-  /** The customer's period, with the new rules of its zone. */
-  readonly period: Period;
-}
+type SetPeriod = OperationOf<typeof setPeriod>;
 
 /**
  * Gives a customer's period newer rules of its zone, from its next window on. integer: 0 if the customer no longer has this
  * period, otherwise 1 | error.
  */
-export const renewZone: WriteKind<RenewZone> = {
+export const renewZone = define("renewZone", {
+  ...keyFields,
+  /** The customer's period, with the new rules of its zone. */
+  period: periodCodec,
+}).writes({
   ...ofCustomer,
   opcode: 39,
   level: version2Level,
-  mode: "write",
   isFinal: true,
   growsOnly: () => true,
-  encoding: { ...keyFields, period: periodCodec },
   apply(state, operation) {
     const { database, key, period } = operation;
     if (!isValid(operation)) return failure("INVALID_ARGUMENT");
@@ -275,26 +266,22 @@ export const renewZone: WriteKind<RenewZone> = {
     const first = { startMs, endMs, cutStartMs: before.first?.startMs === startMs ? before.first.cutStartMs : null };
     return putPeriod(state, operation, affected, { period, first }, endMs) ? integer(1) : failure("OVERLOADED");
   },
-};
-
-export interface NewPeriod extends KeyName {
-  readonly type: "newPeriod";
-  readonly id: Uint8Array;
-  /** The user toward whose limit of idempotency keys the id counts. */
-  readonly user?: string | undefined;
-}
+});
 
 /**
  * Q.NEWPERIOD: closes the windows of a customer, and anchors its period at the current time, once for each id. The result
  * `period` of `resultFields` | error. A customer without a period gets the length and the zone of its rule.
  */
-export const newPeriod: WriteKind<NewPeriod> = {
+export const newPeriod = define("newPeriod", {
+  ...keyFields,
+  id: codec.bytes,
+  /** The user toward whose limit of idempotency keys the id counts. */
+  user: codec.optional(userNameCodec),
+}).writes({
   ...ofCustomer,
   opcode: 49,
-  mode: "write",
   isFinal: true,
   growsOnly: () => true,
-  encoding: { ...keyFields, id: codec.bytes, user: codec.optional(userNameCodec) },
   apply(state, operation) {
     const [{ counters, holds, logTimeMs }, { database, key, id }] = [state, operation];
     if (!isValid(operation) || id.length === 0 || id.length > grantLimits.idBytesMax)
@@ -333,7 +320,7 @@ export const newPeriod: WriteKind<NewPeriod> = {
     holds.putReceipt(receipt, emptyReceipt, ownerPrefix(operation.user), receiptEndMs(logTimeMs, Infinity));
     return periodOutcome(true, first);
   },
-};
+});
 
 /** True if the key has a live counter, and a window that has ended in this millisecond. Throws OutOfSteps. */
 function wouldCloseTwice(state: State, name: KeyName): boolean {

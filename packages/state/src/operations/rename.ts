@@ -36,7 +36,7 @@ import { findForRead } from "../access/overdue.ts";
 import { storedForm } from "../access/steps.ts";
 import { expiryOfNew, refusalOfRules } from "../access/windows.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
-import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+import { define, oneKey } from "./kind.ts";
 
 /** What RENAME moves. */
 interface Moved {
@@ -124,20 +124,13 @@ export function refusalOfRenamedKeys(
 /** Only a collection costs steps. Not Infinity, so that a counter is still renamed in a request that has none left. */
 const stepsMax = 1_000_000;
 
-export interface Rename extends KeyName {
-  readonly type: "rename";
-  readonly target: Uint8Array;
-  readonly ifAbsent: boolean;
-}
-
 /**
  * RENAME: ok | error NOT_FOUND, HELD. RENAMENX (ifAbsent): integer 1, or 0 if `target` exists. Moves value and
  * expiry; rules stay with their keys. The value must satisfy the rule of the target.
  */
-export const rename: WriteKind<Rename> = {
+const rename = define("rename", { ...keyFields, target: codec.bytes, ifAbsent: codec.flag }).writes({
   opcode: 28,
   level: 1,
-  mode: "write",
   on: "anything",
   stepsMax,
   keys({ key, target }, take) {
@@ -146,7 +139,6 @@ export const rename: WriteKind<Rename> = {
   },
   // It checks ONLYUP and KEEP itself, together with the other reasons to refuse a key.
   growsOnly: () => true,
-  encoding: { ...keyFields, target: codec.bytes, ifAbsent: codec.flag },
   apply(state, { database, key, target, ifAbsent }) {
     const { counters } = state;
     const ofKeys = refusalOfRenamedKeys(refusalOfKey(state, database, key), refusalOfKey(state, database, target));
@@ -169,22 +161,16 @@ export const rename: WriteKind<Rename> = {
     writeMoved(state, { database, key: target }, moved);
     return ifAbsent ? one : ok;
   },
-};
-
-export interface Dump extends KeyName {
-  readonly type: "dump";
-}
+});
 
 /** The first half of a RENAME over shards: nil, or array [value, expiry time, encoded collection | nil]. */
-export const dump: ReadKind<Dump> = {
+const dump = define("dump", keyFields).reads({
   opcode: 79,
   level: 1,
-  mode: "read",
   on: "anything",
   stepsMax,
   returnsValues: () => true,
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, name) {
     const id = findForRead(state, name.database, name.key);
     if (id < 0) return nil;
@@ -193,24 +179,23 @@ export const dump: ReadKind<Dump> = {
     const { value, expiresAtMs, collection } = moved;
     return array([valueOutcome(value), integer(expiresAtMs), collection ? bytes(encodeMoved(collection)) : nil]);
   },
-};
-
-export interface PutEntry extends KeyName, Moved {
-  readonly type: "putEntry";
-}
+});
 
 /**
  * Writes a whole entry, as `dump` has returned it for another key: the second half of a RENAME over shards.
  * Replaces the expiry too. If the expiry has passed, deletes the key. ok | error HELD, WRONG_TYPE.
  */
-export const putEntry: WriteKind<PutEntry> = {
+const putEntry = define("putEntry", {
+  ...keyFields,
+  value: valueCodec,
+  expiresAtMs: codec.safeInteger,
+  collection: codec.optional(movedCodec),
+}).writes({
   opcode: 29,
   level: 1,
-  mode: "write",
   on: "anything",
   stepsMax,
   keys: oneKey,
-  encoding: { ...keyFields, value: valueCodec, expiresAtMs: codec.safeInteger, collection: codec.optional(movedCodec) },
   apply(state, operation) {
     const { counters } = state;
     const { database, key, expiresAtMs, collection } = operation;
@@ -234,8 +219,6 @@ export const putEntry: WriteKind<PutEntry> = {
     writeMoved(state, operation, moved);
     return ok;
   },
-};
+});
 
-export type RenameKind = typeof rename | typeof dump | typeof putEntry;
-
-export const renameKinds: Kinds<RenameKind> = { rename, dump, putEntry };
+export const renameKinds = [rename, dump, putEntry];

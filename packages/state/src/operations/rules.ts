@@ -6,7 +6,6 @@ import {
   changedRule,
   isEmptyRule,
   type KeyRule,
-  type KeyRuleChange,
   keyRuleCodec,
   packKeyRule,
   warns,
@@ -21,7 +20,7 @@ import {
   positionCodec,
   systemDatabase,
 } from "@quipu/tables/common/codec-fields";
-import type { Database, KeyName, Position } from "@quipu/tables/common/keys";
+import type { KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -35,18 +34,12 @@ import {
   zero,
 } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
-import { encodeRules, type RuleList, rulesCodec } from "@quipu/tables/rules/rule";
+import { encodeRules, rulesCodec } from "@quipu/tables/rules/rule";
 import { encodeWindow } from "@quipu/tables/rules/window";
 import { endDueKeys } from "../access/end-some.ts";
 import { timeInDoubt } from "../access/time-in-doubt.ts";
 import { shownPeriod } from "./customers.ts";
-import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
-
-export interface AdoptRules {
-  readonly type: "adoptRules";
-  readonly database: Database | null;
-  readonly list: RuleList;
-}
+import { allKeys, define, keysFields, oneKey } from "./kind.ts";
 
 /**
  * Replaces the list of rules if this one is newer: integer 1, otherwise 0 | error INVALID_ARGUMENT, or
@@ -54,13 +47,11 @@ export interface AdoptRules {
  * merge. Nodes send it, not clients. On `systemDatabase` it goes to the first shard, which decides which of two changes
  * comes first; on all databases (null) it goes to every shard.
  */
-export const adoptRules: WriteKind<AdoptRules> = {
+const adoptRules = define("adoptRules", { database: databaseOrAll, list: rulesCodec }).writes({
   opcode: 32,
   level: 1,
   // It covers a whole database, so it waits for all transactions that were prepared under the old rules.
-  mode: "write",
   keys: null,
-  encoding: { database: databaseOrAll, list: rulesCodec },
   apply(state, { list }) {
     const { counters, lsn, index, logTimeMs, clockMs, limits } = state;
     // A frozen source cannot follow, and its windows would close under rules that came after their end.
@@ -76,25 +67,17 @@ export const adoptRules: WriteKind<AdoptRules> = {
     if (result === "unsettled") return failure("OVERLOADED");
     return result === "adopted" ? one : zero;
   },
-};
-
-export interface ListRules {
-  readonly type: "listRules";
-  readonly database: Database;
-  readonly prefix: Uint8Array;
-}
+});
 
 /**
  * The rules of a database whose prefix begins with `prefix`, as bytes that `decodeRules` reads. On `systemDatabase`:
  * those of all databases.
  */
-export const listRules: ReadKind<ListRules> = {
+const listRules = define("listRules", { database: databaseCodec, prefix: codec.bytes }).reads({
   opcode: 75,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   keys: null,
-  encoding: { database: databaseCodec, prefix: codec.bytes },
   evaluate({ counters, budget }, { database, prefix }, bytesMax) {
     const { version, rules } = counters.rules.list;
     budget.spend(rules.length * (4 + (prefix.length >> 5)));
@@ -105,24 +88,17 @@ export const listRules: ReadKind<ListRules> = {
     budget.spend(encoded.length >> 2);
     return encoded.length > bytesMax ? failure("VALUE_TOO_LARGE") : bytes(encoded);
   },
-};
-
-export interface SetKeyRule extends KeyName {
-  readonly type: "setKeyRule";
-  readonly change: KeyRuleChange;
-}
+});
 
 /**
  * Q.RULE SET … EXACT and Q.BOUND: changes the rule of one key, which need not exist. The result `keyRule` of
  * `resultFields` | error INVALID_ARGUMENT, NOT_AN_INTEGER, OVERLOADED. The value stays, also outside the new bounds.
  */
-export const setKeyRule: WriteKind<SetKeyRule> = {
+const setKeyRule = define("setKeyRule", { ...keyFields, change: keyRuleCodec }).writes({
   opcode: 25,
   level: 1,
-  mode: "write",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: { ...keyFields, change: keyRuleCodec },
   apply(state, operation) {
     const { counters } = state;
     const { database, key, change } = operation;
@@ -145,27 +121,21 @@ export const setKeyRule: WriteKind<SetKeyRule> = {
     const items = resultItems("keyRule", { min: minimum, max: maximum, value, windowEndMs });
     return array(items.map((item) => (item === null ? nil : integer(item))));
   },
-};
-
-export interface DeleteKeyRule extends KeyName {
-  readonly type: "deleteKeyRule";
-}
+});
 
 /** Q.RULE DEL … EXACT: integer 1, or 0 if the key has no rule of its own. */
-export const deleteKeyRule: WriteKind<DeleteKeyRule> = {
+const deleteKeyRule = define("deleteKeyRule", keyFields).writes({
   opcode: 37,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: keyFields,
   apply(state, name) {
     if (state.counters.keyRules.idOf(name.database, name.key) < 0) return zero;
     putKeyRule(state, name, {});
     return one;
   },
-};
+});
 
 /** Replaces the rule of a key; an empty one is not stored. Returns false, and changes nothing, if there is no room. */
 function putKeyRule(state: State, { database, key }: KeyName, own: KeyRule): boolean {
@@ -182,10 +152,6 @@ function putKeyRule(state: State, { database, key }: KeyName, own: KeyRule): boo
   if (!hadWarnings) counters.setWarned(id, 0);
   counters.setVersion(id, lsn, index);
   return true;
-}
-
-export interface RuleOf extends KeyName {
-  readonly type: "ruleOf";
 }
 
 const others = [
@@ -205,13 +171,11 @@ const warningsOfRules = [
  * Q.RULE SHOW: the settings that apply to a key, and their sources. array of [property, value, prefix of the rule | nil
  * for the key's own rule]. The values of EVERY and PERIOD are windows that `decodeWindow` reads; the source of PERIOD is a customer.
  */
-export const ruleOf: ReadKind<RuleOf> = {
+const ruleOf = define("ruleOf", keyFields).reads({
   opcode: 76,
   level: 1,
-  mode: "read",
   on: "anything",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const { counters } = state;
     const rule = counters.rules.find(database, key);
@@ -249,82 +213,54 @@ export const ruleOf: ReadKind<RuleOf> = {
       );
     return array(lines);
   },
-};
-
-export interface EnterWindows extends KeyNames {
-  readonly type: "enterWindows";
-}
+});
 
 /**
  * Gives their windows to counters that are older than their rules (`access/windows.ts`): integer, the number of them
  * that are live. Nodes send it, not clients.
  */
-export const enterWindows: WriteKind<EnterWindows> = {
+const enterWindows = define("enterWindows", keysFields).writes({
   opcode: 33,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: allKeys,
   growsOnly: () => true,
-  encoding: keysFields,
   // Nothing is left to do: like the keys of every command, these got their windows before `apply`.
   apply: ({ counters }, { database, keys }) => integer(keys.filter((key) => counters.find(database, key) >= 0).length),
-};
-
-export interface SettleWindows {
-  readonly type: "settleWindows";
-  readonly database: Database | null;
-  readonly version: number;
-}
+});
 
 /** Records that all counters have the windows of the rules in `version`: ok. Nodes send it, not clients. */
-export const settleWindows: WriteKind<SettleWindows> = {
+const settleWindows = define("settleWindows", { database: databaseOrAll, version: codec.varint }).writes({
   opcode: 34,
   level: 1,
-  mode: "write",
   keys: null,
-  encoding: { database: databaseOrAll, version: codec.varint },
   apply(state, { version }) {
     state.counters.rules.settleWindows(version);
     state.noteOverdue();
     return ok;
   },
-};
+});
 
-/** `key` is any key of the shard; it only routes the command. */
-export interface DeliverWarnings extends KeyName {
-  readonly type: "deliverWarnings";
-  readonly upTo: Position;
-}
-
-/** Records that the webhook has received all warnings of the shard up to a position: ok. Nodes send it, not clients. */
-export const deliverWarnings: WriteKind<DeliverWarnings> = {
+/**
+ * Records that the webhook has received all warnings of the shard up to a position: ok. Nodes send it, not clients.
+ *
+ * `key` is any key of the shard; it only routes the command.
+ */
+const deliverWarnings = define("deliverWarnings", { ...keyFields, upTo: positionCodec }).writes({
   opcode: 35,
   level: 1,
-  mode: "write",
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
   isFinal: true,
-  encoding: { ...keyFields, upTo: positionCodec },
   apply(state, { key, upTo }) {
     // After a merge, a late confirmation may name a position of the source, which says nothing about these warnings.
     if (!state.merge.progress.hasImported || state.warnings.has(upTo, keySlot(key))) state.warnings.delivered(upTo);
     return ok;
   },
-};
+});
 
-export type RuleKind =
-  | typeof adoptRules
-  | typeof listRules
-  | typeof setKeyRule
-  | typeof deleteKeyRule
-  | typeof ruleOf
-  | typeof enterWindows
-  | typeof settleWindows
-  | typeof deliverWarnings;
-
-export const ruleKinds: Kinds<RuleKind> = {
+export const ruleKinds = [
   adoptRules,
   listRules,
   setKeyRule,
@@ -333,4 +269,4 @@ export const ruleKinds: Kinds<RuleKind> = {
   enterWindows,
   settleWindows,
   deliverWarnings,
-};
+];

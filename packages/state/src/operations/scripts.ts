@@ -1,5 +1,5 @@
 /** The operations that load and run scripts. `scripts/` has the runner. */
-import { codec, DecodeError, invariant } from "@quipu/core";
+import { codec, type Codec, DecodeError, invariant } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import {
   allDatabases,
@@ -12,7 +12,6 @@ import {
   userNameCodec,
 } from "@quipu/tables/common/codec-fields";
 import { outcomeCodec } from "@quipu/tables/common/codec-outcome";
-import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   bytes,
@@ -33,11 +32,7 @@ import { changeCodec, type EntryChange, type ReservedRoom, roomCodec } from "@qu
 import { refusalOfRemoval } from "../access/hold-refusal.ts";
 import { encodeImage, entrySteps, imageOf, writeBack } from "../access/key-image.ts";
 import { exemptionsOfRename } from "../users/shares.ts";
-import { allKeys, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
-
-export interface RunScript extends ScriptCall {
-  readonly type: "runScript";
-}
+import { allKeys, define, keysFields, oneKey, type OperationOf } from "./kind.ts";
 
 export const callFields: codec.Fields<ScriptCall> = {
   ...keysFields,
@@ -48,22 +43,20 @@ export const callFields: codec.Fields<ScriptCall> = {
 };
 
 /** EVAL, EVALSHA: bytes, the reply of the script in the notation of RESP2 | error. */
-export const runScript: WriteKind<RunScript> = {
+const runScript = define("runScript", callFields).writes({
   opcode: 60,
   level: 1,
-  mode: "write",
   stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
   // Each command of the script is checked.
   growsOnly: () => true,
-  encoding: callFields,
   apply(state, operation) {
     const outcome = runnerOf(state).run(operation);
     // A script that replies with an error has no effects but those of the commands that it has called.
     return outcome.type === "bytes" && outcome.value[0] === minus ? unmet(outcome) : outcome;
   },
-};
+});
 
 const minus = 0x2d;
 
@@ -72,23 +65,17 @@ export function runnerOf({ scripts: { runner } }: State): ScriptRunner {
   return runner;
 }
 
-export interface ReadScript extends ScriptCall {
-  readonly type: "readScript";
-}
-
 /** EVAL_RO, EVALSHA_RO: as EVAL, but the script only reads, so nothing is written to the log. */
-export const readScript: ReadKind<ReadScript> = {
+const readScript = define("readScript", callFields).reads({
   opcode: 85,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "anything",
   keys: allKeys,
-  encoding: callFields,
   evaluate: (state, operation, bytesMax, nowMs) => runnerOf(state).read(operation, bytesMax, nowMs()),
-};
+});
 
-export type ScriptOperation = RunScript | ReadScript;
+export type ScriptOperation = OperationOf<typeof runScript | typeof readScript>;
 
 /** True if the keys of a script are in several slots. */
 export function spansSlots({ keys }: Pick<ScriptCall, "keys">): boolean {
@@ -98,24 +85,18 @@ export function spansSlots({ keys }: Pick<ScriptCall, "keys">): boolean {
 }
 
 /** One key of a script whose keys are in several slots: see key-image.ts. Only coordinators send it. */
-interface ImageCheck extends KeyName {
-  /** The hash of the script, if the coordinator needs its text. */
-  readonly script: Uint8Array | null;
-  /** The image on which the script ran; null if it has not run yet. */
-  readonly expected: Uint8Array | null;
-  /** The script's reply. It becomes an outcome of the transaction, so that any node can store it. */
-  readonly outcome: OutcomeValue;
-}
-
-const checkFields: codec.Fields<ImageCheck> = {
+const checkFields = {
   ...keyFields,
+  /** The hash of the script, if the coordinator needs its text. */
   script: bytesOrNull,
+  /** The image on which the script ran; null if it has not run yet. */
   expected: bytesOrNull,
+  /** The script's reply. It becomes an outcome of the transaction, so that any node can store it. */
   outcome: outcomeCodec,
 };
 
 /** Returns the outcome for a key that does not have the expected image, otherwise undefined. */
-function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
+function mismatchOf(state: State, check: codec.ValueOf<typeof checkFields>): OutcomeValue | undefined {
   const image = encodeImage(imageOf(state, check));
   if (check.expected !== null && compareBytes(image, check.expected) === 0) return undefined;
   if (check.expected !== null && state.failpoint === "stale-image-accepted") return undefined;
@@ -130,24 +111,18 @@ function mismatchOf(state: State, check: ImageCheck): OutcomeValue | undefined {
   ]);
 }
 
-export interface CompareImage extends ImageCheck {
-  readonly type: "compareImage";
-}
-
 /**
  * For EVAL_RO: array [outcome] if the key has the expected image, otherwise [clock in ms, image, exhausted resources,
  * text, last time of a script in µs, time in doubt].
  */
-export const compareImage: ReadKind<CompareImage> = {
+const compareImage = define("compareImage", checkFields).reads({
   opcode: 87,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,
-  encoding: checkFields,
   evaluate: (state, check) => mismatchOf(state, check) ?? array([check.outcome]),
-};
+});
 
 export interface ImageChanges {
   readonly entries: readonly EntryChange[];
@@ -156,30 +131,22 @@ export interface ImageChanges {
 
 export const noChanges: ImageChanges = { entries: [], room: { keys: 0, bytes: 0 } };
 
-export interface SwapImage extends ImageCheck, ImageChanges {
-  readonly type: "swapImage";
-  /** The messages of the script, if this is its first key. */
-  readonly publications: readonly Publication[];
-  /** The last time that this script or an earlier one on its keys got, in µs; 0 if that was long ago. */
-  readonly timeUs: number;
-}
-
 /** For EVAL: as {@link compareImage}, but a key with the expected image gets the changes | error OVERLOADED. */
-export const swapImage: WriteKind<SwapImage> = {
+const swapImage = define("swapImage", {
+  ...checkFields,
+  entries: listOf(changeCodec),
+  room: roomCodec,
+  /** The messages of the script, if this is its first key. */
+  publications: listOf(codec.struct<Publication>(publicationFields)),
+  /** The last time that this script or an earlier one on its keys got, in µs; 0 if that was long ago. */
+  timeUs: codec.varint,
+}).writes({
   opcode: 63,
   level: 1,
-  mode: "write",
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,
   growsOnly: () => true,
-  encoding: {
-    ...checkFields,
-    entries: listOf(changeCodec),
-    room: roomCodec,
-    publications: listOf(codec.struct<Publication>(publicationFields)),
-    timeUs: codec.varint,
-  },
   apply(state, swap) {
     const mismatch = mismatchOf(state, swap);
     const outcome = mismatch ?? array([swap.outcome]);
@@ -198,7 +165,7 @@ export const swapImage: WriteKind<SwapImage> = {
     state.scriptClock.advance([swap.key], swap.timeUs);
     return outcome;
   },
-};
+});
 
 export interface LoadScript {
   readonly type: "loadScript";
@@ -215,41 +182,41 @@ export interface LoadScript {
 const fromEval = 1;
 const owned = 2;
 
+const loadScriptCodec: Codec<LoadScript> = {
+  bytesMin: 2,
+  write(writer, { script, owner }) {
+    allDatabases.write(writer, null);
+    codec.flag.write(writer, script !== null);
+    if (script === null) return;
+    writer.bytesWithLength(script.hash);
+    writer.bytesWithLength(script.source);
+    writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
+    if (owner !== undefined) userNameCodec.write(writer, owner);
+  },
+  read(reader) {
+    allDatabases.read(reader);
+    if (!codec.flag.read(reader)) return { type: "loadScript", database: null, script: null };
+    const script = { hash: reader.bytes(), source: reader.bytes() };
+    const flags = reader.u8();
+    if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
+    return {
+      type: "loadScript",
+      database: null,
+      script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
+      ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
+    };
+  },
+};
+
 /**
  * SCRIPT LOAD: ok | bytes, an error in the notation of RESP2 | error OVERLOADED. SCRIPT FLUSH (`script` null): ok. It
  * goes to every shard, because a script can be called for any key.
  */
-export const loadScript: WriteKind<LoadScript> = {
+const loadScript = define("loadScript", loadScriptCodec).writes({
   opcode: 61,
   level: 1,
-  mode: "write",
   stepsMax: Infinity,
   keys: null,
-  encoding: {
-    bytesMin: 2,
-    write(writer, { script, owner }) {
-      allDatabases.write(writer, null);
-      codec.flag.write(writer, script !== null);
-      if (script === null) return;
-      writer.bytesWithLength(script.hash);
-      writer.bytesWithLength(script.source);
-      writer.u8((script.isFromEval === true ? fromEval : 0) | (owner === undefined ? 0 : owned));
-      if (owner !== undefined) userNameCodec.write(writer, owner);
-    },
-    read(reader) {
-      allDatabases.read(reader);
-      if (!codec.flag.read(reader)) return { type: "loadScript", database: null, script: null };
-      const script = { hash: reader.bytes(), source: reader.bytes() };
-      const flags = reader.u8();
-      if (flags > (fromEval | owned)) throw new DecodeError(`flags of a script: ${flags}`);
-      return {
-        type: "loadScript",
-        database: null,
-        script: (flags & fromEval) === 0 ? script : { ...script, isFromEval: true },
-        ...((flags & owned) === 0 ? {} : { owner: readUserName(reader) }),
-      };
-    },
-  },
   apply(state, { script, owner }) {
     const { scripts } = state;
     if (script === null) {
@@ -264,38 +231,18 @@ export const loadScript: WriteKind<LoadScript> = {
     if (problem !== undefined) return problem;
     return scripts.keep(script.hash, script.source, owner) ? ok : failure("OVERLOADED");
   },
-};
-
-export interface KnownScripts {
-  readonly type: "knownScripts";
-  readonly database: Database;
-  /** SHA-1 hashes. */
-  readonly hashes: readonly Uint8Array[];
-}
+});
 
 /** SCRIPT EXISTS: array with 1 for each script that the shard knows, otherwise 0. */
-export const knownScripts: ReadKind<KnownScripts> = {
+const knownScripts = define("knownScripts", {
+  database: databaseCodec,
+  /** SHA-1 hashes. */
+  hashes: bytesList,
+}).reads({
   opcode: 86,
   level: 1,
-  mode: "read",
   keys: null,
-  encoding: { database: databaseCodec, hashes: bytesList },
   evaluate: ({ scripts }, { hashes }) => array(hashes.map((hash) => (scripts.get(hash) === undefined ? zero : one))),
-};
+});
 
-export type ScriptKind =
-  | typeof runScript
-  | typeof readScript
-  | typeof compareImage
-  | typeof swapImage
-  | typeof loadScript
-  | typeof knownScripts;
-
-export const scriptKinds: Kinds<ScriptKind> = {
-  runScript,
-  readScript,
-  compareImage,
-  swapImage,
-  loadScript,
-  knownScripts,
-};
+export const scriptKinds = [runScript, readScript, compareImage, swapImage, loadScript, knownScripts];

@@ -1,5 +1,5 @@
 /** The operations on sets and sorted sets. */
-import { codec, type Codec } from "@quipu/core";
+import { codec } from "@quipu/core";
 import { formatGeneral, fractionSteps } from "@quipu/lua";
 import { bytesList, bytesOrNull, keyFields, listOf } from "@quipu/tables/common/codec-fields";
 import { collectionValue, type SetType } from "@quipu/tables/common/counter-entry";
@@ -22,14 +22,10 @@ import { listSteps, slotPageKeys } from "../access/key-search.ts";
 import { scoreInSet, SortedSet } from "../collections/sorted-set.ts";
 import { globMatches } from "../common/glob.ts";
 import { pageBytesMax } from "./databases.ts";
-import { type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
+import { define, oneKey, type OperationOf } from "./kind.ts";
 
-interface OnSet extends KeyName {
-  readonly of: SetType;
-}
-
-const setFields: codec.Fields<OnSet> = { ...keyFields, of: codec.oneOf(["set", "zset"]) };
-const onSet = { level: 1, stepsMax: Infinity, keys: oneKey, on: ({ of }: OnSet) => of } as const;
+const setFields = { ...keyFields, of: codec.oneOf(["set", "zset"]) };
+const onSet = { level: 1, stepsMax: Infinity, keys: oneKey, on: ({ of }: { readonly of: SetType }) => of } as const;
 const onSortedSet = { ...onSet, on: "zset" } as const;
 
 const scoreCodec = codec.checked(codec.f64, (score) => Number.isNaN(score) && "a score is not a number");
@@ -40,30 +36,23 @@ export interface RangeEnd<Value> {
   readonly isIncluded: boolean;
 }
 
-/** A member, or the place before or after all members. */
-export type MemberEnd =
-  | { readonly type: "first" }
-  | { readonly type: "last" }
-  | ({ readonly type: "member" } & RangeEnd<Uint8Array>);
-
-export type MemberRange =
-  /** Both ranks are included. Negative ones count from the end. */
-  | { readonly type: "rank"; readonly start: number; readonly stop: number }
-  | { readonly type: "score"; readonly min: RangeEnd<number>; readonly max: RangeEnd<number> }
-  /** As in Redis, this has a meaning only if all members have the same score. */
-  | { readonly type: "member"; readonly min: MemberEnd; readonly max: MemberEnd };
-
 const scoreEnd = codec.struct<RangeEnd<number>>({ value: scoreCodec, isIncluded: codec.flag });
-const memberEnd = codec.union<MemberEnd>("type", {
+/** A member, or the place before or after all members. */
+const memberEnd = codec.union("type", {
   first: [0, {}],
   last: [1, {}],
   member: [2, { value: codec.bytes, isIncluded: codec.flag }],
 });
-const rangeCodec: Codec<MemberRange> = codec.union<MemberRange>("type", {
+const rangeCodec = codec.union("type", {
+  /** Both ranks are included. Negative ones count from the end. */
   rank: [0, { start: codec.safeInteger, stop: codec.safeInteger }],
   score: [1, { min: scoreEnd, max: scoreEnd }],
+  /** As in Redis, this has a meaning only if all members have the same score. */
   member: [2, { min: memberEnd, max: memberEnd }],
 });
+
+export type MemberEnd = codec.ValueOf<typeof memberEnd>;
+export type MemberRange = codec.ValueOf<typeof rangeCodec>;
 
 /** Returns the ranks `[from, to)` of a range. It is empty if `from` is not less. */
 function ranksOf(set: SortedSet, range: MemberRange): readonly [from: number, to: number] {
@@ -110,25 +99,16 @@ function commitAdded(state: State, name: KeyName, set: SortedSet): OutcomeValue 
 
 const longMember = failure("VALUE_TOO_LARGE", { type: "collection", problem: "longMember" });
 
-export interface AddMembers extends OnSet {
-  readonly type: "addMembers";
-  /** A set ignores the scores. */
-  readonly members: readonly { readonly score: number; readonly member: Uint8Array }[];
-  readonly conditions: ScoreConditions;
-  readonly countsChanged: boolean;
-}
-
 /** ZADD, SADD: integer, how many members are new, and with `countsChanged` also have a new score. All or nothing. */
-export const addMembers: WriteKind<AddMembers> = {
+const addMembers = define("addMembers", {
+  ...setFields,
+  /** A set ignores the scores. */
+  members: listOf(codec.struct({ score: scoreCodec, member: codec.bytes })),
+  conditions: conditionsCodec,
+  countsChanged: codec.flag,
+}).writes({
   ...onSet,
   opcode: 54,
-  mode: "write",
-  encoding: {
-    ...setFields,
-    members: listOf(codec.struct({ score: scoreCodec, member: codec.bytes })),
-    conditions: conditionsCodec,
-    countsChanged: codec.flag,
-  },
   apply(state, operation) {
     const { of, members, conditions, countsChanged } = operation;
     const set = new SortedSet(state, operation, of);
@@ -145,21 +125,17 @@ export const addMembers: WriteKind<AddMembers> = {
     }
     return commitAdded(state, operation, set) ?? integer(countsChanged ? changed : set.size - before);
   },
-};
-
-export interface AddToScore extends KeyName {
-  readonly type: "addToScore";
-  readonly member: Uint8Array;
-  readonly increment: number;
-  readonly conditions: ScoreConditions;
-}
+});
 
 /** ZINCRBY, ZADD INCR: the new score | nil if a condition is not met | error NOT_FINITE for the sum of both infinities. */
-export const addToScore: WriteKind<AddToScore> = {
+const addToScore = define("addToScore", {
+  ...keyFields,
+  member: codec.bytes,
+  increment: scoreCodec,
+  conditions: conditionsCodec,
+}).writes({
   ...onSortedSet,
   opcode: 55,
-  mode: "write",
-  encoding: { ...keyFields, member: codec.bytes, increment: scoreCodec, conditions: conditionsCodec },
   apply(state, operation) {
     const { member, increment, conditions } = operation;
     if (member.length > state.limits.memberBytesMax) return longMember;
@@ -174,19 +150,12 @@ export const addToScore: WriteKind<AddToScore> = {
     set.add(next, member);
     return commitAdded(state, operation, set) ?? outcome;
   },
-};
-
-export interface RemoveMembers extends OnSet {
-  readonly type: "removeMembers";
-  readonly members: readonly Uint8Array[];
-}
+});
 
 /** ZREM, SREM: integer, how many were members. */
-export const removeMembers: WriteKind<RemoveMembers> = {
+const removeMembers = define("removeMembers", { ...setFields, members: bytesList }).writes({
   ...onSet,
   opcode: 56,
-  mode: "write",
-  encoding: { ...setFields, members: bytesList },
   apply(state, operation) {
     const set = new SortedSet(state, operation, operation.of);
     const before = set.size;
@@ -196,57 +165,39 @@ export const removeMembers: WriteKind<RemoveMembers> = {
     }
     return set.commit() ?? integer(before - set.size);
   },
-};
-
-export interface RemoveRange extends KeyName {
-  readonly type: "removeRange";
-  readonly range: MemberRange;
-}
+});
 
 /** ZREMRANGEBYSCORE, ZREMRANGEBYRANK: integer, how many members were in the range. */
-export const removeRange: WriteKind<RemoveRange> = {
+const removeRange = define("removeRange", { ...keyFields, range: rangeCodec }).writes({
   ...onSortedSet,
   opcode: 57,
-  mode: "write",
-  encoding: { ...keyFields, range: rangeCodec },
   apply(state, operation) {
     const set = new SortedSet(state, operation, "zset");
     const [from, to] = ranksOf(set, operation.range);
     set.removeRange(from, to);
     return set.commit() ?? integer(Math.max(0, to - from));
   },
-};
-
-export interface CountMembers extends OnSet {
-  readonly type: "countMembers";
-  readonly range: MemberRange;
-}
+});
 
 /** ZCARD, ZCOUNT, SCARD: integer. */
-export const countMembers: ReadKind<CountMembers> = {
+const countMembers = define("countMembers", { ...setFields, range: rangeCodec }).reads({
   ...onSet,
   opcode: 80,
-  mode: "read",
-  encoding: { ...setFields, range: rangeCodec },
   evaluate(state, operation) {
     const [from, to] = ranksOf(new SortedSet(state, operation, operation.of), operation.range);
     return integer(Math.max(0, to - from));
   },
   hits: (outcome) => (isZero(outcome) ? 0 : 1),
-};
-
-export interface FindMember extends OnSet {
-  readonly type: "findMember";
-  readonly member: Uint8Array;
-  readonly what: "presence" | "score" | "rank" | "reverseRank";
-}
+});
 
 /** SISMEMBER: integer 1 or 0. ZSCORE, ZRANK, ZREVRANK: the score or the rank | nil. */
-export const findMember: ReadKind<FindMember> = {
+const findMember = define("findMember", {
+  ...setFields,
+  member: codec.bytes,
+  what: codec.oneOf(["presence", "score", "rank", "reverseRank"]),
+}).reads({
   ...onSet,
   opcode: 81,
-  mode: "read",
-  encoding: { ...setFields, member: codec.bytes, what: codec.oneOf(["presence", "score", "rank", "reverseRank"]) },
   evaluate(state, operation) {
     const { of, member, what } = operation;
     const set = new SortedSet(state, operation, of);
@@ -257,34 +208,25 @@ export const findMember: ReadKind<FindMember> = {
     const rank = set.rankOf(score, member);
     return integer(what === "rank" ? rank : set.size - 1 - rank);
   },
-};
+});
 
-export interface Members extends OnSet {
-  readonly type: "members";
-  readonly range: MemberRange;
-  /** True for the highest score first. Ranks then count from there too. */
-  readonly isReverse: boolean;
-  /** The members of the range to skip. If it is negative, all are skipped. */
-  readonly offset: number;
-  /** The most members to return. Negative for all. */
-  readonly count: number;
-  readonly withScores: boolean;
-}
+export type FindMember = OperationOf<typeof findMember>;
 
 /** ZRANGE and its older forms, SMEMBERS: array of members, or of members and scores in turn. */
-export const members: ReadKind<Members> = {
+const members = define("members", {
+  ...setFields,
+  range: rangeCodec,
+  /** True for the highest score first. Ranks then count from there too. */
+  isReverse: codec.flag,
+  /** The members of the range to skip. If it is negative, all are skipped. */
+  offset: codec.safeInteger,
+  /** The most members to return. Negative for all. */
+  count: codec.safeInteger,
+  withScores: codec.flag,
+}).reads({
   ...onSet,
   opcode: 82,
-  mode: "read",
   returnsValues: () => true,
-  encoding: {
-    ...setFields,
-    range: rangeCodec,
-    isReverse: codec.flag,
-    offset: codec.safeInteger,
-    count: codec.safeInteger,
-    withScores: codec.flag,
-  },
   evaluate(state, operation, bytesMax) {
     const { of, range, isReverse, offset, count, withScores } = operation;
     const set = new SortedSet(state, operation, of);
@@ -304,24 +246,20 @@ export const members: ReadKind<Members> = {
     });
     return bytesLeft < 0 ? failure("VALUE_TOO_LARGE") : array(isReverse ? items.reverse() : items);
   },
-};
-
-export interface ScanMembers extends KeyName {
-  readonly type: "scanMembers";
-  /** The score of the next member: see {@link scoreInSet}. */
-  readonly cursor: number;
-  readonly count: number;
-  readonly pattern: Uint8Array | null;
-}
+});
 
 /** SSCAN: array [next cursor (integer, 0 = done), array of members]. */
-export const scanMembers: ReadKind<ScanMembers> = {
+const scanMembers = define("scanMembers", {
+  ...keyFields,
+  /** The score of the next member: see {@link scoreInSet}. */
+  cursor: codec.varint,
+  count: codec.varint,
+  pattern: bytesOrNull,
+}).reads({
   ...onSet,
   on: "set",
   opcode: 83,
-  mode: "read",
   returnsValues: () => true,
-  encoding: { ...keyFields, cursor: codec.varint, count: codec.varint, pattern: bytesOrNull },
   evaluate(state, operation, bytesMax) {
     const { cursor, count, pattern } = operation;
     const set = new SortedSet(state, operation, "set");
@@ -342,19 +280,9 @@ export const scanMembers: ReadKind<ScanMembers> = {
     }
     return size > bytesMax ? failure("VALUE_TOO_LARGE") : array([integer(next), array(items)]);
   },
-};
+});
 
-export type SetKind =
-  | typeof addMembers
-  | typeof addToScore
-  | typeof removeMembers
-  | typeof removeRange
-  | typeof countMembers
-  | typeof findMember
-  | typeof members
-  | typeof scanMembers;
-
-export const setKinds: Kinds<SetKind> = {
+export const setKinds = [
   addMembers,
   addToScore,
   removeMembers,
@@ -363,4 +291,4 @@ export const setKinds: Kinds<SetKind> = {
   findMember,
   members,
   scanMembers,
-};
+];

@@ -1,8 +1,7 @@
 /** The operations that read and write whole values. */
 import { codec, stringOfBytes } from "@quipu/core";
-import { databaseCodec, type ExpiryChange, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
+import { databaseCodec, expiryCodec, keyFields, listOf } from "@quipu/tables/common/codec-fields";
 import { collectionValue } from "@quipu/tables/common/counter-entry";
-import type { Database, KeyName } from "@quipu/tables/common/keys";
 import {
   array,
   failure,
@@ -28,38 +27,26 @@ import { storedForm } from "../access/steps.ts";
 import { isExpiryInDoubt } from "../access/time-in-doubt.ts";
 import { ensureCounter, refusalOfRules } from "../access/windows.ts";
 import { formatDecimal } from "../common/decimal.ts";
-import { allKeys, type KeyNames, keysFields, type Kinds, oneKey, type ReadKind, type WriteKind } from "./kind.ts";
-
-export interface Get extends KeyName {
-  readonly type: "get";
-}
+import { allKeys, define, keysFields, oneKey, type OperationOf } from "./kind.ts";
 
 /** GET: bytes | integer | nil. */
-export const get: ReadKind<Get> = {
+export const get = define("get", keyFields).reads({
   opcode: 64,
   level: 1,
   returnsValues: () => true,
-  mode: "read",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     return id < 0 ? nil : valueOutcome(valueForRead(state, id));
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
-};
-
-export interface LengthOf extends KeyName {
-  readonly type: "lengthOf";
-}
+});
 
 /** STRLEN, HSTRLEN: integer, the bytes of the value as text | nil. */
-export const lengthOf: ReadKind<LengthOf> = {
+const lengthOf = define("lengthOf", keyFields).reads({
   opcode: 77,
   level: 1,
-  mode: "read",
   keys: oneKey,
-  encoding: keyFields,
   evaluate(state, { database, key }) {
     const id = findForRead(state, database, key);
     if (id < 0) return nil;
@@ -67,23 +54,19 @@ export const lengthOf: ReadKind<LengthOf> = {
     return integer((typeof value === "object" ? value : value.toString()).length);
   },
   hits: (outcome) => (outcome.type === "nil" ? 0 : 1),
-};
-
-export interface GetRange extends KeyName {
-  readonly type: "getRange";
-  /** Both offsets are included. Negative ones count from the end. */
-  readonly start: number;
-  readonly end: number;
-}
+});
 
 /** GETRANGE: bytes. A key that does not exist counts as empty. */
-export const getRange: ReadKind<GetRange> = {
+const getRange = define("getRange", {
+  ...keyFields,
+  /** Both offsets are included. Negative ones count from the end. */
+  start: codec.safeInteger,
+  end: codec.safeInteger,
+}).reads({
   opcode: 78,
   level: 1,
   returnsValues: () => true,
-  mode: "read",
   keys: oneKey,
-  encoding: { ...keyFields, start: codec.safeInteger, end: codec.safeInteger },
   evaluate(state, { database, key, start, end }) {
     const id = findForRead(state, database, key);
     if (id < 0 || (start < 0 && start > end)) return textOutcome("");
@@ -91,21 +74,15 @@ export const getRange: ReadKind<GetRange> = {
     const text = typeof value === "object" ? value : textOutcome(value.toString()).value;
     return valueOutcome(text.subarray(start, 1 + (end < 0 ? Math.max(0, text.length + end) : end)));
   },
-};
-
-export interface GetMany extends KeyNames {
-  readonly type: "getMany";
-}
+});
 
 /** MGET: array of bytes | integer | nil. */
-export const getMany: ReadKind<GetMany> = {
+export const getMany = define("getMany", keysFields).reads({
   opcode: 65,
   level: 1,
   returnsValues: () => true,
-  mode: "read",
   on: "anything",
   keys: allKeys,
-  encoding: keysFields,
   evaluate(state, { database, keys }, bytesMax, nowMs) {
     const items: OutcomeValue[] = [];
     let bytesLeft = bytesMax;
@@ -120,20 +97,14 @@ export const getMany: ReadKind<GetMany> = {
     return array(items);
   },
   hits: (outcome) => (outcome.type === "array" ? outcome.items.filter(({ type }) => type !== "nil").length : 0),
-};
-
-export interface GetAndDelete extends KeyName {
-  readonly type: "getAndDelete";
-}
+});
 
 /** GETDEL: value | nil | error HELD. */
-export const getAndDelete: WriteKind<GetAndDelete> = {
+const getAndDelete = define("getAndDelete", keyFields).writes({
   opcode: 20,
   level: 1,
   returnsValues: () => true,
-  mode: "write",
   keys: oneKey,
-  encoding: keyFields,
   apply(state, { database, key }) {
     const id = state.counters.find(database, key);
     if (id < 0) return nil;
@@ -144,24 +115,17 @@ export const getAndDelete: WriteKind<GetAndDelete> = {
     state.counters.remove(id, state.lsn, state.index);
     return value;
   },
-};
-
-export interface GetAndExpire extends KeyName {
-  readonly type: "getAndExpire";
-  readonly expiry: ExpiryChange;
-}
+});
 
 /** GETEX: value | nil. */
-export const getAndExpire: WriteKind<GetAndExpire> = {
+const getAndExpire = define("getAndExpire", { ...keyFields, expiry: expiryCodec }).writes({
   opcode: 21,
   level: 1,
   returnsValues: () => true,
-  mode: "write",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
   // The end of a window belongs to its rule, so this changes nothing there.
   keepsUsage: () => true,
-  encoding: { ...keyFields, expiry: expiryCodec },
   apply(state, { database, key, expiry }) {
     const { counters } = state;
     const id = counters.find(database, key);
@@ -178,34 +142,24 @@ export const getAndExpire: WriteKind<GetAndExpire> = {
     }
     return value;
   },
-};
-
-export interface SetValue extends KeyName {
-  readonly type: "set";
-  readonly value: Uint8Array;
-  readonly condition: "always" | "ifAbsent" | "ifPresent";
-  readonly returnPrevious: boolean;
-  readonly expiry: ExpiryChange;
-}
+});
 
 /**
  * SET with all options, SETNX, SETEX, GETSET. returnPrevious: bytes/integer | nil; else ok | nil (condition failed).
  */
-export const set: WriteKind<SetValue> = {
+const set = define("set", {
+  ...keyFields,
+  value: codec.bytes,
+  condition: codec.oneOf(["always", "ifAbsent", "ifPresent"]),
+  returnPrevious: codec.flag,
+  expiry: expiryCodec,
+}).writes({
   opcode: 18,
   level: 1,
   returnsValues: ({ returnPrevious }) => returnPrevious,
   on: ({ returnPrevious }) => (returnPrevious ? "string" : "anything"),
-  mode: "write",
   dependsOnTime: isExpiryInDoubt,
   keys: oneKey,
-  encoding: {
-    ...keyFields,
-    value: codec.bytes,
-    condition: codec.oneOf(["always", "ifAbsent", "ifPresent"]),
-    returnPrevious: codec.flag,
-    expiry: expiryCodec,
-  },
   apply(state, { database, key, value: text, condition, returnPrevious, expiry }) {
     const { counters } = state;
     const tooLarge = state.refusalOfLength(key, text);
@@ -230,35 +184,26 @@ export const set: WriteKind<SetValue> = {
     changeExpiry(state, id, expiresAtMs);
     return returnPrevious ? previous : ok;
   },
-};
+});
 
 /** Returns the entry that takes the new value of a key. A collection is replaced. */
 function asString(state: State, id: number): number {
   return state.counters.collections.has(id) ? renewKey(state, id, "type") : id;
 }
 
-export interface SetMany {
-  readonly type: "setMany";
-  readonly database: Database;
-  readonly pairs: readonly { readonly key: Uint8Array; readonly value: Uint8Array }[];
-  readonly ifNoneExists: boolean;
-}
-
 /** MSET: ok. MSETNX (ifNoneExists): integer 1 or 0. All or nothing: if a bound refuses one value, none is set. */
-export const setMany: WriteKind<SetMany> = {
+export const setMany = define("setMany", {
+  database: databaseCodec,
+  ifNoneExists: codec.flag,
+  pairs: listOf(codec.struct({ key: codec.bytes, value: codec.bytes })),
+}).writes({
   opcode: 19,
   on: "anything",
   level: 1,
-  mode: "write",
   keys: ({ pairs }, take) => pairs.forEach(({ key }) => take(key)),
   // MSETNX checks ONLYUP and KEEP itself, after it has checked that the keys are missing, because that is the order on several
   // shards.
   growsOnly: ({ ifNoneExists }) => ifNoneExists,
-  encoding: {
-    database: databaseCodec,
-    ifNoneExists: codec.flag,
-    pairs: listOf(codec.struct({ key: codec.bytes, value: codec.bytes })),
-  },
   apply(state, operation) {
     const { counters } = state;
     const { database, pairs, ifNoneExists } = operation;
@@ -281,7 +226,9 @@ export const setMany: WriteKind<SetMany> = {
     }
     return ifNoneExists ? one : ok;
   },
-};
+});
+
+export type SetMany = OperationOf<typeof setMany>;
 
 /** Groups the pairs by their key, in the order in which the keys first appear. */
 export function pairsByKey(pairs: SetMany["pairs"]): readonly SetMany["pairs"][] {
@@ -311,11 +258,6 @@ function refusalOf(state: State, { database, pairs }: SetMany): OutcomeValue | n
   return state.hasRoomForKeys(created) && state.hasRoomFor(grownBytes) ? null : failure("OVERLOADED");
 }
 
-export interface Append extends KeyName {
-  readonly type: "append";
-  readonly value: Uint8Array;
-}
-
 /**
  * The length in bytes up to which copying the current value costs no steps, so that no transaction is refused for a
  * short value.
@@ -326,13 +268,11 @@ const shortBytesMax = 4_096;
  * APPEND: integer, the new length. A key that does not exist counts as empty. Keeps the expiry. Text that is an integer
  * is stored as one, as by SET.
  */
-export const append: WriteKind<Append> = {
+const append = define("append", { ...keyFields, value: codec.bytes }).writes({
   opcode: 30,
   level: 1,
-  mode: "write",
   stepsMax: 32_768,
   keys: oneKey,
-  encoding: { ...keyFields, value: codec.bytes },
   apply(state, { database, key, value }) {
     const { counters } = state;
     const found = counters.find(database, key);
@@ -348,27 +288,6 @@ export const append: WriteKind<Append> = {
     counters.write(found >= 0 ? found : ensureCounter(state, database, key), next, state.lsn, state.index);
     return integer(text.length);
   },
-};
+});
 
-export type StringKind =
-  | typeof get
-  | typeof lengthOf
-  | typeof getRange
-  | typeof getMany
-  | typeof getAndDelete
-  | typeof getAndExpire
-  | typeof set
-  | typeof setMany
-  | typeof append;
-
-export const stringKinds: Kinds<StringKind> = {
-  get,
-  lengthOf,
-  getRange,
-  getMany,
-  getAndDelete,
-  getAndExpire,
-  set,
-  setMany,
-  append,
-};
+export const stringKinds = [get, lengthOf, getRange, getMany, getAndDelete, getAndExpire, set, setMany, append];

@@ -3,7 +3,7 @@ import { resultItems, stringOfBytes } from "@quipu/core";
 import { slotCount } from "@quipu/routing";
 import { keyFields, systemDatabase } from "@quipu/tables/common/codec-fields";
 import { windowDatabaseOf } from "@quipu/tables/common/field-name";
-import type { Database, KeyName } from "@quipu/tables/common/keys";
+import type { Database } from "@quipu/tables/common/keys";
 import { requestStepsRange } from "@quipu/tables/common/limits";
 import { array, failure, integer, outcomeBytes, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import { compareBytes } from "@quipu/tables/common/store-key";
@@ -20,28 +20,21 @@ import {
   windowsOf,
 } from "../access/window-history.ts";
 import { globMatches, literalStart } from "../common/glob.ts";
-import { type Kinds, oneKey, type ReadKind } from "./kind.ts";
-
-export interface Windows extends KeyName {
-  readonly type: "windows";
-  readonly range: WindowRange;
-}
+import { define, oneKey } from "./kind.ts";
 
 /** Q.WINDOWS: the result `keyWindows` of `resultFields`. */
-export const windows: ReadKind<Windows> = {
+const windows = define("windows", { ...keyFields, range: rangeCodec }).reads({
   opcode: 96,
   level: 1,
-  mode: "read",
   stepsMax: Infinity,
   on: "anything",
   keys: oneKey,
-  encoding: { ...keyFields, range: rangeCodec },
   evaluate(state, operation, _, nowMs) {
     if (operation.database >= systemDatabase) return failure("INVALID_ARGUMENT");
     const found = windowsOf(state, operation, operation.range, nowMs());
     return array(resultItems("keyWindows", describeWindows(found, holdsInClosed(state, [found]))));
   },
-};
+});
 
 interface WindowScan {
   readonly database: Database;
@@ -126,6 +119,4 @@ function keysFrom(state: State, database: number, slot: number, start: number): 
   return { keys: [...keys.values()].sort((left, right) => left.position - right.position), end };
 }
 
-export type WindowKind = typeof windows;
-
-export const windowKinds: Kinds<WindowKind> = { windows };
+export const windowKinds = [windows];

@@ -1,7 +1,7 @@
 /** Models sets and sorted sets as maps from member to score, which are sorted for each command. */
 import { formatGeneral } from "@quipu/lua";
 import type { ReadBy, WrittenBy } from "../operations/kind.ts";
-import type { MemberEnd, MemberRange, ScoreConditions, SetKind } from "../operations/sets.ts";
+import type { MemberEnd, MemberRange, ScoreConditions, setKinds } from "../operations/sets.ts";
 import type { ModelState } from "./model-state.ts";
 import { array, error, type Expected, integer, nil, text } from "./replies.ts";
 import { textOf } from "./text.ts";
@@ -39,7 +39,7 @@ function isRefused(conditions: ScoreConditions, old: number | undefined, next: n
   return conditions.ifAbsent || (conditions.ifGreater && next <= old) || (conditions.ifLess && next >= old);
 }
 
-export function writeSet(state: ModelState, operation: WrittenBy<SetKind>): Expected {
+export function writeSet(state: ModelState, operation: WrittenBy<(typeof setKinds)[number]>): Expected {
   const [{ database }, key] = [operation, textOf(operation.key)];
   const type = "of" in operation ? operation.of : "zset";
   const old = state.get(database, key);
@@ -80,7 +80,7 @@ export function writeSet(state: ModelState, operation: WrittenBy<SetKind>): Expe
 }
 
 /** The model knows no order of a set, so it reads only whole ones. */
-export function readSet(state: ModelState, operation: ReadBy<SetKind>): Expected {
+export function readSet(state: ModelState, operation: ReadBy<(typeof setKinds)[number]>): Expected {
   const members = state.get(operation.database, textOf(operation.key))?.members ?? new Map<string, number>();
   const all: Expected = { type: "keysInAnyOrder", keys: [...members.keys()] };
   const entries = inOrder(members);
