@@ -87,6 +87,8 @@ export interface PlannerInput {
   readonly shards: readonly PlannedShard[];
   /** The number of replicas that a shard should have. */
   readonly replicas: number;
+  /** True if nodes enter without an admission. Default: false. */
+  readonly isInDatastore?: boolean;
   /** The time since the number of nodes last changed. Default: 0, so that no shards are merged. */
   readonly calmMs?: number;
   /** The most moves and leader changes that may only serve to balance the load. Default: Infinity. */

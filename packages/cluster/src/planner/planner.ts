@@ -6,12 +6,13 @@
  *
  *   1. replace lost or missing replicas
  *   2. move shards away from nodes that are nearly full
- *   3. split shards that are too large
+ *   3. split shards that are too large, and in a datastore prepare for more nodes
  *   4. spread replicas over zones, and take leaders off draining nodes
  *   5. balance the load over the nodes
  *   6. balance the leaders over the nodes
  *   7. if nothing else is to do: split a shard so that the load can be balanced, or merge two
  */
+import { planAdmission } from "./admission.ts";
 import { Draft, type Plan, sizeLabel } from "./draft.ts";
 import { balanceLeaders, leaveDrainingNodes } from "./leaders.ts";
 import { planMerge } from "./merges.ts";
@@ -33,6 +34,7 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
   repairReplicas(draft);
   relieveFullNodes(draft);
   planSplit(draft);
+  if (input.isInDatastore === true) planAdmission(draft);
   spreadOverZones(draft);
   leaveDrainingNodes(draft);
   const balanceSteps = balance(draft, input);

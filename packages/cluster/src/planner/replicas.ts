@@ -346,7 +346,7 @@ function mayMove(draft: Draft, shard: DraftShard): boolean {
   return isSettled(draft, shard);
 }
 
-function place(
+export function place(
   draft: Draft,
   shard: DraftShard,
   nodes: readonly number[],

@@ -205,7 +205,7 @@ export class PlannerDriver {
       ];
     });
     const calmMs = nowMs - this.#nodes.sinceMs;
-    return { nodes, shards, replicas: topology.replicas, calmMs };
+    return { nodes, shards, replicas: topology.replicas, isInDatastore: topology.isInDatastore, calmMs };
   }
 
   async #execute(step: PlannerStep): Promise<void> {
