@@ -1,6 +1,6 @@
 /** Finds out which replica differs, and informs the others. */
 import { type Configuration, type MemberId, memberOf } from "@quipu/consensus";
-import type { Lsn } from "@quipu/core";
+import { clusterNodesMax, type Lsn } from "@quipu/core";
 import type { StateHashes } from "@quipu/protocol";
 import { CounterMachine, RecordBuilder } from "@quipu/state";
 import { describe, expect, test } from "vitest";
@@ -47,6 +47,31 @@ test("a replica that detects that it differs sends its hash to the others before
   comparison.applied(1 as Lsn);
   const own = [{ position: 1, hash: machine.stateHash() }];
   expect(events).toEqual([[first, own], [second, own], "ours", "diverged"]);
+});
+
+test("in the largest cluster, a replica answers only the first message of each other one, and only its sender", () => {
+  const others = Array.from({ length: clusterNodesMax - 1 }, (_, at) => memberOf(at + 2, 0));
+  const receivers: MemberId[] = [];
+  let receive: (from: MemberId, message: StateHashes) => void = () => undefined;
+  const comparison = new Agreement({
+    shard: 0,
+    link: {
+      member: first,
+      handle: (_, handler) => void (receive = handler as typeof receive),
+      near: () => others,
+      send: (to) => receivers.push(to),
+    },
+    clock: new ManualClock(),
+    configuration: () => configuration,
+    onDiverged: () => undefined,
+    onReport: () => undefined,
+    onProgress: () => undefined,
+  });
+  comparison.begin(new CounterMachine(), 5);
+  receivers.length = 0;
+  for (const from of [...others, ...others]) receive(from, { type: "stateHash", shard: 0, incarnation: 1, hashes: [] });
+  expect(receivers).toHaveLength(others.length);
+  expect(receivers).toEqual(others);
 });
 
 test.each([10, 40])("with %i new keys in each millisecond, no record hashes many of them", (keys) => {

@@ -153,7 +153,7 @@ export class Agreement {
     if (isFirst && this.#replica !== undefined) {
       // A newly started replica compares its state at once, even if the shard is idle.
       this.#hasten(this.#replica);
-      this.#send(this.#replica);
+      this.#send(this.#replica, [from]);
     }
     const newest = hashes.at(-1);
     if (newest !== undefined) this.#options.onProgress(from, newest.position);
@@ -198,11 +198,12 @@ export class Agreement {
 
   #send(
     { incarnation }: ComparedReplica,
+    receivers: readonly MemberId[] = this.#options.link.near(),
     hashes: readonly StateHash[] = this.#recentHashes.newest(hashesPerMessage),
   ): void {
     const { shard, link } = this.#options;
     const message = { type: "stateHash", shard, incarnation, hashes } as const;
-    for (const peer of link.near()) link.send(peer, message);
+    for (const peer of receivers) link.send(peer, message);
   }
 
   #judge(): void {
@@ -213,7 +214,7 @@ export class Agreement {
     if (verdict.type === "diverged") {
       // Send this hash to the others, so that they can report the difference too. This replica sends nothing after it
       // ends.
-      this.#send(this.#replica, [{ position: verdict.position, hash: verdict.own }]);
+      this.#send(this.#replica, this.#options.link.near(), [{ position: verdict.position, hash: verdict.own }]);
       this.#report("ours", verdict, verdict.holders);
       this.diverged(verdict.holders[0] as MemberId);
     } else if (verdict.type === "agreed") this.#agreed(verdict);

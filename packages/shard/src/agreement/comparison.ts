@@ -1,5 +1,5 @@
 /** Decides from the recent state hashes of all replicas of a shard which of them differ from a majority. */
-import { type Configuration, isQuorum, type MemberId } from "@quipu/consensus";
+import { type Configuration, isQuorum, type MemberId, membersMax } from "@quipu/consensus";
 import type { StateHash } from "@quipu/protocol";
 
 /** A position at which other replicas have another state than this one. */
@@ -26,7 +26,7 @@ export type Verdict =
 /** Positions stored for each replica: about a minute, in which a slow replica reaches the positions of the others. */
 const hashesMax = 64;
 /** Number of replicas stored: twice the maximum size of a configuration, because members change. */
-const membersRemembered = 64;
+const membersRemembered = 2 * membersMax;
 
 interface MemberHashes {
   readonly incarnation: number;
