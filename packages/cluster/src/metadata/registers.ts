@@ -50,12 +50,12 @@ export function encodeCommand({ id, versions, values }: MetadataCommand): Uint8A
   writer.f64(id);
   writer.varint(versions.size);
   for (const [key, version] of versions) {
-    writer.bytesWithLength(new TextEncoder().encode(key));
+    writer.bytesWithLength(Buffer.from(key));
     writer.varint(version);
   }
   writer.varint(values.size);
   for (const [key, value] of values) {
-    writer.bytesWithLength(new TextEncoder().encode(key));
+    writer.bytesWithLength(Buffer.from(key));
     writer.u8(Number(value !== undefined));
     if (value !== undefined) writer.bytesWithLength(value);
   }
@@ -108,7 +108,7 @@ export function encodeState({ position, logStart, registers }: MetadataState): U
   writer.bytesWithLength(logStart);
   writer.varint(registers.size);
   for (const [key, { version, value }] of registers) {
-    writer.bytesWithLength(new TextEncoder().encode(key));
+    writer.bytesWithLength(Buffer.from(key));
     writer.varint(version);
     writer.bytesWithLength(value);
   }

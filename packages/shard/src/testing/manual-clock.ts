@@ -1,11 +1,22 @@
 /** A clock that advances only when the test says so, and ends turns on request. */
 import { type Clock, type Stage, Turn } from "@quipu/core";
 
+/** The timers that are due at one time. A cluster of a hundred nodes sends thousands of messages in a millisecond. */
+interface Moment {
+  readonly atMs: number;
+  /** In the order in which they were set. Undefined once a timer has run or was cancelled. */
+  readonly callbacks: ((() => void) | undefined)[];
+  /** No timer before this index is pending. */
+  first: number;
+  /** The number of pending timers. The clock drops a moment without any. */
+  pending: number;
+}
+
 export class ManualClock implements Clock {
   nowMs = 1_000;
   wallOffsetMs = 1_700_000_000_000;
-  /** Sorted by time, and by the order in which they were set. */
-  readonly #timers: { atMs: number; callback: () => void }[] = [];
+  /** Sorted by time. */
+  readonly #moments: Moment[] = [];
   readonly #turn = new Turn((run) => this.atEndOfInput(run));
   #runTurn: (() => void) | undefined;
 
@@ -18,20 +29,33 @@ export class ManualClock implements Clock {
   }
 
   setTimer(delayMs: number, callback: () => void): () => void {
-    const timer = { atMs: this.nowMs + delayMs, callback };
-    this.#timers.splice(this.#countUpTo(timer.atMs), 0, timer);
-    return () => {
-      const at = this.#timers.lastIndexOf(timer, this.#countUpTo(timer.atMs) - 1);
-      if (at >= 0) this.#timers.splice(at, 1);
-    };
+    const moment = this.#momentAt(this.nowMs + delayMs);
+    const index = moment.callbacks.push(callback) - 1;
+    moment.pending++;
+    return () => this.#remove(moment, index);
   }
 
-  /** Counts the timers that are due by this time. A cluster of a hundred nodes has thousands. */
+  #momentAt(atMs: number): Moment {
+    const count = this.#countUpTo(atMs);
+    const known = this.#moments[count - 1];
+    if (known?.atMs === atMs) return known;
+    const moment = { atMs, callbacks: [], first: 0, pending: 0 };
+    this.#moments.splice(count, 0, moment);
+    return moment;
+  }
+
+  #remove(moment: Moment, index: number): void {
+    if (moment.callbacks[index] === undefined) return;
+    moment.callbacks[index] = undefined;
+    if (--moment.pending === 0) this.#moments.splice(this.#countUpTo(moment.atMs) - 1, 1);
+  }
+
+  /** Counts the moments up to this time. */
   #countUpTo(atMs: number): number {
     let low = 0;
-    for (let high = this.#timers.length; low < high;) {
+    for (let high = this.#moments.length; low < high;) {
       const middle = (low + high) >>> 1;
-      if ((this.#timers[middle]?.atMs ?? Infinity) <= atMs) low = middle + 1;
+      if ((this.#moments[middle]?.atMs ?? Infinity) <= atMs) low = middle + 1;
       else high = middle;
     }
     return low;
@@ -48,16 +72,23 @@ export class ManualClock implements Clock {
   /** Advances the time and runs the timers that are due, in order. */
   advance(ms: number): void {
     this.nowMs += ms;
-    while ((this.#timers[0]?.atMs ?? Infinity) <= this.nowMs) this.#timers.shift()?.callback();
+    while ((this.#moments[0]?.atMs ?? Infinity) <= this.nowMs) this.#runFirst(this.#moments[0] as Moment);
   }
 
   /** Advances the time to the next timer, and runs only that one. Returns false if there is none. */
   step(): boolean {
-    const timer = this.#timers.shift();
-    if (timer === undefined) return false;
-    this.nowMs = Math.max(this.nowMs, timer.atMs);
-    timer.callback();
+    const [moment] = this.#moments;
+    if (moment === undefined) return false;
+    this.nowMs = Math.max(this.nowMs, moment.atMs);
+    this.#runFirst(moment);
     return true;
+  }
+
+  #runFirst(moment: Moment): void {
+    while (moment.callbacks[moment.first] === undefined) moment.first++;
+    const callback = moment.callbacks[moment.first] as () => void;
+    this.#remove(moment, moment.first);
+    callback();
   }
 
   /** Ends turns and runs promises until no work is left (except timers). */
