@@ -293,7 +293,7 @@ export type Variants<Value extends Readonly<Record<Key, string>>, Key extends st
 };
 
 /** The union that some variants encode. */
-type UnionOf<Key extends string, Given extends AnyVariants> = {
+export type UnionOf<Key extends string, Given extends AnyVariants> = {
   [Name in keyof Given]: Flat<Readonly<Record<Key, Name>> & ValueOf<Given[Name][1]>>;
 }[keyof Given];
 type AnyVariants = Readonly<Record<string, readonly [tag: number, body: object]>>;

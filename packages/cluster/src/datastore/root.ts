@@ -3,7 +3,7 @@
  * founds the cluster, which no node does unasked. It is written before anything else, so data without a root is damage.
  * import.ts writes the root of a cluster that begins with data.
  */
-import { clusterText, QuipuError, requireSupported } from "@quipu/core";
+import { clusterText, type Frozen, QuipuError, requireSupported } from "@quipu/core";
 import type { ExternalService } from "@quipu/log";
 import { z } from "zod";
 import { SharedRegister } from "../metadata/shared-register.ts";
@@ -13,54 +13,36 @@ const format = 1;
 export const initCommand = "quipu cluster init --datastore URL";
 export const adoptCommand = "quipu datastore adopt --datastore URL";
 
-export interface Root {
-  readonly format: number;
-  readonly cluster: number;
-  /** The secret of the links between nodes. Absent if the operator gives them one. */
-  readonly secret?: string | undefined;
-  /** See secret.ts. Empty until the first node has chosen the secret, and absent in a root of version 1. */
-  readonly secretHashes?: readonly string[] | undefined;
-  /** This field and the next four are the last known identity of the original datastore (identity.ts). */
-  readonly fingerprint: string;
-  readonly secondFingerprint?: string | undefined;
-  readonly loadId?: string | undefined;
-  readonly serverProcess?: string | undefined;
-  /** All that nodes have used, newest first. Absent or empty until a node has recorded its own. */
-  readonly addresses?: readonly string[] | undefined;
-  /** While "importing", nodes must not start. While "creating", anyone may finish it with {@link completeRoot}. */
-  readonly phase: "creating" | "importing" | "ready";
-  /** Present if the cluster began with the states of another one. */
-  readonly imported?: Imported | undefined;
-  /** The evidence that the datastore went back in time. No node starts while it is there. */
-  readonly rewound?: string | undefined;
-}
-
-interface Imported {
-  /** The root of the cluster that is being adopted. Its data is in this datastore until the phase is "ready". */
-  readonly adopts?: Pick<Root, "cluster" | "imported"> | undefined;
-  /** The addresses of the primary cluster, if a standby was promoted. */
-  readonly standbyOf?: string | undefined;
-}
-
 const formatSchema = z.object({ format: z.number().int() });
-const rootSchema: z.ZodType<Root> = formatSchema.extend({
+const rootSchema = formatSchema.extend({
   cluster: z.number().int().min(1),
+  /** The secret of the links between nodes. Absent if the operator gives them one. */
   secret: z.string().optional(),
+  /** See secret.ts. Empty until the first node has chosen the secret, and absent in a root of version 1. */
   secretHashes: z.array(z.string()).optional(),
+  /** This field and the next four are the last known identity of the original datastore (identity.ts). */
   fingerprint: z.string(),
   secondFingerprint: z.string().optional(),
   loadId: z.string().optional(),
   serverProcess: z.string().optional(),
+  /** All that nodes have used, newest first. Absent or empty until a node has recorded its own. */
   addresses: z.array(z.string()).optional(),
+  /** While "importing", nodes must not start. While "creating", anyone may finish it with {@link completeRoot}. */
   phase: z.enum(["creating", "importing", "ready"]),
+  /** Present if the cluster began with the states of another one. */
   imported: z
     .object({
+      /** The root of the cluster that is being adopted. Its data is in this datastore until the phase is "ready". */
       adopts: z.object({ cluster: z.number().int(), imported: z.object({}).optional() }).optional(),
+      /** The addresses of the primary cluster, if a standby was promoted. */
       standbyOf: z.string().optional(),
     })
     .optional(),
+  /** The evidence that the datastore went back in time. No node starts while it is there. */
   rewound: z.string().optional(),
 });
+
+export type Root = Frozen<z.infer<typeof rootSchema>>;
 
 /** Its members throw VERSION_TOO_OLD or VERSION_TOO_NEW for a root of another format, whatever its other fields are. */
 export function rootRegister({ registers, description }: ExternalService): SharedRegister<Root> {

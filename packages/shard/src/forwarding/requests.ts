@@ -6,7 +6,6 @@ import type { MemberId } from "@quipu/consensus";
 import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, lsn, type Lsn, QuipuError } from "@quipu/core";
 import type { IndependentCalls } from "@quipu/log";
 import {
-  type CommandId,
   commandIdCodec,
   type DatabaseStatistics,
   isRead,
@@ -18,7 +17,6 @@ import {
   readOutcome,
   writeOutcome,
 } from "@quipu/state";
-import type { SearchResult, ShardSearch } from "../requests/shard-search.ts";
 import { searchCodec, searchResultCodec, textCodec } from "./search-codec.ts";
 
 /**
@@ -26,32 +24,6 @@ import { searchCodec, searchResultCodec, textCodec } from "./search-codec.ts";
  * instead, and the id of a record makes that safe. The window is far more than a remote shard has in flight.
  */
 export const forwardedCalls: IndependentCalls = { type: "calls", window: 4096, resendMs: undefined };
-
-export type ForwardedRequest =
-  /** The first request to a service. It asks whether a replica serves there. */
-  | { readonly type: "probe" }
-  /** A record to append unchanged, unless the service knows its outcomes already. */
-  | { readonly type: "record"; readonly record: Uint8Array }
-  /**
-   * Reads. They are linearizable if `after` is undefined; otherwise the state must include that position. `epoch` is
-   * the shard's epoch as the sender knows it.
-   */
-  | {
-      readonly type: "reads";
-      readonly after: Lsn | undefined;
-      readonly epoch: number;
-      /** If false, a read of a reserved key gets ABORTED at once, so that it does not delay the others. */
-      readonly waits: boolean;
-      readonly operations: readonly ReadOperation[];
-    }
-  /**
-   * Asks for the outcomes of commands that still waited when their records were applied. The reply comes when the first
-   * outcome is known.
-   */
-  | { readonly type: "waiting"; readonly commandIds: readonly CommandId[] }
-  /** Asks for the statistics of the shard. */
-  | { readonly type: "figures" }
-  | { readonly type: "search"; readonly search: ShardSearch };
 
 /** The state of the shard, which a forwarding service includes in each reply. */
 export interface ShardReport {
@@ -65,39 +37,6 @@ export interface ShardReport {
   /** The leader of the shard's log, if known. */
   readonly leader: MemberId | undefined;
 }
-
-export interface ShardTotals {
-  readonly statistics: MachineStatistics;
-  readonly databases: readonly DatabaseStatistics[];
-  readonly position: Lsn;
-}
-
-export type ForwardedAnswer =
-  | { readonly type: "serving" }
-  /** The record was applied. For the encoding of `results`, see results.ts. */
-  | { readonly type: "applied"; readonly results: Uint8Array }
-  /** The record was applied, but this service does not remember its outcomes. */
-  | { readonly type: "forgotten" }
-  /** A later writer of the sender's node has begun, so the records of this writer are void. */
-  | { readonly type: "replaced" }
-  /**
-   * The shard was split after the epoch of the request. Records above `lastNumber` were not applied and never will be.
-   * Reads were not executed.
-   */
-  | { readonly type: "split"; readonly lastNumber: number }
-  /** The request failed. `isElsewhere` is true if another service may accept it. */
-  | { readonly type: "refused"; readonly error: QuipuError; readonly isElsewhere: boolean }
-  | { readonly type: "reads"; readonly outcomes: readonly (OutcomeValue | QuipuError)[] }
-  /**
-   * The commands that have ended, by index in the request. `results` is undefined if this service does not remember
-   * them.
-   */
-  | {
-      readonly type: "waited";
-      readonly ended: readonly { readonly index: number; readonly results: Uint8Array | undefined }[];
-    }
-  | { readonly type: "figures"; readonly figures: ShardTotals }
-  | { readonly type: "searched"; readonly result: SearchResult };
 
 const { flag, varint } = codec;
 
@@ -115,14 +54,36 @@ const after = codec.mapped(
   (position) => (position === 0 ? undefined : lsn(position)),
 );
 
-const requestCodec = codec.union<ForwardedRequest>("type", {
+const requestCodec = codec.union("type", {
+  /** The first request to a service. It asks whether a replica serves there. */
   probe: [1, {}],
+  /** A record to append unchanged, unless the service knows its outcomes already. */
   record: [2, { record: codec.bytes }],
-  reads: [3, { after, epoch: varint, waits: flag, operations: codec.list(read, itemsMax) }],
+  /**
+   * Reads. They are linearizable if `after` is undefined; otherwise the state must include that position. `epoch` is
+   * the shard's epoch as the sender knows it.
+   */
+  reads: [
+    3,
+    {
+      after,
+      epoch: varint,
+      /** If false, a read of a reserved key gets ABORTED at once, so that it does not delay the others. */
+      waits: flag,
+      operations: codec.list(read, itemsMax),
+    },
+  ],
+  /**
+   * Asks for the outcomes of commands that still waited when their records were applied. The reply comes when the first
+   * outcome is known.
+   */
   waiting: [4, { commandIds: codec.list(commandIdCodec, itemsMax) }],
+  /** Asks for the statistics of the shard. */
   figures: [5, {}],
   search: [6, { search: searchCodec }],
 });
+
+export type ForwardedRequest = codec.ValueOf<typeof requestCodec>;
 
 export function encodeRequest(request: ForwardedRequest): Uint8Array {
   const writer = new ByteWriter(request.type === "record" ? request.record.length + 8 : 256);
@@ -171,7 +132,7 @@ const ended = codec.struct<{ readonly index: number; readonly results: Uint8Arra
   ),
 });
 
-const figures = codec.struct<ShardTotals>({
+const figures = codec.struct({
   statistics: codec.struct<MachineStatistics>({
     keys: varint,
     keysWithExpiry: varint,
@@ -198,18 +159,34 @@ const figures = codec.struct<ShardTotals>({
   position: lsnCodec,
 });
 
-const answerCodec = codec.union<ForwardedAnswer>("type", {
+export type ShardTotals = codec.ValueOf<typeof figures>;
+
+const answerCodec = codec.union("type", {
   serving: [1, {}],
+  /** The record was applied. For the encoding of `results`, see results.ts. */
   applied: [2, { results: codec.bytes }],
+  /** The record was applied, but this service does not remember its outcomes. */
   forgotten: [3, {}],
+  /** The request failed. `isElsewhere` is true if another service may accept it. */
   refused: [4, { error: failure, isElsewhere: flag }],
   reads: [5, { outcomes: codec.list(outcomeOrFailure, itemsMax) }],
+  /**
+   * The commands that have ended, by index in the request. `results` is undefined if this service does not remember
+   * them.
+   */
   waited: [6, { ended: codec.list(ended, itemsMax) }],
   figures: [7, { figures }],
+  /** A later writer of the sender's node has begun, so the records of this writer are void. */
   replaced: [8, {}],
   searched: [9, { result: searchResultCodec }],
+  /**
+   * The shard was split after the epoch of the request. Records above `lastNumber` were not applied and never will be.
+   * Reads were not executed.
+   */
   split: [10, { lastNumber: varint }],
 });
+
+export type ForwardedAnswer = codec.ValueOf<typeof answerCodec>;
 
 /** Written by hand, because its two flags share a byte. */
 const reportCodec: Codec<ShardReport> = {

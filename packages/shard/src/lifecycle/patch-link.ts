@@ -28,11 +28,6 @@ export interface PatchLinkOptions {
   readonly onFatal: (error: unknown) => void;
 }
 
-type Message =
-  | { readonly type: "request"; readonly id: number; readonly request: PatchRequest }
-  | { readonly type: "patch"; readonly id: number; readonly patch: Patch }
-  | { readonly type: "refused"; readonly id: number };
-
 const { bytes, flag, struct, u32, varint } = codec;
 
 const latin1: Codec<string> = {
@@ -53,11 +48,13 @@ const requestCodec = struct<PatchRequest>({
   positionMax: varint,
 });
 
-const messageCodec = codec.union<Message>("type", {
+const messageCodec = codec.union("type", {
   request: [0, { id: u32, request: requestCodec }],
   patch: [1, { id: u32, patch: struct<Patch>({ entries: bytes, upTo: latin1, position: varint, isWhole: flag }) }],
   refused: [2, { id: u32 }],
 });
+
+type Message = codec.ValueOf<typeof messageCodec>;
 
 export class PatchLink {
   readonly #options: PatchLinkOptions;

@@ -1,9 +1,10 @@
 /** Builds error outcomes with details about a counter and its holds. */
 import { type ErrorCode, type Int64, int64Max, int64Min } from "@quipu/core";
+import { type ErrorDetail } from "@quipu/tables/common/codec-outcome";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { clientKeyOf, fieldOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
-import { type ErrorDetail, failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
+import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";
 import type { KeyStore } from "@quipu/tables/counters/key-store";
 import type { State } from "@quipu/tables/state";
 import { amountLeft, amountReserved, balanceOf, balanceOfMissing } from "./amount-left.ts";

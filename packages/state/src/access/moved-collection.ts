@@ -12,14 +12,6 @@ import { refusalOfValue } from "./hold-refusal.ts";
 import { entrySteps, fieldsOf, sizeOfKey } from "./key-image.ts";
 import { putCollection, putField } from "./put-content.ts";
 
-export interface MovedCollection extends Collection {
-  readonly fields: readonly {
-    readonly name: Uint8Array;
-    readonly value: Int64 | Uint8Array;
-    readonly ordinal: number;
-  }[];
-}
-
 /** A flag says whether the value is a byte string. */
 export const valueCodec: Codec<Int64 | Uint8Array> = {
   bytesMin: 2,
@@ -31,11 +23,13 @@ export const valueCodec: Codec<Int64 | Uint8Array> = {
   read: (reader) => (codec.flag.read(reader) ? reader.bytes() : reader.int64()),
 };
 
-export const movedCodec: Codec<MovedCollection> = codec.struct<MovedCollection>({
+export const movedCodec = codec.struct({
   type: codec.oneOf(["hash", "set", "zset"]),
   packed: codec.copiedBytes,
   fields: listOf(codec.struct({ name: codec.bytes, value: valueCodec, ordinal: codec.varint })),
 });
+
+export type MovedCollection = codec.ValueOf<typeof movedCodec>;
 
 export function encodeMoved(moved: MovedCollection): Uint8Array {
   const writer = new ByteWriter(256);

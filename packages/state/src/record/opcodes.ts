@@ -5,9 +5,7 @@
  */
 import type { TransactionStep } from "./step-commands.ts";
 
-type CompoundType = "once" | "session" | "transaction" | "split" | "merge" | TransactionStep["type"];
-
-export const opcodes: Readonly<Record<CompoundType, number>> = {
+export const opcodes = {
   once: 2, // A command under an idempotency key.
   session: 3, // A numbered batch of an SDK session.
   transaction: 4, // MULTI … EXEC, Q.TRANSACTION.
@@ -29,7 +27,7 @@ export const opcodes: Readonly<Record<CompoundType, number>> = {
 
 /** True if the command is a step of a cross-shard transaction. */
 export function isStep(command: { readonly type: string }): command is TransactionStep {
-  return command.type in opcodes && isStepOpcode(opcodes[command.type as CompoundType]);
+  return command.type in opcodes && isStepOpcode(opcodes[command.type as keyof typeof opcodes]);
 }
 
 /** True if the opcode of a command that is no operation is that of a step. */

@@ -6,68 +6,7 @@
  * replay.
  */
 import { type ErrorCode, type Int64, isInt64, refusedNameBytesMax } from "@quipu/core";
-import type { BoundEnd } from "./counter-entry.ts";
-
-/**
- * Information about an error, besides the code. It is stored with the reply, so every replica must compute the same.
- * Names are cut by {@link refusedName}.
- */
-export type ErrorDetail =
-  /**
-   * The counter has too little left (`end` 0) or is too full (`end` 1). `held` is what open holds have reserved towards
-   * that end, and `available` what is left besides. A time is 0 if there is no hold, or no window.
-   */
-  | {
-      readonly type: "counter";
-      readonly key: Uint8Array;
-      readonly field: Uint8Array | undefined;
-      readonly end: BoundEnd;
-      readonly value: Int64;
-      readonly held: Int64;
-      readonly available: Int64;
-      readonly holdEndMs: number;
-      readonly windowEndMs: number;
-    }
-  /** A condition of a transaction on this key is not met. */
-  | { readonly type: "condition"; readonly key: Uint8Array }
-  /** The counter does not exist any more, so hold `id` holds nothing of it. */
-  | { readonly type: "goneCounter"; readonly id: Uint8Array; readonly key: Uint8Array }
-  /** A settlement has the opposite sign of the amount that is held. */
-  | { readonly type: "oppositeSign"; readonly key: Uint8Array; readonly held: Int64 }
-  /** The last total of a settlement is below what its parts have booked. */
-  | { readonly type: "lowerTotal"; readonly key: Uint8Array; readonly booked: Int64 }
-  /** A part or a growth names a counter that the hold does not have, or one that has grown in too many windows. */
-  | { readonly type: "unheldCounter" | "overgrown"; readonly id: Uint8Array; readonly key: Uint8Array }
-  /** `key` is the name of the customer, or that of its key which causes the problem. */
-  | { readonly type: "customer"; readonly key: Uint8Array; readonly problem: CustomerProblem }
-  /** No key with this prefix has ever been under KEEP. */
-  | { readonly type: "neverKept"; readonly prefix: Uint8Array }
-  | { readonly type: "grant"; readonly key: Uint8Array; readonly problem: GrantProblem }
-  /** The id was used for a grant of another amount. */
-  | { readonly type: "usedGrant"; readonly id: Uint8Array; readonly granted: number }
-  /** The rule of a key would have these bounds, with those of its prefixes. */
-  | { readonly type: "crossedBounds"; readonly minimum: Int64; readonly maximum: Int64 }
-  /** The token does not hold the lock. */
-  | { readonly type: "lock"; readonly name: Uint8Array; readonly token: Int64 }
-  /** The hash has more than `max` fields, the most that one command returns. */
-  | { readonly type: "largeHash"; readonly key: Uint8Array; readonly max: number }
-  | { readonly type: "collection"; readonly problem: CollectionProblem }
-  /** The holds of a transaction have more than `max` parts. */
-  | { readonly type: "holdParts"; readonly max: number }
-  /** The user has reached the limit of these resources (`resourceBits`). */
-  | { readonly type: "userLimit"; readonly resources: number }
-  /** The result depends on whether the clock of a node that has just started is right. */
-  | { readonly type: "timeInDoubt" }
-  /** A batch has used its steps, and goes on when it is repeated. */
-  | { readonly type: "unfinishedBatch" }
-  | { readonly type: "openHolds"; readonly key: Uint8Array; readonly count: number }
-  | { readonly type: "hold" | "spreadHold" | "forbiddenHold"; readonly id: Uint8Array }
-  | {
-      readonly type: "endedHold";
-      readonly id: Uint8Array;
-      readonly how: "settled" | "released" | "expired";
-      readonly atMs: number;
-    };
+import { type ErrorDetail } from "./codec-outcome.ts";
 
 /** The reasons to refuse a grant, or the RENAME of a counter that has one. */
 export const grantProblems = [

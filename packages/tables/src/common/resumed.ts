@@ -1,14 +1,7 @@
 /** Outcomes of commands that waited for a transaction. A later record produces them. */
-import { type Codec, codec, type Lsn } from "@quipu/core";
+import { codec } from "@quipu/core";
 import { lsnCodec } from "./codec-fields.ts";
 import type { OutcomeValue, RunOutcome } from "./outcome.ts";
-
-/** The id of a waiting command: its record, and its index there. */
-export interface CommandId {
-  readonly lsn: Lsn;
-  /** The index of the command in its record. */
-  readonly command: number;
-}
 
 /** The outcome of a command that has waited. */
 export type Resumed = CommandId &
@@ -22,7 +15,11 @@ export type Resumed = CommandId &
     | { readonly type: "returned"; readonly bytes: Uint8Array }
   );
 
-export const commandIdCodec: Codec<CommandId> = codec.struct<CommandId>({
+export const commandIdCodec = codec.struct({
   lsn: lsnCodec,
+  /** The index of the command in its record. */
   command: codec.varint,
 });
+
+/** The id of a waiting command: its record, and its index there. */
+export type CommandId = codec.ValueOf<typeof commandIdCodec>;

@@ -5,23 +5,6 @@
 import { type Codec, codec } from "@quipu/core";
 import { isRange, slotCount, type Slots, SlotSet } from "@quipu/routing";
 
-export interface SplitCommand {
-  readonly type: "split";
-  /** The number of the new shard. */
-  readonly child: number;
-  /** The epoch of both shards after the split: one more than the current epoch. */
-  readonly epoch: number;
-  /**
-   * The last position before the log of the new shard, higher than any that the old shard has reached. So the versions
-   * of a counter still grow after it has moved.
-   */
-  readonly base: number;
-  readonly leaving: SlotSet;
-  readonly staying: SlotSet;
-  /** True if the planner has asked for the split. Only a restore reads it, because it has no later shard map. */
-  readonly isPlanned?: boolean | undefined;
-}
-
 const rangeCodec: Codec<Slots> = {
   bytesMin: 4,
   write(writer, [first, last]) {
@@ -44,11 +27,21 @@ export const slotSetCodec: Codec<SlotSet> = codec.mapped(
 );
 
 /** The fields after the opcode. */
-export const splitCodec: Codec<SplitCommand> = codec.variant<SplitCommand, "type">("type", "split", {
+export const splitCodec = codec.struct({
+  type: codec.constant("split"),
+  /** The number of the new shard. */
   child: codec.varint,
+  /** The epoch of both shards after the split: one more than the current epoch. */
   epoch: codec.varint,
+  /**
+   * The last position before the log of the new shard, higher than any that the old shard has reached. So the versions
+   * of a counter still grow after it has moved.
+   */
   base: codec.varint,
   leaving: slotSetCodec,
   staying: slotSetCodec,
+  /** True if the planner has asked for the split. Only a restore reads it, because it has no later shard map. */
   isPlanned: codec.optional(codec.flag),
 });
+
+export type SplitCommand = codec.ValueOf<typeof splitCodec>;

@@ -6,17 +6,6 @@ import type { KeyName } from "./keys.ts";
 import { readTermFields, termsOf, writeTerms } from "./once-terms.ts";
 import { type ReplyPlan, replyPlanCodec } from "./reply-plan.ts";
 
-/**
- * The permanently unique id of a transaction: the node and incarnation that began it, and a number. It also has the
- * lowest slot among the keys, which identifies the primary shard.
- */
-export interface TransactionId {
-  readonly primarySlot: number;
-  readonly node: number;
-  readonly incarnation: number;
-  readonly number: number;
-}
-
 /** `two`: prepare, decide. `three`: prepare, pre-commit at a majority of the participants (quorum-terminated). */
 export type CommitProtocol = "two" | "three";
 
@@ -58,12 +47,18 @@ export const protocolCodec: Codec<CommitProtocol> = codec.mapped(
 const slotCodec = codec.checked(codec.u16, (slot) => slot >= slotCount && `no slot ${slot}`);
 export const slotsCodec: Codec<readonly number[]> = codec.list(slotCodec, slotCount);
 
-export const transactionIdCodec: Codec<TransactionId> = codec.struct<TransactionId>({
+export const transactionIdCodec = codec.struct({
   primarySlot: slotCodec,
   node: codec.varint,
   incarnation: codec.varint,
   number: codec.varint,
 });
+
+/**
+ * The permanently unique id of a transaction: the node and incarnation that began it, and a number. It also has the
+ * lowest slot among the keys, which identifies the primary shard.
+ */
+export type TransactionId = codec.ValueOf<typeof transactionIdCodec>;
 
 const keyName = codec.struct(keyFields);
 const optionalFields = codec.struct<Pick<TransactionOnce, "keys" | "refusalMs" | "plan">>({

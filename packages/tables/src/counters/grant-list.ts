@@ -1,65 +1,52 @@
 /** The grants of one counter as a list, and its stored form (docs/design/books.md#grants). */
-import { ByteReader, ByteWriter, type Codec, codec } from "@quipu/core";
+import { ByteReader, ByteWriter, codec } from "@quipu/core";
 import { listOf } from "../common/codec-fields.ts";
 import type { StoredGrants } from "../common/counter-entry.ts";
 
 export const revocations = ["none", "revoked", "chargedBack"] as const;
 
-/** What is known of a grant for as long as its id is. The rest of its amount is left, or was spent. */
-export interface GrantTotals {
-  readonly amount: number;
-  /** The part that it has lost at its end, or for which the counter had no room at its start. */
-  readonly expired: number;
-  /** The part that it has lost since its revocation. */
-  readonly revoked: number;
-  readonly revocation: (typeof revocations)[number];
-}
-
-/** Amounts are safe integers, and so is the sum of `left` over the grants of a counter. Times are log time. */
-export interface Grant extends GrantTotals {
-  readonly id: Uint8Array;
-  /** The `ownerPrefix` of the user toward whose limits its id counts. */
-  readonly user: Uint8Array;
-  /** Includes what is held. */
-  readonly left: number;
-  /** 0 once it has started. Until then, `left` is no part of the counter's value. */
-  readonly startsAtMs: number;
-  /** Infinity if it has no end. */
-  readonly expiresAtMs: number;
-  /**
-   * 0 until it has ended or was revoked. Then about the time of that, and higher than for all earlier grants that still
-   * matter to a hold. A transaction with an intent on the counter delays an end.
-   */
-  readonly closedAt: number;
-  /** If it was revoked: what the open holds would have taken from other grants before this one. */
-  readonly ahead: number;
-}
-
 const { varint } = codec;
 
-export const totalsFields: codec.Fields<GrantTotals> = {
+export const totalsFields = {
   amount: varint,
+  /** The part that it has lost at its end, or for which the counter had no room at its start. */
   expired: varint,
+  /** The part that it has lost since its revocation. */
   revoked: varint,
   revocation: codec.oneOf(revocations),
 };
 
-const listCodec: Codec<readonly Grant[]> = listOf(
-  codec.struct<Grant>({
-    ...totalsFields,
-    id: codec.bytes,
-    user: codec.bytes,
-    left: varint,
-    startsAtMs: varint,
-    expiresAtMs: codec.mapped(
-      varint,
-      (ms: number) => (ms === Infinity ? 0 : ms),
-      (ms) => ms || Infinity,
-    ),
-    closedAt: varint,
-    ahead: varint,
-  }),
-);
+/** What is known of a grant for as long as its id is. The rest of its amount is left, or was spent. */
+export type GrantTotals = codec.ValueOf<typeof totalsFields>;
+
+const grantCodec = codec.struct({
+  ...totalsFields,
+  id: codec.bytes,
+  /** The `ownerPrefix` of the user toward whose limits its id counts. */
+  user: codec.bytes,
+  /** Includes what is held. */
+  left: varint,
+  /** 0 once it has started. Until then, `left` is no part of the counter's value. */
+  startsAtMs: varint,
+  /** Infinity if it has no end. */
+  expiresAtMs: codec.mapped(
+    varint,
+    (ms: number) => (ms === Infinity ? 0 : ms),
+    (ms) => ms || Infinity,
+  ),
+  /**
+   * 0 until it has ended or was revoked. Then about the time of that, and higher than for all earlier grants that still
+   * matter to a hold. A transaction with an intent on the counter delays an end.
+   */
+  closedAt: varint,
+  /** If it was revoked: what the open holds would have taken from other grants before this one. */
+  ahead: varint,
+});
+
+/** Amounts are safe integers, and so is the sum of `left` over the grants of a counter. Times are log time. */
+export type Grant = codec.ValueOf<typeof grantCodec>;
+
+const listCodec = listOf(grantCodec);
 const writer = new ByteWriter(256);
 const reader = new ByteReader();
 

@@ -2,24 +2,21 @@
  * Receipts: the ids of grants and of new periods, which are remembered so that a repeated request takes effect once. A
  * receipt is stored like a settled hold. So it can be rolled back during its command, and then moves to the disk.
  */
-import { type Codec, codec } from "@quipu/core";
+import { codec } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { positionCodec } from "../common/codec-fields.ts";
-import type { Position } from "../common/keys.ts";
 import { grantLimits } from "../common/limits.ts";
-import { type GrantTotals, totalsFields } from "../counters/grant-list.ts";
+import { totalsFields } from "../counters/grant-list.ts";
 import { idOfPart, partMark, partName } from "./hold.ts";
 
-/** The totals are final once the grant has left the list of its counter. The amount is 0 if there was no grant. */
-export interface Receipt extends GrantTotals {
-  /** The mark of the counter that got the grant (held-counters.ts). A later counter with the same key owes nothing for it. */
-  readonly mark: Position | null;
-}
-
-export const receiptCodec: Codec<Receipt> = codec.struct<Receipt>({
+export const receiptCodec = codec.struct({
   ...totalsFields,
+  /** The mark of the counter that got the grant (held-counters.ts). A later counter with the same key owes nothing for it. */
   mark: codec.nullable(positionCodec),
 });
+
+/** The totals are final once the grant has left the list of its counter. The amount is 0 if there was no grant. */
+export type Receipt = codec.ValueOf<typeof receiptCodec>;
 
 export const emptyReceipt: Receipt = { amount: 0, expired: 0, revoked: 0, revocation: "none", mark: null };
 

@@ -13,56 +13,42 @@ import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-
 /** First byte of its key in the store. */
 const prefix = 0x67; // g
 
-/** The states of a target and of a source. The design page has their diagram. */
-export type MergeRole =
-  | { readonly type: "none" }
-  | Importing
+const roleCodec = codec.union("type", {
+  none: [0, {}],
+  /** A target that takes the entries of the source. They are in its tables, but no client sees them yet. */
+  importing: [
+    1,
+    {
+      merge: shardMergeCodec,
+      attempt: codec.varint,
+      /** The number of the next step of the attempt. */
+      next: codec.varint,
+      /** The beginning of an entry that the next step continues. */
+      rest: codec.copiedBytes,
+    },
+  ],
   /** A target whose attempt cannot go on. It still has some imported entries. */
-  | { readonly type: "discarding"; readonly merge: ShardMerge }
-  | Draining
+  discarding: [2, { merge: shardMergeCodec }],
+  /** A source that waits for its open transactions. Its latest drain keeps new ones away until the log time `untilMs`. */
+  draining: [3, { untilMs: codec.varint, lengthMs: codec.varint }],
   /** A source that has ended. */
-  | { readonly type: "frozen"; readonly merge: ShardMerge };
+  frozen: [4, { merge: shardMergeCodec }],
+});
 
-/** A target that takes the entries of the source. They are in its tables, but no client sees them yet. */
-interface Importing {
-  readonly type: "importing";
-  readonly merge: ShardMerge;
-  readonly attempt: number;
-  /** The number of the next step of the attempt. */
-  readonly next: number;
-  /** The beginning of an entry that the next step continues. */
-  readonly rest: Uint8Array;
-}
+/** The states of a target and of a source. The design page has their diagram. */
+export type MergeRole = codec.ValueOf<typeof roleCodec>;
 
-/** A source that waits for its open transactions. Its latest drain keeps new ones away until the log time `untilMs`. */
-interface Draining {
-  readonly type: "draining";
-  readonly untilMs: number;
-  readonly lengthMs: number;
-}
-
-interface MergeProgress {
-  readonly role: MergeRole;
+const progressCodec = codec.struct({
+  role: roleCodec,
   /** Merges up to this id are cancelled, so that their late steps do nothing. */
-  readonly cancelledId: number;
-  /** True if this shard, or one that it was split from, has ever been a target. */
-  readonly hasImported: boolean;
-  /** The newest rules that a target may adopt, once its source is about to freeze (M10). */
-  readonly rulesVersionMax: number | null;
-}
-
-const progressCodec = codec.struct<MergeProgress>({
-  role: codec.union<MergeRole>("type", {
-    none: [0, {}],
-    importing: [1, { merge: shardMergeCodec, attempt: codec.varint, next: codec.varint, rest: codec.copiedBytes }],
-    discarding: [2, { merge: shardMergeCodec }],
-    draining: [3, { untilMs: codec.varint, lengthMs: codec.varint }],
-    frozen: [4, { merge: shardMergeCodec }],
-  }),
   cancelledId: codec.varint,
+  /** True if this shard, or one that it was split from, has ever been a target. */
   hasImported: codec.flag,
+  /** The newest rules that a target may adopt, once its source is about to freeze (M10). */
   rulesVersionMax: codec.nullable(codec.varint),
 });
+
+type MergeProgress = codec.ValueOf<typeof progressCodec>;
 
 export class MergeTable implements StateTable {
   readonly prefix: number = prefix;

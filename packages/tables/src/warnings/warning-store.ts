@@ -3,7 +3,7 @@
  * (docs/design/state-machine.md#warnings). They are part of the replicated state, so no warning is lost when the leader
  * changes.
  */
-import { type ByteReader, ByteWriter, type Codec, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
+import { type ByteReader, ByteWriter, codec, DecodeError, type Int64, type Lsn } from "@quipu/core";
 import { keySlot } from "@quipu/routing";
 import { copiedKeyFields, positionCodec } from "../common/codec-fields.ts";
 import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "../common/field-name.ts";
@@ -50,9 +50,7 @@ function warningSlot({ key }: Warning): number {
 }
 
 /** A warning without its position, which is in the store key. `raisedAt` follows it, if there is one. */
-const warningCodec: Codec<Omit<Warning, "position" | "raisedAt">> = codec.struct<
-  Omit<Warning, "position" | "raisedAt">
->({
+const warningCodec = codec.struct<Omit<Warning, "position" | "raisedAt">>({
   ...copiedKeyFields,
   atMs: codec.varint,
   end: codec.oneOf(["below", "above"]),
