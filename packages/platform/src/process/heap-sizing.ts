@@ -8,8 +8,8 @@ import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
 const mebibyte = 1024 ** 2;
 /** A node at full load allocates more than this. */
 const busyBytesPerSecond = 40 * mebibyte;
-/** The rate is measured over this much allocation, so a busy process is noticed within half a second. */
-const spanBytes = 16 * mebibyte;
+/** The rate is measured over this much allocation. Catching up after a pause takes less. */
+const spanBytes = 64 * mebibyte;
 /** Loading the program allocates as fast as full load does. */
 const loadingMs = 2_000;
 /** A half of the young generation that is smaller than this may always double. */
@@ -50,10 +50,14 @@ export function sizeHeapByLoad(): void {
   const busyGrowth = process.execArgv.find((flag) => flag.startsWith("--heap-growing-percent="));
   if (busyGrowth === undefined) return;
   const sizing = new HeapSizing(busyGrowth);
-  // Even unchanged flags are set, because the start of a thread resets the growth factor.
-  const update = (ageMs: number, semiSpaceBytes: number): void =>
-    setFlagsFromString(sizing.afterScavenge(ageMs, semiSpaceBytes).join(" "));
+  let flags = "";
+  const update = (ageMs: number, semiSpaceBytes: number): void => {
+    flags = sizing.afterScavenge(ageMs, semiSpaceBytes).join(" ");
+    setFlagsFromString(flags);
+  };
   update(0, 0);
+  // The start of a thread resets the growth factor.
+  process.on("worker", (worker) => worker.once("online", () => setFlagsFromString(flags)));
   new PerformanceObserver((list) => {
     const young = getHeapSpaceStatistics().find((space) => space.space_name === "new_space");
     if (young === undefined) return;
