@@ -1,6 +1,6 @@
 /** Builds error outcomes with details about a counter and its holds. */
 import { type ErrorCode, type Int64, int64Max, int64Min } from "@quipu/core";
-import { type ErrorDetail } from "@quipu/tables/common/codec-outcome";
+import type { ErrorDetail } from "@quipu/tables/common/codec-outcome";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
 import { clientKeyOf, fieldOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";

@@ -1,6 +1,6 @@
 /** Writes the fields of a refusal (`RefusalFields`). Scripts can read them, so a change needs a feature level. */
 import { errorCatalogue, redisErrorText, refusedNameText } from "@quipu/core";
-import { type ErrorDetail } from "@quipu/tables/common/codec-outcome";
+import type { ErrorDetail } from "@quipu/tables/common/codec-outcome";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
 import type { CollectionProblem, OutcomeValue } from "@quipu/tables/common/outcome";
 

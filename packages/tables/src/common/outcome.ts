@@ -6,7 +6,7 @@
  * replay.
  */
 import { type ErrorCode, type Int64, isInt64, refusedNameBytesMax } from "@quipu/core";
-import { type ErrorDetail } from "./codec-outcome.ts";
+import type { ErrorDetail } from "./codec-outcome.ts";
 
 /** The reasons to refuse a grant, or the RENAME of a counter that has one. */
 export const grantProblems = [
