@@ -69,7 +69,7 @@ function report(result: ChaosResult): void {
   });
   const right = { align: "right" } as const;
   const columns = [
-    { title: "fault" },
+    "fault",
     { title: "times", ...right },
     { title: "ms without a write, median", ...right },
     { title: "longest", ...right },

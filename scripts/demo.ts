@@ -117,11 +117,7 @@ function readArguments(): Arguments {
 
 function report(result: DemoResult): void {
   const rows = result.topPaths.map(({ path, found, expected }) => [formatCount(found), formatCount(expected), path]);
-  const columns = [
-    { title: "quipu", align: "right" },
-    { title: "independent", align: "right" },
-    { title: "path" },
-  ] as const;
+  const columns = [{ right: "quipu" }, { right: "independent" }, "path"];
   const adds = result.hits * 3;
   console.log(`\n${formatTable(columns, rows)}\n`);
   console.log(

@@ -1,6 +1,6 @@
 /** The client, as used by applications. Connects the pool and the lanes. */
 import process from "node:process";
-import { checkOptions, formatAddress, nodeVersionProblem, QuipuError } from "@quipu/core";
+import { checkOptions, formatAddress, invalidConfiguration, nodeVersionProblem, QuipuError } from "@quipu/core";
 import { prefixPattern, type ReplyValue } from "@quipu/protocol";
 import { checkKey, checkText, refuseOptions } from "./arguments.ts";
 import type { Resolve } from "./batch.ts";
@@ -107,7 +107,7 @@ const searchedKeysMax = 10_000;
  */
 export async function connect(address: string | readonly string[], options: ClientOptions = {}): Promise<Client> {
   const problem = nodeVersionProblem("the Quipu SDK", process.versions.node);
-  if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
+  if (problem !== undefined) throw invalidConfiguration(problem);
   return await connectParsed(parseAddress(address), options);
 }
 

@@ -1,5 +1,13 @@
 /** One connection: handshake, then dispatches replies to their expectations, in order. Independent of batches. */
-import { type ClusterPin, formatAddress, parseLineage, positionsOffer, QuipuError, rewoundWord } from "@quipu/core";
+import {
+  type ClusterPin,
+  formatAddress,
+  invalidConfiguration,
+  parseLineage,
+  positionsOffer,
+  QuipuError,
+  rewoundWord,
+} from "@quipu/core";
 import {
   appendCommand,
   encodeCommand,
@@ -85,7 +93,7 @@ export function helloOf(
     refusal(command, reply) {
       if (/^ERR (?:unknown command|syntax error in HELLO)/i.test(reply.text)) return notQuipu(reply.text);
       if (command === "SELECT" && reply.code === "ERR") {
-        return new QuipuError("INVALID_CONFIGURATION", `${name} has no database ${database}: ${reply.text}`);
+        return invalidConfiguration(`${name} has no database ${database}: ${reply.text}`);
       }
       // An unknown first word (LOADING …) may be temporary.
       if (replyErrorCode(reply) === "INDOUBT") return new QuipuError("CONNECTION_LOST", reply.text);

@@ -1,5 +1,5 @@
 /** Parses the addresses of one or several endpoints. */
-import { clusterNodesMax, ClusterPin, formatAddress, QuipuError } from "@quipu/core";
+import { clusterNodesMax, ClusterPin, formatAddress, invalidConfiguration } from "@quipu/core";
 
 export interface Endpoint {
   readonly host: string;
@@ -47,22 +47,22 @@ export function parseAddress(address: string | readonly string[], defaultPort: n
     .flatMap(splitHosts)
     .map((url) => parseOne(url, defaultPort));
   const [first] = parts;
-  if (first === undefined) throw new QuipuError("INVALID_CONFIGURATION", "no address was provided");
+  if (first === undefined) throw invalidConfiguration("no address was provided");
   const endpoints = new Map<string, Endpoint>();
   for (const { endpoint, user, token, isTls, database } of parts) {
     if (user !== first.user || token !== first.token) {
-      throw new QuipuError("INVALID_CONFIGURATION", "the addresses must have the same user and token");
+      throw invalidConfiguration("the addresses must have the same user and token");
     }
     if (isTls !== first.isTls) {
-      throw new QuipuError("INVALID_CONFIGURATION", "either all addresses must use TLS, or none");
+      throw invalidConfiguration("either all addresses must use TLS, or none");
     }
     if (database !== first.database) {
-      throw new QuipuError("INVALID_CONFIGURATION", "the addresses must name the same database");
+      throw invalidConfiguration("the addresses must name the same database");
     }
     endpoints.set(formatAddress(endpoint), endpoint);
   }
   if (endpoints.size > endpointsMax) {
-    throw new QuipuError("INVALID_CONFIGURATION", `${endpoints.size} endpoints; at most ${endpointsMax} are allowed`);
+    throw invalidConfiguration(`${endpoints.size} endpoints; at most ${endpointsMax} are allowed`);
   }
   const { user, token, isTls, database } = first;
   return {
@@ -96,31 +96,23 @@ function parseOne(url: string, defaultPort: number): OneAddress {
   try {
     parsed = new URL(url);
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", "the address is not a URL like quipu://[:token@]host:port", {
-      cause,
-    });
+    throw invalidConfiguration("the address is not a URL like quipu://[:token@]host:port", cause);
   }
   // `localhost:7379` is a URL with the protocol `localhost:`.
   if (!url.includes("://")) {
-    throw new QuipuError("INVALID_CONFIGURATION", "the address needs a protocol: quipu://host:port");
+    throw invalidConfiguration("the address needs a protocol: quipu://host:port");
   }
   const isTls = protocols.get(parsed.protocol);
   if (isTls === undefined) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `unknown protocol ${parsed.protocol}//, use quipu://, or quipus:// for TLS`,
-    );
+    throw invalidConfiguration(`unknown protocol ${parsed.protocol}//, use quipu://, or quipus:// for TLS`);
   }
   // Only URLs put brackets around an IPv6 address.
   const host = parsed.hostname.replace(/^\[(.*)\]$/, "$1");
-  if (host === "") throw new QuipuError("INVALID_CONFIGURATION", "the address has no host");
+  if (host === "") throw invalidConfiguration("the address has no host");
   const port = parsed.port === "" ? defaultPort : Number(parsed.port);
   const [, database] = /^\/?(\d{0,5})$/.exec(parsed.pathname) ?? [];
   if (database === undefined || parsed.hash !== "") {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      "the address must end after the port, or after a database such as /3",
-    );
+    throw invalidConfiguration("the address must end after the port, or after a database such as /3");
   }
   return {
     endpoint: { host, port },
@@ -136,6 +128,6 @@ function decodePart(part: string, what: string): string {
   try {
     return decodeURIComponent(part);
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `the ${what} in the address is not percent-encoded UTF-8`, { cause });
+    throw invalidConfiguration(`the ${what} in the address is not percent-encoded UTF-8`, cause);
   }
 }

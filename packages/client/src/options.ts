@@ -1,5 +1,5 @@
 /** The options of a client with their defaults, and its fixed limits. */
-import { checkOptions, type OptionNames, QuipuError } from "@quipu/core";
+import { checkOptions, invalidConfiguration, type OptionNames } from "@quipu/core";
 import { type BalancerName, balancerNames } from "@quipu/routing";
 import { nodePorts } from "./node-ports.ts";
 import type { Address } from "./endpoints.ts";
@@ -161,7 +161,7 @@ export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Add
   checkOptions(options, clientOptions, code);
   checkOptions(options.tls ?? {}, { ca: true, certificate: true, key: true, serverName: true }, code);
   if (options.tls !== undefined && !isTls) {
-    throw new QuipuError("INVALID_CONFIGURATION", "the tls option requires a quipus:// address");
+    throw invalidConfiguration("the tls option requires a quipus:// address");
   }
   const resolved = {
     ...numberDefaults,
@@ -176,27 +176,24 @@ export function resolveOptions(options: ClientOptions, { endpoints, isTls }: Add
   for (const name of Object.keys(numberDefaults) as (keyof typeof numberDefaults)[]) {
     const value = options[name] ?? numberDefaults[name];
     if (!Number.isSafeInteger(value) || value < 0) {
-      throw new QuipuError("INVALID_CONFIGURATION", `${name} must be an integer >= 0: ${String(value)}`);
+      throw invalidConfiguration(`${name} must be an integer >= 0: ${String(value)}`);
     }
     resolved[name] = value;
   }
   for (const [name, value] of Object.entries(options.tls ?? {})) {
     if (value !== undefined && typeof value !== "string" && (name === "serverName" || !(value instanceof Uint8Array))) {
-      throw new QuipuError("INVALID_CONFIGURATION", `tls.${name} must be a string`);
+      throw invalidConfiguration(`tls.${name} must be a string`);
     }
   }
   if (resolved.sessions < 1 || resolved.sessions > sessionsMax) {
-    throw new QuipuError("INVALID_CONFIGURATION", `sessions must be 1 to ${sessionsMax}: ${resolved.sessions}`);
+    throw invalidConfiguration(`sessions must be 1 to ${sessionsMax}: ${resolved.sessions}`);
   }
   if (!balancerNames.includes(resolved.balancer)) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `unknown balancer ${resolved.balancer}; use one of ${balancerNames.join(", ")}`,
-    );
+    throw invalidConfiguration(`unknown balancer ${resolved.balancer}; use one of ${balancerNames.join(", ")}`);
   }
   for (const [endpoint, weight] of Object.entries(resolved.weights)) {
     if (!Number.isSafeInteger(weight) || weight < 1) {
-      throw new QuipuError("INVALID_CONFIGURATION", `the weight of ${endpoint} must be an integer > 0: ${weight}`);
+      throw invalidConfiguration(`the weight of ${endpoint} must be an integer > 0: ${weight}`);
     }
   }
   return resolved;

@@ -2,7 +2,7 @@
  * A session on the server (RIFL, Lee et al., SOSP 2015): the server applies each batch number of a session once. The id
  * contains the expiry, so the server can refuse it forever afterwards, instead of forgetting it.
  */
-import { type Clock, namedResult, QuipuError } from "@quipu/core";
+import { type Clock, invalidConfiguration, namedResult, type QuipuError } from "@quipu/core";
 import { encodeCommand, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import type { Expectation } from "./connection.ts";
 import { itemsOf } from "./operations.ts";
@@ -164,7 +164,7 @@ export class SessionSource {
     const { id: idValue, expiresAtMs } = namedResult("session", itemsOf(reply));
     const id = idValue === undefined ? undefined : replyText(idValue);
     if (id === undefined || typeof expiresAtMs !== "number") {
-      const error = new QuipuError("INVALID_CONFIGURATION", "the server's reply to Q.SESSION is invalid");
+      const error = invalidConfiguration("the server's reply to Q.SESSION is invalid");
       this.#firstFailed(error);
       return error;
     }

@@ -222,3 +222,8 @@ export class InternalError extends QuipuError {
 
 /** An error whose message already tells the operator what to do. */
 export class AdvisedError extends QuipuError {}
+
+/** The error for a flag, setting, file or address that the operator must correct. */
+export function invalidConfiguration(message: string, cause?: unknown): QuipuError {
+  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
+}

@@ -21,6 +21,7 @@ export {
   hasCode,
   ignoring,
   InternalError,
+  invalidConfiguration,
   messageOf,
   type Outcome,
   QuipuError,

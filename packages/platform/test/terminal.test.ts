@@ -5,7 +5,7 @@ import { formatCount, formatTable } from "../src/terminal/table.ts";
 
 test("a table aligns columns, shortens long clusters in the middle, and removes control characters", () => {
   const table = formatTable(
-    [{ title: "count", align: "right" }, { title: "path" }],
+    [{ right: "count" }, "path"],
     [
       ["1,234", "/a"],
       ["5", `/${"x".repeat(100)}/end`],

@@ -7,7 +7,7 @@
  * overlap.
  */
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
-import { type Clock, lsn, QuipuError, withTimeout } from "@quipu/core";
+import { type Clock, invalidConfiguration, lsn, QuipuError, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { type EndHash, readRecordId } from "@quipu/state";
@@ -500,8 +500,7 @@ export class LogArchiver {
 }
 
 function setBack(shard: number, position: number): QuipuError {
-  return new QuipuError(
-    "INVALID_CONFIGURATION",
+  return invalidConfiguration(
     `this cluster's data was rolled back to an older copy: the archive has changes to shard ${shard}, up to position ${position}, that the cluster lacks. ` +
       "Archiving has stopped because a restore would mix the two histories. To get these changes back, use quipu restore. " +
       "To continue without them, restart a node with a different --archive location and --change-settings archive",

@@ -11,7 +11,7 @@
  * date is only for people: backups are ordered by their log positions.
  */
 import { isStoredMap } from "@quipu/cluster";
-import { dateMsMax, hasCode, QuipuError } from "@quipu/core";
+import { dateMsMax, hasCode, invalidConfiguration, QuipuError } from "@quipu/core";
 import { checkpointSchema, filesOf } from "@quipu/store";
 import { z } from "zod";
 import { type BackupLocation, parseTime, randomBytes, timeText } from "../common/context.ts";
@@ -169,8 +169,7 @@ export class BackupFiles {
     const ids = await this.ids();
     for (const id of ids.filter((each) => !this.#plain.has(each))) {
       if (!isEncrypted((await this.#location.blobs.get(manifests + id)) ?? new Uint8Array())) continue;
-      throw new QuipuError(
-        "INVALID_CONFIGURATION",
+      throw invalidConfiguration(
         `backup ${id} in this location is encrypted, so unencrypted data cannot be added: add ${flag}, or choose another location`,
       );
     }

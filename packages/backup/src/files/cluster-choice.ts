@@ -4,7 +4,7 @@
  * another application. Dates cannot tell which one is meant, so the operator has to choose
  * (docs/design/backup.md#choosing-a-backup).
  */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { type BackupLocation, parseTime, timeText } from "../common/context.ts";
 import { archivedShards, ArchiveFiles } from "./archive-files.ts";
 import { BackupFiles, type Catalog, type ListedBackup, momentOf } from "./backup-files.ts";
@@ -48,10 +48,7 @@ export async function backupsOfCluster(
     cluster === undefined
       ? `${from} contains data from several clusters, so you must choose one`
       : `${from} has no readable backup of cluster ${cluster}`;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
-    `${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`,
-  );
+  throw invalidConfiguration(`${what}. Nothing was changed. Add one of:\n  ${lines.join("\n  ")}\n${hint}`);
 }
 
 /**
@@ -62,8 +59,7 @@ function ofOneHistory(backups: readonly ListedBackup[], from: string, nowMs: num
   const furthest = backups.at(-1) as ListedBackup;
   const latest = inLogTime(backups).at(-1) as ListedBackup;
   if (latest.description.cutMs - furthest.description.cutMs <= clockDifferenceMsMax) return backups;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     `cluster ${latest.description.cluster} was rolled back to an older copy of its data, and ${from} has backups of both histories. Nothing was changed. Choose one:\n` +
       `  --backup ${furthest.id}: from ${momentOf(furthest, nowMs)}, before the rollback\n  --backup ${latest.id}: from ${momentOf(latest, nowMs)}, after the rollback`,
   );

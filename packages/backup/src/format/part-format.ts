@@ -6,7 +6,7 @@
  */
 import { createCipheriv, createDecipheriv, createHash, hkdfSync, timingSafeEqual } from "node:crypto";
 import { brotliDecompress, brotliDecompressSync, type BrotliOptions } from "node:zlib";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { type BackupKey, type BackupLocation, type OnRead, randomBytes } from "../common/context.ts";
 
 const magic = Buffer.from("quipubak");
@@ -296,13 +296,13 @@ function requireHead(name: string, file: Buffer, key: BackupKey | undefined, isK
     if (opensWith(name, file, undefined)) throw damaged(name, "its header says that it is encrypted, but it is not");
     if (key !== undefined) return;
     if (isKeyRight) throw damaged(name, "its header says that it is encrypted, but its manifest is not");
-    throw new QuipuError("INVALID_CONFIGURATION", "the backup is encrypted: pass its key with --key-file");
+    throw invalidConfiguration("the backup is encrypted: pass its key with --key-file");
   }
   if (key === undefined) return;
   if (opensWith(name, file, key)) throw damaged(name, "its header says that it is not encrypted, but it is");
   if (!opensWith(name, file, undefined)) throw damaged(name, changed(headBytes));
   if (isKeyRight) throw damaged(name, "it is not encrypted, but its manifest is");
-  throw new QuipuError("INVALID_CONFIGURATION", `${name} is not encrypted: if that is expected, omit --key-file`);
+  throw invalidConfiguration(`${name} is not encrypted: if that is expected, omit --key-file`);
 }
 
 function changed(offset: number): string {

@@ -4,7 +4,7 @@
  */
 import { firstPositionAboveLost, readStoppedNode, type StoppedNode } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
-import { type Disk, invariant, InvariantViolation, QuipuError } from "@quipu/core";
+import { type Disk, invalidConfiguration, invariant, InvariantViolation } from "@quipu/core";
 import { jumpOverLostChanges, type Jumps } from "@quipu/state";
 import { retainedFilesOf, StateStore, writeCheckpoint } from "@quipu/store";
 import { type ReplayOptions, withSubject } from "../replay/replay.ts";
@@ -85,7 +85,7 @@ function requirePeer({ identity: { cluster, node } }: StoppedNode, { identity: e
   if (cluster === earlier.cluster && node !== earlier.node) return;
   const whose = `node ${node} of cluster ${cluster.toString(16)}`;
   const needed = `another node of cluster ${earlier.cluster.toString(16)}`;
-  throw new QuipuError("INVALID_CONFIGURATION", `the data directory belongs to ${whose}, not to ${needed}`);
+  throw invalidConfiguration(`the data directory belongs to ${whose}, not to ${needed}`);
 }
 
 /** Returns the node with the latest topology. A newer registry is of no use if `first` has been removed from it. */
@@ -113,7 +113,7 @@ export async function recoverInto(
   if (elsewhere.length > 0) {
     const which = elsewhere.map(({ shard, nodes }) => `shard ${shard} (on node ${nodes.join(", node ")})`);
     const next = "Add the data directory of a node that has it to --from";
-    throw new QuipuError("INVALID_CONFIGURATION", `the data lacks ${which.join("; ")}. ${next}`);
+    throw invalidConfiguration(`the data lacks ${which.join("; ")}. ${next}`);
   }
   const { store } = ports;
   const cluster = await NewCluster.begin(ports, first.identity);

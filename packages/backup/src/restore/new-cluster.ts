@@ -16,7 +16,7 @@ import {
   toStoredMap,
 } from "@quipu/cluster";
 import { type MemberId, memberOf } from "@quipu/consensus";
-import { type Disk, invariant, QuipuError, type Random } from "@quipu/core";
+import { type Disk, invalidConfiguration, invariant, type Random } from "@quipu/core";
 import { fileMetadataStore } from "@quipu/log";
 import { firstEpoch, type ShardMap } from "@quipu/routing";
 import type { CounterMachine } from "@quipu/state";
@@ -52,7 +52,7 @@ export class NewCluster {
     const { disk, store } = ports;
     const hasNode = (await isUsed(disk, clusterMetadataDirectory)) || (await isUsed(disk, clusterWalDirectory));
     if (!hasNode && (await store.shards()).length === 0) return new NewCluster(ports, first);
-    throw new QuipuError("INVALID_CONFIGURATION", "the data directory is not empty; use a new one");
+    throw invalidConfiguration("the data directory is not empty; use a new one");
   }
 
   /** Returns the start of the shard's log, which must be stored with the machine's state. */

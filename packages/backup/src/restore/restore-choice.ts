@@ -2,7 +2,7 @@
  * Chooses what a restore reads: a backup, and the archive after it. If files turn out to be damaged, it chooses again
  * without them. It never drops changes silently: in that case the operator has to name a moment or a backup.
  */
-import { hasCode, QuipuError } from "@quipu/core";
+import { hasCode, invalidConfiguration, QuipuError } from "@quipu/core";
 import { type BackupLocation, timeText } from "../common/context.ts";
 import { ArchiveFiles, plainPiecesText } from "../files/archive-files.ts";
 import { BackupFiles, type Catalog, isUnreadable, type ListedBackup, momentOf, timeOf } from "../files/backup-files.ts";
@@ -82,16 +82,13 @@ export class RestoreChoice {
     const { backup: id, cluster, at, ignoreCluster = [], from } = this.#selector;
     const unknown = ignoreCluster.find((each) => !catalog.clusters.has(each));
     if (unknown !== undefined) {
-      throw new QuipuError(
-        "INVALID_CONFIGURATION",
-        `--ignore-cluster: ${from} has no cluster ${unknown}; see quipu backup list`,
-      );
+      throw invalidConfiguration(`--ignore-cluster: ${from} has no cluster ${unknown}; see quipu backup list`);
     }
     if (id !== undefined) {
       const manifest = await this.#files.manifest(id);
       if (cluster === undefined || cluster === manifest.description.cluster) return [{ id, ...manifest }];
       const text = `backup ${id} belongs to cluster ${manifest.description.cluster}, not to ${cluster}; omit --cluster or --backup`;
-      throw new QuipuError("INVALID_CONFIGURATION", text);
+      throw invalidConfiguration(text);
     }
     // The operator has forgotten the key. The backups that are readable without it may belong to another cluster.
     const encrypted = [...catalog.unreadable.values()].find(({ code }) => code === "INVALID_CONFIGURATION");

@@ -1,7 +1,7 @@
 /** Restores a backup as a new cluster: into an empty data directory, or as states for a datastore (docs/design/backup.md#backups). */
 import { fromStoredMap, newGeneration, type ShardStates } from "@quipu/cluster";
 import { memberOf } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError } from "@quipu/core";
+import { type Clock, invalidConfiguration, lsn, QuipuError } from "@quipu/core";
 import { type ShardMap, type ShardSplit, type Slots, SlotSet } from "@quipu/routing";
 import { type CounterMachine, RestoreWriter, type Skipped } from "@quipu/state";
 import { Workspace } from "@quipu/store";
@@ -142,7 +142,7 @@ function splitsFor(before: ShardMap, count: number): MoreShards {
   const { shards } = before;
   if (count < shards.length) {
     const text = `the backup has ${shards.length} shards, and a restore can only split shards: omit --shards, and use quipu shards merge once the cluster is running`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   // The number of parts of each shard. Each extra part goes to the shard whose parts are largest.
   const parts = new Map(shards.map((shard) => [shard, 1]));

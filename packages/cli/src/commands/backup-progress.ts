@@ -3,7 +3,7 @@ import type { BackupSource, OnRead, OpenedState, StoredBackup } from "@quipu/bac
 import { Progress, type ProgressOptions } from "@quipu/platform/terminal/progress";
 import { bytesOf } from "@quipu/store";
 
-type Screen = Pick<ProgressOptions, "output" | "nowMs">;
+type Screen = Required<Pick<ProgressOptions, "output" | "nowMs">>;
 
 const standardError: Screen = { output: process.stderr, nowMs: () => performance.now() };
 

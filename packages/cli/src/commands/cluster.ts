@@ -1,5 +1,5 @@
 /** `quipu cluster …`: changes the members and the leader of a cluster. Any node accepts the request. */
-import { type PeerAddress, QuipuError } from "@quipu/core";
+import { invalidConfiguration, type PeerAddress } from "@quipu/core";
 import type { Skip } from "@quipu/state";
 import { Command } from "commander";
 import { parseNamedPeer, parseNodeName } from "quipudb/config/cluster-settings";
@@ -167,9 +167,6 @@ function recoverCommand(): Command {
       const answer = await runRecover(options);
       printResult(options.output, answer, () => answer.text);
       if (answer.outcome === "would")
-        throw new QuipuError(
-          "INVALID_CONFIGURATION",
-          "nothing was written; to recover, add --data with a new directory",
-        );
+        throw invalidConfiguration("nothing was written; to recover, add --data with a new directory");
     });
 }

@@ -1,7 +1,7 @@
 /**
  * Selects the numbered database (`SELECT`) of an import or export. These commands never skip other databases silently.
  */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { InvalidArgumentError, Option } from "commander";
 import { databaseCount } from "quipudb/common/limits";
 
@@ -20,7 +20,7 @@ export function databaseOption(description: string): Option {
 export function requireOnlyDatabaseZero(server: string, used: readonly number[], advice: string): void {
   if (used.every((database) => database === 0)) return;
   const text = `${server} has keys in database${used.length === 1 ? "" : "s"} ${used.join(", ")}, but each run handles one database: ${advice}`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 /** The database that the address names, if it names one. */

@@ -3,7 +3,7 @@ import type { NodeStatus } from "@quipu/cluster";
 import { engineDescriptions, type EngineName, engineNames, notAnEngine } from "@quipu/core";
 import { Command, InvalidArgumentError } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
-import { type NodeOptions, printResult, withNodeOptions, withRequest } from "./output.ts";
+import { nodeCommand, type NodeOptions, printResult, withRequest } from "./output.ts";
 
 export function engineCommand(): Command {
   const command = new Command("engine").description("show or switch the log engine").addHelpText(
@@ -21,7 +21,7 @@ Examples:
 }
 
 function listCommand(): Command {
-  return withNodeOptions(new Command("list").description("list the engines and each shard's log segments")).action(
+  return nodeCommand("list", "list the engines and each shard's log segments").action(
     async ({ endpoint, output }: NodeOptions) => {
       const { shards, cluster } = await fetchStatus(endpoint, process.env);
       const present = shards.map(({ chain }) => chain.at(-1)?.engine);

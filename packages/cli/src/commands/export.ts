@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { createWriteStream, lstatSync, renameSync, rmSync } from "node:fs";
 import { exportAll, type ExportFormat, exportFormats, type ExportResult } from "@quipu/connectors/import-export/export";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { inertText } from "@quipu/platform/terminal/inert-text";
@@ -103,7 +103,7 @@ async function exportWindows(file: string, options: ExportCommandOptions): Promi
 
 async function runExport(file: string, options: ExportCommandOptions): Promise<void> {
   const misplaced = windowOptions.find((name) => options[name] !== undefined);
-  if (misplaced !== undefined) throw new QuipuError("INVALID_CONFIGURATION", `--${misplaced} requires --windows`);
+  if (misplaced !== undefined) throw invalidConfiguration(`--${misplaced} requires --windows`);
   const format = options.format ?? (/\.csv$/i.test(file) ? "csv" : "jsonl");
   const address = await respAddressOf(options.endpoint, process.env);
   const database = options.database ?? databaseIn(address);
@@ -114,9 +114,9 @@ async function runExport(file: string, options: ExportCommandOptions): Promise<v
   const reader = await QuipuReader.open(withDatabase(address, database ?? 0));
   let output: Output | undefined;
   try {
-    const total = options.prefix === "" ? { total: await reader.keyCount() } : {};
+    const total = options.prefix === "" ? await reader.keyCount() : undefined;
     output = await openOutput(file);
-    const bar = new Progress({ label: "exporting", output: process.stderr, nowMs: () => performance.now(), ...total });
+    const bar = new Progress({ label: "exporting", total });
     const result = await exportAll({
       reader,
       format,

@@ -4,7 +4,7 @@
  */
 import { setTimeout as pause } from "node:timers/promises";
 import type { TableName } from "@quipu/connectors/outbox/postgres-link";
-import { type ErrorCode, QuipuError } from "@quipu/core";
+import { type ErrorCode, invalidConfiguration, QuipuError } from "@quipu/core";
 import { NodeClock } from "@quipu/platform/ports/node-clock";
 import { standardLines } from "@quipu/platform/process/line-output";
 import type { Log } from "@quipu/platform/process/log";
@@ -154,7 +154,7 @@ export function changesOf(tell: (why: string) => void): (why: string | undefined
 export function checkDatabaseAddress(command: string, address: string | undefined): string {
   if (address !== undefined && /^postgres(?:ql)?:\/\//.test(address)) return address;
   const text = `missing database address: quipu ${command} postgresql://user:password@host/database`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 /** Logs the roles that have lost their privileges on a table. */

@@ -70,13 +70,7 @@ export function describeLocks(locks: readonly ListedLock[], nowMs: number): stri
     return formatDuration(seconds * 1000);
   };
   return formatTable(
-    [
-      { title: "lock" },
-      { title: "token", align: "right" },
-      { title: "owner" },
-      { title: "state" },
-      { title: "expires in" },
-    ],
+    ["lock", { right: "token" }, "owner", "state", "expires in"],
     locks.map(({ name, token, owner, state, expiresAtMs }) => [name, token, owner ?? "-", state, left(expiresAtMs)]),
   );
 }

@@ -1,6 +1,6 @@
 /** Checks and cleans up the data directory that a restore or a recovery writes. */
 import { existsSync, readdirSync, rmSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { undoneIfInterrupted } from "./interrupt.ts";
@@ -9,7 +9,7 @@ import path from "node:path";
 export function requireEmpty(data: string): void {
   if (!existsSync(data) || contentOf(data).length === 0) return;
   const text = `${path.resolve(data)} is not empty: pass a new directory to --data. Nothing was changed`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 /** Runs `fill` on an empty directory. If it fails or is stopped, its remains are removed: no server could start on them. */
@@ -32,8 +32,6 @@ function contentOf(directory: string): readonly string[] {
   try {
     return readdirSync(directory).filter((name) => !volumeEntries.has(name));
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `--data ${directory} cannot be used: ${fileProblem(cause)}`, {
-      cause,
-    });
+    throw invalidConfiguration(`--data ${directory} cannot be used: ${fileProblem(cause)}`, cause);
   }
 }

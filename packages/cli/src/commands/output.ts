@@ -2,7 +2,7 @@
 import type { ClusterPeerStatus } from "@quipu/cluster";
 import type { ClusterRequest } from "@quipu/cluster";
 import { inertText } from "@quipu/platform/terminal/inert-text";
-import { type Command, InvalidArgumentError, Option } from "commander";
+import { Command, InvalidArgumentError, Option } from "commander";
 import { askCluster, defaultEndpoint, requestDocument } from "quipudb/admin/endpoint";
 
 export const outputForms = ["table", "json"] as const;
@@ -89,4 +89,9 @@ export async function askNode<Reply>(
 
 export function printResult(form: OutputForm, document: unknown, table: () => string): void {
   process.stdout.write(`${inertText(form === "json" ? JSON.stringify(document, null, 2) : table())}\n`);
+}
+
+/** A command that asks one node and prints the answer. */
+export function nodeCommand(name: string, description: string): Command {
+  return withNodeOptions(new Command(name).description(description));
 }

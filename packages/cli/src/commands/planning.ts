@@ -7,16 +7,14 @@ import type { PlanningStatus } from "@quipu/cluster";
 import { clusterNodesMax, QuipuError } from "@quipu/core";
 import { Argument, Command } from "commander";
 import { ClusterLink, clusterOf } from "./cluster-link.ts";
-import { endpointOption, type OutputForm, outputOption, printResult, wholeNumber, withRequest } from "./output.ts";
+import { endpointOption, type NodeOptions, outputOption, printResult, wholeNumber, withRequest } from "./output.ts";
 
-interface AutoscaleOptions {
+interface AutoscaleOptions extends NodeOptions {
   readonly min?: number;
   readonly max?: number;
   readonly scaleDownSeconds: number;
   readonly off: boolean;
   readonly provider?: string;
-  readonly endpoint: string;
-  readonly output: OutputForm;
 }
 
 /**

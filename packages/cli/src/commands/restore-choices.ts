@@ -1,7 +1,7 @@
 /** The choices that a restore leaves to the operator: how far ONLYUP counters jump, and whether users can log in. */
 import { createInterface } from "node:readline";
 import type { RestoreBackupOptions } from "@quipu/backup";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { countOf } from "@quipu/platform/terminal/table";
 import { problemOfSkip, type Skip } from "@quipu/state";
 import { revokingAllTokens, type UserAccess, usersIn } from "quipudb/users/users";
@@ -49,7 +49,7 @@ export class RestoreChoices {
         const ofUsers = this.#lacksUsersChoice ? `${this.#risk} Add --users keep or --users disable` : undefined;
         const problems = [ofSkip, ofUsers].filter((each) => each !== undefined);
         if (problems.length > 0)
-          throw new QuipuError("INVALID_CONFIGURATION", `${problems.join(".\n")}.\nRun the command again to finish`);
+          throw invalidConfiguration(`${problems.join(".\n")}.\nRun the command again to finish`);
         return this.users.length > 0 && this.usersChoice === "disable" ? [revokingAllTokens(machine)] : [];
       },
     };

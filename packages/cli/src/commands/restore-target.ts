@@ -2,7 +2,7 @@
 import path from "node:path";
 import { type LaterBackup, type RestoreReport, restoreStates, type StoredBackup } from "@quipu/backup";
 import { checkImport, importCluster, reserveImport, type ShardStates } from "@quipu/cluster";
-import { invariant, QuipuError } from "@quipu/core";
+import { invalidConfiguration, invariant } from "@quipu/core";
 import { type DatastoreAccess, withConnection } from "quipudb/backup/datastore-connection";
 import { restoreInto, type RestoreIntoOptions } from "quipudb/backup/restore-into";
 import { datastoreSettings, parseDatastoreUrl } from "quipudb/config/datastore-url";
@@ -46,7 +46,7 @@ export function datastoreOf(flags: DatastoreFlags): DatastoreAccess | undefined 
   const service = datastoreSettings(datastore, secrets);
   const isInsecure = flags.insecure ?? settings.insecure.type(env["QUIPU_INSECURE"] || false, "QUIPU_INSECURE");
   const risk = isInsecure === true ? undefined : linkRiskOf(service);
-  if (risk !== undefined) throw new QuipuError("INVALID_CONFIGURATION", risk);
+  if (risk !== undefined) throw invalidConfiguration(risk);
   return { datastore, service, onWaiting };
 }
 
@@ -67,8 +67,7 @@ export async function openTarget(flags: DatastoreFlags & { readonly data?: strin
     return { place: { data: path.resolve(data) }, fill: (work) => emptiedOnFailure(data, () => work(restore)) };
   }
   const access = datastoreOf(flags);
-  if (access === undefined)
-    throw new QuipuError("INVALID_CONFIGURATION", "specify where to restore: --data DIR or --datastore URL");
+  if (access === undefined) throw invalidConfiguration("specify where to restore: --data DIR or --datastore URL");
   await withConnection(access, ({ service }) => checkImport(service));
   return { place: { datastore: access.datastore.text }, fill: (work) => fillDatastore(access, work) };
 }

@@ -1,5 +1,5 @@
 /** Parses a rules file, which is YAML or JSON. The server checks each rule. */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import type { RuleDocument } from "quipudb/rules/rule-document";
 import { isScalar, LineCounter, parseDocument, type Scalar, visit } from "yaml";
 import { z } from "zod";
@@ -14,7 +14,7 @@ const formattedNumber = /^[+-]?\d+[.,'’_\s][\d.,'’_\s]*$/;
 export function readRules(text: string, file: string): readonly RuleDocument[] {
   const lineCounter = new LineCounter();
   const refusal = (offset: number, why: string): QuipuError =>
-    new QuipuError("INVALID_CONFIGURATION", `${file}, line ${lineCounter.linePos(offset).line}: ${why}`);
+    invalidConfiguration(`${file}, line ${lineCounter.linePos(offset).line}: ${why}`);
   // The library does not end a line at a lone CR.
   const source = text.replaceAll(/\r\n?/g, "\n");
   const document = parseDocument(source, { intAsBigInt: true, lineCounter, prettyErrors: false });
@@ -34,7 +34,7 @@ export function readRules(text: string, file: string): readonly RuleDocument[] {
   });
   const result = fileSchema.safeParse(document.toJS());
   if (result.success) return result.data.rules as unknown as readonly RuleDocument[];
-  throw new QuipuError("INVALID_CONFIGURATION", `${file} is not a list of rules: ${z.prettifyError(result.error)}`);
+  throw invalidConfiguration(`${file} is not a list of rules: ${z.prettifyError(result.error)}`);
 }
 
 /** Returns the end of a sentence that says why a value may not be what its writer meant. */

@@ -6,7 +6,7 @@ import { formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import type { RuleChangesReply, RuleListReply } from "quipudb/http/rules";
 import type { RuleDocument } from "quipudb/rules/rule-document";
-import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
+import { askNode, type NodeOptions, printResult, wholeNumber, withNodeOptions } from "./output.ts";
 import { readRules } from "./rules-file.ts";
 
 interface CommonOptions extends NodeOptions {
@@ -53,11 +53,8 @@ Examples:
 }
 
 function common(name: string, description: string): Command {
-  return new Command(name)
-    .description(description)
-    .option("--database <N>", "database number, 0 to 15", wholeNumber(0, 15), 0)
-    .addOption(endpointOption("HTTP address of any node"))
-    .addOption(outputOption());
+  const command = new Command(name).description(description);
+  return withNodeOptions(command.option("--database <N>", "database number, 0 to 15", wholeNumber(0, 15), 0));
 }
 
 function applyCommand(): Command {
@@ -171,7 +168,7 @@ function describeList({ rules }: RuleListReply): string {
       .map(([name, value]) => `${name}: ${value}`)
       .join(", ");
   return formatTable(
-    [{ title: "prefix" }, { title: "rule" }],
+    ["prefix", "rule"],
     rules.map((rule) => [quoted(rule.prefix), rest(rule)]),
   );
 }

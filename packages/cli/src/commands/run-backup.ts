@@ -18,7 +18,7 @@ import {
   timeOf,
   verifyBackup,
 } from "@quipu/backup";
-import { hasCode, QuipuError } from "@quipu/core";
+import { hasCode, invalidConfiguration, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { compressInline, isAddress, openLocation } from "quipudb/backup/location";
 import { fetchStatus } from "quipudb/admin/endpoint";
@@ -57,7 +57,7 @@ export async function requireNoPlainArchive(to: string, endpoint: string): Promi
   if ([...unreadable.values()].some(({ code }) => code === "INVALID_CONFIGURATION")) return;
   const next =
     "First restart the nodes with --archive, --archive-key-file and --change-settings archive, or choose another location";
-  throw new QuipuError("INVALID_CONFIGURATION", `the cluster archives to ${to} without encryption. ${next}`);
+  throw invalidConfiguration(`the cluster archives to ${to} without encryption. ${next}`);
 }
 
 export async function runCreate({ to, keyFile, endpoint, output }: CreateOptions): Promise<void> {
@@ -120,15 +120,7 @@ export async function runList({ from, keyFile, output }: LocationOptions): Promi
   const backups = [...[...clusters.values()].flat().map(summaryOf), ...[...unreadable].map(summaryOfUnreadable)];
   printResult(output, { backups }, () => {
     if (backups.length === 0) return `There are no complete backups in ${from}.`;
-    const columns = [
-      { title: "id" },
-      { title: "created at" },
-      { title: "cluster" },
-      { title: "restored from" },
-      { title: "shards", align: "right" },
-      { title: "size", align: "right" },
-      { title: "" },
-    ] as const;
+    const columns = ["id", "created at", "cluster", "restored from", { right: "shards" }, { right: "size" }, ""];
     const rows = backups.map(({ id, createdAt, cluster, restoredFrom, shards, bytes, problem }) => {
       const size = [shards === null ? "" : String(shards), bytes === null ? "" : sizeText(bytes)];
       return [id, createdAt, cluster ?? "", restoredFrom ?? "", ...size, problem ?? ""];
@@ -172,10 +164,7 @@ export async function runRemove(
   { from, keyFile, cluster, yes }: RemoveOptions,
 ): Promise<void> {
   if ((cluster === undefined) === (given.length === 0)) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      "specify either backup IDs or --cluster; quipu backup list shows both",
-    );
+    throw invalidConfiguration("specify either backup IDs or --cluster; quipu backup list shows both");
   }
   const location = await openLocation(from, keyFile);
   const files = new BackupFiles(location);
@@ -191,8 +180,7 @@ export async function runRemove(
     if (!isArchived) throw new QuipuError("NOT_FOUND", `${from} has no cluster ${cluster}. Nothing was removed`);
   }
   const what = countOf(ids.length, "backup") + (cluster === undefined ? "" : ` and the archive of cluster ${cluster}`);
-  if (yes !== true)
-    throw new QuipuError("INVALID_CONFIGURATION", `this would permanently remove ${what}; add --yes to confirm`);
+  if (yes !== true) throw invalidConfiguration(`this would permanently remove ${what}; add --yes to confirm`);
   for (const id of ids) await files.remove(id);
   if (cluster !== undefined) await new ArchiveFiles({ ...location, cluster }).remove();
   process.stdout.write(`Removed ${what}.\n`);

@@ -1,6 +1,6 @@
 /** Runs `quipu datastore confirm` and `quipu datastore reset-secret`. */
 import { confirmOriginal, type ImportOptions, resetSecret } from "@quipu/cluster";
-import { clusterText, QuipuError } from "@quipu/core";
+import { clusterText, invalidConfiguration } from "@quipu/core";
 import { withConnection } from "quipudb/backup/datastore-connection";
 import { type OutputForm, printResult } from "./output.ts";
 import { type DatastoreFlags, datastoreOf } from "./restore-target.ts";
@@ -26,7 +26,7 @@ async function run(
   effect: string,
 ): Promise<void> {
   const access = datastoreOf(options);
-  if (access === undefined) throw new QuipuError("INVALID_CONFIGURATION", "--datastore is required");
+  if (access === undefined) throw invalidConfiguration("--datastore is required");
   const cluster = clusterText(await withConnection(access, change));
   const datastore = access.datastore.text;
   printResult(options.output, { cluster, datastore }, () => `Cluster ${cluster} in ${datastore} ${effect}.`);

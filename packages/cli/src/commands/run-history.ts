@@ -8,9 +8,9 @@ import { openLocation } from "quipudb/backup/location";
 import { type HistoryDocument, historyDocument, historyTable } from "quipudb/history/history-document";
 import { archivedName, wrongName } from "quipudb/history/history-reader";
 import { lowerPriority } from "./low-priority.ts";
-import { type OutputForm, printResult } from "./output.ts";
+import { type NodeOptions, printResult } from "./output.ts";
 
-interface HistoryOptions {
+interface HistoryOptions extends NodeOptions {
   readonly since: number;
   readonly until?: number;
   readonly limit: number;
@@ -27,8 +27,6 @@ interface HistoryOptions {
   readonly base64?: boolean;
   /** An interval in milliseconds; only the last change of each interval is shown. Only with `from`. */
   readonly step?: number;
-  readonly endpoint: string;
-  readonly output: OutputForm;
 }
 
 const memoryCheckMs = 100;

@@ -11,18 +11,16 @@ import { type BoundedEntry, QuipuReader } from "@quipu/connectors/import-export/
 import { checkFile, readRecords, type RecordFile } from "@quipu/connectors/import-export/read-file";
 import { isRedisAddress, parseRedisAddress, RedisSource } from "@quipu/connectors/import-export/redis-source";
 import { Report } from "@quipu/connectors/import-export/report";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { countOf, formatCount, formatTable, printable } from "@quipu/platform/terminal/table";
 import { respAddressOf } from "quipudb/admin/endpoint";
 import { type Client, connect } from "quipudb-client";
 import { databaseIn, requireOnlyDatabaseZero, withDatabase } from "./databases.ts";
-import { type OutputForm, printResult } from "./output.ts";
+import { type NodeOptions, printResult } from "./output.ts";
 
-export interface ImportCommandOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
+export interface ImportCommandOptions extends NodeOptions {
   readonly match?: string;
   readonly state: string;
   readonly counters?: readonly string[];
@@ -40,14 +38,14 @@ export async function runImport(source: string, options: ImportCommandOptions): 
   const isComparing = options.verify === true;
   if (/^quipus?:/.test(source)) {
     const text = "quipu import reads from Redis or a file; to copy from another Quipu, run quipu export first";
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   if (!isRedisAddress(source)) {
     const format = options.format ?? formatOf(source);
     if (format === undefined && source.endsWith(".rdb")) throw rdbFile(source);
     if (format === undefined) {
       const text = `${source} is not a Redis address (redis://host:port) or a .csv or .jsonl file; use --format for other file names`;
-      throw new QuipuError("INVALID_CONFIGURATION", text);
+      throw invalidConfiguration(text);
     }
     const use = isComparing ? compareFile : fromFile;
     return InputFile.with(source, (input) => use({ input, format, isVerbatim: options.verbatim }, options));
@@ -72,19 +70,25 @@ function rdbFile(file: string): QuipuError {
   const { dir, base } = path.parse(path.resolve(file));
   const server = `redis-server --port 6380 --save '' --dir '${dir}' --dbfilename '${base}'`;
   const text = `${file} is a Redis data file: load it into Redis (${server}), then import from redis://127.0.0.1:6380`;
-  return new QuipuError("INVALID_CONFIGURATION", text);
+  return invalidConfiguration(text);
 }
 
 async function fromRedis(source: RedisSource, from: number, options: ImportCommandOptions): Promise<void> {
   const startMs = performance.now();
   const names = { database: `${from} to ${options.database}`, match: options.match ?? "" };
   const directory = await ImportDirectory.open(options.state, names);
-  const stop = stopOnInterrupt();
+  const interrupt = new AbortController();
+  const stop = (): void => {
+    interrupt.abort();
+    process.stderr.write("\nstopping; press Ctrl-C again to exit immediately\n");
+  };
+  // Only the first Ctrl-C is handled, so a second one ends the process.
+  process.once("SIGINT", stop);
   try {
-    const report = await copyFrom(source, directory, options, () => stop.isAsked);
+    const report = await copyFrom(source, directory, options, () => interrupt.signal.aborted);
     finish(report, source.name, startMs, options);
   } finally {
-    stop.end();
+    process.off("SIGINT", stop);
     await directory.close();
   }
 }
@@ -96,7 +100,7 @@ async function copyFrom(
   isStopped: () => boolean,
 ): Promise<Report> {
   const total = options.match === undefined ? await source.keyCount() : undefined;
-  const reading = progressBar("reading", total);
+  const reading = new Progress({ label: "reading", total });
   // This bar is created when the first keys are written, so that its rate is right.
   let writing: Progress | undefined;
   const report = await withTarget(options, (target) =>
@@ -111,7 +115,7 @@ async function copyFrom(
       nowMs: () => source.nowMs(),
       onRead: (keys) => reading.update(keys),
       onTaken: (keys) => {
-        writing ??= progressBar("writing", total);
+        writing ??= new Progress({ label: "writing", total });
         writing.update(keys);
       },
       isStopped,
@@ -122,7 +126,7 @@ async function copyFrom(
 }
 
 async function fromFile(file: RecordFile, options: ImportCommandOptions): Promise<void> {
-  const bar = progressBar("importing", undefined, () => file.input.share);
+  const bar = new Progress({ label: "importing", share: () => file.input.share });
   const startMs = performance.now();
   const overwrites = options.overwrite === true;
   const report = await withTarget(options, (target) =>
@@ -142,7 +146,8 @@ function finish(report: Report, source: string, startMs: number, { output }: Imp
 async function compareRedis(source: RedisSource, options: ImportCommandOptions): Promise<void> {
   await source.marks();
   const result = new Comparison();
-  const bar = progressBar("comparing", options.match === undefined ? await source.keyCount() : undefined);
+  const total = options.match === undefined ? await source.keyCount() : undefined;
+  const bar = new Progress({ label: "comparing", total });
   await withReader(options, async (reader) => {
     const stores: ComparedStores = {
       quipu: (keys) => reader.read(keys),
@@ -169,7 +174,7 @@ async function compareFile(file: RecordFile, options: ImportCommandOptions): Pro
   const report = new Report();
   await checkFile(file, report);
   if (report.badLineCount > 0) return finishComparison(result, report, options);
-  const bar = progressBar("comparing", undefined, () => file.input.share);
+  const bar = new Progress({ label: "comparing", share: () => file.input.share });
   await withReader(options, async (reader) => {
     const stores: ComparedStores = { quipu: (keys) => reader.read(keys), expiryToleranceMs: 0 };
     let page: BoundedEntry[] = [];
@@ -203,52 +208,22 @@ const requestTimeoutMs = 60_000;
 const minHedgeDelayMs = 30_000;
 
 /** Connects to the target database, and calls `use`. */
+async function addressOf({ endpoint, database }: ImportCommandOptions): Promise<string> {
+  const address = await respAddressOf(endpoint, process.env);
+  return withDatabase(address, database ?? databaseIn(address) ?? 0);
+}
+
 async function withTarget<Result>(
-  { endpoint, database }: ImportCommandOptions,
+  options: ImportCommandOptions,
   use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
-  const address = await respAddressOf(endpoint, process.env);
-  const options = { requestTimeoutMs, minHedgeDelayMs };
-  const client = await connect(withDatabase(address, database ?? databaseIn(address) ?? 0), options);
-  try {
-    return await use(client);
-  } finally {
-    await client.close();
-  }
+  const client = await connect(await addressOf(options), { requestTimeoutMs, minHedgeDelayMs });
+  return await use(client).finally(() => client.close());
 }
 
-async function withReader(
-  { endpoint, database }: ImportCommandOptions,
-  use: (reader: QuipuReader) => Promise<void>,
-): Promise<void> {
-  const address = await respAddressOf(endpoint, process.env);
-  const reader = await QuipuReader.open(withDatabase(address, database ?? databaseIn(address) ?? 0));
-  try {
-    await use(reader);
-  } finally {
-    reader.close();
-  }
-}
-
-function progressBar(label: string, total: number | undefined, share?: () => number): Progress {
-  const known = { ...(total === undefined ? {} : { total }), ...(share === undefined ? {} : { share }) };
-  return new Progress({ label, output: process.stderr, nowMs: () => performance.now(), ...known });
-}
-
-/** Handles Ctrl-C: the first one lets the work in progress finish, and the second one ends the process. */
-function stopOnInterrupt(): { readonly isAsked: boolean; end(): void } {
-  let isAsked = false;
-  const ask = (): void => {
-    isAsked = true;
-    process.stderr.write("\nstopping; press Ctrl-C again to exit immediately\n");
-  };
-  process.once("SIGINT", ask);
-  return {
-    get isAsked() {
-      return isAsked;
-    },
-    end: () => void process.removeListener("SIGINT", ask),
-  };
+async function withReader(options: ImportCommandOptions, use: (reader: QuipuReader) => Promise<void>): Promise<void> {
+  const reader = await QuipuReader.open(await addressOf(options));
+  await use(reader).finally(() => reader.close());
 }
 
 // Formats the reports of `quipu import`.
@@ -322,7 +297,7 @@ function describeComparison(result: Comparison, report: Report): string {
     const rows = differences
       .slice(0, linesShown)
       .map(({ key, source, quipu }) => [key, source ?? "(missing)", quipu ?? "(missing)"]);
-    lines.push("", formatTable([{ title: "key" }, { title: "source" }, { title: "Quipu" }], rows));
+    lines.push("", formatTable(["key", "source", "Quipu"], rows));
     lines.push(...others(missing + extra + different - rows.length));
   }
   return [...lines, ...describeSkipped(report.skipped)].join("\n");

@@ -6,7 +6,7 @@ import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { constants } from "node:os";
 import { setTimeout as pause } from "node:timers/promises";
 import { isatty } from "node:tty";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { ExitWith } from "@quipu/platform/process/exit";
 import { connectTo } from "quipudb/admin/endpoint";
 import type { Lock } from "quipudb-client";
@@ -155,7 +155,7 @@ class LockedJob {
     this.#watchdog.on("error", () => undefined).stdin?.on("error", () => undefined);
     if (this.#watchdog.pid === undefined) {
       const text = `${file} was not started: quipu lock needs /bin/sh to stop the command if quipu lock is killed`;
-      throw new QuipuError("INVALID_CONFIGURATION", text);
+      throw invalidConfiguration(text);
     }
     const env = { ...environment, [this.#variable]: "1" };
     this.#child = spawn(file, args, { stdio: "inherit", env, detached: !this.hasTerminal });
@@ -163,7 +163,7 @@ class LockedJob {
     this.exited = once(this.#child, "exit").then(
       ([code, signal]) => (code as number | null) ?? 128 + constants.signals[signal as NodeJS.Signals],
       (cause: Error) => {
-        throw new QuipuError("INVALID_CONFIGURATION", `${file} cannot be started: ${cause.message}`, { cause });
+        throw invalidConfiguration(`${file} cannot be started: ${cause.message}`, cause);
       },
     );
   }

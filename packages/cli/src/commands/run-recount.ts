@@ -5,17 +5,15 @@ import { InputFile } from "@quipu/connectors/import-export/input-file";
 import { QuipuReader } from "@quipu/connectors/import-export/quipu-reader";
 import { recount, type RecountResult } from "@quipu/connectors/recount/recount";
 import { type Truth, truthOfFile } from "@quipu/connectors/recount/truth";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { AlreadyReported } from "@quipu/platform/process/exit";
 import { Progress } from "@quipu/platform/terminal/progress";
 import { formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { respAddressOf } from "quipudb/admin/endpoint";
 import { connectParsed, parseAddress } from "quipudb-client/pipeline";
-import { type OutputForm, printResult } from "./output.ts";
+import { type NodeOptions, printResult } from "./output.ts";
 
-export interface RecountCommandOptions {
-  readonly endpoint: string;
-  readonly output: OutputForm;
+export interface RecountCommandOptions extends NodeOptions {
   readonly sql?: string;
   readonly prefix?: string;
   readonly repair?: boolean;
@@ -37,8 +35,7 @@ const repairRecheckSeconds = 60;
 export async function runRecount(source: string, options: RecountCommandOptions): Promise<void> {
   const { sql, prefix = "", format = formatOf(source), fileIsCurrent = false } = options;
   if (/^postgres(?:ql)?:\/\//.test(source)) {
-    if (sql === undefined)
-      throw new QuipuError("INVALID_CONFIGURATION", "--sql is required: a SELECT with two columns, name and value");
+    if (sql === undefined) throw invalidConfiguration("--sql is required: a SELECT with two columns, name and value");
     const { truthOfPostgres } = await import("@quipu/connectors/recount/postgres-truth");
     const seconds = options.repair === true ? repairRecheckSeconds : recheckSeconds;
     return await compare(truthOfPostgres(source, sql, prefix), options.recheckSeconds ?? seconds, options);
@@ -46,7 +43,7 @@ export async function runRecount(source: string, options: RecountCommandOptions)
   if (format === undefined) {
     const text =
       "the source must be a PostgreSQL address (postgresql://…) or a .csv or .jsonl file; use --format for other file names";
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   await InputFile.with(source, async (input) => {
     const truth = await truthOfFile({ input, format, isVerbatim: options.verbatim }, prefix, fileIsCurrent);
@@ -58,7 +55,7 @@ async function compare(truth: Truth, waitSeconds: number, options: RecountComman
   const address = parseAddress(await respAddressOf(options.endpoint, process.env));
   const client = options.repair === true ? await connectParsed(address) : undefined;
   const reader = await QuipuReader.open(address);
-  const bar = new Progress({ label: "comparing", output: process.stderr, nowMs: () => performance.now() });
+  const bar = new Progress({ label: "comparing" });
   try {
     const result = await recount({
       truth,
@@ -106,14 +103,7 @@ function describe({ compared, changing, repaired, drifts }: RecountResult, isRep
     const found = type !== undefined ? `(${type})` : quipu === null ? "(missing)" : formatCount(quipu);
     return [key, formatCount(truth), found, shown, problem ?? ""];
   });
-  const right = { align: "right" } as const;
-  const columns = [
-    { title: "key" },
-    { title: "truth", ...right },
-    { title: "Quipu", ...right },
-    { title: "drift", ...right },
-    { title: "" },
-  ];
+  const columns = ["key", { right: "truth" }, { right: "Quipu" }, { right: "drift" }, ""];
   lines.push("", formatTable(columns, rows));
   if (drifts.length > rowsShown)
     lines.push(`and ${formatCount(drifts.length - rowsShown)} more; --output json lists all`);

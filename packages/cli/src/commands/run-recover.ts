@@ -3,7 +3,7 @@ import { existsSync, realpathSync } from "node:fs";
 import { planRecovery, recoverInto, type RecoveryPlan } from "@quipu/backup";
 import { clusterMetadataDirectory } from "@quipu/cluster";
 import { nodeOf } from "@quipu/consensus";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { lockDataDirectory } from "@quipu/platform/data-directory/data-directory";
 import { NodeDisk } from "@quipu/platform/ports/node-disk";
 import { needsFloors, onlyUpPrefixes, problemOfSkip, type Skip, version2Level } from "@quipu/state";
@@ -77,7 +77,7 @@ export async function runRecover(options: RecoverOptions): Promise<RecoveryAnswe
     if (mayRaiseLevel && lacksFloors && !plan.isComplete && needsFloors(skip, onlyUp)) warnings.push(finishesUpgrade);
     if (target === undefined)
       return answerOf(plan, skip, problem === undefined ? warnings : [...warnings, `${problem}.`], undefined);
-    if (problem !== undefined) throw new QuipuError("INVALID_CONFIGURATION", problem);
+    if (problem !== undefined) throw invalidConfiguration(problem);
     const jumps = { skip, mayRaiseLevel, nowMs: Date.now() };
     const cluster = await emptiedOnFailure(target, () =>
       fillDirectory(target, (ports) => recoverInto(plan, ports, jumps)),
@@ -105,14 +105,11 @@ function requireSource(source: string, target: string | undefined): void {
   // Check first, because locking a directory would create it.
   if (!existsSync(path.join(source, clusterMetadataDirectory))) {
     const what = `${source} is not a data directory: it has no ${clusterMetadataDirectory}/`;
-    throw new QuipuError("INVALID_CONFIGURATION", `there is nothing to recover: ${what}`);
+    throw invalidConfiguration(`there is nothing to recover: ${what}`);
   }
   // It would be deleted with the old data.
   if (target !== undefined && realPathOf(target).startsWith(realPathOf(source) + path.sep))
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `${target} is inside ${source}: pass a directory outside it to --data`,
-    );
+    throw invalidConfiguration(`${target} is inside ${source}: pass a directory outside it to --data`);
 }
 
 function answerOf(

@@ -9,7 +9,7 @@ import {
   type RestoreSelector,
   type Skipped,
 } from "@quipu/backup";
-import { clusterText, QuipuError } from "@quipu/core";
+import { clusterText, invalidConfiguration, QuipuError } from "@quipu/core";
 import { countOf, formatCount, formatTable } from "@quipu/platform/terminal/table";
 import { clientDatabaseOf, clientKeyOf, fieldOf, firstFieldDatabase } from "@quipu/state";
 import { withConnection } from "quipudb/backup/datastore-connection";
@@ -114,8 +114,7 @@ function requireNothingLater({ lateByClock }: Pick<RestoreReport, "lateByClock">
   const [at, clock, logTime, before] = [atMs, first.clockMs, first.logTimeMs, first.logTimeMs - 1].map((ms) =>
     new Date(ms).toISOString(),
   );
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     `the state at ${at} includes changes made after that time. The servers had been down, and log time ` +
       `lagged behind their clocks for a minute after they started: a change at ${clock} has the log time ` +
       `${logTime}. Nothing was restored.\nTo restore to just before that change, use --at ${before} --log-time. If ` +
@@ -204,30 +203,22 @@ function textOf(result: Result, floors: readonly string[], flags: DatastoreFlags
 }
 
 function skippedLines(skipped: readonly SkippedTexts[]): readonly string[] {
-  const lines: string[] = [];
-  if (skipped.length > 0) {
-    const columns = [
-      { title: "key" },
-      { title: "was", align: "right" },
-      { title: "continues after", align: "right" },
-      { title: "rule ONLYUP" },
-    ] as const;
-    const rows = skipped
-      .slice(0, skippedShownMax)
-      .map((each) => [nameOf(each), each.from, each.to, each.hasRule ? "restored" : "missing"]);
-    lines.push("", "These ONLYUP counters jumped ahead. The skipped numbers will not be issued:", "");
-    lines.push(formatTable(columns, rows));
-    const more = skipped.length - rows.length;
-    if (more > 0) lines.push(`… and ${formatCount(more)} more; --output json shows all.`);
-  }
-  return lines;
+  if (skipped.length === 0) return [];
+  const columns = ["key", { right: "was" }, { right: "continues after" }, "rule ONLYUP"];
+  const rows = skipped
+    .slice(0, skippedShownMax)
+    .map((each) => [nameOf(each), each.from, each.to, each.hasRule ? "restored" : "missing"]);
+  const heading = "These ONLYUP counters jumped ahead. The skipped numbers will not be issued:";
+  const more = skipped.length - rows.length;
+  const rest = more > 0 ? [`… and ${formatCount(more)} more; --output json shows all.`] : [];
+  return ["", heading, "", formatTable(columns, rows), ...rest];
 }
 
 export async function runAdopt(
   options: DatastoreFlags & ChoiceFlags & Pick<RestoreOptions, "acceptDivergence" | "output">,
 ): Promise<void> {
   const access = datastoreOf(options);
-  if (access === undefined) throw new QuipuError("INVALID_CONFIGURATION", "--datastore is required");
+  if (access === undefined) throw invalidConfiguration("--datastore is required");
   const choices = new RestoreChoices(options);
   const warnings = new Set<string>();
   const replay = { acceptsDivergence: options.acceptDivergence, warn: (text: string) => warnings.add(text) };

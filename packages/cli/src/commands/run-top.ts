@@ -250,13 +250,7 @@ function counterBlock(counters: CountersSection, { sort, chosen }: TopView): Blo
   if (counters.scarce === null && sort === "left") return textBlock("scanning counters");
   const all = counterRows(counters, sort);
   if (all.length === 0) return textBlock("no counters to show");
-  const columns = [
-    { title: " " },
-    { title: "counter" },
-    { title: "value", align: "right" },
-    { title: "available", align: "right" },
-    { title: "changes", align: "right" },
-  ] as const;
+  const columns = [" ", "counter", { right: "value" }, { right: "available" }, { right: "changes" }];
   const text = (count: number): string => {
     // Scroll so that the selected counter is always visible.
     const first = Math.max(0, Math.min(chosen, all.length - 1) - count + 1);
@@ -299,13 +293,7 @@ function openHoldsBlock({ oldest, open, isWhole }: Overview["holds"], nowMs: num
 function holdBlock(holds: readonly OpenHold[], open: number, nowMs: number): Block {
   if (open === 0) return textBlock("no open holds");
   if (holds.length === 0) return textBlock(open === 1 ? "1 open hold" : `${formatCount(open)} open holds`);
-  const columns = [
-    { title: "hold" },
-    { title: "owner" },
-    { title: "held" },
-    { title: "age", align: "right" },
-    { title: "expires in", align: "right" },
-  ] as const;
+  const columns = ["hold", "owner", "held", { right: "age" }, { right: "expires in" }];
   const text = (count: number): string => {
     const rows = holds
       .slice(0, count)
@@ -331,12 +319,7 @@ const seconds = (ms: number): string => `${formatCount(Math.max(0, Math.round(ms
 function nodeBlock({ nodes }: ClusterSection): Block {
   const isWell = ({ isReachable, isReady }: ClusterSection["nodes"][number]): boolean => isReachable && isReady;
   const all = nodes.toSorted((left, right) => Number(isWell(left)) - Number(isWell(right)));
-  const columns = [
-    { title: "node" },
-    { title: "state" },
-    { title: "commands/s", align: "right" },
-    { title: "lag", align: "right" },
-  ] as const;
+  const columns = ["node", "state", { right: "commands/s" }, { right: "lag" }];
   const text = (count: number): string => {
     const rows = all.slice(0, count).map((node) => {
       const { name, isReachable, isReady, isLeader, membership, isDrained, commandsPerSecond, lag } = node;

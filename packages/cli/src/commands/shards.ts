@@ -10,11 +10,11 @@ import type { Skip } from "@quipu/state";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { parseNodeName } from "quipudb/config/cluster-settings";
-import { commandFor, drainedLines, type NodeOptions, printResult, withNodeOptions, withRequest } from "./output.ts";
+import { commandFor, drainedLines, nodeCommand, type NodeOptions, printResult, withRequest } from "./output.ts";
 import { repeatedNumbersOption, skipOption } from "./restore.ts";
 
 export function shardsCommand(): Command {
-  const command = withNodeOptions(new Command("shards").description("show, move, split and merge shards"))
+  const command = nodeCommand("shards", "show, move, split and merge shards")
     .addHelpText(
       "after",
       `
@@ -109,7 +109,8 @@ function splitCommand(): Command {
     .addOption(new Option("--slots <RANGES>", "slots to move, such as 0-99,200").argParser(parseSlots).conflicts("key"))
     .option("--key <KEY>", "move only this key's slot");
   return withRequest<[number], { slots?: readonly SlotRange[]; key?: string }>(command, ([shard], { slots, key }) => {
-    const ofKey = key === undefined ? null : [oneSlot(keySlot(new TextEncoder().encode(key)))];
+    const slot = key === undefined ? undefined : keySlot(new TextEncoder().encode(key));
+    const ofKey = slot === undefined ? null : [{ first: slot, last: slot }];
     return { type: "splitShard", shard, slots: slots ?? ofKey };
   });
 }
@@ -133,10 +134,6 @@ function parseSlots(text: string): readonly SlotRange[] {
     if (first !== undefined && slots.first <= slots.last && slots.last < slotCount) return slots;
     throw new InvalidArgumentError(`"${range}" is not a slot range between 0 and ${slotCount - 1}, such as 0-99.`);
   });
-}
-
-function oneSlot(slot: number): SlotRange {
-  return { first: slot, last: slot };
 }
 
 function moveCommand(): Command {
@@ -225,12 +222,12 @@ function describeMove({ to, from, state, reason }: ShardMoveStatus): string {
 function describeShards(shards: readonly ClusterShardStatus[], hasTerms: boolean): string {
   return formatTable(
     [
-      { title: "shard", align: "right" },
-      { title: "slots" },
-      { title: "leader" },
-      ...(hasTerms ? [{ title: "term", align: "right" } as const] : []),
-      { title: "replicas" },
-      { title: "commands/s", align: "right" },
+      { right: "shard" },
+      "slots",
+      "leader",
+      ...(hasTerms ? [{ right: "term" }] : []),
+      "replicas",
+      { right: "commands/s" },
     ],
     shards.map(({ shard, slots, leader, term, replicas, commandsPerSecond }) => [
       String(shard),

@@ -1,11 +1,11 @@
 /** `quipu status`: shows the health of a server. */
 import type { ClusterStatus, NodeStatus } from "@quipu/cluster";
 import { AlreadyReported } from "@quipu/platform/process/exit";
-import { formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
+import { type Column, formatCount, formatPairs, formatTable } from "@quipu/platform/terminal/table";
 import { Command } from "commander";
 import { fetchStatus } from "quipudb/admin/endpoint";
 import { healthOf, isArchiveBehind, nodesToSpare } from "quipudb/admin/node-health";
-import { drainedLines, endpointOption, type OutputForm, outputOption, printResult } from "./output.ts";
+import { drainedLines, endpointOption, type NodeOptions, outputOption, printResult } from "./output.ts";
 
 export function statusCommand(): Command {
   return new Command("status")
@@ -25,7 +25,7 @@ archive that is a minute behind.
 Examples:
   quipu status --endpoint http://10.0.0.5:7380 --output json`,
     )
-    .action(async (options: { readonly endpoint: string; readonly output: OutputForm }) => {
+    .action(async (options: NodeOptions) => {
       const status = await fetchStatus(options.endpoint, process.env);
       const { sentence, acceptsChanges } = healthOf(status);
       printResult(options.output, status, () => `${sentence}\n\n${describe(status, options.endpoint)}`);
@@ -182,8 +182,7 @@ export function clockText({
 type Row = ClusterStatus["nodes"][number];
 
 interface ClusterColumn {
-  readonly title: string;
-  readonly align?: "right";
+  readonly title: Column;
   readonly text: (node: Row) => string;
   /** True if the column is hidden on narrow terminals. */
   readonly isDetail?: true;
@@ -196,11 +195,10 @@ const clusterColumns: readonly ClusterColumn[] = [
     text: (node) => (node.isLeader ? "leader" : node.membership === "none" ? "not a member" : node.membership),
   },
   { title: "state", text: stateOf },
-  { title: "applied", align: "right", text: (node) => node.appliedPosition ?? "-" },
-  { title: "lag", align: "right", text: (node) => (node.lag === null ? "-" : formatCount(node.lag)) },
+  { title: { right: "applied" }, text: (node) => node.appliedPosition ?? "-" },
+  { title: { right: "lag" }, text: (node) => (node.lag === null ? "-" : formatCount(node.lag)) },
   {
-    title: "round trip",
-    align: "right",
+    title: { right: "round trip" },
     text: (node) => (node.roundTripMs === null ? "-" : `${node.roundTripMs.toFixed(1)} ms`),
     isDetail: true,
   },
@@ -249,7 +247,7 @@ function comparedText({ datastore, divergences, comparedPosition }: ClusterStatu
 
 function clusterTable(cluster: ClusterStatus, columns: readonly ClusterColumn[]): string {
   return formatTable(
-    columns,
+    columns.map(({ title }) => title),
     cluster.nodes.map((node) => columns.map(({ text }) => text(node))),
   );
 }

@@ -3,14 +3,10 @@ import type { ClusterAnswer } from "@quipu/cluster";
 import { formatTable } from "@quipu/platform/terminal/table";
 import type { ListedTransaction } from "@quipu/shard";
 import { Command } from "commander";
-import { askNode, type NodeOptions, printResult, withNodeOptions } from "./output.ts";
-
-interface TransactionList {
-  readonly transactions: readonly ListedTransaction[];
-}
+import { askNode, nodeCommand, type NodeOptions, printResult } from "./output.ts";
 
 export function transactionsCommand(): Command {
-  const command = withNodeOptions(new Command("transactions").description("list cross-shard transactions in progress"))
+  const command = nodeCommand("transactions", "list cross-shard transactions in progress")
     .addHelpText(
       "after",
       `
@@ -22,7 +18,7 @@ Examples:
   quipu transactions resolve 1203-2-7-4711`,
     )
     .action(async ({ endpoint, output }: NodeOptions) => {
-      const document = await askNode<TransactionList>(endpoint, "GET", "/v1/transactions");
+      const document = await askNode<{ transactions: ListedTransaction[] }>(endpoint, "GET", "/v1/transactions");
       printResult(output, document, () => describe(document.transactions));
     });
   command.addCommand(
@@ -42,14 +38,7 @@ Examples:
 function describe(transactions: readonly ListedTransaction[]): string {
   if (transactions.length === 0) return "no transactions in progress";
   return formatTable(
-    [
-      { title: "id" },
-      { title: "state" },
-      { title: "phases", align: "right" },
-      { title: "age", align: "right" },
-      { title: "deadline", align: "right" },
-      { title: "shards" },
-    ],
+    ["id", "state", { right: "phases" }, { right: "age" }, { right: "deadline" }, "shards"],
     transactions.map(({ id, state, protocol, ageMs, remainingMs, participants }) => [
       id,
       state,

@@ -4,7 +4,7 @@ import { formatTable } from "@quipu/platform/terminal/table";
 import { Command, InvalidArgumentError } from "commander";
 import { type Resource, resources, wordOf } from "quipudb/common/user-limits";
 import type { LimitsOfUser, UserEnded, UserList, UserToken, UserUsage } from "quipudb/http/users";
-import { askNode, type NodeOptions, type OutputForm, printResult, withNodeOptions } from "./output.ts";
+import { askNode, nodeCommand, type NodeOptions, type OutputForm, printResult } from "./output.ts";
 
 interface AddOptions extends NodeOptions {
   readonly read?: readonly string[];
@@ -31,14 +31,10 @@ Examples:
   return command;
 }
 
-function common(name: string, description: string): Command {
-  return withNodeOptions(new Command(name).description(description));
-}
-
 const pathOf = (name: string): string => `/v1/users/${encodeURIComponent(name)}`;
 
 function addCommand(): Command {
-  return common("add", "add a user, or replace a user's permissions")
+  return nodeCommand("add", "add a user, or replace a user's permissions")
     .argument("<NAME>", "user name")
     .option("--read <PREFIXES>", "comma-separated key prefixes to allow reading; '*' for all", parsePrefixes)
     .option("--write <PREFIXES>", "prefixes to allow reading and writing", parsePrefixes)
@@ -67,7 +63,7 @@ function addCommand(): Command {
 }
 
 function renewCommand(): Command {
-  return common("rotate", "issue a new token; the previous one stays valid until the next rotation")
+  return nodeCommand("rotate", "issue a new token; the previous one stays valid until the next rotation")
     .argument("<NAME>", "user name")
     .action(async (name: string, { endpoint, output }: NodeOptions) => {
       const answer = await askNode<UserToken>(endpoint, "POST", `${pathOf(name)}:rotate`, {});
@@ -76,7 +72,7 @@ function renewCommand(): Command {
 }
 
 function removeCommand(): Command {
-  return common("remove", "remove a user")
+  return nodeCommand("remove", "remove a user")
     .argument("<NAME>", "user name")
     .action(async (name: string, { endpoint, output }: NodeOptions) => {
       await askNode(endpoint, "DELETE", pathOf(name));
@@ -85,7 +81,7 @@ function removeCommand(): Command {
 }
 
 function listCommand(): Command {
-  return common("list", "list users and their permissions").action(async ({ endpoint, output }: NodeOptions) => {
+  return nodeCommand("list", "list users and their permissions").action(async ({ endpoint, output }: NodeOptions) => {
     const list = await askNode<UserList>(endpoint, "GET", "/v1/users");
     printResult(output, list, () => describeList(list));
   });
@@ -95,7 +91,7 @@ function listCommand(): Command {
 const searchMs = 600_000;
 
 function usageCommand(): Command {
-  return common("usage", "show each user's usage and limits; scans every key").action(
+  return nodeCommand("usage", "show each user's usage and limits; scans every key").action(
     async ({ endpoint, output }: NodeOptions) => {
       const usage = await askNode<UserUsage>(endpoint, "GET", "/v1/usage", undefined, searchMs);
       printResult(output, usage, () => describeUsage(usage));
@@ -106,7 +102,7 @@ function usageCommand(): Command {
 type LimitChanges = Readonly<Partial<Record<Resource, number | null>>>;
 
 function limitCommand(): Command {
-  return common("limit", "set or remove individual limits for a user")
+  return nodeCommand("limit", "set or remove individual limits for a user")
     .argument("<NAME>", "user name")
     .argument("<RESOURCE=NUMBER...>", `${resources.map(wordOf).join(", ")}; "none" removes a limit`, parseLimit)
     .addHelpText(
@@ -141,7 +137,7 @@ interface EndOptions extends NodeOptions {
 }
 
 function endCommand(): Command {
-  return common("kill", "terminate a user's current sessions, connections or holds")
+  return nodeCommand("kill", "terminate a user's current sessions, connections or holds")
     .argument("<NAME>", "user name")
     .option("--sessions", "terminate SDK sessions; calls with a lost reply fail with an unknown outcome")
     .option("--connections", "close connections on all nodes, including event readers and lock waiters")
@@ -176,8 +172,7 @@ function describeUsage({ users }: UserUsage): string {
       exhausted.includes(resource) ? "exhausted" : "",
     ]),
   );
-  const numbers = ["used", "limit"].map((title) => ({ title, align: "right" }) as const);
-  const table = formatTable([{ title: "user" }, { title: "resource" }, ...numbers, { title: "" }], rows);
+  const table = formatTable(["user", "resource", { right: "used" }, { right: "limit" }, ""], rows);
   const share =
     'A resource is "exhausted" below its limit if the user has three times as much as a shard or this node has left.';
   const isAny = users.some(({ exhausted }) => exhausted.length > 0);
@@ -203,14 +198,7 @@ function describeList({ users }: UserList): string {
   const show = (prefixes: readonly string[]): string =>
     prefixes.map((prefix) => (prefix === "" ? "*" : prefix)).join(", ") || "-";
   return formatTable(
-    [
-      { title: "user" },
-      { title: "reads" },
-      { title: "writes" },
-      { title: "rules" },
-      { title: "admin" },
-      { title: "tokens", align: "right" },
-    ],
+    ["user", "reads", "writes", "rules", "admin", { right: "tokens" }],
     users.map(({ name, read, write, rules, isAdmin, tokens }) => [
       ...[name, show([...new Set([...read, ...write, ...rules])]), show(write), show(rules)],
       ...[isAdmin ? "yes" : "no", String(tokens)],

@@ -5,7 +5,7 @@
  * rolled back, or if another process writes (docs/design/interfaces.md#changes-table).
  */
 import { randomUUID } from "node:crypto";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { privateSql } from "@quipu/log-postgresql";
 import pg from "pg";
 import {
@@ -115,7 +115,7 @@ export class ChangesTable {
     );
     if (row?.found === true) return await this.#requireUsable();
     if (creates) await this.#link.query(schema);
-    else throw new QuipuError("INVALID_CONFIGURATION", "the quipu_changes table does not exist: add --create");
+    else throw invalidConfiguration("the quipu_changes table does not exist: add --create");
   }
 
   /**
@@ -129,7 +129,7 @@ WHERE tgrelid = to_regclass('quipu_changes') AND tgname = 'quipu_changes_refill'
     if (whole.length === 0) {
       const text =
         "the table quipu_changes, its trigger quipu_changes_refill or the table quipu_changes_position is missing or disabled: run DROP TABLE IF EXISTS quipu_changes, and start again with --create";
-      throw new QuipuError("INVALID_CONFIGURATION", text);
+      throw invalidConfiguration(text);
     }
     for (const table of own.tables) await requireAllRows(this.#link, table);
     requireSameTable(this.#name, await nameOf(this.#link, "quipu_changes"));
@@ -141,7 +141,7 @@ WHERE prefix <> ${prefix} AND (starts_with(prefix, ${prefix}) OR starts_with(${p
     if (other === undefined) return;
     const literal = pg.escapeLiteral(other.prefix);
     const text = `the prefix ${prefix} overlaps with ${literal}, which is already in quipu_changes. Stop the process for that prefix, and run: DELETE FROM quipu_changes_position WHERE prefix = ${literal}`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
 
   /** Returns the name that identifies this table in the name of its writers' lock. */

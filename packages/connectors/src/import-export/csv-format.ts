@@ -1,6 +1,6 @@
 /** Reads and writes CSV (RFC 4180), also as spreadsheets save it. A header names the columns, in any order. */
 import { isUtf8 } from "node:buffer";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { decodeUtf8, encodeUtf8 } from "@quipu/protocol";
 import { CsvError, type Options, parse } from "csv-parse";
 import { parse as parseText } from "csv-parse/sync";
@@ -69,7 +69,7 @@ function findHeader(head: Buffer, file: string): Header {
   }
   const [first = ""] = head.toString("utf8", bomBytes, 100).split(lineEnd);
   const text = `${file}, line 1: a CSV file needs a header with the columns key and value, but it begins with "${first}"`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 function firstRow(bytes: Buffer, options: Options): readonly string[] | undefined {
@@ -88,7 +88,7 @@ function checkNames({ line, names }: Header, file: string): void {
     refuseNearNames(names, fieldNames, "column");
   } catch (error) {
     if (!(error instanceof LineProblem)) throw error;
-    throw new QuipuError("INVALID_CONFIGURATION", `${file}, line ${line}: ${error.message}`);
+    throw invalidConfiguration(`${file}, line ${line}: ${error.message}`);
   }
 }
 

@@ -3,7 +3,7 @@
  * file, so that neither is in memory as a whole.
  */
 import { closeSync, fsync, mkdirSync, openSync, writeSync } from "node:fs";
-import { open, readFile, rename } from "node:fs/promises";
+import { readFile, rename, writeFile } from "node:fs/promises";
 import path from "node:path";
 import { promisify } from "node:util";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -173,13 +173,7 @@ export async function replacePart(directory: string, part: number, entries: read
 }
 
 export async function replaceFile(file: string, content: Uint8Array | string): Promise<void> {
-  const handle = await open(`${file}.new`, "w", 0o600);
-  try {
-    await handle.writeFile(content);
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await writeFile(`${file}.new`, content, { mode: 0o600, flush: true });
   await rename(`${file}.new`, file);
 }
 

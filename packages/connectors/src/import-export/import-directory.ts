@@ -7,7 +7,7 @@ import path from "node:path";
 import { createReadStream, existsSync } from "node:fs";
 import { appendFile, mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { createInterface } from "node:readline";
-import { hasCode, messageOf, QuipuError, requireSupported } from "@quipu/core";
+import { hasCode, invalidConfiguration, messageOf, QuipuError, requireSupported } from "@quipu/core";
 import { type DirectoryLock, lockDirectory } from "@quipu/platform/data-directory/directory-lock";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
 import { EntryWriter, readPart, replaceFile, replacePart, type Taken } from "./entry-file.ts";
@@ -202,15 +202,13 @@ async function readProgress(directory: string, names: ImportNames): Promise<Prog
     const text = await readFile(file, "utf8").catch(undefinedIfMissing);
     earlier = text === undefined ? undefined : (JSON.parse(text) as Progress);
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `cannot use the directory ${directory}: ${messageOf(cause)}`, {
-      cause,
-    });
+    throw invalidConfiguration(`cannot use the directory ${directory}: ${messageOf(cause)}`, cause);
   }
   if (earlier !== undefined) requireSupported(`${directory} has format`, earlier.format, format);
   for (const [name, value] of Object.entries(names) as [keyof ImportNames, string][]) {
     if (earlier === undefined || earlier[name] === value) continue;
     const text = `${directory} belongs to an import whose ${name} is "${earlier[name]}", not "${value}": choose another directory with --state`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   const first: Progress = {
     ...names,

@@ -5,7 +5,7 @@
  *
  * A run first reads all of Redis to disk, which takes a third of the time. Then it makes the changes.
  */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { partCount } from "./entry-file.ts";
 import { type Entry, nameText } from "./entry.ts";
 import type { ImportOptions } from "./import-options.ts";
@@ -40,8 +40,7 @@ async function run(options: ImportOptions): Promise<Report> {
 function checkSource(options: ImportOptions, marks: readonly ServerMark[]): void {
   const earlier = options.directory.progress.marksAfter;
   if (earlier.length === 0 || options.isSameSource || isSameSource(earlier, marks)) return;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     `${options.source.name} is neither the Redis process that the last run read (${earlier[0]?.name}) nor a replica promoted from it, so nothing was changed. If it has the same data, for example after a restart, add --same-source. Otherwise choose another directory with --state`,
   );
 }
@@ -51,8 +50,7 @@ async function checkRival({ directory, counters, takesOver }: ImportOptions): Pr
   if (!directory.progress.hasRival) return;
   if (takesOver) return await directory.save({ hasRival: false });
   if (counters.length === 0) return;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     "Quipu already had keys from this Redis before the first run with this --state, so another import may be adding the same counts. Nothing was changed. Use that import's directory or, if no other import will ever run, add --take-over",
   );
 }
@@ -73,8 +71,7 @@ async function checkTarget({ directory, target }: ImportOptions): Promise<void> 
     checked += found.length;
   }
   if (checked === 0) return;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     "this Quipu has none of the keys that earlier runs copied: check --endpoint, or choose another directory with --state",
   );
 }

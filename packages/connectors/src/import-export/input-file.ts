@@ -3,7 +3,7 @@ import { createReadStream, rmSync, statSync } from "node:fs";
 import { type FileHandle, mkdtemp, open } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import path from "node:path";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { decodeLines } from "@quipu/platform/process/text-file";
 
@@ -35,7 +35,7 @@ export class InputFile {
   static async with<Result>(file: string, use: (input: InputFile) => Promise<Result>): Promise<Result> {
     const name = file === "-" ? "standard input" : file;
     const handle = await openSeekable(file).catch((cause: unknown) => {
-      throw new QuipuError("INVALID_CONFIGURATION", `cannot read ${name}: ${fileProblem(cause)}`, { cause });
+      throw invalidConfiguration(`cannot read ${name}: ${fileProblem(cause)}`, cause);
     });
     try {
       return await use(new InputFile(name, handle, (await handle.stat()).size));
@@ -54,7 +54,7 @@ export class InputFile {
     for (let at = start; at < this.#size;) {
       const length = Math.min(chunkBytes, this.#size - at);
       const { buffer, bytesRead } = await this.#handle.read(Buffer.allocUnsafe(length), 0, length, at);
-      if (bytesRead === 0) throw new QuipuError("INVALID_CONFIGURATION", `${this.name} changed while it was read`);
+      if (bytesRead === 0) throw invalidConfiguration(`${this.name} changed while it was read`);
       at += bytesRead;
       this.#position = at;
       yield buffer.subarray(0, bytesRead);
@@ -78,7 +78,7 @@ export class InputFile {
       first += lines.length;
       rest = bytes.subarray(end);
       if (rest.length > lineBytesMax)
-        throw new QuipuError("INVALID_CONFIGURATION", `${this.name}, line ${first}: longer than ${lineBytesMax} bytes`);
+        throw invalidConfiguration(`${this.name}, line ${first}: longer than ${lineBytesMax} bytes`);
     }
     yield { first, lines: decodeLines(rest, this.name, first).split(lineEnd) };
   }

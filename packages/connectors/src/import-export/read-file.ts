@@ -2,7 +2,7 @@
 import { hash } from "node:crypto";
 import { Readable } from "node:stream";
 import { finished } from "node:stream/promises";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { readCsv } from "./csv-format.ts";
 import { nameText, shownName } from "./entry.ts";
 import type { FileFormat } from "./file-formats.ts";
@@ -84,7 +84,7 @@ export async function* readRecords(
   for await (const lines of linesOf(file)) {
     for (const { line, content } of lines) {
       if (content instanceof LineProblem)
-        throw new QuipuError("INVALID_CONFIGURATION", `${file.input.name} changed while it was read, at line ${line}`);
+        throw invalidConfiguration(`${file.input.name} changed while it was read, at line ${line}`);
       yield { line, record: content };
     }
   }

@@ -3,7 +3,7 @@
  * returns every key that exists the whole time, some of them twice. A Redis Cluster is read as a whole, so it does not
  * matter on which primary a key is.
  */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { appendCommand, ReplyError, replyText, type ReplyValue, type RespWriter } from "@quipu/protocol";
 import { keySlot } from "@quipu/routing";
 import { type Address, itemsOf, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
@@ -80,8 +80,7 @@ export class RedisSource {
       const first = await open(address);
       if (!first.isInCluster) return new RedisSource(first.name, opened, undefined, skipped);
       const cluster = await first.primaries();
-      if (cluster.length === 0)
-        throw new QuipuError("INVALID_CONFIGURATION", `the Redis Cluster at ${first.name} has no slots`);
+      if (cluster.length === 0) throw invalidConfiguration(`the Redis Cluster at ${first.name} has no slots`);
       for (const primary of cluster) await open(primary.address);
       first.close();
       return new RedisSource(first.name, opened.slice(1), cluster, skipped);
@@ -212,7 +211,7 @@ class RedisServer {
     if (infoField(info, "role") !== "slave") return markOf(this.name, info);
     const primary = `${infoField(info, "master_host")}:${infoField(info, "master_port")}`;
     const text = `${this.name} is a replica and may be stale: use its primary, ${primary}`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
 
   /** Returns the number of keys in the whole database, regardless of `match`. */

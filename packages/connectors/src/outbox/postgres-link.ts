@@ -1,5 +1,5 @@
 /** The connection to PostgreSQL, and what it finds out about a database and its tables. */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import type { Connection } from "@quipu/log-postgresql";
 import pg from "pg";
 import { postgresConnector } from "./postgres-connector.ts";
@@ -108,8 +108,7 @@ WHERE row_security_active('${table}') AND (
   OR EXISTS (${policies} AND NOT polpermissive)
 )`);
   if (hidden === undefined) return;
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
+  throw invalidConfiguration(
     `row-level security can hide rows of ${table} from the role ${hidden.role}. Exempt this role from all restrictive policies, and run: CREATE POLICY quipu ON ${table} TO ${hidden.role} USING (true)`,
   );
 }

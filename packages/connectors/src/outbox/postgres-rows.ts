@@ -1,5 +1,5 @@
 /** The rows of `quipu_outbox`. */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import { privateSql } from "@quipu/log-postgresql";
 import pg from "pg";
 import {
@@ -186,7 +186,7 @@ export class PostgresRows {
   async name(): Promise<TableName> {
     if (!(await this.#exists())) {
       const text = "the quipu_outbox table does not exist: add --create, or put the output of --schema in a migration";
-      throw new QuipuError("INVALID_CONFIGURATION", text);
+      throw invalidConfiguration(text);
     }
     await requireAllRows(this.#link, "quipu_outbox");
     this.#isUpToDate = false;

@@ -2,7 +2,7 @@
  * Finds the privileges that a connector's tables got from the database's defaults, and not by a decision. Whoever can
  * insert into the outbox can run any command with its token.
  */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import type { PostgresLink } from "./postgres-link.ts";
 
 export interface PrivateTables {
@@ -48,7 +48,7 @@ WHERE pg_class.oid = '${tables[0]}'::regclass AND col_description(attrelid, attn
   const what = `the database's default privileges have opened ${tables.join(" and ")} to ${rolesOf(doubtful).join(", ")}`;
   const revoke = `As the owner, revoke what is not needed (${doubtful.map(revokeSql).join("; ")})`;
   const confirm = `COMMENT ON COLUMN ${tables[0]}.${column} IS '${mark}${unmarked.oid}'`;
-  throw new QuipuError("INVALID_CONFIGURATION", `${what}. ${revoke}, and confirm the rest with: ${confirm}`);
+  throw invalidConfiguration(`${what}. ${revoke}, and confirm the rest with: ${confirm}`);
 }
 
 function revokeSql({ table, role }: Grantee): string {

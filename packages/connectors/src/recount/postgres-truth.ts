@@ -3,7 +3,7 @@
  * prefix, and the second their correct values.
  */
 import pg from "pg";
-import { messageOf, QuipuError } from "@quipu/core";
+import { invalidConfiguration, messageOf, QuipuError } from "@quipu/core";
 import type { Connection } from "@quipu/log-postgresql";
 import { encodeUtf8 } from "@quipu/protocol";
 import { isWord } from "@quipu/state/redis";
@@ -66,7 +66,7 @@ async function* rowsOf(
     // Match the routine, because the text depends on the language of the server.
     const isHidden = cause instanceof pg.DatabaseError && cause.routine === "check_enable_rls";
     const hint = isHidden ? ". A recount needs all rows: use a role with BYPASSRLS, or the table's owner" : "";
-    throw new QuipuError("INVALID_CONFIGURATION", `PostgreSQL: ${why}${hint}`, { cause });
+    throw invalidConfiguration(`PostgreSQL: ${why}${hint}`, cause);
   } finally {
     client.close();
   }
@@ -93,7 +93,7 @@ UNION ALL SELECT oid::regclass || ' is a foreign table' FROM pg_class WHERE relk
   const [copy] = rows;
   if (copy === undefined) return;
   const text = `${copy.why}, so it may be missing recent rows, and nothing was repaired. For --repair, query the original tables on the primary`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 /**

@@ -1,5 +1,5 @@
 /** The source of truth of a recount: the values that counters should have, according to a file or a database. */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import { decodeUtf8 } from "@quipu/protocol";
 import { integerOf } from "../import-export/entry.ts";
 import { checkFile, readRecords, type RecordFile } from "../import-export/read-file.ts";
@@ -64,5 +64,5 @@ const countedSince: Pending = {
 };
 
 export function unusable(source: string, why: string): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", `${source} cannot be compared: ${why}`);
+  return invalidConfiguration(`${source} cannot be compared: ${why}`);
 }

@@ -12,7 +12,7 @@ import {
   S3Client,
   type S3ServiceException,
 } from "@aws-sdk/client-s3";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { loadConfig, NODE_REGION_CONFIG_FILE_OPTIONS, NODE_REGION_CONFIG_OPTIONS } from "@smithy/core/config";
 import { S3Versions } from "./s3-versions.ts";
@@ -172,7 +172,7 @@ export class S3Store implements BlobStore {
 
   #requireWritable(): void {
     if (this.#location.asOfMs === undefined) return;
-    throw new QuipuError("INVALID_CONFIGURATION", "a location with ?as-of= can only be read");
+    throw invalidConfiguration("a location with ?as-of= can only be read");
   }
 
   #object(name: string): { readonly Bucket: string; readonly Key: string } {

@@ -6,7 +6,7 @@ import { existsSync, mkdtempSync, renameSync, rmSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { Worker } from "node:worker_threads";
-import { type Clock, DiskError, type ErrorCode, QuipuError } from "@quipu/core";
+import { type Clock, DiskError, type ErrorCode, invalidConfiguration, QuipuError } from "@quipu/core";
 import { type StateFile, StateStore, storeDirectory, storeSettingsFor, Workspace } from "@quipu/store";
 import { bytesOfJob, type Job, runJob } from "@quipu/store/jobs";
 import { NodeClock } from "./node-clock.ts";
@@ -78,7 +78,7 @@ function temporaryDirectory(): string {
     return mkdtempSync(path.join(tmpdir(), "quipu-"));
   } catch (cause) {
     const text = `cannot write temporary files to ${tmpdir()}: set TMPDIR to a writable directory`;
-    throw new QuipuError("INVALID_CONFIGURATION", text, { cause });
+    throw invalidConfiguration(text, cause);
   }
 }
 

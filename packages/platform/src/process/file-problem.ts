@@ -1,6 +1,6 @@
 /** Explains why a file or directory cannot be used, and what to do. The errors of Node.js only name the system call. */
 import { statSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 
 const reasons: Readonly<Record<string, string>> = {
   ENOENT: "it does not exist; check the path",
@@ -27,7 +27,7 @@ export function sizeOf(file: string): number {
     const stats = statSync(file);
     if (!stats.isDirectory()) return stats.size;
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `cannot read ${file}: ${fileProblem(cause)}`, { cause });
+    throw invalidConfiguration(`cannot read ${file}: ${fileProblem(cause)}`, cause);
   }
-  throw new QuipuError("INVALID_CONFIGURATION", `${file} is a directory`);
+  throw invalidConfiguration(`${file} is a directory`);
 }

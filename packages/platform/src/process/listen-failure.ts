@@ -1,7 +1,7 @@
 /** Explains why a port could not be opened, and what to do. */
 import { once } from "node:events";
 import type { AddressInfo, Server } from "node:net";
-import { messageOf, QuipuError } from "@quipu/core";
+import { invalidConfiguration, messageOf, QuipuError } from "@quipu/core";
 
 /** Converts an error of `listen` into a QuipuError. `setting` is the flag that chooses the port. */
 function listenFailure(error: unknown, setting: string, bind: string, port: number): QuipuError {
@@ -16,29 +16,19 @@ function listenFailure(error: unknown, setting: string, bind: string, port: numb
   }
   if (error instanceof QuipuError) return error;
   if (code === "EACCES") {
-    return new QuipuError(
-      "INVALID_CONFIGURATION",
+    return invalidConfiguration(
       `port ${port} requires more privileges than this user has; choose another with ${setting}`,
-      {
-        cause: error,
-      },
+      error,
     );
   }
   if (code === "EADDRNOTAVAIL" || code === "ENOTFOUND" || code === "EAI_AGAIN") {
     const what = code === "EADDRNOTAVAIL" ? "is not an address of this machine" : "does not resolve (yet)";
-    return new QuipuError(
-      "INVALID_CONFIGURATION",
+    return invalidConfiguration(
       `cannot listen on ${bind} because it ${what}; correct --bind, or use 0.0.0.0 to listen on all addresses`,
-      { cause: error },
+      error,
     );
   }
-  return new QuipuError(
-    "INVALID_CONFIGURATION",
-    `cannot listen on ${bind} port ${port}: ${messageOf(error)} (${setting})`,
-    {
-      cause: error,
-    },
-  );
+  return invalidConfiguration(`cannot listen on ${bind} port ${port}: ${messageOf(error)} (${setting})`, error);
 }
 
 /** Makes `server` listen, and returns its port. `setting` is the flag that chooses another port. */

@@ -1,7 +1,7 @@
 /** Reads a text file that a person has written. It must be UTF-8: any other encoding could only be guessed. */
 import { isUtf8 } from "node:buffer";
 import { readFileSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { fileProblem } from "./file-problem.ts";
 
 /**
@@ -13,7 +13,7 @@ export function readTextFile(file: string): string {
   try {
     bytes = readFileSync(file);
   } catch (cause) {
-    throw new QuipuError("INVALID_CONFIGURATION", `cannot read ${file}: ${fileProblem(cause)}`, { cause });
+    throw invalidConfiguration(`cannot read ${file}: ${fileProblem(cause)}`, cause);
   }
   return decodeText(bytes, file);
 }
@@ -38,5 +38,5 @@ export function decodeLines(
   // Latin-1 has one character for each byte, so each line keeps its bytes.
   const lines = bytes.toString("latin1").split(/\r\n?|\n/);
   const line = firstLine + lines.findIndex((each) => !isText(Buffer.from(each, "latin1")));
-  throw new QuipuError("INVALID_CONFIGURATION", `${file}, line ${line}: not UTF-8 text; save the file as UTF-8`);
+  throw invalidConfiguration(`${file}, line ${line}: not UTF-8 text; save the file as UTF-8`);
 }

@@ -11,13 +11,13 @@ export interface ProgressOutput {
 export interface ProgressOptions {
   readonly label: string;
   /** The expected final count. If undefined, only the count so far is shown. */
-  readonly total?: number;
+  readonly total?: number | undefined;
   /** Returns the fraction done, 0 to 1, for tasks in which it does not follow from the count. */
   readonly share?: () => number | undefined;
   /** Shows the fraction as a number too, also without a terminal. */
   readonly hasPercent?: boolean;
-  readonly output: ProgressOutput;
-  readonly nowMs: () => number;
+  readonly output?: ProgressOutput;
+  readonly nowMs?: () => number;
 }
 
 /** The bar is redrawn ten times a second: smooth and cheap. */
@@ -33,7 +33,7 @@ function formatAmount(amount: number): string {
 }
 
 export class Progress {
-  readonly #options: ProgressOptions;
+  readonly #options: ProgressOptions & Required<Pick<ProgressOptions, "output" | "nowMs">>;
   readonly #isTerminal: boolean;
   readonly #startMs: number;
   #lastMs: number;
@@ -41,9 +41,9 @@ export class Progress {
   #isDrawn = false;
 
   constructor(options: ProgressOptions) {
-    this.#options = options;
-    this.#isTerminal = options.output.isTTY === true;
-    this.#startMs = options.nowMs();
+    this.#options = { output: process.stderr, nowMs: () => performance.now(), ...options };
+    this.#isTerminal = this.#options.output.isTTY === true;
+    this.#startMs = this.#options.nowMs();
     this.#lastMs = this.#startMs;
   }
 

@@ -2,29 +2,25 @@
 import { stripVTControlCharacters } from "node:util";
 import { visibleText } from "@quipu/page";
 
-export interface Column {
-  readonly title: string;
-  readonly align?: "left" | "right";
-}
+/** A title, or the title of a column that is aligned to the right. */
+export type Column = string | { readonly right: string };
 
 /** Longer cells are cut in the middle, because both ends of a path are informative. */
 const cellCharactersMax = 72;
 
 export function formatTable(columns: readonly Column[], rows: readonly (readonly string[])[]): string {
   const cells = rows.map((row) => row.map((cell) => shorten(printable(cell))));
-  const widths = columns.map((column, index) =>
-    Math.max(column.title.length, ...cells.map((row) => (row[index] ?? "").length)),
-  );
+  const titles = columns.map((column) => (typeof column === "string" ? column : column.right));
+  const widths = titles.map((title, index) => Math.max(title.length, ...cells.map((row) => (row[index] ?? "").length)));
   const line = (row: readonly string[]): string =>
     columns
       .map((column, index) => {
         const cell = row[index] ?? "";
         const width = widths[index] ?? 0;
-        return column.align === "right" ? cell.padStart(width) : cell.padEnd(width);
+        return typeof column === "string" ? cell.padEnd(width) : cell.padStart(width);
       })
       .join("  ")
       .trimEnd();
-  const titles = columns.map((column) => column.title);
   const rule = widths.map((width) => "-".repeat(width));
   return [titles, rule, ...cells].map(line).join("\n");
 }

@@ -6,7 +6,7 @@ import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import path from "node:path";
 import { createSecureContext } from "node:tls";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import { fileProblem } from "../process/file-problem.ts";
 import { type FileChange, SecretFiles } from "../secrets/secret-watch.ts";
 import { authorityOf, certificatesIn, fingerprintsOf, isComplete } from "./pem.ts";
@@ -160,7 +160,7 @@ export class CertificateFiles extends SecretFiles {
   }
 
   #refuse(text: string, cause: unknown): QuipuError {
-    return new QuipuError("INVALID_CONFIGURATION", `${this.setting}: ${text}`, { cause });
+    return invalidConfiguration(`${this.setting}: ${text}`, cause);
   }
 }
 

@@ -22,7 +22,7 @@ import {
   X509Certificate,
   X509CertificateGenerator,
 } from "@peculiar/x509";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { authorityName, certificateName, keyName } from "./certificate-files.ts";
 
 /** The file with the authority's private key. Anyone who has it can create certificates that the cluster accepts. */
@@ -66,13 +66,7 @@ export async function createCertificates(
     for (const holder of holders) directories.push(await makeCertificate(directory, authority, holder, days));
     return directories;
   } catch (error) {
-    throw new QuipuError(
-      "INVALID_CONFIGURATION",
-      `cannot create certificates in ${directory}: ${(error as Error).message}`,
-      {
-        cause: error,
-      },
-    );
+    throw invalidConfiguration(`cannot create certificates in ${directory}: ${(error as Error).message}`, error);
   }
 }
 

@@ -4,7 +4,7 @@
  */
 import { existsSync, readFileSync } from "node:fs";
 import tls from "node:tls";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration, type QuipuError } from "@quipu/core";
 import { fileProblem } from "../process/file-problem.ts";
 import { type FileChange, SecretFiles } from "../secrets/secret-watch.ts";
 import type { CertificateFiles } from "./certificate-files.ts";
@@ -68,7 +68,7 @@ export class TrustedAuthorities extends SecretFiles {
   }
 
   #refuse(text: string): QuipuError {
-    return new QuipuError("INVALID_CONFIGURATION", `${this.setting}: ${text}`);
+    return invalidConfiguration(`${this.setting}: ${text}`);
   }
 }
 

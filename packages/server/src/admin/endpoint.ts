@@ -3,7 +3,15 @@
  * leads to its RESP port.
  */
 import type { ClusterAnswer, ClusterRequest, NodeStatus } from "@quipu/cluster";
-import { clusterHeader, ClusterPin, errorCatalogue, type ErrorCode, isLoopback, QuipuError } from "@quipu/core";
+import {
+  clusterHeader,
+  ClusterPin,
+  errorCatalogue,
+  type ErrorCode,
+  invalidConfiguration,
+  isLoopback,
+  QuipuError,
+} from "@quipu/core";
 import { type Client, connect } from "quipudb-client";
 import { isNobodyThere, isUnresolved } from "quipudb-client/pipeline";
 import { refuseLoginIn, tokensIn } from "../config/secret-text.ts";
@@ -178,15 +186,15 @@ function addressOf(endpoint: string, path: string): URL {
     url = new URL(path, endpoint);
   } catch (cause) {
     const text = `--endpoint ${endpoint} is not a valid address; example: ${defaultEndpoint}`;
-    throw new QuipuError("INVALID_CONFIGURATION", text, { cause });
+    throw invalidConfiguration(text, cause);
   }
   if (url.protocol === "http:" || url.protocol === "https:") return url;
-  throw new QuipuError("INVALID_CONFIGURATION", `--endpoint: expected http://host:port, not ${endpoint}`);
+  throw invalidConfiguration(`--endpoint: expected http://host:port, not ${endpoint}`);
 }
 
 function noAnswer({ origin }: URL, isChange: boolean, cause: unknown): QuipuError {
   const untrusted = certificateProblem(origin, cause);
-  if (untrusted !== undefined) return new QuipuError("INVALID_CONFIGURATION", untrusted, { cause });
+  if (untrusted !== undefined) return invalidConfiguration(untrusted, cause);
   if (isChange && !isNobodyThere(cause)) {
     const text = `${origin} did not respond; the change may have been made: check with quipu status`;
     return new QuipuError("INDOUBT", text, { cause });

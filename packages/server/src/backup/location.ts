@@ -4,7 +4,7 @@
 import { promisify } from "node:util";
 import { brotliCompress, brotliCompressSync, type BrotliOptions, constants } from "node:zlib";
 import type { BackupKey, BackupLocation } from "@quipu/backup";
-import { QuipuError, version } from "@quipu/core";
+import { invalidConfiguration, version } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { CryptoRandom } from "@quipu/platform/ports/crypto-random";
@@ -48,12 +48,12 @@ async function openStore(location: string): Promise<BlobStore> {
   const match = /^s3:\/\/([^/?]+)\/?(.*?)(?:\?as-of=(.*))?$/.exec(location);
   if (match === null) {
     const text = `${location}: a backup location must be a directory or s3://BUCKET/PREFIX`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   const [, bucket = "", prefix = "", asOf] = match;
   if (asOf !== undefined && !z.iso.datetime({ offset: true }).safeParse(asOf).success) {
     const text = `${location}: as-of must be a time with seconds and a zone, such as 2026-12-24T17:00:00Z`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   // Loaded only if it is used: the library is large.
   const { S3Store } = await import("@quipu/platform/blobs/s3-store");
@@ -70,8 +70,5 @@ export function readKey(file: string | undefined): BackupKey | undefined {
   const text = readSecret({ file, mayBeBinary: true }).trim();
   if (text.length >= keyCharactersMin) return Buffer.from(text);
   const how = "create one with: (umask 077; openssl rand -hex 32 > backup-key)";
-  throw new QuipuError(
-    "INVALID_CONFIGURATION",
-    `--key-file ${file} has fewer than ${keyCharactersMin} characters; ${how}`,
-  );
+  throw invalidConfiguration(`--key-file ${file} has fewer than ${keyCharactersMin} characters; ${how}`);
 }

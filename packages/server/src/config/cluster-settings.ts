@@ -3,10 +3,17 @@
  * finds them.
  */
 import type { ClusterOptions } from "@quipu/cluster";
-import { clusterNodesMax, formatAddress, isJoiningName, labelsMax, namePattern, type PeerAddress } from "@quipu/core";
+import {
+  clusterNodesMax,
+  formatAddress,
+  invalidConfiguration,
+  isJoiningName,
+  labelsMax,
+  namePattern,
+  type PeerAddress,
+} from "@quipu/core";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { SecretList } from "./secret-list.ts";
-import { invalidConfiguration } from "./value-types.ts";
 
 /** The minimum size of the cluster secret. A shorter one could be guessed by brute force. */
 const secretBytesMin = 16;

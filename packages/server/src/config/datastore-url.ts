@@ -5,12 +5,11 @@
  *     etcd://user:password@host:2379/prefix
  *     zookeeper://user:password@host:2181/prefix?allow-data-loss=true
  */
-import type { DatastoreKind } from "@quipu/core";
+import { type DatastoreKind, invalidConfiguration } from "@quipu/core";
 import type { PostgresqlServer } from "@quipu/log-postgresql";
 import { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import { parsePostgresUrl, postgresAccess, type PostgresUrl } from "./postgres-url.ts";
 import { SecretList } from "./secret-list.ts";
-import { invalidConfiguration } from "./value-types.ts";
 
 export interface DatastoreUrl {
   readonly engine: DatastoreKind;

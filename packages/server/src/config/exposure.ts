@@ -3,7 +3,7 @@
  * (docs/design/security.md#remote-access).
  */
 import { type ExposurePort, featureLevelOfChoice } from "@quipu/cluster";
-import { isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
+import { invalidConfiguration, isLoopback, type PeerAddress, QuipuError } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import type { CertificateFiles } from "@quipu/platform/tls/certificate-files";
 import type { ServiceSettings } from "./datastore-url.ts";
@@ -42,7 +42,7 @@ export class Exposure implements ExposurePort {
       this.#log.warn({}, `the upgrade cannot be finished while ${risk}`);
       return undefined;
     }
-    if (risk === this.datastoreRisk) throw new QuipuError("INVALID_CONFIGURATION", risk);
+    if (risk === this.datastoreRisk) throw invalidConfiguration(risk);
     if (namesOnlyLoopback(this.#configuration) && known.every(({ host }) => isLoopback(host))) return "127.0.0.1";
     throw new QuipuError("PUBLIC_BIND_REFUSED", risk);
   }

@@ -5,14 +5,13 @@
 import { existsSync } from "node:fs";
 import { userInfo } from "node:os";
 import path from "node:path";
-import { isLoopback } from "@quipu/core";
+import { invalidConfiguration, isLoopback } from "@quipu/core";
 import type { PostgresqlServer, SslMode } from "@quipu/log-postgresql";
 import {
   CertificateFiles,
   type CertificatePaths,
   certificatesInDirectory,
 } from "@quipu/platform/tls/certificate-files";
-import { invalidConfiguration } from "./value-types.ts";
 
 type Environment = Readonly<Record<string, string | undefined>>;
 type Parameters = Readonly<Record<string, string | undefined>>;

@@ -1,8 +1,8 @@
 /** A secret from a variable or a file. A file has two, one on each line, while one replaces the other. */
+import { invalidConfiguration } from "@quipu/core";
 import { type FileChange, fingerprintOf, SecretFiles } from "@quipu/platform/secrets/secret-watch";
 import { proofsMax } from "@quipu/protocol";
 import { readSecret, secretLines, type SecretSource } from "./secret-text.ts";
-import { invalidConfiguration } from "./value-types.ts";
 
 /** The old secret and the new one. A handshake between nodes has room for no more. */
 const secretsMax = proofsMax;

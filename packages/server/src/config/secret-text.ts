@@ -1,6 +1,6 @@
 /** Reads every token, secret, password and key, from a file or a variable, for the server and for all commands. */
 import { readFileSync, statSync } from "node:fs";
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import { fileProblem } from "@quipu/platform/process/file-problem";
 import { decodeText } from "@quipu/platform/process/text-file";
 
@@ -34,10 +34,12 @@ export function readSecret({ file, text = "", mayBeBinary }: SecretSource): stri
     bytes = readFileSync(file);
     ({ mode } = statSync(file));
   } catch (error) {
-    throw refuse(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
+    throw invalidConfiguration(`cannot read the secret file ${file}: ${fileProblem(error)}`, error);
   }
   if ((mode & readableByOthers) !== 0 && !file.startsWith(containerSecrets))
-    throw refuse(`any user on this machine can read the secret in ${file}; restrict it with: chmod 600 ${file}`);
+    throw invalidConfiguration(
+      `any user on this machine can read the secret in ${file}; restrict it with: chmod 600 ${file}`,
+    );
   return mayBeBinary === true ? new TextDecoder().decode(bytes) : decodeText(bytes, file);
 }
 
@@ -54,16 +56,12 @@ export function secretLines(text: string): readonly SecretLine[] {
 export function tokensIn({ QUIPU_TOKEN: text }: { readonly QUIPU_TOKEN?: string | undefined }): readonly string[] {
   const tokens = secretLines(readSecret({ text })).map((line) => line.text.trim());
   if (tokens.some((token) => /[^ -~]/.test(token)))
-    throw refuse("QUIPU_TOKEN has a character that is not printable ASCII: copy the token again");
+    throw invalidConfiguration("QUIPU_TOKEN has a character that is not printable ASCII: copy the token again");
   return tokens.toReversed();
 }
 
 /** Throws INVALID_CONFIGURATION if an HTTP address has a login, which messages and the status would show. */
 export function refuseLoginIn(address: string, where: string): void {
   if (address.includes("@"))
-    throw refuse(`${where}: expected http(s)://host:port without a login; set QUIPU_TOKEN instead`);
-}
-
-function refuse(message: string, cause?: unknown): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
+    throw invalidConfiguration(`${where}: expected http(s)://host:port without a login; set QUIPU_TOKEN instead`);
 }

@@ -1,6 +1,6 @@
 /** Reads the YAML file with settings, whose path is in `--config` or `QUIPU_CONFIG`. */
+import { invalidConfiguration } from "@quipu/core";
 import { readTextFile } from "@quipu/platform/process/text-file";
-import { invalidConfiguration } from "./value-types.ts";
 
 /** The settings in a file. `where` names the setting, the file and the line. */
 export type ConfigurationFile = readonly { readonly name: string; readonly value: unknown; readonly where: string }[];

@@ -3,7 +3,7 @@
  * a cluster shares and docs/reference/settings.md all derive from it. The row `resp-port` is the flag `--resp-port`, the
  * variable `QUIPU_RESP_PORT`, the YAML key `resp-port` and the field `respPort` of {@link Configuration}.
  */
-import { type EngineName, engineNames, notAnEngine, type PeerAddress } from "@quipu/core";
+import { type EngineName, engineNames, invalidConfiguration, notAnEngine, type PeerAddress } from "@quipu/core";
 import { clientsMaxDefault } from "@quipu/platform/connections/client-slots";
 import { type LogLevel, logLevels } from "@quipu/platform/process/log";
 import type { ClientTls } from "@quipu/platform/tls/tls-listener";
@@ -27,7 +27,6 @@ import {
   hostNames,
   httpAddress,
   integer,
-  invalidConfiguration,
   listOf,
   number,
   parsed,

@@ -1,5 +1,5 @@
 /** The types of the values of settings. Each checks a value from a flag, a variable or the YAML file, and converts it. */
-import { QuipuError } from "@quipu/core";
+import { invalidConfiguration } from "@quipu/core";
 import type { z } from "zod";
 import { refuseLoginIn } from "./secret-text.ts";
 
@@ -13,10 +13,6 @@ type TextParser<T> = (text: string, where: string) => T;
 
 /** Shorter tokens could be guessed by brute force. */
 const tokenCharactersMin = 16;
-
-export function invalidConfiguration(message: string, cause?: unknown): QuipuError {
-  return new QuipuError("INVALID_CONFIGURATION", message, { cause });
-}
 
 export function checked<T>(schema: z.ZodType<T>): ValueType<T> {
   return (value, where) => {

@@ -127,13 +127,7 @@ export function historyTable({
   if (changes.length === 0) return [...lines, "It did not change in this time range."].join("\n");
   if (omitted > 0) lines.push(`${omitted} earlier changes are not shown. Raise --limit to see more.`);
   else lines.push(`Before the first change, it ${before === null ? "did not exist" : `was ${before}`}.`);
-  const columns = [
-    { title: "time" },
-    { title: "change", align: "right" },
-    { title: "value", align: "right" },
-    { title: "held", align: "right" },
-    { title: "by" },
-  ] as const;
+  const columns = ["time", { right: "change" }, { right: "value" }, { right: "held" }, "by"];
   const rows = changes.map((each) => [each.at, each.change ?? "", each.value ?? "-", each.held, byText(each)]);
   return [...lines, "", formatTable(columns, rows)].join("\n");
 }

@@ -6,7 +6,7 @@
 import { statSync } from "node:fs";
 import { BackupFiles } from "@quipu/backup";
 import { type SettingsStatus, SystemEntry } from "@quipu/cluster";
-import { type Clock, hasCode, Listeners, QuipuError, sleep, withTimeout } from "@quipu/core";
+import { type Clock, hasCode, invalidConfiguration, Listeners, QuipuError, sleep, withTimeout } from "@quipu/core";
 import type { Log } from "@quipu/platform/process/log";
 import { Controller, type ControllerMonitor, machinesOf, longRestMs } from "@quipu/shard";
 import { openLocation } from "../backup/location.ts";
@@ -215,7 +215,7 @@ export class SettingsController implements RuntimeSettings {
     const next = (stored: StoredSettings): StoredSettings => {
       const after = settingsAfterStart(stored, node);
       const refusal = refusalFor(after);
-      if (refusal !== undefined) throw new QuipuError("INVALID_CONFIGURATION", refusal);
+      if (refusal !== undefined) throw invalidConfiguration(refusal);
       return after;
     };
     const known = knownTo(runtime) ?? noSettings;
@@ -243,7 +243,7 @@ export class SettingsController implements RuntimeSettings {
    */
   async #requireUsableArchive(before: StoredSettings, { values: { archive } }: StoredSettings): Promise<void> {
     if (archive === undefined && this.own.archiveKey !== undefined && this.#configuration.cluster === undefined)
-      throw new QuipuError("INVALID_CONFIGURATION", "--archive-key-file: requires --archive");
+      throw invalidConfiguration("--archive-key-file: requires --archive");
     if (archive === undefined || archive.key !== undefined || areEqual(archive, before.values.archive)) return;
     const files = new BackupFiles(await openLocation(archive.location));
     const checked = files.requireKeyIfUsed("--archive-key-file").catch((error: unknown) => {

@@ -19,7 +19,7 @@ import {
   shardStatus,
   type Readiness,
 } from "@quipu/cluster";
-import { type Lineage, Listeners, type PeerStatus, QuipuError } from "@quipu/core";
+import { invalidConfiguration, type Lineage, Listeners, type PeerStatus, QuipuError } from "@quipu/core";
 import { DirectoryStore } from "@quipu/platform/blobs/directory-store";
 import { type DataDirectory, takeDataDirectory, volumeEntries } from "@quipu/platform/data-directory/data-directory";
 import { undefinedIfMissing } from "@quipu/platform/ports/known-files";
@@ -77,7 +77,7 @@ export async function openStandbyRuntime(options: RuntimeOptions, endpoints: rea
   await release();
   if (!isPromoted) {
     const text = `${directory.path} already contains counters; to follow ${endpoints[0]}, start with an empty --data directory`;
-    throw new QuipuError("INVALID_CONFIGURATION", text);
+    throw invalidConfiguration(text);
   }
   log.warn({}, "this standby was promoted, so --standby-of is ignored; you can remove it");
   const runtime = await openClusterRuntime(options);
@@ -98,7 +98,7 @@ export function requireNoStandby(dataDirectory: string): void {
     ? "It was being promoted, and the promotion will resume"
     : "You can then promote it with quipu cluster promote-standby";
   const text = `${directory.path} contains a copy of another cluster: start the server with --standby-of as before, even if that cluster is gone. ${next}`;
-  throw new QuipuError("INVALID_CONFIGURATION", text);
+  throw invalidConfiguration(text);
 }
 
 /** Returns the data directory of a standby. `release` gives up this process's lock, because a restore takes its own. */

@@ -7,7 +7,7 @@
  */
 import { createHash, randomBytes, timingSafeEqual } from "node:crypto";
 import { SystemEntry } from "@quipu/cluster";
-import { type Clock, Listeners, namePattern, QuipuError } from "@quipu/core";
+import { type Clock, invalidConfiguration, Listeners, namePattern, QuipuError } from "@quipu/core";
 import {
   Controller,
   type ControllerMonitor,
@@ -303,10 +303,7 @@ export class Users {
   async #change(change: (users: readonly StoredUser[]) => readonly StoredUser[], name?: string): Promise<void> {
     if (!this.areRequired) {
       const hint = "start the nodes with --admin-secret-file (or QUIPU_ADMIN_SECRET)";
-      throw new QuipuError(
-        "INVALID_CONFIGURATION",
-        `this server does not require a login, so users would have no effect: ${hint}`,
-      );
+      throw invalidConfiguration(`this server does not require a login, so users would have no effect: ${hint}`);
     }
     if (this.#handler === undefined)
       throw new QuipuError(
