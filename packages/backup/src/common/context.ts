@@ -24,11 +24,6 @@ export interface BackupLocation {
   readonly onRead?: OnRead;
 }
 
-/** The server's log: structured fields first, then a message. */
-export type BackupLog = Readonly<
-  Record<"info" | "warn" | "error", (fields: Readonly<Record<string, unknown>>, message: string) => void>
->;
-
 /** Formats an error for the server's log. An unexpected error includes its stack trace. */
 export function errorText(error: unknown): string {
   if (error instanceof QuipuError) return error.message;

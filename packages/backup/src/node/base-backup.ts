@@ -4,9 +4,9 @@
  * and after a gap in the archive. It also makes one after an upgrade, so that a restore seldom replays the log of
  * another version.
  */
-import { messageOf, QuipuError, withTimeout } from "@quipu/core";
+import { type Logger, messageOf, QuipuError, withTimeout } from "@quipu/core";
 import type { ControllerHealth, ControllerMonitor } from "@quipu/shard";
-import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
+import { type BackupLocation, errorText } from "../common/context.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import { BackupFiles, type BackupWriter } from "../files/backup-files.ts";
 import type { BackupSink, BackupSource, Chunks } from "../format/backup.ts";
@@ -42,7 +42,7 @@ export interface BaseBackupOptions {
   readonly source: BackupSource;
   /** True if this node is responsible for making the base backup. One node is enough. */
   readonly isMaker: () => boolean;
-  readonly log: BackupLog;
+  readonly log: Logger;
   /** The longest delay before a retry. Only simulations shorten it. */
   readonly retryMs?: number | undefined;
   /** Gets the failures to make a backup. */

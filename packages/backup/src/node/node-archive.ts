@@ -3,8 +3,9 @@
  * restore point.
  */
 import type { DatastoreArchiving } from "@quipu/cluster";
+import { type Logger } from "@quipu/core";
 import { defaultTimes, type LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
-import { type BackupLog, type BackupLocation, errorText } from "../common/context.ts";
+import { type BackupLocation, errorText } from "../common/context.ts";
 import { ArchiveCheck } from "../datastore/archive-check.ts";
 import { ArchiveFiles } from "../files/archive-files.ts";
 import type { BackupSource } from "../format/backup.ts";
@@ -31,7 +32,7 @@ export interface NodeArchiveOptions extends Pick<LogArchiverOptions, "monitor" |
    * clusters shows that time. Infinity if it still takes them.
    */
   readonly endMs: () => number;
-  readonly log: BackupLog;
+  readonly log: Logger;
   readonly retryMs?: BaseBackupOptions["retryMs"];
 }
 

@@ -3,11 +3,11 @@
  * restores the stored copy, has an ordinary node opened on it, and tells the former primary cluster.
  */
 import { CallTimes, type ClusterRequest } from "@quipu/cluster";
-import { type ErrorCode, hasCode, QuipuError, type Sickness, sleep } from "@quipu/core";
+import { type ErrorCode, hasCode, type Logger, QuipuError, type Sickness, sleep } from "@quipu/core";
 import { Controller, type ControllerMonitor, type RequestHandler } from "@quipu/shard";
 import { ApplyFailure, clientKeyOf, onlyUpPrefixes, problemOfFloors, problemOfSkip, type Skip } from "@quipu/state";
 import type { ArchiveSink } from "../archive/archiver.ts";
-import { type BackupLog, timeText } from "../common/context.ts";
+import { timeText } from "../common/context.ts";
 import type { FollowedCluster, StoredBackup } from "../format/backup.ts";
 import { PrimaryCluster, type PrimaryLink, reasonOf } from "./primary-cluster.ts";
 import { LogSpool } from "./log-spool.ts";
@@ -45,7 +45,7 @@ type PromotionRequest = Omit<Extract<ClusterRequest, { readonly type: "promoteSt
 export interface NoticeOptions {
   readonly directory: StandbyDirectory;
   readonly link: PrimaryLink;
-  readonly log: BackupLog;
+  readonly log: Logger;
   /** Gets the failures of the background work. */
   readonly monitor?: ControllerMonitor | undefined;
 }

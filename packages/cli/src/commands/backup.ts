@@ -1,7 +1,7 @@
 /** `quipu backup …`: flags and help. */
 import { Command, Option } from "commander";
 import { durationOption } from "./durations.ts";
-import { endpointOption, outputOption } from "./output.ts";
+import { endpointOption, lazily, outputOption } from "./output.ts";
 
 export function backupCommand(): Command {
   return new Command("backup")
@@ -43,10 +43,7 @@ export function clusterOption(): Option {
 function createCommand(): Command {
   return makingOptions(new Command("create").description("create a backup"))
     .addOption(outputOption())
-    .action(async (options) => {
-      const { runCreate } = await import("./run-backup.ts");
-      await runCreate(options);
-    });
+    .action(lazily("runCreate", () => import("./run-backup.ts")));
 }
 
 const minuteMs = 60_000;
@@ -55,10 +52,7 @@ function scheduleCommand(): Command {
   return makingOptions(new Command("schedule").description("create backups on a schedule and remove old ones"))
     .addOption(durationOption("--every <DURATION>", "interval between backups, such as 30m, 6h or 1d", "1d", minuteMs))
     .addOption(durationOption("--keep <DURATION>", "how long to keep backups and archived changes", "14d", minuteMs))
-    .action(async (options) => {
-      const { runSchedule } = await import("./run-schedule.ts");
-      await runSchedule(options);
-    });
+    .action(lazily("runSchedule", () => import("./run-schedule.ts")));
 }
 
 function makingOptions(command: Command): Command {
@@ -74,10 +68,7 @@ function makingOptions(command: Command): Command {
 function listCommand(): Command {
   return locationOptions(new Command("list").description("list complete backups by cluster, oldest first"))
     .addOption(outputOption())
-    .action(async (options) => {
-      const { runList } = await import("./run-backup.ts");
-      await runList(options);
-    });
+    .action(lazily("runList", () => import("./run-backup.ts")));
 }
 
 function verifyCommand(): Command {
@@ -89,10 +80,7 @@ function verifyCommand(): Command {
     .argument("[ID]", "backup ID (default: the newest, plus the archive after it)")
     .addOption(clusterOption())
     .addOption(outputOption())
-    .action(async (id: string | undefined, options) => {
-      const { runVerify } = await import("./run-backup.ts");
-      await runVerify(id, options);
-    });
+    .action(lazily("runVerify", () => import("./run-backup.ts")));
 }
 
 function removeCommand(): Command {
@@ -100,8 +88,5 @@ function removeCommand(): Command {
     .argument("[ID...]", "backup IDs, including unreadable backups")
     .option("--cluster <ID>", "remove all backups and the archive of this cluster")
     .option("--yes", "confirm the removal; otherwise only show what would be removed")
-    .action(async (ids: readonly string[], options) => {
-      const { runRemove } = await import("./run-backup.ts");
-      await runRemove(ids, options);
-    });
+    .action(lazily("runRemove", () => import("./run-backup.ts")));
 }

@@ -1,8 +1,7 @@
 /** `quipu changes ADDRESS`: keeps a PostgreSQL table in sync with the counters. */
 import { logLevels } from "@quipu/platform/process/log";
 import { Command, Option } from "commander";
-import { endpointOption } from "./output.ts";
-import type { ChangesOptions } from "./run-changes.ts";
+import { endpointOption, lazily } from "./output.ts";
 
 export function changesCommand(): Command {
   return new Command("changes")
@@ -24,8 +23,5 @@ Examples:
   quipu changes postgresql://shop@db/shop --prefix stock: --create
   psql shop -c 'SELECT key, value FROM quipu_changes'`,
     )
-    .action(async (address: string, options: ChangesOptions) => {
-      const { runChanges } = await import("./run-changes.ts");
-      await runChanges(address, options);
-    });
+    .action(lazily("runChanges", () => import("./run-changes.ts")));
 }

@@ -1,6 +1,6 @@
 /** `quipu datastore`: flags and help. */
 import { Command } from "commander";
-import { outputOption } from "./output.ts";
+import { lazily, outputOption } from "./output.ts";
 import { datastoreOptions, divergenceOption, repeatedNumbersOption, skipOption, usersOption } from "./restore.ts";
 
 export function datastoreCommand(): Command {
@@ -25,10 +25,7 @@ Examples:
   quipu datastore adopt --datastore postgres://quipu@db/drill
   quipu start --datastore postgres://quipu@db/drill`,
     )
-    .action(async (options) => {
-      const { runAdopt } = await import("./run-restore.ts");
-      await runAdopt(options);
-    });
+    .action(lazily("runAdopt", () => import("./run-restore.ts")));
   return new Command("datastore")
     .description("manage a cluster's datastore while its nodes are stopped")
     .addCommand(adopt)
@@ -50,10 +47,7 @@ webhook, and no counter jumps.
 The datastore must have every acknowledged write, and no node may run on the
 old one again. Otherwise, run quipu datastore adopt instead.`,
     )
-    .action(async (options) => {
-      const { runConfirm } = await import("./run-datastore.ts");
-      await runConfirm(options);
-    });
+    .action(lazily("runConfirm", () => import("./run-datastore.ts")));
 }
 
 function resetSecretCommand(): Command {
@@ -61,8 +55,5 @@ function resetSecretCommand(): Command {
   return datastoreOptions(command, "datastore URL")
     .addOption(outputOption())
     .addHelpText("after", "\nUse it if the secret is lost. Stop all nodes first.")
-    .action(async (options) => {
-      const { runResetSecret } = await import("./run-datastore.ts");
-      await runResetSecret(options);
-    });
+    .action(lazily("runResetSecret", () => import("./run-datastore.ts")));
 }

@@ -2,8 +2,7 @@
 import { shardsMax } from "@quipu/routing";
 import { Command, Option } from "commander";
 import { parseEngine } from "./engine.ts";
-import { wholeNumber } from "./output.ts";
-import type { DevOptions } from "./run-dev.ts";
+import { lazily, wholeNumber } from "./output.ts";
 
 /** More than seven voters hardly improve availability, and they slow down each write. */
 const nodesMax = 7;
@@ -44,8 +43,5 @@ Examples:
   redis-cli -p 7389 INCR visits        # through the second node
   redis-cli -c -p 7382 CLUSTER NODES   # as a Redis Cluster client`,
     )
-    .action(async (options: DevOptions) => {
-      const { runDev } = await import("./run-dev.ts");
-      await runDev(options);
-    });
+    .action(lazily("runDev", () => import("./run-dev.ts")));
 }

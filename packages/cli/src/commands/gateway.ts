@@ -2,8 +2,7 @@
 import { logLevels } from "@quipu/platform/process/log";
 import { balancerNames } from "@quipu/routing";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { endpointOption, wholeNumber } from "./output.ts";
-import type { GatewayFlags } from "./run-gateway.ts";
+import { endpointOption, lazily, wholeNumber } from "./output.ts";
 
 export function gatewayCommand(): Command {
   return new Command("gateway")
@@ -40,10 +39,7 @@ Examples:
   quipu gateway --endpoint http://10.0.0.1:7380,http://10.0.0.2:7380
   redis-cli -p 7377 INCR visits`,
     )
-    .action(async (flags: GatewayFlags) => {
-      const { runGateway } = await import("./run-gateway.ts");
-      await runGateway(flags);
-    });
+    .action(lazily("runGateway", () => import("./run-gateway.ts")));
 }
 
 function parsePairs(text: string): ReadonlyMap<string, string> {

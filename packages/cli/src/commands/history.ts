@@ -2,7 +2,7 @@
 import { Command, InvalidArgumentError, Option } from "commander";
 import { changesDefault, changesMax } from "quipudb/common/limits";
 import { parseMoment } from "./moment.ts";
-import { endpointOption, outputOption, wholeNumber } from "./output.ts";
+import { endpointOption, lazily, outputOption, wholeNumber } from "./output.ts";
 
 export function historyCommand(): Command {
   return new Command("history")
@@ -44,10 +44,7 @@ Examples:
   quipu history page:17 --field views
   quipu history stock:7 --from s3://backups/shop --key-file backup-key`,
     )
-    .action(async (key: string, options) => {
-      const { runHistory } = await import("./run-history.ts");
-      await runHistory(key, options);
-    });
+    .action(lazily("runHistory", () => import("./run-history.ts")));
 }
 
 const unitsMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };

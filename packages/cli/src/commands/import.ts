@@ -2,8 +2,7 @@
 import { fileFormats } from "@quipu/connectors/import-export/file-formats";
 import { Command, Option } from "commander";
 import { databaseOption } from "./databases.ts";
-import { endpointOption, outputOption } from "./output.ts";
-import type { ImportCommandOptions } from "./run-import.ts";
+import { endpointOption, lazily, outputOption } from "./output.ts";
 
 export function importCommand(): Command {
   return new Command("import")
@@ -48,8 +47,5 @@ Examples:
   quipu import redis://10.0.0.5:6379/2 --match 'stock:*' --state stock-import
   quipu import counters.csv --verify`,
     )
-    .action(async (source: string, options: ImportCommandOptions) => {
-      const { runImport } = await import("./run-import.ts");
-      await runImport(source, options);
-    });
+    .action(lazily("runImport", () => import("./run-import.ts")));
 }

@@ -4,7 +4,7 @@ import { Command, Option } from "commander";
 import type { ListedLock } from "quipudb/http/locks";
 import { formatDuration } from "quipudb/rules/durations";
 import { durationOption } from "./durations.ts";
-import { askNode, endpointOption, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
+import { askNode, endpointOption, lazily, type NodeOptions, outputOption, printResult, wholeNumber } from "./output.ts";
 
 export function lockCommand(): Command {
   const owner = `${process.env["HOSTNAME"] ?? "process"}:${process.pid}`;
@@ -35,10 +35,7 @@ Examples:
   quipu lock backup --wait 0s -- ./backup.sh
   quipu lock resize --permits 4 -- ./resize.sh a.png`,
     )
-    .action(async (name: string, command: readonly string[], options) => {
-      const { runLocked } = await import("./run-locked.ts");
-      await runLocked(name, command, options);
-    });
+    .action(lazily("runLocked", () => import("./run-locked.ts")));
 }
 
 interface ListOptions extends NodeOptions {

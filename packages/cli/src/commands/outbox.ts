@@ -1,8 +1,7 @@
 /** `quipu outbox ADDRESS`: runs the commands that applications insert into a table of PostgreSQL. */
 import { logLevels } from "@quipu/platform/process/log";
 import { Command, Option } from "commander";
-import { endpointOption } from "./output.ts";
-import type { CommandsOptions } from "./run-outbox.ts";
+import { endpointOption, lazily } from "./output.ts";
 
 export function outboxCommand(): Command {
   return new Command("outbox")
@@ -32,8 +31,5 @@ Examples:
   quipu outbox postgresql://shop@db/shop --create
   quipu outbox --schema > migrations/quipu_outbox.sql`,
     )
-    .action(async (address: string | undefined, options: CommandsOptions) => {
-      const { runOutbox } = await import("./run-outbox.ts");
-      await runOutbox(address, options);
-    });
+    .action(lazily("runOutbox", () => import("./run-outbox.ts")));
 }

@@ -1,8 +1,7 @@
 /** `quipu recount SOURCE`: compares counters with a source of truth, and repairs them. */
 import { fileFormats } from "@quipu/connectors/import-export/file-formats";
 import { Command, InvalidArgumentError, Option } from "commander";
-import { endpointOption, outputOption } from "./output.ts";
-import type { RecountCommandOptions } from "./run-recount.ts";
+import { endpointOption, lazily, outputOption } from "./output.ts";
 
 export function recountCommand(): Command {
   return new Command("recount")
@@ -41,10 +40,7 @@ Examples:
     --sql 'SELECT item, sum(amount) FROM orders GROUP BY item'
   quipu recount counts.csv --repair --file-is-current`,
     )
-    .action(async (source: string, options: RecountCommandOptions) => {
-      const { runRecount } = await import("./run-recount.ts");
-      await runRecount(source, options);
-    });
+    .action(lazily("runRecount", () => import("./run-recount.ts")));
 }
 
 function parseSeconds(text: string): number {

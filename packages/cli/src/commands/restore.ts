@@ -3,7 +3,7 @@ import type { Skip } from "@quipu/state";
 import { Command, InvalidArgumentError, Option } from "commander";
 import { clusterOption, locationOptions } from "./backup.ts";
 import { parseMoment } from "./moment.ts";
-import { outputOption } from "./output.ts";
+import { lazily, outputOption } from "./output.ts";
 
 export function skipOption(): Option {
   const help =
@@ -84,10 +84,7 @@ Examples:
     --skip invoice:=5000 --skip usage:=0
   quipu start --data ./restored --cluster-secret-file cluster-secret`,
     )
-    .action(async (options) => {
-      const { runRestore } = await import("./run-restore.ts");
-      await runRestore(options);
-    });
+    .action(lazily("runRestore", () => import("./run-restore.ts")));
 }
 
 function parseTime(text: string): number {

@@ -31,7 +31,7 @@ const lineageBytesMax = 8 * 1024;
 
 export class RespProxy {
   readonly #options: ProxyOptions;
-  readonly #server: Server;
+  readonly server: Server;
   readonly #clients = new Set<Socket>();
   /** The clients that have not logged in. They need no timeout here, because the node closes such connections. */
   readonly #unauthenticated = new UnauthenticatedConnections();
@@ -46,7 +46,7 @@ export class RespProxy {
       for (const { upstream } of this.#joined) upstream.destroy();
     });
     this.#shares = new TokenShares(options.connectionsMax ?? connectionsMax);
-    this.#server = createClientListener(
+    this.server = createClientListener(
       // Read nothing before a node is connected. A client may close its sending side and still wait for replies.
       { pauseOnConnect: options.tls === undefined, allowHalfOpen: true, noDelay: true, keepAlive: true },
       options.tls,
@@ -54,11 +54,7 @@ export class RespProxy {
       (client) => this.#admit(client),
       (client) => void this.#findNode(client),
     );
-    this.#server.on("error", (error) => options.log.error({ error: error.message }, "the RESP listener failed"));
-  }
-
-  get server(): Server {
-    return this.#server;
+    this.server.on("error", (error) => options.log.error({ error: error.message }, "the RESP listener failed"));
   }
 
   /**
@@ -77,7 +73,7 @@ export class RespProxy {
   /** Accepts no more connections or bytes, and waits for the replies to what was received. */
   async close(): Promise<void> {
     this.#isClosed = true;
-    const closed = new Promise<void>((resolve) => this.#server.close(() => resolve()));
+    const closed = new Promise<void>((resolve) => this.server.close(() => resolve()));
     for (const joined of this.#joined) this.#end(joined);
     if (this.#clients.size > 0) {
       await withTimeout(this.#options.clock, closeWaitMs, new Promise<void>((resolve) => (this.#onEmpty = resolve)));

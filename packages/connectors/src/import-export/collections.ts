@@ -108,7 +108,7 @@ async function readPages(
     const cursor = replyText(next) ?? "0";
     let { isOfHugeHash } = walk;
     if (type === "hash" && walk.cursor === "0" && cursor !== "0") {
-      const [size] = await link.ask(1, (out) => appendCommand(out, ["HLEN", key]));
+      const [size] = await askAll(link, [["HLEN", key]]);
       isOfHugeHash = Number(size) >= hugeFieldsMin;
     }
     const expiresAtMs = after < 0 ? null : after + timeMs;
@@ -191,4 +191,11 @@ export async function readEntries(
 
 function invalid({ link }: CollectionSource, what: string): QuipuError {
   return new QuipuError("INVALID_ARGUMENT", `${link.name} sent an invalid reply to ${what}`);
+}
+
+export type Words = readonly (string | Uint8Array)[];
+
+/** Sends the commands together, and returns their replies, including errors. */
+export function askAll(link: Pick<Pipeline, "ask">, commands: readonly Words[]): Promise<readonly ReplyValue[]> {
+  return link.ask(commands.length, (out) => commands.forEach((words) => appendCommand(out, words)));
 }

@@ -85,11 +85,14 @@ const progressName = "import.json";
 
 export class ImportDirectory {
   readonly #directory: string;
+  readonly #paths: Readonly<Record<"conflicts" | "adding" | "read" | "taken", string>>;
   readonly #guard: DirectoryLock;
   progress: Progress;
 
   private constructor(directory: string, guard: DirectoryLock, progress: Progress) {
     this.#directory = directory;
+    const at = (name: string): string => path.join(directory, name);
+    this.#paths = { conflicts: at("conflicts.txt"), adding: at("adding"), read: at("read"), taken: at("taken") };
     this.#guard = guard;
     this.progress = progress;
   }
@@ -119,38 +122,38 @@ export class ImportDirectory {
 
   /** Returns a writer for the current entries of Redis. Deletes the entries that an interrupted run has read. */
   async newReading(): Promise<EntryWriter> {
-    await rm(this.#read, { recursive: true, force: true });
-    return new EntryWriter(this.#read);
+    await rm(this.#paths.read, { recursive: true, force: true });
+    return new EntryWriter(this.#paths.read);
   }
 
   async part(part: number): Promise<PartContent> {
-    const [read, taken] = await Promise.all([readPart(this.#read, part), readPart(this.#taken, part)]);
+    const [read, taken] = await Promise.all([readPart(this.#paths.read, part), readPart(this.#paths.taken, part)]);
     return { read, taken };
   }
 
   async replaceTaken(part: number, entries: readonly Taken[]): Promise<void> {
-    await mkdir(this.#taken, { recursive: true, mode: 0o700 });
-    await replacePart(this.#taken, part, entries);
+    await mkdir(this.#paths.taken, { recursive: true, mode: 0o700 });
+    await replacePart(this.#paths.taken, part, entries);
   }
 
   /** Reads the unfinished addition jobs, by part. */
   async additionJobs(): Promise<Map<number, AdditionJob>> {
-    await mkdir(this.#adding, { recursive: true, mode: 0o700 });
+    await mkdir(this.#paths.adding, { recursive: true, mode: 0o700 });
     const jobs = new Map<number, AdditionJob>();
-    for (const name of await readdir(this.#adding)) {
+    for (const name of await readdir(this.#paths.adding)) {
       // Other files were not written completely, so none of their additions was sent.
       if (!/^\d+$/.test(name)) continue;
-      jobs.set(Number(name), JSON.parse(await readFile(path.join(this.#adding, name), "utf8")) as AdditionJob);
+      jobs.set(Number(name), JSON.parse(await readFile(path.join(this.#paths.adding, name), "utf8")) as AdditionJob);
     }
     return jobs;
   }
 
   saveAdditions(part: number, job: AdditionJob): Promise<void> {
-    return replaceFile(path.join(this.#adding, String(part)), JSON.stringify(job));
+    return replaceFile(path.join(this.#paths.adding, String(part)), JSON.stringify(job));
   }
 
   removeAdditions(part: number): Promise<void> {
-    return rm(path.join(this.#adding, String(part)));
+    return rm(path.join(this.#paths.adding, String(part)));
   }
 
   /** Appends conflicts, one line each. They are on disk when it resolves. */
@@ -158,12 +161,12 @@ export class ImportDirectory {
     if (texts.length === 0) return;
     const time = new Date().toISOString();
     const lines = texts.map((text) => `${time} ${text.replaceAll("\n", " ")}\n`);
-    await appendFile(this.#conflicts, lines.join(""), { mode: 0o600, flush: true });
+    await appendFile(this.#paths.conflicts, lines.join(""), { mode: 0o600, flush: true });
   }
 
   /** Reads the conflicts of all runs. They stay until the user deletes the file. */
   async conflicts(): Promise<Report["conflicts"]> {
-    const file = this.#conflicts;
+    const file = this.#paths.conflicts;
     if (!existsSync(file)) return undefined;
     const first: string[] = [];
     let count = 0;
@@ -175,23 +178,7 @@ export class ImportDirectory {
   /** Marks the run as finished, so that the next one reads Redis again. */
   async finishRun(): Promise<void> {
     await this.save({ readAtMs: null, isCopied: true });
-    await rm(this.#read, { recursive: true, force: true });
-  }
-
-  get #conflicts(): string {
-    return path.join(this.#directory, "conflicts.txt");
-  }
-
-  get #adding(): string {
-    return path.join(this.#directory, "adding");
-  }
-
-  get #read(): string {
-    return path.join(this.#directory, "read");
-  }
-
-  get #taken(): string {
-    return path.join(this.#directory, "taken");
+    await rm(this.#paths.read, { recursive: true, force: true });
   }
 }
 

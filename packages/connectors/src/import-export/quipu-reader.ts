@@ -1,15 +1,17 @@
 /** Reads counters, strings, fields and members from Quipu, many at a time. */
 import { ignoring, namedResult } from "@quipu/core";
-import { appendCommand, encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
+import { encodeUtf8, prefixPattern, ReplyError, replyText, type ReplyValue } from "@quipu/protocol";
 import { type Address, itemsOf, Pipeline, refusal } from "quipudb-client/pipeline";
 import { type Entry, type EntryName, integerOf, isEqual, shownText } from "./entry.ts";
 import {
   addEntries,
+  askAll,
   type Collection,
   type CollectionSource,
   isCollectionType,
   readEntries,
   readCollections,
+  type Words,
 } from "./collections.ts";
 
 const keysPerPage = 1000;
@@ -121,8 +123,7 @@ export class QuipuReader {
 
   /** Reads by ascending score. Each page begins at the last score, behind the members that were read with it. */
   async *#readLargeSortedSet(key: Uint8Array): AsyncGenerator<readonly Entry[], void, undefined> {
-    const ask = (...commands: readonly (readonly (string | Uint8Array)[])[]): Promise<readonly ReplyValue[]> =>
-      this.#link.ask(commands.length, (out) => commands.forEach((words) => appendCommand(out, words)));
+    const ask = (...commands: readonly Words[]): Promise<readonly ReplyValue[]> => askAll(this.#link, commands);
     let score = encodeUtf8("-inf");
     let skipped = 0;
     let count = membersPerPageMax;
@@ -209,11 +210,8 @@ export class QuipuReader {
   /** Returns, for each key, the collection that it is, if any. */
   async collectionsOf(keys: readonly Uint8Array[]): Promise<readonly (Collection | undefined)[]> {
     if (keys.length === 0) return [];
-    const replies = await this.#link.ask(keys.length, (out) => {
-      for (const key of keys) appendCommand(out, ["TYPE", key]);
-    });
+    const replies = await this.#run(keys.map((key) => ["TYPE", key]));
     return replies.map((reply, index) => {
-      if (reply instanceof ReplyError) throw refusal("Quipu", "a read", reply);
       const type = replyText(reply);
       return isCollectionType(type) ? { key: keys[index] as Uint8Array, type } : undefined;
     });
@@ -221,14 +219,8 @@ export class QuipuReader {
 
   /** Returns those of the counters that have open holds. */
   async withHolds(keys: readonly Uint8Array[]): Promise<readonly Uint8Array[]> {
-    const replies = await this.#link.ask(keys.length, (out) => {
-      for (const key of keys) appendCommand(out, ["Q.HOLDS", "KEY", key, "COUNT", "1"]);
-    });
-    return keys.filter((_, index) => {
-      const reply = replies[index];
-      if (reply instanceof ReplyError) throw refusal("Quipu", "a read", reply);
-      return itemsOf(reply).length > 0;
-    });
+    const replies = await this.#run(keys.map((key) => ["Q.HOLDS", "KEY", key, "COUNT", "1"]));
+    return keys.filter((_, index) => itemsOf(replies[index]).length > 0);
   }
 
   async #readKeys(keys: readonly Uint8Array[]): Promise<readonly (Entry | undefined)[]> {
@@ -292,10 +284,12 @@ export class QuipuReader {
   /** Sends MGET, and each of `commands` for every key. Returns the replies in that order. */
   async #ask(keys: readonly Uint8Array[], commands: readonly (readonly string[])[]): Promise<readonly ReplyValue[]> {
     if (keys.length === 0) return [];
-    const replies = await this.#link.ask(1 + keys.length * commands.length, (out) => {
-      appendCommand(out, ["MGET", ...keys]);
-      for (const words of commands) for (const key of keys) appendCommand(out, [...words, key]);
-    });
+    return await this.#run([["MGET", ...keys], ...commands.flatMap((words) => keys.map((key) => [...words, key]))]);
+  }
+
+  /** Sends the commands together. Throws if one of them is refused. */
+  async #run(commands: readonly Words[]): Promise<readonly ReplyValue[]> {
+    const replies = await askAll(this.#link, commands);
     const error = replies.find((reply) => reply instanceof ReplyError);
     if (error instanceof ReplyError) throw refusal("Quipu", "a read", error);
     return replies;

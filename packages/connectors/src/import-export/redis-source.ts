@@ -9,6 +9,7 @@ import { keySlot } from "@quipu/routing";
 import { type Address, itemsOf, parseAddress, Pipeline, refusal } from "quipudb-client/pipeline";
 import type { Entry, EntryName } from "./entry.ts";
 import {
+  askAll,
   type Collection,
   type CollectionSource,
   isCollectionType,
@@ -287,9 +288,7 @@ class RedisServer {
   async #withLongValues(entries: (Entry | undefined)[]): Promise<readonly (Entry | undefined)[]> {
     for (const [index, entry] of entries.entries()) {
       if (entry === undefined || entry.value.length < shortBytesMax) continue;
-      const [value] = await this.#link.ask(1, (out) =>
-        appendCommand(out, ["GETRANGE", entry.key, "0", String(stringBytesMax)]),
-      );
+      const [value] = await askAll(this.#link, [["GETRANGE", entry.key, "0", String(stringBytesMax)]]);
       const isWhole = value instanceof Uint8Array && value.length <= stringBytesMax;
       entries[index] = isWhole ? { ...entry, value } : undefined;
     }

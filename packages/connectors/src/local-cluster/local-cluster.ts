@@ -235,15 +235,13 @@ async function prepareNode(
   // The URL may have a password, which must not be on a command line.
   const environment = { ...options.environment, ...(datastore === undefined ? {} : { QUIPU_DATASTORE: datastore }) };
   const dataDirectory = path.join(directory, name);
+  const portOf = (kind: "resp" | "http" | "cluster"): number | undefined =>
+    firstPorts && firstPorts[kind] + index * portStep;
   const server: ChildServerOptions = {
     dataDirectory,
-    ...(firstPorts === undefined
-      ? {}
-      : {
-          respPort: firstPorts.resp + index * portStep,
-          httpPort: firstPorts.http + index * portStep,
-          clusterPort: firstPorts.cluster + index * portStep,
-        }),
+    respPort: portOf("resp"),
+    httpPort: portOf("http"),
+    clusterPort: portOf("cluster"),
     extraArguments: [
       ...["--name", name, "--peer-port", String(peerPort)],
       ...(datastore === undefined ? ["--cluster-secret-file", secretFile] : ["--init"]),
@@ -261,9 +259,9 @@ async function prepareNode(
 interface ChildServerOptions {
   readonly dataDirectory: string;
   /** The RESP port. Each port defaults to a free one. */
-  readonly respPort?: number;
-  readonly httpPort?: number;
-  readonly clusterPort?: number;
+  readonly respPort?: number | undefined;
+  readonly httpPort?: number | undefined;
+  readonly clusterPort?: number | undefined;
   /** A program to run instead of the `quipu` command, for fault tests. */
   readonly program?: readonly [string, ...(readonly string[])];
   /** The time limit for becoming ready. A node of a cluster is ready only with a majority. */

@@ -1,6 +1,6 @@
 /** A blob store in a directory. A file gets its final name only when it is complete and synced. */
 import { randomBytes } from "node:crypto";
-import { constants, type Dirent } from "node:fs";
+import { constants } from "node:fs";
 import { type FileHandle, mkdir, open, readdir, readFile, rename, rm, stat } from "node:fs/promises";
 import path from "node:path";
 import { QuipuError } from "@quipu/core";
@@ -35,42 +35,29 @@ export class DirectoryStore implements BlobStore {
       await syncDirectory(path.dirname(file));
     } catch (cause) {
       await rm(temporary, { force: true }).catch(() => undefined);
-      throw problem("write", file, cause);
+      failing("write", file)(cause);
     }
   }
 
   async get(name: string): Promise<Uint8Array | undefined> {
     const file = this.#fileOf(name);
-    try {
-      return await readFile(file).catch(undefinedIfMissing);
-    } catch (cause) {
-      throw problem("read", file, cause);
-    }
+    return await readFile(file).catch(undefinedIfMissing).catch(failing("read", file));
   }
 
   async remove(name: string): Promise<void> {
     const file = this.#fileOf(name);
-    await rm(file, { force: true }).catch((cause: unknown) => {
-      throw problem("remove", file, cause);
-    });
+    await rm(file, { force: true }).catch(failing("remove", file));
   }
 
   async list(prefix: string): Promise<readonly string[]> {
     const directory = path.dirname(this.#fileOf(`${prefix}x`));
-    return (await entriesOf(directory))
+    const listing = readdir(directory, { recursive: true, withFileTypes: true });
+    const entries = await listing.catch(undefinedIfMissing).catch(failing("list", directory));
+    return (entries ?? [])
       .filter((entry) => entry.isFile() && !entry.name.endsWith(temporarySuffix))
       .map((entry) => path.relative(this.#root, path.join(entry.parentPath, entry.name)).replaceAll(path.sep, "/"))
       .filter((name) => name.startsWith(prefix))
       .sort();
-  }
-}
-
-/** Lists a directory recursively. Returns no entries if it does not exist. */
-async function entriesOf(directory: string): Promise<readonly Dirent[]> {
-  try {
-    return (await readdir(directory, { recursive: true, withFileTypes: true }).catch(undefinedIfMissing)) ?? [];
-  } catch (cause) {
-    throw problem("list", directory, cause);
   }
 }
 
@@ -88,11 +75,7 @@ async function makeDirectory(directory: string): Promise<void> {
     }
     // Whoever may write to the parent could have put a link in its place.
     const handle = await open(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
-    try {
-      await shareLikeParent(handle, directory, 0o770);
-    } finally {
-      await handle.close();
-    }
+    await shareLikeParent(handle, directory, 0o770).finally(() => handle.close());
   };
   try {
     await make();
@@ -142,15 +125,13 @@ async function writeSynced(file: string, bytes: Uint8Array): Promise<void> {
 
 async function syncDirectory(directory: string): Promise<void> {
   const handle = await open(directory, "r");
-  try {
-    await handle.sync();
-  } finally {
-    await handle.close();
-  }
+  await handle.sync().finally(() => handle.close());
 }
 
-function problem(verb: string, file: string, cause: unknown): QuipuError {
-  const isFull = ["ENOSPC", "EDQUOT"].includes((cause as NodeJS.ErrnoException | null)?.code ?? "");
-  const text = `cannot ${verb} ${file}: ${fileProblem(cause)}`;
-  return new QuipuError(isFull ? "DISK_FULL" : "BACKUP_LOCATION_UNUSABLE", text, { cause });
+function failing(verb: string, file: string): (cause: unknown) => never {
+  return (cause) => {
+    const isFull = ["ENOSPC", "EDQUOT"].includes((cause as NodeJS.ErrnoException | null)?.code ?? "");
+    const text = `cannot ${verb} ${file}: ${fileProblem(cause)}`;
+    throw new QuipuError(isFull ? "DISK_FULL" : "BACKUP_LOCATION_UNUSABLE", text, { cause });
+  };
 }

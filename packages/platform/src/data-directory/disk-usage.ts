@@ -1,5 +1,4 @@
 /** Measures how full the disk is, and how much of it this node uses. */
-import type { Stats } from "node:fs";
 import { lstat, readdir, stat } from "node:fs/promises";
 import { type Clock, withTimeout } from "@quipu/core";
 import { WatchedPath } from "../ports/watched-path.ts";
@@ -67,8 +66,9 @@ export class DiskUsage {
     for (const name of await this.#names()) {
       const [top = ""] = name.split(path.sep);
       const part = parts.has(top) ? top : "other";
-      const bytes = ((await statsOf(path.join(this.#directory, name)))?.blocks ?? 0) * blockBytes;
-      used[part] = (used[part] ?? 0) + bytes;
+      // A file may be removed between the listing and this call.
+      const stats = await lstat(path.join(this.#directory, name)).catch(() => undefined);
+      used[part] = (used[part] ?? 0) + (stats?.blocks ?? 0) * blockBytes;
     }
     return used;
   }
@@ -85,9 +85,4 @@ export class DiskUsage {
     }
     return names.flat();
   }
-}
-
-/** Returns undefined if the file was removed after it was listed. */
-async function statsOf(file: string): Promise<Stats | undefined> {
-  return await lstat(file).catch(() => undefined);
 }

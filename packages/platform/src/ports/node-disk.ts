@@ -57,8 +57,7 @@ class NodeDiskFile implements DiskFile {
   /** Undefined after the file is closed, because the next opened file may get the same number. */
   #descriptor: number | undefined;
   readonly #name: string;
-  readonly #onSync: (durationMs: number) => void;
-  readonly #nowMs: () => number;
+  readonly #timing: Required<NodeDiskOptions>;
   readonly #onClose: () => void;
   readonly #spare: SpareFile;
   readonly #syncPolicy = new SyncPolicy();
@@ -77,8 +76,7 @@ class NodeDiskFile implements DiskFile {
     this.#spare = spare;
     this.#descriptor = descriptor;
     this.#name = name;
-    this.#onSync = timing.onSync;
-    this.#nowMs = timing.nowMs;
+    this.#timing = timing;
     this.#onClose = onClose;
   }
 
@@ -122,13 +120,13 @@ class NodeDiskFile implements DiskFile {
   }
 
   async sync(): Promise<void> {
-    const startMs = this.#nowMs();
+    const startMs = this.#timing.nowMs();
     await this.#syncInPool();
-    this.#onSync(this.#nowMs() - startMs);
+    this.#timing.onSync(this.#timing.nowMs() - startMs);
   }
 
   writeAndSync(bytes: Uint8Array, position: number): number | Promise<number> {
-    const startMs = this.#nowMs();
+    const startMs = this.#timing.nowMs();
     // This write goes to the page cache and takes microseconds. If the device's queue is full, the sync waits, not the
     // write.
     const written = this.writeNow(bytes, position);
@@ -140,9 +138,9 @@ class NodeDiskFile implements DiskFile {
   }
 
   #committed(startMs: number, written: number): number {
-    const elapsedMs = this.#nowMs() - startMs;
+    const elapsedMs = this.#timing.nowMs() - startMs;
     this.#syncPolicy.took(elapsedMs);
-    this.#onSync(elapsedMs);
+    this.#timing.onSync(elapsedMs);
     return written;
   }
 

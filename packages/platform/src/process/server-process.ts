@@ -4,6 +4,8 @@ import { once } from "node:events";
 import { accessSync, constants } from "node:fs";
 import path from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
+import { withTimeout } from "@quipu/core";
+import { NodeClock } from "../ports/node-clock.ts";
 
 export interface ProcessOptions {
   /** For messages, for example `etcd 2`. */
@@ -115,16 +117,12 @@ export class ServerProcess {
    * `timeoutMs`, kills the process and rejects.
    */
   async untilReady(isReady: () => boolean | Promise<boolean>, timeoutMs: number): Promise<void> {
+    const clock = new NodeClock();
     const deadlineMs = performance.now() + timeoutMs;
     while (this.isRunning && performance.now() < deadlineMs) {
       // A server may accept the connection of a probe and never answer.
-      let timer: NodeJS.Timeout | undefined;
-      const late = new Promise<false>(
-        (resolve) => (timer = setTimeout(resolve, deadlineMs - performance.now(), false)),
-      );
       const asked = Promise.resolve().then(isReady);
-      const isAnswered = await Promise.race([asked, late]).catch(() => false);
-      clearTimeout(timer);
+      const isAnswered = await withTimeout(clock, deadlineMs - performance.now(), asked).catch(() => false);
       if (isAnswered) return;
       await pause(readyPollMs);
     }

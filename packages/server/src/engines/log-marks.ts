@@ -5,26 +5,22 @@
  */
 import { closeSync, constants, mkdirSync, openSync, readFileSync, rmSync, writeSync } from "node:fs";
 import path from "node:path";
+import type { Logger } from "@quipu/core";
 import type { Mark, MarkStore } from "@quipu/log";
 
 const marksDirectory = "marks";
 /** The fixed size of a mark, so that each one completely overwrites the previous one. */
 const markCharacters = 64;
 
-/** The part of a node's log output that is needed here. */
-interface Log {
-  warn(fields: Readonly<Record<string, unknown>>, message: string): void;
-}
-
 export class LogMarks implements MarkStore {
   readonly #directory: string;
-  readonly #log: Log;
+  readonly #log: Pick<Logger, "warn">;
   /** The file descriptors of the open files, by log. */
   readonly #files: Map<string, number> = new Map();
   #hasFailed = false;
   #isKeeping = false;
 
-  constructor(dataDirectory: string, log: Log) {
+  constructor(dataDirectory: string, log: Pick<Logger, "warn">) {
     this.#directory = path.join(dataDirectory, marksDirectory);
     this.#log = log;
   }

@@ -7,8 +7,9 @@ import { shardNumberMax } from "@quipu/routing";
 import type { FastifyReply } from "fastify";
 import { z } from "zod";
 import type { HttpApplication } from "./application.ts";
+import { integerBetween } from "./route.ts";
 
-const shard = z.object({ shard: z.coerce.number().int().min(0).max(shardNumberMax) });
+const shard = z.object({ shard: integerBetween(0, shardNumberMax) });
 const count = z.coerce.number().int().min(0);
 /**
  * The id of the expected cluster. A standby sends it with every request, because after a restore the positions belong

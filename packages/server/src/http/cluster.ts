@@ -5,9 +5,9 @@
 import { clusterRequestSchema } from "@quipu/cluster";
 import { QuipuError } from "@quipu/core";
 import { z } from "zod";
-import { type Route, route } from "./route.ts";
+import { namedObject, type Route, route } from "./route.ts";
 
-const clusterAnswerSchema = z.object({ text: z.string() }).meta({ id: "ClusterAnswer" });
+const clusterAnswerSchema = namedObject("ClusterAnswer", { text: z.string() });
 
 export const clusterRoutes: readonly Route[] = [
   route({
@@ -25,28 +25,26 @@ export const clusterRoutes: readonly Route[] = [
 const listedMax = 1_000;
 
 const count = z.number().int();
-const listSchema = z
-  .object({
-    transactions: z.array(
-      z.object({
-        id: z.string(),
-        protocol: z.enum(["two", "three"]).describe("Number of phases in its commit protocol"),
-        state: z.enum(["prepared", "committed"]),
-        ageMs: count,
-        remainingMs: count.describe("Time until any node may complete it; negative if overdue"),
-        participants: z.array(
-          z.object({
-            shard: count,
-            isPrimary: z
-              .boolean()
-              .describe("The shard that stores the idempotency key and, in two-phase commit, the decision"),
-            state: z.enum(["prepared", "committed", "finished"]).nullable(),
-          }),
-        ),
-      }),
-    ),
-  })
-  .meta({ id: "TransactionList" });
+const listSchema = namedObject("TransactionList", {
+  transactions: z.array(
+    z.object({
+      id: z.string(),
+      protocol: z.enum(["two", "three"]).describe("Number of phases in its commit protocol"),
+      state: z.enum(["prepared", "committed"]),
+      ageMs: count,
+      remainingMs: count.describe("Time until any node may complete it; negative if overdue"),
+      participants: z.array(
+        z.object({
+          shard: count,
+          isPrimary: z
+            .boolean()
+            .describe("The shard that stores the idempotency key and, in two-phase commit, the decision"),
+          state: z.enum(["prepared", "committed", "finished"]).nullable(),
+        }),
+      ),
+    }),
+  ),
+});
 
 export const openTransactionRoutes: readonly Route[] = [
   route({

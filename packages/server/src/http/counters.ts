@@ -34,10 +34,14 @@ import { requireReading, userOf } from "./request-user.ts";
 import {
   type Call,
   changeHeaders,
+  cursorText,
   database,
   databaseQuery,
   int64Text,
+  integerBetween,
   keyParameters,
+  namedObject,
+  nextCursor,
   type Route,
   route,
   type RouteSchema,
@@ -117,16 +121,8 @@ export const listQuery = z.strictObject({
   database,
   prefix: z.string().default("").describe("Only keys with this prefix"),
   contains: z.string().default("").describe("Only keys that contain this text after the prefix"),
-  cursor: z
-    .string()
-    .regex(/^\d{1,16}$/)
-    .optional()
-    .describe("The cursor from the previous page"),
-  limit: z.coerce
-    .number()
-    .int()
-    .min(1)
-    .max(readKeysMax)
+  cursor: cursorText.optional().describe("The cursor from the previous page"),
+  limit: integerBetween(1, readKeysMax)
     .default(100)
     .describe("Approximate page size. A page can be larger, smaller or empty"),
 });
@@ -141,7 +137,7 @@ export const limitFields = {
 
 const circumstances = { ...limitFields, shard, position: positionText };
 
-const counterReply = z.object({ ...keyAndValue, version: versionText, ...circumstances }).meta({ id: "Counter" });
+const counterReply = namedObject("Counter", { ...keyAndValue, version: versionText, ...circumstances });
 
 const changedFields = {
   ...keyAndValue,
@@ -153,47 +149,37 @@ const changedFields = {
   ...circumstances,
 };
 
-const changedReply = z.object(changedFields).meta({ id: "ChangedCounter" });
+const changedReply = namedObject("ChangedCounter", changedFields);
 
-const addedWithinReply = z
-  .object({
-    ...changedFields,
-    applied: int64Text.describe("The amount added; 0 if the result would have been outside min and max"),
-  })
-  .meta({ id: "AddedWithin" });
+const addedWithinReply = namedObject("AddedWithin", {
+  ...changedFields,
+  applied: int64Text.describe("The amount added; 0 if the result would have been outside min and max"),
+});
 
-const whetherChangedReply = z
-  .object({
-    key: z.string(),
-    changed: z.boolean().describe("False if the counter does not exist or the condition is not met"),
-    shard,
-    position: positionText,
-  })
-  .meta({ id: "WhetherChanged" });
+const whetherChangedReply = namedObject("WhetherChanged", {
+  key: z.string(),
+  changed: z.boolean().describe("False if the counter does not exist or the condition is not met"),
+  shard,
+  position: positionText,
+});
 
-const listReply = z
-  .object({
-    counters: z.array(counterReply),
-    cursor: z.string().nullable().describe("The cursor for the next page; null on the last page"),
-  })
-  .meta({ id: "CounterList" });
+const listReply = namedObject("CounterList", {
+  counters: z.array(counterReply),
+  cursor: nextCursor,
+});
 
-const valuesReply = z
-  .object({
-    values: z
-      .array(z.object({ key: z.string(), value: int64Text.nullable().describe("null if the counter does not exist") }))
-      .describe("In request order, all read at the same point in time"),
-  })
-  .meta({ id: "Values" });
+const valuesReply = namedObject("Values", {
+  values: z
+    .array(z.object({ key: z.string(), value: int64Text.nullable().describe("null if the counter does not exist") }))
+    .describe("In request order, all read at the same point in time"),
+});
 
-const deleteReply = z
-  .object({
-    key: z.string(),
-    deleted: z.boolean().describe("False if it did not exist"),
-    shard,
-    position: positionText,
-  })
-  .meta({ id: "Deleted" });
+const deleteReply = namedObject("Deleted", {
+  key: z.string(),
+  deleted: z.boolean().describe("False if it did not exist"),
+  shard,
+  position: positionText,
+});
 
 const amount = z.string().describe("A decimal integer");
 
@@ -210,19 +196,17 @@ export const amountFields = {
   grants: z.array(grantSchema).describe("Grants with remaining or held credit, in spending order"),
 };
 
-const amountsReply = z
-  .object({
-    counter: counterReply.describe("An unused quota has the value 0 and an empty version"),
-    ...amountFields,
-    rules: z.array(
-      z.object({
-        property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
-        value: z.string(),
-        prefix: z.string().nullable().describe("The rule's prefix; null for the counter's own rule"),
-      }),
-    ),
-  })
-  .meta({ id: "CounterAmounts" });
+const amountsReply = namedObject("CounterAmounts", {
+  counter: counterReply.describe("An unused quota has the value 0 and an empty version"),
+  ...amountFields,
+  rules: z.array(
+    z.object({
+      property: z.string().describe("As in Q.RULE: MIN, MAX, ONLYUP and others"),
+      value: z.string(),
+      prefix: z.string().nullable().describe("The rule's prefix; null for the counter's own rule"),
+    }),
+  ),
+});
 
 const throttleBody = z.strictObject({
   count: int64Text.meta({ description: "Tokens refilled per period", examples: ["100"] }),
@@ -235,35 +219,27 @@ const throttleBody = z.strictObject({
   quantity: int64Text.default("1").describe("Tokens to take. 0 only checks, and a negative number returns tokens"),
 });
 
-const throttledReply = z
-  .object({
-    key: z.string(),
-    isLimited: z.boolean().describe("True if there were too few tokens, so none were taken"),
-    limit: int64Text.describe("The bucket's capacity: maxBurst + 1"),
-    remaining: int64Text.describe("Tokens remaining"),
-    retryAfterSeconds: int64Text
-      .nullable()
-      .describe("Time until this request would be allowed; null if it was not limited or can never be allowed"),
-    resetAfterSeconds: int64Text.describe("Time until the bucket is full"),
-    shard: z.number().int(),
-    position: z.string(),
-  })
-  .meta({ id: "Throttled" });
+const throttledReply = namedObject("Throttled", {
+  key: z.string(),
+  isLimited: z.boolean().describe("True if there were too few tokens, so none were taken"),
+  limit: int64Text.describe("The bucket's capacity: maxBurst + 1"),
+  remaining: int64Text.describe("Tokens remaining"),
+  retryAfterSeconds: int64Text
+    .nullable()
+    .describe("Time until this request would be allowed; null if it was not limited or can never be allowed"),
+  resetAfterSeconds: int64Text.describe("Time until the bucket is full"),
+  shard: z.number().int(),
+  position: z.string(),
+});
 
-const time = z.coerce.number().int().min(0).max(dateMsMax).optional();
+const time = integerBetween(0, dateMsMax).optional();
 
 const historyQuery = z.strictObject({
   database,
   field: z.string().optional().describe("The field to show, if the key is a hash"),
   sinceMs: time.describe("Unix time in milliseconds. Default: a week ago"),
   untilMs: time.describe("Unix time in milliseconds. Default: now"),
-  limit: z.coerce
-    .number()
-    .int()
-    .min(1)
-    .max(changesMax)
-    .default(changesDefault)
-    .describe("Return only this many of the latest changes"),
+  limit: integerBetween(1, changesMax).default(changesDefault).describe("Return only this many of the latest changes"),
 });
 
 const onKey = { params: keyParameters, querystring: databaseQuery } as const;

@@ -10,7 +10,7 @@ import type { User } from "../users/rights.ts";
 import { commandRoute, encodeText, optionWords } from "./counter-commands.ts";
 import { amountFields, amountsOf, limitFields, limitsOf } from "./counters.ts";
 import { userOf } from "./request-user.ts";
-import { type Call, int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
+import { type Call, int64Text, namedObject, onceHeader, type Route, route, timeText } from "./route.ts";
 import { keyWindowsOf, keyWindowsSchema, rangeQuery, readInRange } from "./windows.ts";
 
 const customerParameters = z.object({
@@ -37,9 +37,11 @@ const newPeriodBody = z.strictObject({
 
 const currentWindow = { startMs: timeText.describe("The start of the current window"), endMs: timeText };
 
-const periodReply = z
-  .object({ customer: z.string(), isNew: z.boolean().describe("False if nothing changed"), ...currentWindow })
-  .meta({ id: "CurrentPeriod" });
+const periodReply = namedObject("CurrentPeriod", {
+  customer: z.string(),
+  isNew: z.boolean().describe("False if nothing changed"),
+  ...currentWindow,
+});
 
 const keySchema = keyWindowsSchema.extend({
   type: z.string().describe("As returned by TYPE; none if the key has only a rule or closed windows"),
@@ -63,24 +65,23 @@ const customerQuery = rangeQuery.extend({
     .describe("Omit the keys that the user may not read. Otherwise the user needs the right to all of them"),
 });
 
-const customerReply = z
-  .object({
-    customer: z.string(),
-    period: z
-      .object({
-        of: z.string().describe("The customer that the period was set for"),
-        ...periodBody.shape,
-        ...currentWindow,
-      })
-      .nullable()
-      .describe("null if the keys use their rules' windows"),
-    keys: z.array(keySchema).describe("Sorted by name, all read at the same point in time"),
-  })
-  .meta({ id: "Customer" });
+const customerReply = namedObject("Customer", {
+  customer: z.string(),
+  period: z
+    .object({
+      of: z.string().describe("The customer that the period was set for"),
+      ...periodBody.shape,
+      ...currentWindow,
+    })
+    .nullable()
+    .describe("null if the keys use their rules' windows"),
+  keys: z.array(keySchema).describe("Sorted by name, all read at the same point in time"),
+});
 
-const erasedReply = z
-  .object({ customer: z.string(), keys: z.int().describe("The number of keys erased") })
-  .meta({ id: "ErasedCustomer" });
+const erasedReply = namedObject("ErasedCustomer", {
+  customer: z.string(),
+  keys: z.int().describe("The number of keys erased"),
+});
 
 /** These commands cannot be in a transaction, so they take no fence. */
 const onCustomer = { params: customerParameters, headers: onceHeader } as const;

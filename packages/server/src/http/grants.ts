@@ -3,7 +3,7 @@ import type { OutcomeValue } from "@quipu/state";
 import { z } from "zod";
 import { fieldsOf, integerText, textOf } from "../common/outcome-values.ts";
 import { commandRoute, counterName, optionWords } from "./counter-commands.ts";
-import { int64Text, keyParameters, type Route, timeText } from "./route.ts";
+import { int64Text, keyParameters, namedObject, type Route, timeText } from "./route.ts";
 
 const id = z.string().min(1);
 
@@ -17,49 +17,43 @@ const grantBody = z.strictObject({
   expiresAtMs: timeText.optional().describe("When unused credit expires, in Unix milliseconds. Default: never"),
 });
 
-const grantedReply = z
-  .object({
-    key: z.string(),
-    isNew: z.boolean().describe("False if the ID was already granted or revoked, so nothing was added"),
-    value: int64Text,
-  })
-  .meta({ id: "Granted" });
+const grantedReply = namedObject("Granted", {
+  key: z.string(),
+  isNew: z.boolean().describe("False if the ID was already granted or revoked, so nothing was added"),
+  value: int64Text,
+});
 
 const revokeBody = z.strictObject({
   id: id.meta({ description: "The grant ID. If the grant arrives later, it adds nothing", examples: ["topup-7"] }),
   chargeback: z.boolean().default(false).describe("Also reclaim spent credit, even below the minimum"),
 });
 
-const revokedReply = z
-  .object({
-    key: z.string(),
-    isNew: z.boolean().describe("False if this was already done. The amounts are totals in either case"),
-    value: int64Text,
-    amount: int64Text.describe("The sum of revoked, held, spent and expired; 0 if the grant has not arrived"),
-    revoked: int64Text.describe("Unused credit that was revoked"),
-    held: int64Text.describe("Credit that open holds can still spend"),
-    spent: int64Text,
-    expired: int64Text,
-    charged: int64Text.describe("Spent credit reclaimed by a chargeback"),
-  })
-  .meta({ id: "Revoked" });
+const revokedReply = namedObject("Revoked", {
+  key: z.string(),
+  isNew: z.boolean().describe("False if this was already done. The amounts are totals in either case"),
+  value: int64Text,
+  amount: int64Text.describe("The sum of revoked, held, spent and expired; 0 if the grant has not arrived"),
+  revoked: int64Text.describe("Unused credit that was revoked"),
+  held: int64Text.describe("Credit that open holds can still spend"),
+  spent: int64Text,
+  expired: int64Text,
+  charged: int64Text.describe("Spent credit reclaimed by a chargeback"),
+});
 
-export const grantSchema = z
-  .object({
-    id: z.string(),
-    state: z
-      .enum(["pending", "active", "expired", "revoked"])
-      .describe("The last two states are listed only while credit is held"),
-    startsAtMs: timeText.nullable().describe("null if it has started"),
-    expiresAtMs: timeText.nullable().describe("null if it never expires"),
-    amount: int64Text.describe("The sum of left, held, spent, expired and revoked"),
-    left: int64Text,
-    held: int64Text,
-    spent: int64Text,
-    expired: int64Text,
-    revoked: int64Text,
-  })
-  .meta({ id: "Grant" });
+export const grantSchema = namedObject("Grant", {
+  id: z.string(),
+  state: z
+    .enum(["pending", "active", "expired", "revoked"])
+    .describe("The last two states are listed only while credit is held"),
+  startsAtMs: timeText.nullable().describe("null if it has started"),
+  expiresAtMs: timeText.nullable().describe("null if it never expires"),
+  amount: int64Text.describe("The sum of left, held, spent, expired and revoked"),
+  left: int64Text,
+  held: int64Text,
+  spent: int64Text,
+  expired: int64Text,
+  revoked: int64Text,
+});
 
 type Grant = z.infer<typeof grantSchema>;
 

@@ -7,7 +7,16 @@ import { findHold } from "../common/find-hold.ts";
 import { fieldsOf, integerText, itemsOf, listedHold, numberOf, textOf } from "../common/outcome-values.ts";
 import { commandRoute, counterName } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { database, databaseQuery, int64Text, type Route, route, timeText } from "./route.ts";
+import {
+  database,
+  databaseQuery,
+  int64Text,
+  integerBetween,
+  namedObject,
+  type Route,
+  route,
+  timeText,
+} from "./route.ts";
 
 const amount = z.strictObject({
   key: z.string().min(1).describe("The counter"),
@@ -57,29 +66,28 @@ const extendBody = z.strictObject({ forMs });
 
 const heldAmounts = z.array(z.object({ key: z.string(), delta: int64Text }));
 
-const holdReply = z.object({ id: z.string(), amounts: heldAmounts.describe("The held amounts") }).meta({ id: "Hold" });
+const holdReply = namedObject("Hold", { id: z.string(), amounts: heldAmounts.describe("The held amounts") });
 
-const settledReply = z
-  .object({
-    id: z.string(),
-    isLate: z.boolean().describe("True if the hold had expired and its amounts were taken again"),
-    values: z.array(int64Text).describe("The new values in the order of the amounts"),
-    pastWindows: z
-      .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
-      .describe("Amounts charged to the closed window that admitted the hold; they changed no current value"),
-    unbooked: heldAmounts.describe(
-      "Amounts of counters that are gone, and usage beyond the hold that a partial settlement could not cover",
-    ),
-  })
-  .meta({ id: "SettledHold" });
+const settledReply = namedObject("SettledHold", {
+  id: z.string(),
+  isLate: z.boolean().describe("True if the hold had expired and its amounts were taken again"),
+  values: z.array(int64Text).describe("The new values in the order of the amounts"),
+  pastWindows: z
+    .array(z.object({ key: z.string(), amount: int64Text, windowEndMs: timeText }))
+    .describe("Amounts charged to the closed window that admitted the hold; they changed no current value"),
+  unbooked: heldAmounts.describe(
+    "Amounts of counters that are gone, and usage beyond the hold that a partial settlement could not cover",
+  ),
+});
 
 type Settled = z.infer<typeof settledReply>;
 
-const releasedReply = z
-  .object({ id: z.string(), counters: z.number().int().describe("The number of counters that had an amount released") })
-  .meta({ id: "ReleasedHold" });
+const releasedReply = namedObject("ReleasedHold", {
+  id: z.string(),
+  counters: z.number().int().describe("The number of counters that had an amount released"),
+});
 
-const extendedReply = z.object({ id: z.string(), expiresAtMs: timeText }).meta({ id: "ExtendedHold" });
+const extendedReply = namedObject("ExtendedHold", { id: z.string(), expiresAtMs: timeText });
 
 const listedMax = 10_000;
 
@@ -88,34 +96,30 @@ const holdsQuery = z.strictObject({
   key: z.string().min(1).optional().describe("Only holds on this counter, showing only its amount"),
   owner: z.string().min(1).optional().describe("Only holds with this owner"),
   olderThanMs: z.coerce.number().int().min(0).default(0).describe("Only holds that have been open at least this long"),
-  limit: z.coerce.number().int().min(1).max(listedMax).default(100),
+  limit: integerBetween(1, listedMax).default(100),
 });
 
-const holdsReply = z
-  .object({
-    holds: z.array(
-      z.object({
-        id: z.string(),
-        owner: z.string().nullable(),
-        openedAtMs: timeText,
-        expiresAtMs: timeText,
-        amounts: heldAmounts,
-      }),
-    ),
-  })
-  .meta({ id: "HoldList" });
+const holdsReply = namedObject("HoldList", {
+  holds: z.array(
+    z.object({
+      id: z.string(),
+      owner: z.string().nullable(),
+      openedAtMs: timeText,
+      expiresAtMs: timeText,
+      amounts: heldAmounts,
+    }),
+  ),
+});
 
-const statusReply = z
-  .object({
-    id: z.string(),
-    state: z.enum(["open", "expired", "settled", "released"]),
-    owner: z.string().nullable(),
-    openedAtMs: timeText.nullable(),
-    expiresAtMs: timeText.describe("When the hold ends or ended"),
-    amounts: heldAmounts.describe("The amounts still held. Empty once settled or released"),
-    booked: heldAmounts.describe("The totals of its partial settlements so far"),
-  })
-  .meta({ id: "HoldStatus" });
+const statusReply = namedObject("HoldStatus", {
+  id: z.string(),
+  state: z.enum(["open", "expired", "settled", "released"]),
+  owner: z.string().nullable(),
+  openedAtMs: timeText.nullable(),
+  expiresAtMs: timeText.describe("When the hold ends or ended"),
+  amounts: heldAmounts.describe("The amounts still held. Empty once settled or released"),
+  booked: heldAmounts.describe("The totals of its partial settlements so far"),
+});
 
 export const holdRoutes: readonly Route[] = [
   commandRoute({

@@ -1,6 +1,6 @@
 /** /v1/key-rules: the rules for single keys, such as the limit of a customer. */
 import { exactText } from "@quipu/protocol";
-import { databaseQuery, int64Text, keyParameters, type Route, route } from "./route.ts";
+import { databaseQuery, int64Text, keyParameters, namedObject, nextCursor, type Route, route } from "./route.ts";
 import { errorOf, fieldsOf, integerText } from "../common/outcome-values.ts";
 import { type Frozen, QuipuError } from "@quipu/core";
 import { readNow, type RequestHandler } from "@quipu/shard";
@@ -30,24 +30,20 @@ const properties = {
 const changeBody = z
   .strictObject(properties)
   .describe('Omitted properties are unchanged, and "rule" inherits from the prefix rule again');
-const ruleReply = z.object({ key: z.string(), ...properties }).meta({ id: "KeyRule" });
-const listReply = z
-  .object({
-    rules: z.array(ruleReply),
-    cursor: z.string().nullable().describe("The cursor for the next page; null on the last page"),
-  })
-  .meta({ id: "KeyRuleList" });
-const boundsReply = z
-  .object({
-    key: z.string(),
-    min: int64Text.nullable().describe("Lower bound"),
-    max: int64Text.nullable().describe("Upper bound"),
-    value: int64Text.describe("A value outside the bounds can only move toward them"),
-    windowEndMs: int64Text.nullable().describe("The end of the current window"),
-    shard,
-    position: positionText,
-  })
-  .meta({ id: "Bounds" });
+const ruleReply = namedObject("KeyRule", { key: z.string(), ...properties });
+const listReply = namedObject("KeyRuleList", {
+  rules: z.array(ruleReply),
+  cursor: nextCursor,
+});
+const boundsReply = namedObject("Bounds", {
+  key: z.string(),
+  min: int64Text.nullable().describe("Lower bound"),
+  max: int64Text.nullable().describe("Upper bound"),
+  value: int64Text.describe("A value outside the bounds can only move toward them"),
+  windowEndMs: int64Text.nullable().describe("The end of the current window"),
+  shard,
+  position: positionText,
+});
 
 /** The rule of one key. A missing property comes from its prefixes. */
 export type KeyRuleDocument = Frozen<z.infer<typeof ruleReply>>;

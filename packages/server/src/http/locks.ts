@@ -9,7 +9,17 @@ import { fieldsOf, integerText, itemsOf, numberOf, textOf } from "../common/outc
 import { type TakeLock, takeWaitedLock } from "../locks/take-lock.ts";
 import { commandRoute, encodeText, planCommand } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { database, databaseQuery, int64Text, onceHeader, type Route, route, timeText } from "./route.ts";
+import {
+  database,
+  databaseQuery,
+  int64Text,
+  integerBetween,
+  namedObject,
+  onceHeader,
+  type Route,
+  route,
+  timeText,
+} from "./route.ts";
 
 const tokenText = int64Text.meta({ description: "The fencing token", examples: ["12"] });
 
@@ -43,27 +53,26 @@ const lockBody = z.strictObject({
     .describe("How long the lock stays unavailable if it expires without being released. Default: 1000"),
 });
 
-const lockReply = z
-  .object({
-    name: z.string(),
-    token: tokenText
-      .nullable()
-      .describe("The fencing token, higher than all earlier ones; null if the lock is held by others"),
-  })
-  .meta({ id: "Lock" });
+const lockReply = namedObject("Lock", {
+  name: z.string(),
+  token: tokenText
+    .nullable()
+    .describe("The fencing token, higher than all earlier ones; null if the lock is held by others"),
+});
 
 const renewBody = z.strictObject({
   token: tokenText,
   forMs,
 });
 
-const renewedReply = z.object({ name: z.string(), expiresAtMs: timeText }).meta({ id: "RenewedLock" });
+const renewedReply = namedObject("RenewedLock", { name: z.string(), expiresAtMs: timeText });
 
 const unlockBody = z.strictObject({ token: tokenText });
 
-const unlockedReply = z
-  .object({ name: z.string(), wasHeld: z.boolean().describe("False if the token no longer held the lock") })
-  .meta({ id: "UnlockedLock" });
+const unlockedReply = namedObject("UnlockedLock", {
+  name: z.string(),
+  wasHeld: z.boolean().describe("False if the token no longer held the lock"),
+});
 
 const listedMax = 10_000;
 
@@ -71,26 +80,24 @@ const locksQuery = z.strictObject({
   database,
   match: z.string().min(1).optional().describe("Only locks that match this KEYS pattern, such as job:*"),
   owner: z.string().min(1).optional().describe("Only holders and waiters with this owner"),
-  limit: z.coerce.number().int().min(1).max(listedMax).default(100),
+  limit: integerBetween(1, listedMax).default(100),
 });
 
-const locksReply = z
-  .object({
-    locks: z.array(
-      z.object({
-        name: z.string(),
-        token: tokenText,
-        state: z
-          .enum(["held", "lost", "waiting"])
-          .describe("lost means that the lock has expired but is not yet available to others"),
-        permits: z.number().int().describe("0 for a shared lock"),
-        owner: z.string().nullable(),
-        sinceMs: timeText.nullable().describe("null while waiting"),
-        expiresAtMs: timeText,
-      }),
-    ),
-  })
-  .meta({ id: "LockList" });
+const locksReply = namedObject("LockList", {
+  locks: z.array(
+    z.object({
+      name: z.string(),
+      token: tokenText,
+      state: z
+        .enum(["held", "lost", "waiting"])
+        .describe("lost means that the lock has expired but is not yet available to others"),
+      permits: z.number().int().describe("0 for a shared lock"),
+      owner: z.string().nullable(),
+      sinceMs: timeText.nullable().describe("null while waiting"),
+      expiresAtMs: timeText,
+    }),
+  ),
+});
 
 export type ListedLock = Frozen<z.infer<typeof locksReply>>["locks"][number];
 

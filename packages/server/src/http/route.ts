@@ -137,6 +137,18 @@ export const keyParameters = z.object({
 
 export const database = z.coerce.number().int().min(0).max(15).default(0).describe("The database number, 0 to 15");
 
+/** A reply or a part of one, which /openapi.json lists under this name. */
+export function namedObject<Shape extends z.ZodRawShape>(id: string, shape: Shape): z.ZodObject<Shape> {
+  return z.object(shape).meta({ id });
+}
+
+/** A number in a query. */
+export const integerBetween = (min: number, max: number) => z.coerce.number().int().min(min).max(max);
+
+export const cursorText = z.string().regex(/^\d{1,16}$/);
+
+export const nextCursor = z.string().nullable().describe("The cursor for the next page; null on the last page");
+
 export const databaseQuery = z.strictObject({ database });
 
 export type ChangeHeaders = Frozen<z.infer<typeof changeHeaders>>;

@@ -9,11 +9,11 @@ import { decodeRules } from "@quipu/state";
 import { z } from "zod";
 import { errorOf, unexpected } from "../common/outcome-values.ts";
 import { applyRules, documentOf, ruleSchema } from "../rules/rule-document.ts";
-import { databaseQuery, route, type Route } from "./route.ts";
+import { databaseQuery, namedObject, route, type Route } from "./route.ts";
 
 const flag = (what: string): z.ZodDefault<z.ZodBoolean> => z.boolean().default(false).describe(what);
 
-const listSchema = z.object({ rules: z.array(ruleSchema) }).meta({ id: "RuleList" });
+const listSchema = namedObject("RuleList", { rules: z.array(ruleSchema) });
 const requestSchema = z.strictObject({
   rules: z
     .array(ruleSchema)
@@ -25,17 +25,15 @@ const requestSchema = z.strictObject({
   force: flag("Apply the rules even if existing counters violate them; their values are unchanged"),
   dryRun: flag("Only report what would change"),
 });
-const changesSchema = z
-  .object({
-    changes: z.array(
-      z.object({
-        prefix: z.string(),
-        before: z.string().nullable().describe("As shown by Q.RULE LIST; null if there was no rule"),
-        after: z.string().nullable(),
-      }),
-    ),
-  })
-  .meta({ id: "RuleChanges" });
+const changesSchema = namedObject("RuleChanges", {
+  changes: z.array(
+    z.object({
+      prefix: z.string(),
+      before: z.string().nullable().describe("As shown by Q.RULE LIST; null if there was no rule"),
+      after: z.string().nullable(),
+    }),
+  ),
+});
 
 export type RuleListReply = Frozen<z.infer<typeof listSchema>>;
 

@@ -13,6 +13,10 @@ import { userOf } from "./request-user.ts";
 
 const okSchema = z.object({ status: z.literal("ok") });
 
+function documented<Response>(operationId: string, summary: string, response: Response) {
+  return { schema: { summary, operationId, tags: ["node"], response } };
+}
+
 export interface StatusOptions {
   readonly status: (isHashed?: boolean) => NodeStatus;
   readonly metrics: Metrics;
@@ -27,28 +31,12 @@ export function registerStatus(
   // Requests that wait together share the answer. Otherwise all would compute it in one turn.
   let hashed: Promise<NodeStatus> | undefined;
   let text: Promise<string> | undefined;
-  application.get(
-    "/healthz",
-    {
-      schema: {
-        summary: "Check that the process is alive",
-        operationId: "health",
-        tags: ["node"],
-        response: { 200: okSchema },
-      },
-    },
-    () => ({ status: "ok" as const }),
-  );
+  application.get("/healthz", documented("health", "Check that the process is alive", { 200: okSchema }), () => ({
+    status: "ok" as const,
+  }));
   application.get(
     "/readyz",
-    {
-      schema: {
-        summary: "Check that the node accepts requests",
-        operationId: "ready",
-        tags: ["node"],
-        response: { 200: okSchema, 503: problemReply },
-      },
-    },
+    documented("ready", "Check that the node accepts requests", { 200: okSchema, 503: problemReply }),
     ({ ip, headers }, reply) => {
       const current = status();
       const { code, sentence } = healthOf(current);
@@ -60,14 +48,10 @@ export function registerStatus(
   );
   application.get(
     "/v1/cluster",
-    {
-      schema: {
-        summary: "Read the status of the node, its log and its state",
-        operationId: "cluster",
-        tags: ["node"],
-        response: { 200: nodeStatusSchema as z.ZodType<NodeStatus>, ...problems },
-      },
-    },
+    documented("cluster", "Read the status of the node, its log and its state", {
+      200: nodeStatusSchema as z.ZodType<NodeStatus>,
+      ...problems,
+    }),
     async (request) => {
       const { isAdmin } = userOf(request);
       const whole = await (hashed ??= hashAhead(watched?.())

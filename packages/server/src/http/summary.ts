@@ -11,7 +11,17 @@ import type { User } from "../users/rights.ts";
 import { holdForRequest } from "./client-connections.ts";
 import { encodeText } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { type Call, database, int64Text, type Route, route, timeText } from "./route.ts";
+import {
+  type Call,
+  cursorText,
+  database,
+  int64Text,
+  integerBetween,
+  namedObject,
+  type Route,
+  route,
+  timeText,
+} from "./route.ts";
 
 /** The keys of one scan: a few milliseconds, for which other clients may have to wait. */
 const scanKeys = 500;
@@ -34,61 +44,51 @@ const summaryQuery = z.strictObject({
     .regex(/^[^}]+$/)
     .optional()
     .describe("Only keys with this hash tag after the prefix; reads one slot"),
-  cursor: z
-    .string()
-    .regex(/^\d{1,16}$/)
-    .optional()
-    .describe("The cursor from the previous response"),
-  count: z.coerce.number().int().min(1).max(100_000).default(50_000).describe("Approximate number of keys to scan"),
+  cursor: cursorText.optional().describe("The cursor from the previous response"),
+  count: integerBetween(1, 100_000).default(50_000).describe("Approximate number of keys to scan"),
   after: z.string().optional().describe("Continue the lists after this prefix or key, the last row of one of them"),
   afterLeft: int64Text.optional().describe("The member left of that row"),
   afterLimit: int64Text.optional().describe("The member limit of that row"),
   afterIsFull: z.stringbool().default(false).describe("The member isFull of that row"),
 });
 
-const totals = z
-  .object({
-    prefix: z.string(),
-    count: z.int().describe("Keys of any type"),
-    bounded: z.int().describe("Counters with a minimum or a maximum"),
-    empty: z.int().describe("Bounded counters with nothing available"),
-    kind: z.enum(counterKinds).describe("The kind of its counters. If they are mixed, the three sums are null"),
-    sum: z.string().nullable().describe("The sum of the counter values, which may exceed 64 bits"),
-    held: z.string().nullable().describe("The amount reserved by open holds"),
-    left: z.string().nullable().describe("The amount available in bounded counters"),
-  })
-  .meta({ id: "PrefixTotals" });
+const totals = namedObject("PrefixTotals", {
+  prefix: z.string(),
+  count: z.int().describe("Keys of any type"),
+  bounded: z.int().describe("Counters with a minimum or a maximum"),
+  empty: z.int().describe("Bounded counters with nothing available"),
+  kind: z.enum(counterKinds).describe("The kind of its counters. If they are mixed, the three sums are null"),
+  sum: z.string().nullable().describe("The sum of the counter values, which may exceed 64 bits"),
+  held: z.string().nullable().describe("The amount reserved by open holds"),
+  left: z.string().nullable().describe("The amount available in bounded counters"),
+});
 
-const balance = z
-  .object({
-    key: z.string(),
-    value: int64Text.nullable().describe("null for a hash, set, sorted set or byte string"),
-    left: int64Text.nullable().describe("null if it has no bounds"),
-    held: int64Text,
-    limit: int64Text.nullable().describe("The maximum of a quota"),
-    isFull: z.boolean().describe("True for a stock at its maximum"),
-    isQuota: z.boolean().describe("True if it counts up, with or without a limit"),
-    windowEndMs: timeText.nullable().describe("When its window ends, in Unix milliseconds; null without windows"),
-  })
-  .meta({ id: "KeyBalance" });
+const balance = namedObject("KeyBalance", {
+  key: z.string(),
+  value: int64Text.nullable().describe("null for a hash, set, sorted set or byte string"),
+  left: int64Text.nullable().describe("null if it has no bounds"),
+  held: int64Text,
+  limit: int64Text.nullable().describe("The maximum of a quota"),
+  isFull: z.boolean().describe("True for a stock at its maximum"),
+  isQuota: z.boolean().describe("True if it counts up, with or without a limit"),
+  windowEndMs: timeText.nullable().describe("When its window ends, in Unix milliseconds; null without windows"),
+});
 
-const summaryReply = z
-  .object({
-    total: totals,
-    prefixes: z.array(totals).describe("The first 50 longer prefixes, by name"),
-    keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
-    nearLimit: z
-      .array(balance)
-      .describe("The 50 quotas closest to their limit, counting held amounts and excluding exhausted quotas"),
-    leastLeft: z.array(balance).describe("The 50 stocks with the least available, excluding exhausted stocks"),
-    usedUp: z.array(balance).describe("50 exhausted counters, furthest beyond their bound first"),
-    cursor: z
-      .string()
-      .nullable()
-      .describe("The cursor for the next part, which you add to this one; null on the last part"),
-    progress: z.number().describe("The fraction of hash slots scanned, from 0 to 1"),
-  })
-  .meta({ id: "Summary" });
+const summaryReply = namedObject("Summary", {
+  total: totals,
+  prefixes: z.array(totals).describe("The first 50 longer prefixes, by name"),
+  keys: z.array(balance).describe("The first 50 keys without a further separator, by name"),
+  nearLimit: z
+    .array(balance)
+    .describe("The 50 quotas closest to their limit, counting held amounts and excluding exhausted quotas"),
+  leastLeft: z.array(balance).describe("The 50 stocks with the least available, excluding exhausted stocks"),
+  usedUp: z.array(balance).describe("50 exhausted counters, furthest beyond their bound first"),
+  cursor: z
+    .string()
+    .nullable()
+    .describe("The cursor for the next part, which you add to this one; null on the last part"),
+  progress: z.number().describe("The fraction of hash slots scanned, from 0 to 1"),
+});
 
 export function summaryRoute(): Route {
   let lastTurn = Promise.resolve();

@@ -22,7 +22,7 @@ import { namingHandler } from "../users/authorizing-handler.ts";
 import type { User } from "../users/rights.ts";
 import { counterName, fencesOf, parseInteger, planAdd, planCommand, planDelete, planSet } from "./counter-commands.ts";
 import { userOf } from "./request-user.ts";
-import { int64Text, keyHeader, type Route, route } from "./route.ts";
+import { int64Text, keyHeader, namedObject, type Route, route } from "./route.ts";
 
 /** The maximum length of each list in a request, because the body is parsed on the event loop. */
 const itemsMax = 10_000;
@@ -66,20 +66,18 @@ const transactionBody = z.strictObject({
     .describe("The commit protocol for a cross-shard transaction. Default: the node's setting"),
 });
 
-const transactionReply = z
-  .object({
-    results: z
-      .array(
-        z.union([
-          z.object({ key: z.string(), value: z.string().nullable() }),
-          z.object({ reply: z.unknown().describe("The reply to a command: a string, null, or an array") }),
-        ]),
-      )
-      .describe(
-        "The value after each operation: a decimal integer, the text of a byte string, or null if the key does not exist",
-      ),
-  })
-  .meta({ id: "TransactionResult" });
+const transactionReply = namedObject("TransactionResult", {
+  results: z
+    .array(
+      z.union([
+        z.object({ key: z.string(), value: z.string().nullable() }),
+        z.object({ reply: z.unknown().describe("The reply to a command: a string, null, or an array") }),
+      ]),
+    )
+    .describe(
+      "The value after each operation: a decimal integer, the text of a byte string, or null if the key does not exist",
+    ),
+});
 
 type TransactionBody = z.infer<typeof transactionBody>;
 type ConditionBody = z.infer<typeof condition>;

@@ -7,7 +7,7 @@ import { type Resource, resources, userLimitsSchema } from "../common/user-limit
 import { dropSessionsOf, endSessionsOf, releaseHoldsOf, requireOwnPrefixes } from "../users/end-user-work.ts";
 import { catchUp, type MeasuredUser, measureUsers } from "../users/usage.ts";
 import { prefixesMax } from "../users/users.ts";
-import { type Route, route, type RouteServices } from "./route.ts";
+import { namedObject, type Route, route, type RouteServices } from "./route.ts";
 
 const prefixes = z
   .array(z.string().max(1_024))
@@ -23,51 +23,45 @@ const limits = userLimitsSchema.describe(
   "Limits set by an admin; connections, readers and subscriptions are limited per node",
 );
 const exhausted = z.array(z.enum(stateResources)).describe("Resources that the user has currently exhausted");
-const usageSchema = z
-  .object({
-    users: z.array(
-      z.object({
-        name: z.string(),
-        usage: z
-          .record(z.enum(resources), z.int())
-          .describe("Connections, readers and subscriptions are counted on this node only"),
-        limits,
-        exhausted: z
-          .array(z.enum(resources))
-          .describe("Resources for which the user has reached a limit or its fair share"),
-      }),
-    ),
-  })
-  .meta({ id: "UserUsage" });
-const limitsReply = z.object({ name: z.string(), limits }).meta({ id: "UserLimits" });
+const usageSchema = namedObject("UserUsage", {
+  users: z.array(
+    z.object({
+      name: z.string(),
+      usage: z
+        .record(z.enum(resources), z.int())
+        .describe("Connections, readers and subscriptions are counted on this node only"),
+      limits,
+      exhausted: z
+        .array(z.enum(resources))
+        .describe("Resources for which the user has reached a limit or its fair share"),
+    }),
+  ),
+});
+const limitsReply = namedObject("UserLimits", { name: z.string(), limits });
 const endBody = z.strictObject({
   sessions: z.boolean().default(false).describe("Terminate the user's SDK sessions"),
   connections: z.boolean().default(false).describe("Close the user's connections and event readers on all nodes"),
   holds: z.boolean().default(false).describe("Release open holds whose IDs match the user's prefixes"),
 });
-const endReply = z.object({ name: z.string(), releasedHolds: z.int() }).meta({ id: "UserEnded" });
-const listSchema = z
-  .object({
-    users: z.array(
-      z.object({
-        name: z.string(),
-        read: z.array(z.string()),
-        write: z.array(z.string()),
-        rules: z.array(z.string()),
-        isAdmin: z.boolean(),
-        limits,
-        exhausted,
-        tokens: z.number().int().describe("Number of valid tokens"),
-      }),
-    ),
-  })
-  .meta({ id: "UserList" });
-const tokenSchema = z
-  .object({
-    name: z.string(),
-    token: z.string().nullable().describe("Returned only once; null if the user keeps the existing token"),
-  })
-  .meta({ id: "UserToken" });
+const endReply = namedObject("UserEnded", { name: z.string(), releasedHolds: z.int() });
+const listSchema = namedObject("UserList", {
+  users: z.array(
+    z.object({
+      name: z.string(),
+      read: z.array(z.string()),
+      write: z.array(z.string()),
+      rules: z.array(z.string()),
+      isAdmin: z.boolean(),
+      limits,
+      exhausted,
+      tokens: z.number().int().describe("Number of valid tokens"),
+    }),
+  ),
+});
+const tokenSchema = namedObject("UserToken", {
+  name: z.string(),
+  token: z.string().nullable().describe("Returned only once; null if the user keeps the existing token"),
+});
 const params = z.object({ name: z.string() });
 
 export type UserList = Frozen<z.infer<typeof listSchema>>;

@@ -10,7 +10,17 @@ import { fieldsOf, integerText, itemsOf, numberOf, textOf, unexpected } from "..
 import { holdForRequest } from "./client-connections.ts";
 import { counterName, encodeText, optionWords, planCommand, withWords } from "./counter-commands.ts";
 import { requireReading } from "./request-user.ts";
-import { type Call, database, int64Text, type Route, route, timeText } from "./route.ts";
+import {
+  type Call,
+  cursorText,
+  database,
+  int64Text,
+  integerBetween,
+  namedObject,
+  type Route,
+  route,
+  timeText,
+} from "./route.ts";
 import { csvEnd, csvHeader, csvRows } from "./windows-csv.ts";
 
 const times = "Unix milliseconds, or a date such as 2027-03-01 (UTC) or 2027-03-01T00:00:00+01:00";
@@ -31,27 +41,21 @@ const csvQuery = rangeQuery.extend({
 const scanKeysMax = 1_000;
 
 const pageQuery = csvQuery.extend({
-  cursor: z
-    .string()
-    .regex(/^\d{1,16}$/)
-    .optional()
-    .describe("The cursor from the previous page of a prefix"),
-  count: z.coerce.number().int().min(1).max(scanKeysMax).optional().describe("Approximate number of keys to scan"),
+  cursor: cursorText.optional().describe("The cursor from the previous page of a prefix"),
+  count: integerBetween(1, scanKeysMax).optional().describe("Approximate number of keys to scan"),
 });
 
-const windowSchema = z
-  .object({
-    startMs: timeText,
-    endMs: timeText,
-    used: int64Text.describe("Includes amounts that holds settled after the window closed"),
-    limit: int64Text.nullable(),
-    state: z
-      .enum(["open", "closed", "final"])
-      .describe("A closed window has ended, but open holds can still add to it. A final window never changes"),
-    holds: z.int().describe("The number of open holds in it"),
-    holdIds: z.array(z.string()).describe("Up to ten open holds of a closed window; empty when listing a prefix"),
-  })
-  .meta({ id: "Window" });
+const windowSchema = namedObject("Window", {
+  startMs: timeText,
+  endMs: timeText,
+  used: int64Text.describe("Includes amounts that holds settled after the window closed"),
+  limit: int64Text.nullable(),
+  state: z
+    .enum(["open", "closed", "final"])
+    .describe("A closed window has ended, but open holds can still add to it. A final window never changes"),
+  holds: z.int().describe("The number of open holds in it"),
+  holdIds: z.array(z.string()).describe("Up to ten open holds of a closed window; empty when listing a prefix"),
+});
 
 export const keyWindowsSchema = z.object({
   key: z.string(),
@@ -63,15 +67,13 @@ export const keyWindowsSchema = z.object({
 
 export type KeyWindows = z.infer<typeof keyWindowsSchema>;
 
-const pageReply = z
-  .object({
-    keys: z.array(keyWindowsSchema).describe("Unordered when listing a prefix"),
-    cursor: z
-      .string()
-      .nullable()
-      .describe("The cursor for the next page, even if this page is empty; null on the last page"),
-  })
-  .meta({ id: "WindowList" });
+const pageReply = namedObject("WindowList", {
+  keys: z.array(keyWindowsSchema).describe("Unordered when listing a prefix"),
+  cursor: z
+    .string()
+    .nullable()
+    .describe("The cursor for the next page, even if this page is empty; null on the last page"),
+});
 
 /** Converts the result `keyWindows`, or `customerKey`, which begins with the same fields. */
 export function keyWindowsOf(item: OutcomeValue): KeyWindows {

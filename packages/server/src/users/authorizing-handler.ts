@@ -30,19 +30,22 @@ import {
 } from "@quipu/state";
 import type { User } from "./rights.ts";
 
-/** The handler of a user who may write all keys. That does not include their rules. */
-class RuleGuardHandler extends DelegatingHandler {
-  readonly #user: User;
+/** Passes on the requests of one user. */
+abstract class UserHandler extends DelegatingHandler {
+  protected readonly user: User;
 
   constructor(handler: RequestHandler, user: User) {
     super(handler);
-    this.#user = user;
+    this.user = user;
   }
+}
 
+/** The handler of a user who may write all keys. That does not include their rules. */
+class RuleGuardHandler extends UserHandler {
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     if (request.type === "write") {
       for (const operation of operationsOf(request.command)) {
-        const error = refusalOfOperation(this.#user, operation);
+        const error = refusalOfOperation(this.user, operation);
         if (error !== undefined) return refuse(caller, tag, error);
       }
     }
@@ -80,8 +83,8 @@ type WriteRequest = Extract<HandlerRequest, { readonly type: "write" }>;
 // reach them (docs/design/security.md#user-isolation).
 
 /** Wraps a handler for a user. For the user admin, and on a server without users, it returns the handler itself. */
-function ownerHandler(handler: RequestHandler, { owner }: User): RequestHandler {
-  return owner === undefined ? handler : new OwnerHandler(handler, owner);
+function ownerHandler(handler: RequestHandler, user: User): RequestHandler {
+  return user.owner === undefined ? handler : new OwnerHandler(handler, user);
 }
 
 /** True if the operation leaves an id, which counts toward the limits of its user. */
@@ -102,20 +105,13 @@ function withOwner(operation: Operation, owner: string): Operation {
   return leavesId(operation) ? { ...operation, user: owner } : operation;
 }
 
-class OwnerHandler extends DelegatingHandler {
-  readonly #owner: string;
-
-  constructor(handler: RequestHandler, owner: string) {
-    super(handler);
-    this.#owner = owner;
-  }
-
+class OwnerHandler extends UserHandler {
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     super.submit(caller, tag, this.#owned(request));
   }
 
   #owned(request: HandlerRequest): HandlerRequest {
-    const owner = this.#owner;
+    const owner = this.user.name;
     if (request.type === "onceAdd") {
       const { id, retentionMs, bornAtMs, add } = request;
       const bytes = ownedId(owner, id.bytes.subarray(id.start, id.end));
@@ -135,20 +131,13 @@ class OwnerHandler extends DelegatingHandler {
 // (docs/design/backup.md#history). It is for callers that make only one request, as over HTTP.
 
 /** Wraps a handler for a user. If the server has no users, it returns the handler itself. */
-export function namingHandler(handler: RequestHandler, { sender }: User): RequestHandler {
-  return sender === undefined ? handler : new NamingHandler(handler, sender);
+export function namingHandler(handler: RequestHandler, user: User): RequestHandler {
+  return user.sender === undefined ? handler : new NamingHandler(handler, user);
 }
 
-class NamingHandler extends DelegatingHandler {
-  readonly #name: string;
-
-  constructor(handler: RequestHandler, name: string) {
-    super(handler);
-    this.#name = name;
-  }
-
+class NamingHandler extends UserHandler {
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
-    caller.user = this.#name;
+    caller.user = this.user.sender;
     super.submit(caller, tag, request);
   }
 }
@@ -168,14 +157,7 @@ export function refusalOfOperation(user: User, operation: Operation): QuipuError
   return new QuipuError("NOT_PERMITTED", refusalText(user, forbiddenKeyOf(user, operation)));
 }
 
-class AuthorizingHandler extends DelegatingHandler {
-  readonly #user: User;
-
-  constructor(handler: RequestHandler, user: User) {
-    super(handler);
-    this.#user = user;
-  }
-
+class AuthorizingHandler extends UserHandler {
   override submit(caller: Caller, tag: number, request: HandlerRequest): void {
     if (this.#isAllowed(request)) return super.submit(caller, tag, this.#toHandler(request));
     refuse(caller, tag, new QuipuError("NOT_PERMITTED", this.#refusalOf(request)));
@@ -196,7 +178,7 @@ class AuthorizingHandler extends DelegatingHandler {
   /** Gives holds and scripts the user's writable prefixes. */
   #toHandler(request: HandlerRequest): HandlerRequest {
     if (request.type !== "write" || !operationsOf(request.command).some(needsWritable)) return request;
-    const { writable } = this.#user;
+    const { writable } = this.user;
     return withOperations(request, (each) => (needsWritable(each) ? { ...each, writable } : each));
   }
 
@@ -210,21 +192,21 @@ class AuthorizingHandler extends DelegatingHandler {
         return this.#mayAdd(request.add);
       case "write":
         return (
-          operationsOf(request.command).every((each) => mayRun(this.#user, each)) &&
+          operationsOf(request.command).every((each) => mayRun(this.user, each)) &&
           this.#forbiddenTest(request.command) === undefined
         );
       default:
-        return mayRun(this.#user, request.operation);
+        return mayRun(this.user, request.operation);
     }
   }
 
   #refusalOf(request: HandlerRequest): string {
-    const { name, readable, isWriter } = this.#user;
+    const { name, readable, isWriter } = this.user;
     if (!isWriter && request.type === "write" && operationsOf(request.command).some(bringsScript)) {
       return `user ${name} may not load scripts because it may not change any keys`;
     }
     if (!("operation" in request && "pattern" in request.operation)) {
-      return refusalText(this.#user, this.#forbiddenKey(request));
+      return refusalText(this.user, this.#forbiddenKey(request));
     }
     const prefixes = readable.length === 0 ? "none" : readable.join(" ");
     return `user ${name} may only list keys that start with one of its prefixes (${prefixes}); search within one of them`;
@@ -238,7 +220,7 @@ class AuthorizingHandler extends DelegatingHandler {
       return { need: "change", key: clientKeyOf(database, bytes, start, end) };
     }
     const operations = request.type === "write" ? operationsOf(request.command) : [request.operation];
-    const keys = operations.flatMap((operation) => forbiddenKeyOf(this.#user, operation) ?? []);
+    const keys = operations.flatMap((operation) => forbiddenKeyOf(this.user, operation) ?? []);
     if ("operation" in request && request.operation.type === "holdsList" && request.operation.counter !== null) {
       return { need: "read", key: request.operation.counter };
     }
@@ -248,8 +230,8 @@ class AuthorizingHandler extends DelegatingHandler {
 
   /** True if the user may add to this key. The right to change a hash includes its fields. */
   #mayAdd({ database, bytes, start, end }: Omit<AddRequest, "type">): boolean {
-    if (database < firstFieldDatabase) return this.#user.mayWrite(bytes, start, end);
-    return this.#user.mayWrite(clientKeyOf(database, bytes, start, end));
+    if (database < firstFieldDatabase) return this.user.mayWrite(bytes, start, end);
+    return this.user.mayWrite(clientKeyOf(database, bytes, start, end));
   }
 
   /**
@@ -259,7 +241,7 @@ class AuthorizingHandler extends DelegatingHandler {
   #forbiddenTest(command: Command): Uint8Array | undefined {
     if (command.type === "once") return this.#forbiddenTest(command.command);
     if (command.type !== "transaction") return undefined;
-    return [...command.conditions, ...command.watches].find(({ key }) => !this.#user.mayRead(key))?.key;
+    return [...command.conditions, ...command.watches].find(({ key }) => !this.user.mayRead(key))?.key;
   }
 }
 

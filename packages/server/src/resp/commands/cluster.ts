@@ -3,15 +3,7 @@ import type { RespWriter } from "@quipu/protocol";
 import { keySlot, slotCount } from "@quipu/routing";
 import { machinesOf } from "@quipu/shard";
 import { type OutcomeValue, scanCursor } from "@quipu/state";
-import {
-  type CommandArguments,
-  type CommandFlag,
-  formatByContext,
-  integerAt,
-  Refusal,
-  scanCountMax,
-  textAt,
-} from "@quipu/state/redis";
+import { type CommandArguments, formatByContext, integerAt, Refusal, scanCountMax, textAt } from "@quipu/state/redis";
 import { fieldsOf } from "../../common/outcome-values.ts";
 import { clusterInfoText, nodeLine, nodesText, shardsReply, slotsReply } from "../base/cluster-replies.ts";
 import type { RedisClusterRoles } from "../base/cluster-view.ts";
@@ -112,6 +104,8 @@ function writeCount(reply: RespWriter, keys: readonly Uint8Array[], { slot, serv
   reply.integer(Math.max(known, keys.length));
 }
 
+const ok = told((reply) => reply.simpleString("OK"));
+
 const clusterRow = {
   group: "cluster",
   since: "3.0.0",
@@ -176,30 +170,14 @@ const subcommands: readonly CommandEntry[] = commandRows(clusterRow, [
   },
 ]);
 
-/**
- * Builds the row of a command that only replies OK. In Redis, READONLY allows possibly stale reads from a replica, and
- * READWRITE ends that; in Quipu any node returns the latest value for any slot. ASKING follows an ASK redirection,
- * which Quipu never sends.
- */
-function acknowledged(name: string, summary: string, flags: readonly CommandFlag[]): CommandEntry {
-  return {
-    name,
-    arity: 1,
-    flags,
-    group: "cluster",
-    since: "3.0.0",
-    summary,
-    complexity: "O(1)",
-    action: told((reply) => reply.simpleString("OK")),
-  };
-}
-
 export const clusterCommands: readonly CommandEntry[] = [
   container(
     { name: "cluster", group: "cluster", since: "3.0.0", summary: "Inspect the Redis Cluster topology" },
     subcommands,
   ),
-  acknowledged("readonly", "Allow reads from replicas", ["loading", "stale", "fast"]),
-  acknowledged("readwrite", "Read from masters again", ["loading", "stale", "fast"]),
-  acknowledged("asking", "Follow an ASK redirection", ["fast"]),
+  ...commandRows({ group: "cluster", since: "3.0.0" }, [
+    { name: "readonly", summary: "Allow reads from replicas", flags: ["loading", "stale", "fast"], action: ok },
+    { name: "readwrite", summary: "Read from masters again", flags: ["loading", "stale", "fast"], action: ok },
+    { name: "asking", summary: "Follow an ASK redirection", flags: ["fast"], action: ok },
+  ]),
 ];
