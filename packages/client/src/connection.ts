@@ -196,7 +196,7 @@ export class Connection {
   /** Ends the handshake with a node in a datastore, which must have everything that this client has seen. */
   #comparePositions(pin: ClusterPin, { refusal }: Handshake): void {
     const { positions } = pin;
-    this.#ask(positions === "" ? ["Q.POSITIONS"] : ["Q.POSITIONS", positions], (reply) => {
+    this.ask(positions === "" ? ["Q.POSITIONS"] : ["Q.POSITIONS", positions], (reply) => {
       if (reply instanceof ReplyError) {
         if (reply.code === rewoundWord) pin.noteRewind(reply.text.slice(rewoundWord.length + 1));
         return this.destroy(refusal("Q.POSITIONS", reply));
@@ -215,19 +215,24 @@ export class Connection {
     if (!mayAsk) return;
     this.#askedMs = nowMs;
     this.#questionsUsedUntilMs = Math.max(this.#questionsUsedUntilMs, nowMs - burst * intervalMs) + intervalMs;
-    this.#ask(["Q.POSITIONS"], (reply) => {
+    this.ask(["Q.POSITIONS"], (reply) => {
       // The answer covers all replies before it.
       this.#hasUntrackedReplies = false;
       if (!(reply instanceof ReplyError)) pin.notePositions(replyText(reply) ?? "");
     });
   }
 
-  #ask(words: readonly string[], onReply: (reply: ReplyValue) => void): void {
+  /** Sends a command that has one reply. */
+  ask(
+    words: readonly string[],
+    onReply: (reply: ReplyValue) => void,
+    lost: Expectation["lost"] = () => undefined,
+  ): void {
     const receive = (reply: ReplyValue): boolean => {
       onReply(reply);
       return true;
     };
-    this.expect({ receive, lost: () => undefined });
+    this.expect({ receive, lost });
     this.send(encodeCommand(words));
   }
 

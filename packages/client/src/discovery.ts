@@ -1,5 +1,5 @@
 /** Asks a node for the nodes of its cluster, and the slots that each of them leads (`Q.CLUSTER`). */
-import { encodeCommand, replyText, type ReplyValue } from "@quipu/protocol";
+import { replyText, type ReplyValue } from "@quipu/protocol";
 import type { Connection } from "./connection.ts";
 import { type Endpoint, linksMax } from "./endpoints.ts";
 import { itemsOf, readInteger } from "./operations.ts";
@@ -18,14 +18,8 @@ const portMax = 65_535;
 
 /** Calls `done` once: without nodes if the connection ends, or the server refuses or sends another reply. */
 export function askForNodes(connection: Connection, done: (nodes: readonly ClusterNode[]) => void): void {
-  connection.expect({
-    receive: (reply) => {
-      done(itemsOf(reply).slice(0, linksMax).flatMap(readNode));
-      return true;
-    },
-    lost: () => done([]),
-  });
-  connection.send(encodeCommand(["Q.CLUSTER"]));
+  const read = (reply: ReplyValue): void => done(itemsOf(reply).slice(0, linksMax).flatMap(readNode));
+  connection.ask(["Q.CLUSTER"], read, () => done([]));
 }
 
 function readNode(row: ReplyValue): readonly ClusterNode[] {

@@ -98,3 +98,8 @@ export function isFailureOf<Of extends Method>(method: Of, error: unknown): erro
   const codes: readonly string[] = [...commonFailureCodes, ...failureCodes[method]];
   return codes.includes(error.code);
 }
+
+/** For `catch`: ignores a call that has failed, but not a bug. */
+export function ignoreFailure(error: unknown): void {
+  if (!(error instanceof QuipuError)) throw error;
+}

@@ -19,6 +19,7 @@ import {
   sendOnce,
 } from "./commands.ts";
 import { type CallOptions, callOptions, type Limit, patienceMs, patiently } from "./deadline.ts";
+import { ignoreFailure } from "./failures.ts";
 import { type Lanes, slotOf } from "./lanes.ts";
 import { integersIn, invalidReply, itemsOf, type Operation, operation, readInteger, textOf } from "./operations.ts";
 import { holdInfoOf } from "./reads.ts";
@@ -214,12 +215,7 @@ export class Hold implements AsyncDisposable {
 
   /** Releases the hold unless it has been settled, or may have been. Never fails. */
   async [Symbol.asyncDispose](): Promise<void> {
-    if (this.#isOver) return;
-    try {
-      await this.release();
-    } catch (error) {
-      if (!(error instanceof QuipuError)) throw error;
-    }
+    if (!this.#isOver) await this.release().catch(ignoreFailure);
   }
 
   async #book<Result>(settlement: Unbooked, words: readonly string[], options: ChangeOptions): Promise<Result> {

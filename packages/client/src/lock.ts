@@ -22,6 +22,7 @@ import {
   patiently,
   watchLimit,
 } from "./deadline.ts";
+import { ignoreFailure } from "./failures.ts";
 import type { Lanes } from "./lanes.ts";
 import { invalidReply, type Operation, operation, readInteger } from "./operations.ts";
 import { isOutage } from "./reply-errors.ts";
@@ -150,9 +151,7 @@ export class Lock implements AsyncDisposable, Fence {
   async [Symbol.asyncDispose](): Promise<void> {
     if (this.#isReleased) return;
     const isLost = this.signal.aborted;
-    const released = this.release().catch((error: unknown) => {
-      if (!(error instanceof QuipuError)) throw error;
-    });
+    const released = this.release().catch(ignoreFailure);
     // If the lock was lost because no server answers, the release would take long too.
     if (!isLost) await released;
   }

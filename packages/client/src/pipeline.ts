@@ -7,6 +7,7 @@ import { type Clock, formatAddress, QuipuError, withTimeout } from "@quipu/core"
 import { appendCommand, ReplyError, type ReplyValue, RespWriter } from "@quipu/protocol";
 import { Connection, type Handshake } from "./connection.ts";
 import { type Address, defaultUser, type Endpoint, parseAddress } from "./endpoints.ts";
+import { ignoreFailure } from "./failures.ts";
 import { nodePorts } from "./node-ports.ts";
 import { isNobodyThere, isUnresolved } from "./reply-errors.ts";
 
@@ -236,8 +237,4 @@ async function answerOf(link: CommandLink, count: number, write: (out: RespWrite
     if (!(error instanceof QuipuError)) throw error;
     return { type: "lost", why: error.message };
   }
-}
-
-function ignoreFailure(error: unknown): void {
-  if (!(error instanceof QuipuError)) throw error;
 }

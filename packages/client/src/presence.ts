@@ -11,6 +11,7 @@
 import { type Clock, QuipuError } from "@quipu/core";
 import type { Counter } from "./counter.ts";
 import { countDown } from "./deadline.ts";
+import { ignoreFailure } from "./failures.ts";
 import { type Lock, type LockOptions, type LockPorts, takeLock } from "./lock.ts";
 
 export interface PresenceOptions extends Pick<LockOptions, "owner" | "signal" | "timeoutMs"> {
@@ -55,7 +56,7 @@ export class Presence implements AsyncDisposable {
   /** Deletes the counter. If that fails, the counter expires after `forMs`. */
   async release(): Promise<void> {
     this.#cancelRenewal();
-    if (!this.signal.aborted) await this.#unlessFailed(this.#counter.delete({ fence: this.#lock }));
+    if (!this.signal.aborted) await this.#counter.delete({ fence: this.#lock }).catch(ignoreFailure);
     await this.#lock[Symbol.asyncDispose]();
   }
 
@@ -68,13 +69,7 @@ export class Presence implements AsyncDisposable {
       if (!this.#lock.isHeld) return;
       this.#renewLater();
       // Ignore a failure, because the next renewal follows soon.
-      void this.#unlessFailed(this.#counter.expire({ expiresInMs: this.#forMs, fence: this.#lock }));
-    });
-  }
-
-  async #unlessFailed(request: Promise<unknown>): Promise<void> {
-    await request.catch((error: unknown) => {
-      if (!(error instanceof QuipuError)) throw error;
+      void this.#counter.expire({ expiresInMs: this.#forMs, fence: this.#lock }).catch(ignoreFailure);
     });
   }
 }

@@ -4,7 +4,7 @@
  * lost.
  */
 import { type Clock, QuipuError, sleep } from "@quipu/core";
-import { encodeCommand, type ReplyValue } from "@quipu/protocol";
+import type { ReplyValue } from "@quipu/protocol";
 import type { Connection } from "./connection.ts";
 import type { Link } from "./link.ts";
 import { type Operation, readResult } from "./operations.ts";
@@ -135,16 +135,7 @@ export class SlowRequests {
 }
 
 function ask(connection: Connection, words: readonly string[]): Promise<ReplyValue> {
-  return new Promise((resolve, reject) => {
-    connection.expect({
-      receive: (reply) => {
-        resolve(reply);
-        return true;
-      },
-      lost: (cause) => reject(definite(cause)),
-    });
-    connection.send(encodeCommand(words));
-  });
+  return new Promise((resolve, reject) => connection.ask(words, resolve, (cause) => reject(definite(cause))));
 }
 
 /** Makes the outcome of an error definite, because slow requests change nothing. */

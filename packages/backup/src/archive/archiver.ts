@@ -7,49 +7,52 @@
  * overlap.
  */
 import { isLogBeginning, type NodeShards } from "@quipu/cluster";
-import { type Clock, invalidConfiguration, lsn, QuipuError, withTimeout } from "@quipu/core";
+import { type Clock, type Frozen, invalidConfiguration, lsn, QuipuError, withTimeout } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import { type ClusterFailpoint, Controller, type ControllerMonitor } from "@quipu/shard";
 import { type EndHash, readRecordId } from "@quipu/state";
+import { z } from "zod";
 import { ChunkBuilder } from "../format/backup.ts";
 import { type LogPiece, prepareEndHash, readSome } from "./log-reader.ts";
+
+const count = z.number().int().min(0);
+
+export type MergedShard = Frozen<z.infer<typeof mergedShard>>;
+const mergedShard = z.object({
+  shard: count,
+  /** The epoch that it has once it is frozen. */
+  epoch: count,
+  /** A log time by which its target has taken over. */
+  atMs: count,
+});
+
+/** Distinguishes a record from any other record that a copy of the same log may have at the same position. */
+export type RecordTag = Frozen<z.infer<typeof recordTag>>;
+const recordTag = z.object({ position: count, tag: z.string() });
 
 /**
  * A node's report of how far a shard is archived: the archive has all records that were written before `untilMs`, by
  * the node's clock. The last one is at `position`.
  */
-export interface ArchiveReach {
-  readonly shard: number;
-  readonly position: number;
-  readonly untilMs: number;
+export type ArchiveReach = Frozen<z.infer<typeof reachSchema>>;
+export const reachSchema = z.object({
+  shard: count,
+  position: count,
+  untilMs: count,
   /** True if the log time of the shard has passed `untilMs`. Then it does not matter if clocks differ. */
-  readonly isPassed?: boolean | undefined;
+  isPassed: z.boolean().optional(),
   /**
    * The ranges that no replica needs to keep any more, as far as the node knows: they are archived, or were reported as
    * a gap.
    */
-  readonly ranges?: readonly ArchivedPiece[] | undefined;
+  ranges: z.array(z.object({ after: count, end: count })).optional(),
   /** The last record that the node has stored. The sink adds it. */
-  readonly last?: RecordTag | undefined;
+  last: recordTag.optional(),
   /** The epoch of the shard at `position`. */
-  readonly epoch?: number | undefined;
+  epoch: count.optional(),
   /** Shards that merges have ended. The sink keeps the first report of each, which has the earliest time. */
-  readonly merged?: readonly MergedShard[] | undefined;
-}
-
-export interface MergedShard {
-  readonly shard: number;
-  /** The epoch that it has once it is frozen. */
-  readonly epoch: number;
-  /** A log time by which its target has taken over. */
-  readonly atMs: number;
-}
-
-/** Distinguishes a record from any other record that a copy of the same log may have at the same position. */
-export interface RecordTag {
-  readonly position: number;
-  readonly tag: string;
-}
+  merged: z.array(mergedShard).optional(),
+});
 
 export function tagOf(position: number, record: Uint8Array): RecordTag {
   const id = readRecordId(record);

@@ -10,8 +10,14 @@ import { hasCode, QuipuError } from "@quipu/core";
 import type { BlobStore } from "@quipu/log";
 import { firstEpoch } from "@quipu/routing";
 import { readRecordId } from "@quipu/state";
-import { z } from "zod";
-import type { ArchivedPiece, ArchiveReach, MergedShard, RecordTag, SharedArchive } from "../archive/archiver.ts";
+import {
+  type ArchivedPiece,
+  type ArchiveReach,
+  type MergedShard,
+  reachSchema,
+  type RecordTag,
+  type SharedArchive,
+} from "../archive/archiver.ts";
 import { type BackupLocation, timeText } from "../common/context.ts";
 import {
   type BackupDescription,
@@ -47,21 +53,6 @@ const readAheadMax = 48;
 const readAheadBytes: number = 32 * 1024 * 1024;
 /** The number of pieces to read ahead until the size of a piece is known. */
 const firstReadAhead = 4;
-
-const count = z.number().int().min(0);
-const reachSchema: z.ZodType<readonly ArchiveReach[]> = z.array(
-  z.object({
-    shard: count,
-    position: count,
-    untilMs: count,
-    isPassed: z.boolean().optional(),
-    ranges: z.array(z.object({ after: count, end: count })).optional(),
-    last: z.object({ position: count, tag: z.string() }).optional(),
-    epoch: count.optional(),
-    merged: z.array(z.object({ shard: count, epoch: count, atMs: count })).optional(),
-  }),
-);
-
 export interface ArchiveFilesOptions extends BackupLocation {
   /** The id of the cluster. */
   readonly cluster: string;
@@ -188,7 +179,7 @@ export class ArchiveFiles {
 
   #reachesIn(name: string, bytes: Uint8Array | undefined): readonly ArchiveReach[] {
     const chunks = [...this.#chunksOf(name, bytes)];
-    const read = reachSchema.safeParse(jsonOf(chunks));
+    const read = reachSchema.array().safeParse(jsonOf(chunks));
     if (!read.success) throw damaged(name, "it does not say how far the archive reaches");
     return read.data;
   }

@@ -99,7 +99,7 @@ export function nodeCommand(name: string, description: string): Command {
 /** The action of a command, from a module that is loaded only when it runs, so that `--help` stays quick. */
 export function lazily<Name extends string, Given extends unknown[]>(
   name: Name,
-  load: () => Promise<Record<Name, (...given: Given) => Promise<void>>>,
+  load: () => Promise<Record<NoInfer<Name>, (...given: Given) => Promise<void>>>,
 ): (...given: Given) => Promise<void> {
   return async (...given) => await (await load())[name](...given);
 }

@@ -175,6 +175,8 @@ export const clusterCommands: readonly CommandEntry[] = [
     { name: "cluster", group: "cluster", since: "3.0.0", summary: "Inspect the Redis Cluster topology" },
     subcommands,
   ),
+  // In Redis, READONLY allows possibly stale reads from a replica, and READWRITE ends that; in Quipu any node returns the
+  // latest value for any slot. ASKING follows an ASK redirection, which Quipu never sends.
   ...commandRows({ group: "cluster", since: "3.0.0" }, [
     { name: "readonly", summary: "Allow reads from replicas", flags: ["loading", "stale", "fast"], action: ok },
     { name: "readwrite", summary: "Read from masters again", flags: ["loading", "stale", "fast"], action: ok },
