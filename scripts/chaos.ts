@@ -67,13 +67,7 @@ function report(result: ChaosResult): void {
     const sorted = gaps.toSorted((left, right) => left - right);
     return [what, String(gaps.length), String(sorted[sorted.length >> 1]), String(sorted.at(-1))];
   });
-  const right = { align: "right" } as const;
-  const columns = [
-    "fault",
-    { title: "times", ...right },
-    { title: "ms without a write, median", ...right },
-    { title: "longest", ...right },
-  ];
+  const columns = ["fault", { right: "times" }, { right: "ms without a write, median" }, { right: "longest" }];
   console.log(`\n${formatTable(columns, rows)}\n`);
   console.log(`${result.acknowledged} changes acknowledged, ${result.history.length} operations recorded`);
 }

@@ -109,7 +109,7 @@ async function* tap<T>(items: AsyncIterable<T>, see: (item: T) => void): AsyncGe
 function describe(file: string, options: ReplayOptions, result: ReplayResult): string {
   const lines = [
     formatTable(
-      [{ right: "count" }, { title: options.field }],
+      [{ right: "count" }, options.field],
       result.top.map(({ value, count }) => [formatCount(BigInt(count)), value]),
     ),
     "",
