@@ -295,9 +295,7 @@ async function showBudgets(): Promise<boolean> {
   console.log(
     `streams grew ${formatCount(growths)} times; ${refunds} payments were refunded, ${chargebacks} charged back, and ${upgrades} plans upgraded\n`,
   );
-  const columns = ["invoice for", "closed window", "ledger"].map(
-    (title, at) => ({ title, align: at === 0 ? "left" : "right" }) as const,
-  );
+  const columns = ["invoice for", { right: "closed window" }, { right: "ledger" }];
   const largest = invoices.toSorted((left, right) => right.tokens - left.tokens).slice(0, 5);
   const rows = largest.map(({ key, tokens: used, ledger }) => [key, formatCount(used), formatCount(ledger)]);
   console.log(`${formatTable(columns, rows)}\n`);
