@@ -28,7 +28,7 @@ const query = { database: 0, key: new TextEncoder().encode("key"), sinceMs: 0, u
 function follow(
   { clock }: PlacedCluster,
   backup: StoredBackup,
-  source: Pick<FollowedCluster, "readApplied" | "readLog">,
+  source: Omit<FollowedCluster, "openState">,
   sink: ArchiveSink = { write: vi.fn(), reaches: vi.fn() },
 ): Promise<StandbyFollower> {
   return StandbyFollower.load(backup, {
@@ -69,7 +69,7 @@ test("a standby that stops within a chunk does not claim to have stored its firs
     yield chunk;
   };
   const sink = { write: vi.fn<ArchiveSink["write"]>(), reaches: vi.fn<ArchiveSink["reaches"]>() };
-  const follower = await follow(cluster, backup, { readApplied: read, readLog: read }, sink);
+  const follower = await follow(cluster, backup, { cluster: vi.fn(), readApplied: read, readLog: read }, sink);
   await expect(during(cluster, follower.finish())).rejects.toThrow(message);
   await during(cluster, follower.stop());
   expect([sink.write.mock.calls, sink.reaches.mock.calls]).toEqual([[], []]);

@@ -302,7 +302,8 @@ export class Dispatcher implements AttemptOwner, Lane {
       this.#fail(batch, "INDOUBT", message, batch.lastRefusal);
     } else {
       this.#forget(batch);
-      batch.fail(code, batch.lastRefusal.message, { refusal: batch.lastRefusal.refusal });
+      const { message, refusal, cause } = batch.lastRefusal;
+      batch.fail(code, message, { refusal, cause });
     }
   }
 

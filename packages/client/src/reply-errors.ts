@@ -1,15 +1,6 @@
-/** Converts the replies of a server that mean failure to QuipuErrors. */
-import {
-  errorCatalogue,
-  type ErrorCode,
-  type Outcome,
-  parseRefusalFields,
-  QuipuError,
-  splitRefusal,
-} from "@quipu/core";
+/** Converts error replies to QuipuErrors: by their first word, or by Redis' own texts if that word is `ERR`. */
+import { errorCatalogue, type ErrorCode, parseRefusalFields, QuipuError, splitRefusal } from "@quipu/core";
 import { encodeUtf8, type ReplyError } from "@quipu/protocol";
-
-// Converts error replies to QuipuErrors: by their first word, or by Redis' own texts if that word is `ERR`.
 
 const codeOfWord: ReadonlyMap<string, ErrorCode> = new Map([
   ["OUTOFBOUNDS", "OUT_OF_BOUNDS"],
@@ -75,14 +66,13 @@ export function shardErrorCode({ code, text }: ReplyError): ErrorCode | undefine
   return code === "INDOUBT" && Object.hasOwn(errorCatalogue, word) ? (word as ErrorCode) : undefined;
 }
 
-/**
- * Converts an error reply. `outcome` overrides the default outcome of the code, for when earlier attempts matter too.
- */
-export function replyQuipuError(error: ReplyError, outcome?: Outcome): QuipuError {
+export function replyQuipuError(error: ReplyError): QuipuError {
   const [message, fields] = splitRefusal(error.code === "NOAUTH" ? noToken : error.text);
   const refusal = parseRefusalFields(fields);
   const text = refusal === undefined ? message : message.replace(/;$/, "");
-  return new QuipuError(replyErrorCode(error), text, outcome === undefined ? { refusal } : { outcome, refusal });
+  // WRONGTYPE shares its code with a string that is no integer. The reply tells them apart.
+  const cause = error.code === "WRONGTYPE" ? error : undefined;
+  return new QuipuError(replyErrorCode(error), text, { refusal, cause });
 }
 
 /** True if the same batch may succeed soon, or through another endpoint. */

@@ -272,7 +272,7 @@ export function transactionResults(
 export function checkSteps(steps: unknown): void {
   if (Array.isArray(steps) && steps.every((step: Step<unknown> | undefined) => typeof step?.index === "number")) return;
   // An unhandled rejection of that promise would end the process.
-  if (steps instanceof Promise) steps.catch(() => undefined);
+  Promise.resolve(steps).catch(() => undefined);
   const text = "the transaction callback must return an array of steps and cannot be async; nothing was done";
   throw new QuipuError("INVALID_ARGUMENT", text);
 }

@@ -71,6 +71,7 @@ export { topologyIn } from "./topology/stored-topology.ts";
 export { type RegisteredNode, unknownNodeText } from "./topology/node-registry.ts";
 export { type ReleasedMachine, noPlanning, type Planning } from "./topology/planning.ts";
 export { SystemEntry } from "./metadata/system-entry.ts";
+export { datastoreReplicaLimits } from "./datastore/datastore-backend.ts";
 export { CallTimes } from "./health/call-times.ts";
 export { ClusterPeers } from "./runtime/cluster-peers.ts";
 export { ControlPlane, type Readiness } from "./runtime/control-plane.ts";

@@ -1,7 +1,7 @@
 /** Only commits count towards the health of a disk. */
 import type { Disk, DiskFile } from "@quipu/core";
 import { ManualClock } from "@quipu/shard/testing";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { CallTimes } from "../src/health/call-times.ts";
 import { timedDisk } from "../src/health/timed-disk.ts";
 
@@ -17,6 +17,17 @@ test.each([
   void file.writeAndSync(new Uint8Array(1), 0);
   clock.advance(4_000);
   expect(times.reading?.delayMs).toBe(delayMs);
+});
+
+test("a call that hangs is seen in an application that has replaced the global Promise", () => {
+  const clock = new ManualClock();
+  const times = new CallTimes(clock, "a sync");
+  const hanging = new Promise(() => undefined);
+  vi.stubGlobal("Promise", class extends Promise<unknown> {});
+  onTestFinished(() => void vi.unstubAllGlobals());
+  void times.time(hanging);
+  clock.advance(4_000);
+  expect(times.reading?.delayMs).toBe(4_000);
 });
 
 test("one slow call is no series, because the whole process may have been frozen", async () => {

@@ -180,7 +180,8 @@ describe("sending", () => {
   test("a refusal belongs to its row, and a lost lock ends everything", async () => {
     const refusals = [error("OUTOFBOUNDS sold out"), 1, error("FENCED token 3 of other")];
     const rows = [row(1, "DECR a"), row(2, "Q.SETTLE cart"), row(3, "Q.FENCE other 3 INCR b"), row(4, 'SET "')];
-    const { sender, sent } = conversation(refusals, [0, 0], [error("FENCED token 7 does not hold the lock table")]);
+    const lost = [error("FENCED token 7 does not hold the lock table")];
+    const { sender, sent } = conversation(refusals, [0, 0], [0], lost, lost);
     expect(await sender.settle(rows, fence, signal)).toEqual({
       ...settledAll,
       done: [rows[1]],
@@ -192,6 +193,16 @@ describe("sending", () => {
     });
     expect(sent[1]).toBe("Q.ONCE key-2 AT 1000 Q.SETTLE cart");
     expect(await sender.settle([row(5, "INCR a")], fence, signal)).toBeUndefined();
+  });
+
+  test("a command's own fence is told from the table's lock by asking, whatever their names", async () => {
+    const refused = "FENCED token 3 does not hold the lock table:7";
+    const rows = [row(1, "Q.FENCE table:7 3 INCR b")];
+    const held = conversation([error(refused)], [0], [0]);
+    expect(await held.sender.settle(rows, fence, signal)).toMatchObject({ refused: [{ error: refused }] });
+    expect(held.sent[1]).toBe("Q.FENCE table 7 EXISTS table");
+    const lost = conversation([error(refused)], [error("NOQUORUM wait")], [error("FENCED")]);
+    expect(await lost.sender.settle(rows, fence, signal)).toBeUndefined();
   });
 
   test.each<[string, Trip]>([

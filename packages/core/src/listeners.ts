@@ -8,8 +8,10 @@ export class Listeners<Event = void> {
     return () => void this.#listeners.delete(listener);
   }
 
-  /** Calls the listeners in the order in which they were added. */
-  notify(event: Event): void {
-    for (const listener of [...this.#listeners]) listener(event);
+  /** Calls the listeners in the order in which they were added. Returns false if there are none. */
+  notify(event: Event): boolean {
+    const listeners = [...this.#listeners];
+    for (const listener of listeners) listener(event);
+    return listeners.length > 0;
   }
 }

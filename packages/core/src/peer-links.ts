@@ -35,6 +35,11 @@ export interface PeerStatus extends Readonly<Traffic> {
   readonly isIdle?: boolean;
   /** The reason why the node is unreachable: the last refusal or failure. Cleared when a link is up again. */
   readonly problem: string | undefined;
+  /**
+   * Set if a busy machine cannot explain the problem. "refused": the nodes will not link as they are configured.
+   * "absent": nothing, or another node, is at the address.
+   */
+  readonly problemKind?: "refused" | "absent" | undefined;
 }
 
 export interface PeerLinksOptions {

@@ -147,6 +147,15 @@ describe.skipIf(postgresMissing() !== undefined)("commands in a table of Postgre
     expect(await client.counter("ticket:may").get()).toBe(3n);
   });
 
+  test("a command that its own fence refuses stays with the reason", async () => {
+    await start();
+    await pool.query("INSERT INTO quipu_outbox (command) VALUES ('Q.FENCE job 3 INCR fenced'), ('INCR unfenced')");
+    await untilDone();
+    const { rows } = await pool.query("SELECT error FROM quipu_outbox");
+    expect(rows).toEqual([{ error: expect.stringMatching(/^FENCED .*job/) }]);
+    expect(await client.counter("unfenced").get()).toBe(1n);
+  });
+
   test("a transaction that commits late is not forgotten", async () => {
     await start();
     await transaction(async (query) => {

@@ -6,7 +6,7 @@
  * sequence numbers (LSN): they start at 1 and strictly increase, but may have gaps.
  */
 import type { Configuration } from "@quipu/consensus";
-import type { Lsn } from "@quipu/core";
+import type { Listeners, Lsn } from "@quipu/core";
 
 /** The end of a log. */
 export interface Tail {
@@ -132,10 +132,8 @@ export interface Loglet {
 
 /** Lets the nodes that read a log in an external service pass its batches on, so that they need not fetch them. */
 export interface BatchExchange {
-  /** Called with each batch that this node has written, once the service has acknowledged it. */
-  onWritten: (batch: Uint8Array, token: string) => void;
-  /** Called before this node appends behind a batch of another one. The append waits for it, and fails if it rejects. */
-  beforeTurn: () => Promise<void> | undefined;
+  /** Tells of each batch that this node has written, once the service has acknowledged it. */
+  readonly written: Listeners<{ readonly batch: Uint8Array; readonly token: string }>;
   /** Takes a batch that another node has written. Batches may be missing, repeated or out of order. */
   receive(batch: Uint8Array, token: string): void;
 }

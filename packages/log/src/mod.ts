@@ -62,7 +62,7 @@ export {
   type LogHead,
 } from "./engines/external/service.ts";
 export { unsentAfter } from "./engines/external/append-queue.ts";
-export { externalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
+export { externalEngine, type ExternalEngine, type ExternalEngineOptions } from "./engines/external/engine.ts";
 export { KnownBatch, LogRewound, type Mark, type MarkStore } from "./engines/external/known-batch.ts";
 export type { ExternalFailpoint } from "./engines/external/failpoint.ts";
 export { externalEngineSettings } from "./engines/external/settings.ts";

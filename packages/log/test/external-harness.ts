@@ -6,7 +6,7 @@ import { SeededRandom } from "@quipu/core";
 import { ModelEnsemble, type ModelServiceOptions } from "@quipu/simulator";
 import { RunningClock } from "@quipu/simulator/testing";
 import { onTestFinished } from "vitest";
-import { externalEngine, type ExternalEngineOptions, type Loglet, type LogletEngine } from "../src/mod.ts";
+import { externalEngine, type ExternalEngineOptions, type ExternalEngine } from "../src/mod.ts";
 
 export class TestService {
   readonly clock = new RunningClock();
@@ -20,7 +20,7 @@ export class TestService {
   }
 
   /** The engine of one more node. */
-  engine(options: Partial<ExternalEngineOptions> = {}): LogletEngine<Loglet> {
+  engine(options: Partial<ExternalEngineOptions> = {}): ExternalEngine {
     const { clock } = this;
     return externalEngine({ service: this.cluster.connect(), clock, random: this.#random(), ...options });
   }

@@ -1,25 +1,25 @@
 /** A datastore loses an acknowledged batch while a node is about to append or trim. */
 import { lsn } from "@quipu/core";
 import { expect, onTestFinished, test } from "vitest";
-import type { BatchExchange, Loglet } from "../src/loglet.ts";
+import type { Loglet } from "../src/loglet.ts";
 import { TestService } from "./external-harness.ts";
 
 test("an append that takes the place of a batch that this node has seen is not acknowledged", async () => {
   const service = new TestService({ hasStandby: true });
   const parameters = await service.engine().prepare();
-  const open = async (): Promise<readonly [Loglet, BatchExchange]> => {
-    const log = (await service.engine().open(parameters)) as Loglet;
+  const open = async (beforeTurn?: () => Promise<void>): Promise<Loglet> => {
+    const log = await service.engine().open(parameters, beforeTurn);
     onTestFinished(() => log.close());
-    return [log, log.batches as BatchExchange];
+    return log;
   };
-  const [[writer, ofWriter], [late, ofLate]] = [await open(), await open()];
-  const standby = service.cluster.copy();
-  ofWriter.onWritten = (batch, token): void => ofLate.receive(batch, token);
+  const writer = await open();
   // All this happens after the late node has read the head, and before it sends its batch.
-  ofLate.beforeTurn = async (): Promise<void> => {
+  const late = await open(async () => {
     await writer.append([Uint8Array.of(1)]);
     service.cluster.replaceBy(standby);
-  };
+  });
+  const standby = service.cluster.copy();
+  writer.batches?.written.add(({ batch, token }) => late.batches?.receive(batch, token));
   await expect(late.append([Uint8Array.of(2)])).rejects.toMatchObject({ code: "LOG_CORRUPT", outcome: "unknown" });
 });
 

@@ -64,7 +64,7 @@ test("above the limit, lines are dropped and counted; the log reports this when 
 test.each(["EPIPE", "ENOSPC", "EIO"])("%s costs lines, and the next line starts on a new line", (code) => {
   const reader = new Reader();
   const lost: number[] = [];
-  reader.output.onRecovered = (count) => lost.push(count);
+  reader.output.recoveries.add((count) => lost.push(count));
   reader.room = 3;
   reader.output.write("first\n");
   reader.failure = code;

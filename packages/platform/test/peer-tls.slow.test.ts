@@ -96,6 +96,7 @@ describe.skipIf(!hasOpenssl())("TLS between nodes", () => {
     const plain = await startNode("n2", { peers: new Map([["n1", addressOf(n1)]]) });
     await until(() => plain.status("n1")?.problem !== undefined);
     expect(plain.status("n1")?.problem).toMatch(/^the other node uses TLS.*--tls/);
+    expect(plain.status("n1")?.problemKind).toBe("refused");
   });
 
   test("a cluster is switched to TLS node by node, and no two nodes lose each other for good", async () => {

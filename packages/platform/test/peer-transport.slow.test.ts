@@ -91,6 +91,7 @@ describe("refused nodes get a reason", () => {
     const name = "n1";
     second.transport.setPeers(new Map([[name, addressOf(first)]]));
     await until(() => what.test(second.status(name)?.problem ?? ""));
+    expect(second.status(name)?.problemKind).toBe("refused");
     expect(reasons(first).filter((reason) => what.test(reason))).toHaveLength(1);
     expect(second.reachable.get(name)).toBeUndefined();
   }
@@ -129,6 +130,7 @@ describe("refused nodes get a reason", () => {
     const n1 = await startNode("n1");
     n1.transport.setPeers(new Map([["n9", addressOf(n1)]]));
     await until(() => /itself/.test(n1.status("n9")?.problem ?? ""));
+    expect(n1.status("n9")?.problemKind).toBe("absent");
   });
 
   test("a second running process with the same name", async () => {

@@ -1,9 +1,11 @@
 /** Tests the start of a node in a datastore, in this process: while etcd is down, and on the directory of a single server. */
+import { once } from "node:events";
+import { type AddressInfo, createServer } from "node:net";
 import path from "node:path";
 import { silentLog } from "@quipu/platform/process/log";
 import { freePort } from "@quipu/processes";
 import { temporaryDirectory } from "@quipu/testkit/fixtures/temporary";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { loadConfiguration } from "../src/config/load.ts";
 import { openNode, type QuipuServer } from "../src/node/node.ts";
 
@@ -51,6 +53,22 @@ test("it answers, says what it waits for, and can be stopped", async () => {
   const again = new AbortController();
   again.abort();
   await expect(start("waiting", onEtcd, again.signal)).rejects.toMatchObject({ code: "SHUTTING_DOWN" });
+});
+
+test("its status has the limits of a datastore", async () => {
+  const etcd = createServer((socket) => socket.destroy()).listen(0, "127.0.0.1");
+  await once(etcd, "listening");
+  const datastore = `etcd://127.0.0.1:${(etcd.address() as AddressInfo).port}`;
+  const httpPort = await freePort();
+  const abortion = new AbortController();
+  const opening = start("limits", { ...onEtcd, datastore, "http-port": httpPort }, abortion.signal);
+  onTestFinished(async () => {
+    abortion.abort();
+    await opening.catch(() => undefined);
+    etcd.close();
+  });
+  const response = await vi.waitFor(() => fetch(`http://127.0.0.1:${httpPort}/v1/cluster`), 10_000);
+  expect(await response.json()).toMatchObject({ limits: { recordsInFlightMax: 4, commandBytesMax: 688 * 1024 } });
 });
 
 test("the directory of a server with a log of its own is refused", async () => {

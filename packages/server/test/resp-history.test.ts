@@ -10,6 +10,8 @@ import { expect, test } from "vitest";
 import type { HistoryDocument } from "../src/history/history-document.ts";
 import { type HistoryQuestion, HistoryReader } from "../src/history/history-reader.ts";
 
+const noArchive = { archive: () => undefined, archiveNow: () => undefined, cluster: () => undefined };
+
 const noAuthor = { user: null, idempotencyKey: null, session: null, transaction: null, holds: [] };
 const stock: HistoryDocument = {
   ...{ key: "stock:7", database: 0, from: "1970-01-01T00:00:01.000Z", until: "1970-01-01T00:00:09.000Z" },
@@ -185,7 +187,7 @@ test.each(["is removed", "loses its prefix"])(
     await client.ask(`AUTH ${token}`);
     client.lines("Q.HISTORY stock:7");
     await server.asked();
-    const history = new HistoryReader(undefined);
+    const history = new HistoryReader(noArchive);
     history.read = async () => {
       if (change === "is removed") await users.remove("shop");
       else await users.put("shop", { read: ["cart:"], write: [], isAdmin: false });
@@ -204,7 +206,7 @@ test.each(["is removed", "loses its prefix"])(
 
 test("a user cannot take all places of those who wait for a history, and users take turns", async () => {
   // Without an archive, each question ends as soon as it has its turn.
-  const reader = new HistoryReader(undefined);
+  const reader = new HistoryReader(noArchive);
   const ends: string[] = [];
   const ask = (owner: string): Promise<unknown> =>
     reader

@@ -1,7 +1,7 @@
 /** The data plane: replicas of shards, their checkpoints and snapshots, and the routing of requests to shards. */
 export type { DivergenceReport } from "./agreement/agreement.ts";
 export { Checkpointer, type CheckpointSettings } from "./checkpoint/checkpointer.ts";
-export { defaultReplicaLimits, type ReplicaLimits } from "./common/limits.ts";
+export { defaultReplicaLimits, type ReplicaLimits, sharedReplicaLimits } from "./common/limits.ts";
 export {
   isForOperator,
   isTemporary,

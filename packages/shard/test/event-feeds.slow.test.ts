@@ -90,10 +90,10 @@ test.each(["poll", "watched"] as const)("a user's %s messages get only its share
     added.mockClear();
     for (const end = feed + count; feed < end; feed++) {
       const query = { ...prefix(`${feed}`), isPrefix: false, user: { owner, limits: {} } };
-      servingLink.onRequest(
+      servingLink.requests.notify([
         peer,
         type === "poll" ? { type, feed, sequence: 1, start: { ...start, query } } : { type, queries: [query] },
-      );
+      ]);
     }
     return added.mock.calls.length;
   };

@@ -1,6 +1,6 @@
 /** Types of a backup, and the interfaces of its source and its store (docs/design/backup.md#backups). */
 import type { StoredMap } from "@quipu/cluster";
-import { ByteReader, ByteWriter, DecodeError, hasCode, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
+import { ByteReader, ByteWriter, DecodeError, type Lineage, lsn, type Lsn, QuipuError } from "@quipu/core";
 import { type Command, type CounterMachine, type EndHash, systemDatabase, withEndHash } from "@quipu/state";
 import type { Checkpoint, StateFile } from "@quipu/store";
 
@@ -47,19 +47,10 @@ export interface OpenedState extends Omit<BackupShard, "shard"> {
   readonly releaseLog: () => void;
 }
 
-const mergedText = "was merged into another shard";
-
-/** Returns the error of a source for a shard that has ended. */
-export function mergedAway(shard: number): QuipuError {
-  return new QuipuError("NOT_FOUND", `shard ${shard} ${mergedText}`);
-}
-
-/** Recognizes {@link mergedAway}, also after it has come through HTTP. */
-export function isMergedAway(error: unknown): boolean {
-  return hasCode(error, "NOT_FOUND") && error.message.includes(mergedText);
-}
-
-/** A running cluster from which a backup is read while clients write. Each read may reject with {@link mergedAway}. */
+/**
+ * A running cluster from which a backup is read while clients write. Each read rejects with NOT_FOUND if its shard was
+ * merged into another.
+ */
 export interface BackupSource {
   cluster(): Promise<Pick<BackupDescription, "cluster" | "ancestors" | "map">>;
   /**
@@ -78,7 +69,7 @@ export interface BackupSource {
 export interface FollowedCluster extends BackupSource {
   /**
    * Reads the records above position `after` that one node has applied. That node asks no others, so the latest records
-   * may be missing. Rejects with NOT_FOUND if the log begins later: the standby then needs a new copy of the state.
+   * may be missing. Also rejects with NOT_FOUND if the log begins later: the standby then needs a new copy of the state.
    */
   readApplied(shard: number, after: number): Chunks;
 }

@@ -4,7 +4,7 @@
  *   open the states of all shards → cut: the highest log time → logs up to the cut → logs once more → states
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Lsn, QuipuError } from "@quipu/core";
+import { hasCode, type Lsn, QuipuError } from "@quipu/core";
 import { hasSplit } from "@quipu/state";
 import { checkpointOf, newNameHash, type StateFile } from "@quipu/store";
 import {
@@ -12,7 +12,6 @@ import {
   type BackupSink,
   type BackupSource,
   type Chunks,
-  isMergedAway,
   logName,
   type OpenedState,
   recordsOf,
@@ -74,7 +73,7 @@ export async function createBackup(source: BackupSource, sink: BackupSink): Prom
     await sink.finish(description);
     return description;
   } catch (error) {
-    throw isMergedAway(error) ? changedMeanwhile() : error;
+    throw hasCode(error, "NOT_FOUND") ? changedMeanwhile() : error;
   } finally {
     for (const { chunks, releaseLog } of states.values()) {
       releaseLog();

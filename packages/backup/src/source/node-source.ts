@@ -6,7 +6,7 @@ import { type Replica, replicaStopped } from "@quipu/shard";
 import { checkpointOf, damagedFilesOf, filesOf, type StateFile, type StateStore } from "@quipu/store";
 import { LogArchiver, type LogArchiverOptions } from "../archive/archiver.ts";
 import { prepareEndHash, readSome } from "../archive/log-reader.ts";
-import { ancestorsOf, ChunkBuilder, type FollowedCluster, mergedAway, type OpenedState } from "../format/backup.ts";
+import { ancestorsOf, ChunkBuilder, type FollowedCluster, type OpenedState } from "../format/backup.ts";
 
 /** The interval at which a replica's progress is polled. */
 const checkIntervalMs = 10;
@@ -160,7 +160,8 @@ export class NodeBackupSource implements FollowedCluster {
   }
 
   #requirePresent(shard: number): void {
-    if (this.#options.shards.map.hasEnded(shard)) throw mergedAway(shard);
+    if (this.#options.shards.map.hasEnded(shard))
+      throw new QuipuError("NOT_FOUND", `shard ${shard} was merged into another shard`);
   }
 
   /** The replica of a node that stands aside may be stuck, so its readers have to turn to another one. */

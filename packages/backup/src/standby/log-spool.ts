@@ -2,7 +2,7 @@
  * Collects the logs of the primary cluster on disk while a standby copies and loads a state. That takes minutes for a
  * large state, and the primary cluster does not keep its logs for so long. No start and no promotion needs these files.
  */
-import { QuipuError } from "@quipu/core";
+import { hasCode, QuipuError } from "@quipu/core";
 import { Controller } from "@quipu/shard";
 import type { BackupLocation } from "../common/context.ts";
 import {
@@ -10,7 +10,6 @@ import {
   ChunkBuilder,
   type Chunks,
   type FollowedCluster,
-  isMergedAway,
   lastPositionOf,
   recordsOf,
 } from "../format/backup.ts";
@@ -64,7 +63,8 @@ export class LogSpool {
     };
     const reconcile = (): Promise<void> =>
       fetch().catch((error: unknown) => {
-        if (!isMergedAway(error)) throw error;
+        // After a merge or a trim, there is nothing more to collect.
+        if (!hasCode(error, "NOT_FOUND")) throw error;
         void polling.close();
       });
     const polling = new Controller(
@@ -95,9 +95,10 @@ export class LogSpool {
   }
 
   /** Returns a source that has the collected records too. Collecting ends when its reader has caught up. */
-  forFollower(cluster: string): Pick<FollowedCluster, "readApplied" | "readLog"> {
+  forFollower(cluster: string): Omit<FollowedCluster, "openState"> {
     const source = this.#sourceOf(cluster);
     return {
+      cluster: () => source.cluster(),
       readApplied: (shard, after) => this.#read(shard, after, (from) => source.readApplied(shard, from)),
       readLog: (shard, after, pastMs) => this.#read(shard, after, (from) => source.readLog(shard, from, pastMs)),
     };

@@ -6,7 +6,7 @@
  * and repeats its splits and merges.
  */
 import { fromStoredMap } from "@quipu/cluster";
-import { type Clock, invariant, type Lineage, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, hasCode, invariant, type Lineage, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { ShardMap, ShardMerge } from "@quipu/routing";
 import {
   Applier,
@@ -25,13 +25,7 @@ import {
 import { type CounterMachine, isRead, mergeIn } from "@quipu/state";
 import { type StateStore, Workspace } from "@quipu/store";
 import type { ArchivedPiece, ArchiveReach, ArchiveSink } from "../archive/archiver.ts";
-import {
-  type Chunks,
-  type FollowedCluster,
-  isMergedAway,
-  lastPositionOf,
-  type StoredBackup,
-} from "../format/backup.ts";
+import { type Chunks, type FollowedCluster, lastPositionOf, type StoredBackup } from "../format/backup.ts";
 import type { Replay, ReplayStop } from "../replay/replay.ts";
 import { claimIn, mapOfReplayed, replayed } from "../restore/restored-machine.ts";
 import { lineageOf, refusalIfReplaced } from "./promotion-watch.ts";
@@ -53,7 +47,7 @@ const hungMs = 4_000;
 const fetchedBytesMax = 8 * 1024 * 1024;
 
 export interface StandbyFollowerOptions {
-  readonly source: Pick<FollowedCluster, "readApplied" | "readLog">;
+  readonly source: Omit<FollowedCluster, "openState">;
   readonly sink: ArchiveSink;
   /** The store for the files of the machines. If absent, retained entries stay in memory. */
   readonly store?: StateStore;
@@ -356,7 +350,9 @@ export class StandbyFollower implements ShardSet {
     try {
       await this.#fetchInTurn(shard, read);
     } catch (error) {
-      if (isMergedAway(error)) await this.#findTakeover(shard);
+      // A trimmed log has the same code, so the map decides.
+      const found = hasCode(error, "NOT_FOUND") ? await this.#options.source.cluster() : undefined;
+      if (found !== undefined && fromStoredMap(found.map).hasEnded(shard.shard)) await this.#findTakeover(shard);
       if (!this.#hasEnded(shard)) throw error;
     }
   }
@@ -369,7 +365,7 @@ export class StandbyFollower implements ShardSet {
     for (const shard of this.#shards.values()) {
       if (shard === merged || this.#hasEnded(merged)) continue;
       await this.#fetchInTurn(shard, (after) => source.readLog(shard.shard, after, 0)).catch((error: unknown) => {
-        if (!isMergedAway(error)) failures.push(error);
+        if (!hasCode(error, "NOT_FOUND")) failures.push(error);
       });
     }
     if (failures.length > 0 && !this.#hasEnded(merged)) throw failures[0];

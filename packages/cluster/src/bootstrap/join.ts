@@ -54,11 +54,6 @@ export async function requireSameCluster(
   needsAll: boolean,
 ): Promise<void> {
   const { link } = options;
-  const asking: BootstrapLink = {
-    name,
-    names: [name, ...link.seeds],
-    send: (to, message) => link.send(to, message),
-    onMessage: (handler) => link.onMessage(handler),
-  };
+  const asking: BootstrapLink = { ...link, name, names: [name, ...link.seeds] };
   await runProtocol(new PeerCheck(asking, cluster, needsAll), options, () => Promise.resolve());
 }

@@ -18,7 +18,7 @@
  */
 import { clusterText, type PeerSelf, QuipuError, type Random } from "@quipu/core";
 import {
-  type BootstrapMessage,
+  type BootstrapLink,
   type BootstrapState,
   type JoinRequest,
   type KnownNode,
@@ -27,19 +27,14 @@ import {
 import { onChange, refused } from "./conversation.ts";
 
 /** The connections of a joining node to its seeds: the addresses that it was given. */
-export interface JoiningLink {
+export interface JoiningLink extends Pick<BootstrapLink, "send" | "onMessage"> {
   /** The temporary name of this node, which is unique. */
   readonly name: string;
   /** They may include the address of this node. */
   readonly seeds: readonly string[];
   /** Returns a member of any cluster that has connected to this node since the last call. */
   takeCaller(): PeerSelf | undefined;
-  send(seed: string, message: BootstrapMessage): void;
-  onMessage(handler: (from: string, message: unknown) => void): void;
-  /**
-   * Returns the reason why there is no connection to a seed. `isRefusal` is true if one of the two nodes rejects the
-   * other.
-   */
+  /** Returns why there is no connection to a seed. `isRefusal` is true if one of the two nodes rejects the other. */
   problemOf(seed: string): { readonly text: string; readonly isRefusal: boolean } | undefined;
 }
 

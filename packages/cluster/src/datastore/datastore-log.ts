@@ -1,6 +1,6 @@
 /** The virtual log of one shard on a node in a datastore. A node without a replica knows its chain, but reads no records. */
 import { type MemberId, nodeOf } from "@quipu/consensus";
-import { type Clock, lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, lsn, QuipuError } from "@quipu/core";
 import { type LogletEngine, type LogletName, type MetadataStore, openVirtualLog, type VirtualLog } from "@quipu/log";
 import type { ShardLink } from "@quipu/shard";
 import { placedMembers } from "../logs/placed-members.ts";
@@ -10,15 +10,13 @@ import { chainKey } from "../metadata/register-names.ts";
 import { awaitsReplicas, hasReplicaOn } from "../topology/placement.ts";
 import { publishedOf, trimLimitOf } from "../topology/publishing.ts";
 import type { Datastore } from "./datastore.ts";
+import type { OneWriterOptions } from "./forwarding-loglet.ts";
 import { OneWriter } from "./one-writer.ts";
 
-export interface DatastoreLogOptions {
-  readonly shard: number;
+export interface DatastoreLogOptions extends Pick<OneWriterOptions, "shard" | "random" | "confirmMember"> {
   readonly datastore: Datastore;
   readonly link: ShardLink;
   readonly clock: Clock;
-  readonly random: Random;
-  readonly confirmMember: () => Promise<void> | undefined;
   /** True if the archive no longer needs a sealed segment that ends at this position. */
   readonly mayDrop: (upTo: number) => boolean;
   /** Returns the position above which a backup, a standby or the archive still reads from this node, or Infinity. */
@@ -50,7 +48,8 @@ export class DatastoreLog implements ShardLog {
     this.#engine = {
       ...engine,
       // A node without a replica does not read the log.
-      open: async (parameters) => (this.hasReplica ? writer.add(await engine.open(parameters), parameters) : undefined),
+      open: async (parameters) =>
+        this.hasReplica ? writer.add(await engine.open(parameters, options.confirmMember), parameters) : undefined,
     };
     this.#replicas = new StoredPositions({
       shard,

@@ -8,7 +8,7 @@ import {
   type ExternalEngineOptions,
   type ExternalService,
   type Loglet,
-  type LogletEngine,
+  type ExternalEngine,
 } from "@quipu/log";
 import { BlobCheckpoints, type ControllerMonitor, isForOperator, isTemporary } from "@quipu/shard";
 import { metadataShard } from "../metadata/cluster-metadata.ts";
@@ -49,7 +49,7 @@ export class Datastore {
   readonly root: Root;
   readonly service: ExternalService;
   /** The engine of all logs. Chains name it like the service. */
-  readonly engine: LogletEngine<Loglet>;
+  readonly engine: ExternalEngine;
   readonly metadata: DatastoreMetadata;
   readonly topology: Topology;
   readonly #options: DatastoreOptions;
@@ -59,7 +59,7 @@ export class Datastore {
   private constructor(
     options: DatastoreOptions,
     root: Root,
-    engine: LogletEngine<Loglet>,
+    engine: ExternalEngine,
     log: Loglet,
     metadata: DatastoreMetadata,
   ) {

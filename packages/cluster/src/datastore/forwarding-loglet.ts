@@ -138,7 +138,7 @@ export class ForwardingLoglet implements Loglet {
   /** The log of a cluster that a standby has replaced still answers, and an evicted node has not been told of that. */
   async tail(): Promise<Tail> {
     this.#askForBatches();
-    const [tail] = await Promise.all([this.inner.tail(), this.inner.batches?.beforeTurn()]);
+    const [tail] = await Promise.all([this.inner.tail(), this.#options.confirmMember?.()]);
     return tail;
   }
 

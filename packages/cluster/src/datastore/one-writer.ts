@@ -46,9 +46,7 @@ export class OneWriter {
       if (this.#logs.get(number) === log) this.#logs.delete(number);
     });
     this.#logs.set(number, log);
-    if (inner.batches === undefined) return log;
-    inner.batches.onWritten = (batch, token) => this.#passOn(number, batch, token);
-    inner.batches.beforeTurn = () => this.#options.confirmMember?.();
+    inner.batches?.written.add(({ batch, token }) => this.#passOn(number, batch, token));
     return log;
   }
 

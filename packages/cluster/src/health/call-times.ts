@@ -27,12 +27,17 @@ export class CallTimes {
    * Times a call that has just begun, and returns it. One that has blocked counts as fast: its time is a pause of the
    * process, and a disk is not called that way again after a slow sync.
    */
-  readonly time = <Call>(call: Call): Call => {
+  readonly time = <Call extends Promise<unknown> | number>(call: Call): Call => {
     const sinceMs = this.#clock.monotonicMs();
-    this.#running.push(sinceMs);
-    const ended = (): void => this.#ended(sinceMs);
-    if (call instanceof Promise) call.then(ended, ended);
-    else ended();
+    // `instanceof` fails in an application that has replaced the global Promise.
+    if (typeof call === "object") {
+      this.#running.push(sinceMs);
+      const ended = (): void => {
+        this.#running.splice(this.#running.indexOf(sinceMs), 1);
+        this.#ended(sinceMs, this.#clock.monotonicMs());
+      };
+      call.then(ended, ended);
+    } else this.#ended(sinceMs, sinceMs);
     return call;
   };
 
@@ -53,9 +58,7 @@ export class CallTimes {
     return { delayMs, lag: isSlow ? `takes ${delayMs} ms for ${this.#call}` : undefined };
   }
 
-  #ended(sinceMs: number): void {
-    const nowMs = this.#clock.monotonicMs();
-    this.#running.splice(this.#running.indexOf(sinceMs), 1);
+  #ended(sinceMs: number, nowMs: number): void {
     const beganMs = sinceMs - this.#endedMs < recentMs ? this.#slowSinceMs : undefined;
     this.#lastMs = nowMs - sinceMs;
     this.#endedMs = nowMs;

@@ -39,14 +39,14 @@ export class ClusterHandler {
     this.#options = options;
     const { node } = options;
     this.#handler = node.handler;
-    if (!node.shards.map.isUndivided) this.#route();
-    else if (node.openShards !== undefined) {
-      node.openShards.sendAgain = (returned, slots): void => {
-        const router = this.#route();
+    let router = node.shards.map.isUndivided ? undefined : this.#route();
+    node.openShards?.returns.add(([returned, slots]) => {
+      if (router === undefined) {
+        router = this.#route();
         options.onHandler?.(router);
-        router.sendAgain(returned, slots);
-      };
-    }
+      }
+      router.sendAgain(returned, slots);
+    });
   }
 
   #route(): Router {
@@ -68,9 +68,6 @@ export class ClusterHandler {
     const router = new Router({ shards, transactions: this.#behindGate(transactions), clock });
     this.#transactions = transactions;
     this.#handler = router;
-    if (node.openShards !== undefined) {
-      node.openShards.sendAgain = (returned, slots): void => router.sendAgain(returned, slots);
-    }
     return router;
   }
 

@@ -116,8 +116,7 @@ export class ControlChannel {
   /** The number of requests of other nodes that are in progress. */
   #executing = 0;
   #isClosed = false;
-  /** The handler changes as the node passes from bootstrapping to answering others. */
-  onBootstrap: (from: string, message: unknown) => void = () => undefined;
+  #bootstrapReceiver: ((from: string, message: unknown) => void) | undefined;
 
   /** `name` is the name of this node. */
   constructor(name: string, options: ControlChannelOptions) {
@@ -142,6 +141,11 @@ export class ControlChannel {
    */
   attach(transport: Pick<PeerLinks, "peers" | "sendControl">): void {
     this.#transport = transport;
+  }
+
+  /** Subscribes to bootstrap messages in place of the last receiver, since a node must answer each with one voice. */
+  receiveBootstrap(receiver: (from: string, message: unknown) => void): void {
+    this.#bootstrapReceiver = receiver;
   }
 
   sendBootstrap(to: string, message: unknown): void {
@@ -231,7 +235,7 @@ export class ControlChannel {
   #take(from: string, message: ControlMessage): void {
     switch (message.kind) {
       case "bootstrap":
-        this.onBootstrap(from, message.message);
+        this.#bootstrapReceiver?.(from, message.message);
         return;
       case "report":
         this.#options.onReport?.(from, message.report);

@@ -34,11 +34,6 @@ export interface AdmissionsOptions {
  * after any other failure, the next attempt follows within a second.
  */
 const reachMsMax = 4_000;
-/**
- * Matches the errors that prove that an address is not the new node's. Other failures may only mean that a machine is
- * busy.
- */
-const isWrong = /ECONNREFUSED|EHOSTUNREACH|ENETUNREACH|ENOTFOUND|connected to itself|answers at the address/;
 const pollMs = 25;
 
 export class Admissions {
@@ -55,11 +50,12 @@ export class Admissions {
       if (request.settings !== undefined) settings?.requireFitting(request.settings);
       nodeRegistry.wasReachedAt(request.dialled);
       const address = this.#addressOf(from, request);
-      const problem = await this.#unreachable(from, address);
-      if (problem !== undefined) {
+      const peer = await this.#probe(from, address);
+      if (peer?.reachable !== true) {
+        const problem = (peer?.problem ?? "no response").replaceAll(from, "this node");
         const advice =
           "Open that port, or start the node with --advertise HOST:PORT, using an address that the other nodes can reach";
-        const isFinal = isWrong.test(problem);
+        const isFinal = peer?.problemKind === "absent";
         const verb = isFinal ? "cannot" : "to";
         const text = `${nodeRegistry.name} ${verb} reach this node at ${formatAddress(address)}: ${problem}. ${advice}`;
         return { type: "notJoined", text, isFinal };
@@ -102,14 +98,14 @@ export class Admissions {
     return { host: host === null && isLoopback(seen) ? nodeRegistry.address.host : seen, port };
   }
 
-  /** Tries to connect to the new node. Returns the reason for a failure, or undefined on success. */
-  async #unreachable(name: string, address: PeerAddress): Promise<string | undefined> {
+  /** Tries to connect to the new node. Resolves to the last status of that link. */
+  async #probe(name: string, address: PeerAddress): Promise<PeerStatus | undefined> {
     const { nodeRegistry, transport, clock } = this.#options;
     const peer = (): PeerStatus | undefined => transport.peers().find((each) => each.name === name);
     nodeRegistry.probe(name, address, transport);
     try {
-      if (await waitUntil(clock, { timeoutMs: reachMsMax, pollMs }, () => peer()?.reachable === true)) return undefined;
-      return (peer()?.problem ?? "no response").replaceAll(name, "this node");
+      await waitUntil(clock, { timeoutMs: reachMsMax, pollMs }, () => peer()?.reachable === true);
+      return peer();
     } finally {
       nodeRegistry.probe(name, undefined, transport);
     }

@@ -195,9 +195,7 @@ export class ClusterPeers {
       name,
       names: initialMembers,
       send: (to, message) => this.#control.sendBootstrap(to, message),
-      onMessage: (handler) => {
-        this.#control.onBootstrap = handler;
-      },
+      onMessage: (handler) => this.#control.receiveBootstrap(handler),
     };
   }
 

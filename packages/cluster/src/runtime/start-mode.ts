@@ -327,17 +327,11 @@ async function openJoiningLink(
     },
     seeds: [...new Set(seeds.map(formatAddress))],
     send: (seed, message) => control.sendBootstrap(seed, message),
-    onMessage: (handler) => {
-      control.onBootstrap = handler;
-    },
+    onMessage: (handler) => control.receiveBootstrap(handler),
     problemOf: (seed) => {
-      const problem = transport.peers().find((peer) => peer.name === seed)?.problem;
-      if (problem === undefined) return undefined;
-      const text = problem.replaceAll(name, "this node");
-      return {
-        text,
-        isRefusal: /^refused: |^wrong cluster secret|^no common version|^the other node uses TLS/.test(text),
-      };
+      const peer = transport.peers().find((each) => each.name === seed);
+      if (peer?.problem === undefined) return undefined;
+      return { text: peer.problem.replaceAll(name, "this node"), isRefusal: peer.problemKind === "refused" };
     },
   };
   const close = async (): Promise<void> => {

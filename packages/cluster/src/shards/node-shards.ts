@@ -3,7 +3,7 @@
  * Replicas are added and removed while the node runs. shard-routes.ts decides what happens to each shard; this file
  * reports the events to it, and performs its effects.
  */
-import { invariant, type Lsn, QuipuError, unreachable } from "@quipu/core";
+import { invariant, Listeners, type Lsn, QuipuError, unreachable } from "@quipu/core";
 import type { VirtualLog } from "@quipu/log";
 import type { ShardMap, SlotSet } from "@quipu/routing";
 import {
@@ -83,8 +83,8 @@ const parentPollMs = 50;
 export class NodeShards implements ShardSet {
   /** Where readers of events get them. */
   readonly events: NonNullable<WatchedShards["events"]>;
-  /** Sends returned requests again. `slots` are those that their shard had. Until a router sets it, it refuses them. */
-  sendAgain: (returned: readonly ReturnedRequest[], slots: SlotSet) => void = refuseAll;
+  /** Hands returned requests to the router, with the slots that their shard had. Without one, they are refused. */
+  readonly returns: Listeners<readonly [returned: readonly ReturnedRequest[], slots: SlotSet]> = new Listeners();
   /** The size of all records that the replicas have applied since the node started. */
   recordBytesApplied = 0;
   readonly #eventService: EventService;
@@ -301,14 +301,18 @@ export class NodeShards implements ShardSet {
         return this.#takeBuffer(effect.shard)?.release(this.handler(effect.shard));
       case "reroute": {
         const all = effect.buffers.map(({ shard, slots }) => [this.#takeBuffer(shard)?.returnAll(), slots] as const);
-        for (const [returned = [], slots] of all) this.sendAgain(returned, slots);
+        for (const [returned = [], slots] of all) this.#sendAgain(returned, slots);
         return;
       }
       case "sendAgain":
-        return this.sendAgain(effect.returned, effect.slots);
+        return this.#sendAgain(effect.returned, effect.slots);
       default:
         return unreachable(effect);
     }
+  }
+
+  #sendAgain(returned: readonly ReturnedRequest[], slots: SlotSet): void {
+    if (!this.returns.notify([returned, slots])) refuseAll(returned);
   }
 
   async #leave(shard: number): Promise<void> {

@@ -24,6 +24,8 @@ import { type NodeAddresses, nodesIn, requireCluster, urlOf, withoutParameters }
 import { discoveryMs, probeMs, probeTimeoutMs } from "./limits.ts";
 
 export interface GatewayNodesOptions {
+  /** Called after each check of all nodes. */
+  readonly onUpdate?: () => void;
   /** HTTP addresses of some nodes; the gateway finds the others. */
   readonly endpoints: readonly string[];
   readonly policy: BalancerName;
@@ -52,8 +54,6 @@ export interface GatewayNode {
 }
 
 export class GatewayNodes {
-  /** Called after each check of all nodes. */
-  onUpdate: () => void = () => undefined;
   /** The feature level of the cluster. Undefined until a node has told it. */
   featureLevel: number | undefined;
   /** The cluster that the gateway serves. */
@@ -212,7 +212,7 @@ export class GatewayNodes {
 
   async #probeAll(): Promise<void> {
     await Promise.all(this.all.map((node) => this.#probe(node)));
-    this.onUpdate();
+    this.#options.onUpdate?.();
   }
 
   async #probe(node: GatewayNode): Promise<void> {

@@ -51,14 +51,14 @@ function checkExposure({ bind, tls, insecure, log }: GatewayOptions, featureLeve
 export async function startGateway(options: GatewayOptions): Promise<Gateway> {
   const { bind, clock, log, tls } = options;
   const closers = new Closers();
-  const nodes = new GatewayNodes({ ...options, mustRequireToken: !isLoopback(bind) });
-  const connectionsMax = connectionsMaxWithin(descriptorLimit());
-  const resp = new RespProxy({ nodes, clock, log, connectionsMax, tls });
-  const http = new HttpProxy({ nodes, clock, log, connectionsMax, tls });
-  nodes.onUpdate = () => {
+  const onUpdate = (): void => {
     resp.leaveUnready();
     http.leaveUnready();
   };
+  const nodes = new GatewayNodes({ ...options, mustRequireToken: !isLoopback(bind), onUpdate });
+  const connectionsMax = connectionsMaxWithin(descriptorLimit());
+  const resp = new RespProxy({ nodes, clock, log, connectionsMax, tls });
+  const http = new HttpProxy({ nodes, clock, log, connectionsMax, tls });
   closers.add(
     "the watch over certificates",
     watchSecrets([tls?.files, TrustedAuthorities.ofProcess()], { clock, log }),

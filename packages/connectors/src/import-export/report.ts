@@ -1,5 +1,6 @@
 /** The report of an import: its counts and its problems. */
 import { type ErrorCode, QuipuError } from "@quipu/core";
+import { ReplyError } from "@quipu/protocol";
 import type { Reply } from "quipudb-client";
 import { type Entry, shownName, shownText, shownValue } from "./entry.ts";
 import { namedMax } from "./limits.ts";
@@ -92,7 +93,7 @@ export function refused(entry: Entry, error: unknown): Problem {
 
 /** The SDK has the same code for this error as for a string that is no integer. */
 export function isWrongType(error: unknown): boolean {
-  return error instanceof QuipuError && error.message.startsWith("WRONGTYPE");
+  return error instanceof QuipuError && error.cause instanceof ReplyError && error.cause.code === "WRONGTYPE";
 }
 
 export function different(entry: Entry, present: Reply): Problem {

@@ -7,6 +7,7 @@
  */
 import { hash } from "node:crypto";
 import { ReplyError, type ReplyValue } from "@quipu/protocol";
+import type { Fence } from "quipudb-client";
 import type { CommandRow, RefusedRow } from "./row.ts";
 import type { Access } from "./waves.ts";
 
@@ -18,6 +19,8 @@ export type Attempt =
   /** Asks for the reply under `key`, which has a note, without running the command. */
   | { readonly step: "findReply"; readonly key: string }
   | { readonly step: "run"; readonly key: string }
+  /** After FENCED, asks whether the table's lock is still held. If so, the command's own fence has refused it. */
+  | { readonly step: "checkLock"; readonly key: string; readonly refusal: Refusal }
   | { readonly step: "writeNote"; readonly key: string; readonly refusal: Refusal };
 
 export function firstAttempt({ once, mayHaveBeenRefused }: CommandRow): Attempt {
@@ -35,7 +38,8 @@ type Words = readonly (string | Uint8Array)[];
 const longAgo = ["AT", "0"];
 
 /** Returns the request for a step. `command` is the command of the row, with its fence. */
-export function requestOf({ step, key }: Attempt, row: CommandRow, command: Words, access: Access): Words {
+export function requestOf({ step, key }: Attempt, row: CommandRow, command: Words, access: Access, lock: Fence): Words {
+  if (step === "checkLock") return ["Q.FENCE", lock.name, String(lock.token), "EXISTS", lock.name];
   if (step === "run") return ["Q.ONCE", key, "AT", String(row.sentAtMs), ...command];
   if (step === "findReply") return ["Q.ONCE", key, ...longAgo, ...command];
   // A note is the stored reply to a read. That names the keys of the command, and so gets their RETENTION.

@@ -56,9 +56,6 @@ const temporary: ReadonlySet<string> = new Set([
  */
 const unfenced: ReadonlySet<string> = new Set(["q.settle", "q.release"]);
 
-/** Commands that can have a fence of their own. */
-const withFences: ReadonlySet<string> = new Set(["q.fence", "q.transaction"]);
-
 /**
  * The reply that Quipu stores for an executed command whose real reply is too long to store. Other INDOUBT replies have
  * more text.
@@ -126,7 +123,7 @@ export class OnceSender {
     let open: readonly Sending[] = wave.filter(({ row }) => !inProgress.has(row.once));
     const known = open.filter(({ row }) => answers.has(row.once));
     const replies = known.map(({ row }) => answers.get(row.once) ?? null);
-    const again = this.#judgeAll(known, replies, round, fence);
+    const again = this.#judgeAll(known, replies, round);
     if (again === undefined) return false;
     open = [...again, ...open.filter(({ row }) => !answers.has(row.once))];
     const waiting = open.filter((sending) => round.mustWait(sending));
@@ -136,7 +133,7 @@ export class OnceSender {
     while (open.length > 0) {
       if (signal.aborted) return false;
       const answered = await this.#ask(open, fence);
-      const later = answered === undefined ? open : this.#judgeAll(open, answered, round, fence);
+      const later = answered === undefined ? open : this.#judgeAll(open, answered, round);
       if (later === undefined) return false;
       if (answered === undefined || clock.monotonicMs() >= untilMs) {
         for (const sending of later) round.hold(sending);
@@ -155,12 +152,11 @@ export class OnceSender {
     sendings: readonly Sending[],
     replies: readonly ReplyValue[],
     round: Round,
-    fence: Fence,
   ): readonly Sending[] | undefined {
     const again: Sending[] = [];
     for (const [index, sending] of sendings.entries()) {
       const { row } = sending;
-      const verdict = this.#judge(sending, replies[index] ?? null, fence);
+      const verdict = this.#judge(sending, replies[index] ?? null);
       if (verdict === "lost") return undefined;
       if (verdict === "later") {
         again.push(sending);
@@ -179,7 +175,7 @@ export class OnceSender {
     return again;
   }
 
-  #judge({ row, words }: Sending, reply: ReplyValue, fence: Fence): Verdict {
+  #judge({ row, words }: Sending, reply: ReplyValue): Verdict {
     const state = this.#tokenState;
     const attempt = state.attemptOf(row);
     const { key } = attempt;
@@ -196,12 +192,16 @@ export class OnceSender {
     }
     state.noteDoubt(row, reply);
     if (isTemporary(reply)) return "later";
+    if (attempt.step === "checkLock") return reply instanceof ReplyError ? "lost" : refuse(attempt.refusal);
     // Without a note, as when the user has no right to the keys, the retry must have the same key.
     if (attempt.step === "writeNote")
       return { ...attempt.refusal, retryKey: reply instanceof ReplyError ? key : nextKey(key) };
     const following = afterSearch(attempt, reply);
     if (following !== undefined) return next(following);
-    if (reply instanceof ReplyError) return isLost(reply, fence, words) ? "lost" : refuse({ error: errorOf(reply) });
+    if (reply instanceof ReplyError) {
+      const refusal = { error: errorOf(reply) };
+      return reply.code === "FENCED" ? next({ step: "checkLock", key, refusal }) : refuse(refusal);
+    }
     const meaning = meaningOf(words, reply);
     // Treat a "no" like any other refusal, because Quipu forgets it just as soon.
     if (typeof meaning !== "string") return refuse({ error: meaning.no, reply: jsonOf(reply) });
@@ -216,7 +216,7 @@ export class OnceSender {
     const state = this.#tokenState;
     const asked = await this.#links.ask(sendings.length, (out) => {
       for (const { row, words, access } of sendings)
-        appendCommand(out, requestOf(state.attemptOf(row), row, fenced(words, fence), access));
+        appendCommand(out, requestOf(state.attemptOf(row), row, fenced(words, fence), access, fence));
     });
     if (asked.type !== "slow") return this.#repliesOf(asked, sendings.length);
     this.#options.onTrouble("some commands are still waiting for a reply from Quipu; the others continue");
@@ -260,15 +260,6 @@ function fenced(words: CommandArguments, { name, token }: Fence): readonly (stri
 
 function isTemporary(reply: ReplyValue): boolean {
   return reply instanceof ReplyError && temporary.has(reply.code);
-}
-
-/**
- * True if this process has lost the table's lock. A command may have its own fence on another lock, whose failure does
- * not count.
- */
-function isLost({ code, text }: ReplyError, { name }: Fence, words: CommandArguments): boolean {
-  const mayBeFenced = withFences.has(nameAt(words, 0) ?? "");
-  return code === "FENCED" && (!mayBeFenced || text.includes(name));
 }
 
 const tooLongText =

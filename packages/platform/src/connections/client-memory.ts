@@ -34,8 +34,7 @@ export class ClientMemory {
   bytesMax: number;
   /** The number of connections that were evicted. */
   evictions = 0;
-  /** Called for each disconnected connection, with the bytes that it held. */
-  onEviction: (heldBytes: number) => void = () => undefined;
+  readonly #onEviction: ((heldBytes: number) => void) | undefined;
   readonly #holders = new Set<MemoryHolder>();
   /** An upper bound of the bytes that all connections hold. */
   #usedBytesMax = 0;
@@ -43,7 +42,9 @@ export class ClientMemory {
   #countedBytes = 0;
   #askAtBytes: number;
 
-  constructor(bytesMax: number = defaultClientMemoryBytes()) {
+  /** `onEviction` is called for each disconnected connection, with the bytes that it held. */
+  constructor(bytesMax: number = defaultClientMemoryBytes(), onEviction?: (heldBytes: number) => void) {
+    this.#onEviction = onEviction;
     this.bytesMax = bytesMax;
     this.#askAtBytes = bytesMax;
   }
@@ -116,7 +117,7 @@ export class ClientMemory {
       this.#holders.delete(holder);
       this.#usedBytesMax -= heldBytes;
       this.evictions += 1;
-      this.onEviction(heldBytes);
+      this.#onEviction?.(heldBytes);
       // Deferred, because the holder is still inside its call to `grew`.
       queueMicrotask(() => holder.evict());
     }

@@ -2,7 +2,7 @@
  * The connection that this node opens to another one: connects, authenticates, and connects again after a failure. The
  * other node counts as reachable while it is open.
  */
-import type { PeerAddress } from "@quipu/core";
+import type { PeerAddress, PeerStatus } from "@quipu/core";
 import { decodeHello, encodeHello, type LinkHello, linkKind } from "@quipu/protocol";
 import { isDuplex, printable, proofOf, provenSecret, type Transcript, versionProblem } from "./handshake.ts";
 import type { LinkContext } from "./link-context.ts";
@@ -19,6 +19,7 @@ export interface OutgoingOwner extends LinkContext {
 /** The attempts that follow the loss of a steady link without a backoff. A dying process may still accept the first. */
 const quickAttempts = 3;
 const quickAttemptMs = 2;
+const nobodyThere: ReadonlySet<unknown> = new Set(["ECONNREFUSED", "EHOSTUNREACH", "ENETUNREACH", "ENOTFOUND"]);
 
 /** One connection attempt, and the state of its handshake. */
 interface Attempt {
@@ -28,6 +29,12 @@ interface Attempt {
   hello: LinkHello | undefined;
   transcript: Transcript | undefined;
   isProven: boolean;
+  problemKind?: PeerStatus["problemKind"];
+}
+
+function reject(attempt: Attempt, reason: string): void {
+  attempt.problemKind ??= "refused";
+  attempt.connection.refuse(reason);
 }
 
 export class OutgoingLink {
@@ -36,6 +43,7 @@ export class OutgoingLink {
   /** The identity that the other node sent when the link was last up. */
   hello: LinkHello | undefined;
   problem: string | undefined;
+  problemKind: PeerStatus["problemKind"];
   readonly #owner: OutgoingOwner;
   #attempt: Attempt | undefined;
   /** An open connection that is in use until {@link #attempt} succeeds, but no longer than the monotonic time `untilMs`. */
@@ -126,11 +134,12 @@ export class OutgoingLink {
     const isPlain = tls?.isOptional === true && this.#failures % 2 === 1;
     const socket = dialPeer(this.address, isPlain ? undefined : tls, () => connection.post(linkKind.hello, ownBytes));
     socket.on("error", ({ code }: NodeJS.ErrnoException) => {
+      if (nobodyThere.has(code)) attempt.problemKind = "absent";
       if (code === "ECONNREFUSED" && attempt === this.#attempt) this.#refused();
     });
     const connection: PeerConnection = new PeerConnection(socket, this.#owner, {
       onFrame: (kind, payload) => this.#onFrame(attempt, kind, payload),
-      onFault: (reason) => connection.refuse(reason),
+      onFault: (reason, isTls) => (isTls ? reject(attempt, reason) : connection.refuse(reason)),
       onClosed: (reason) => this.#onClosed(attempt, reason),
     });
     const attempt: Attempt = { connection, own, ownBytes, hello: undefined, transcript: undefined, isProven: false };
@@ -154,6 +163,7 @@ export class OutgoingLink {
       case linkKind.welcome:
         return this.#onWelcome(attempt);
       case linkKind.refusal:
+        attempt.problemKind ??= "refused";
         return attempt.connection.end(`refused: ${printable(Buffer.from(payload).toString("utf8"))}`);
       case linkKind.renewal:
         // Only an authenticated node may make this node reconnect without a pause.
@@ -177,20 +187,25 @@ export class OutgoingLink {
     const hello = attempt.hello === undefined ? decodeHello(payload) : undefined;
     if (hello === undefined) return connection.refuse("sent an invalid hello, or a second one");
     attempt.hello = hello;
+    if (!this.#isExpected(hello)) attempt.problemKind = "absent";
     const problem = versionProblem(own, hello);
     // The other node finds the same mismatch; it does not matter which one closes first.
-    if (problem !== undefined) return connection.refuse(problem);
+    if (problem !== undefined) return reject(attempt, problem);
     const binding = bindingOf(connection.socket);
     const transcript = (attempt.transcript = { diallerHello: attempt.ownBytes, acceptorHello: payload, binding });
     const proofs = this.#owner.secrets.values.map((secret) => proofOf("dialler", secret, transcript));
     connection.post(linkKind.proof, Buffer.concat(proofs));
   }
 
+  #isExpected({ name }: LinkHello): boolean {
+    return name === this.name || this.#owner.acceptsAnyName;
+  }
+
   #onProof(attempt: Attempt, payload: Uint8Array): void {
     const { transcript, connection } = attempt;
     if (transcript === undefined) return connection.refuse("sent a proof before a hello");
     if (provenSecret(payload, "acceptor", this.#owner.secrets.values, transcript) === undefined)
-      return connection.refuse("wrong cluster secret");
+      return reject(attempt, "wrong cluster secret");
     attempt.isProven = true;
   }
 
@@ -199,9 +214,7 @@ export class OutgoingLink {
     if (hello === undefined || !attempt.isProven) return connection.refuse("sent a welcome before a proof");
     const refusal =
       this.#owner.refusalOf(own, hello) ??
-      (hello.name === this.name || this.#owner.acceptsAnyName
-        ? undefined
-        : `${hello.name} answers at the address of ${this.name}`);
+      (this.#isExpected(hello) ? undefined : `${hello.name} answers at the address of ${this.name}`);
     if (refusal !== undefined) return connection.refuse(refusal);
     connection.open(this.#owner.trafficOf(this.name), isDuplex(own, hello));
     const replaced = this.#retiring?.attempt;
@@ -209,7 +222,7 @@ export class OutgoingLink {
     replaced?.connection.end("replaced", "draining");
     this.hello = hello;
     this.#lostMember = this.#quickAttemptsLeft = 0;
-    this.problem = undefined;
+    this.problem = this.problemKind = undefined;
     this.#owner.outgoingChanged(this, true);
   }
 
@@ -222,6 +235,7 @@ export class OutgoingLink {
     if (attempt !== this.#attempt) return;
     this.#attempt = undefined;
     this.problem = reason;
+    this.problemKind = attempt.problemKind;
     const { settings, clock, random, refusals } = this.#owner;
     const wasOpen = this.hello !== undefined && attempt.hello === this.hello;
     if (wasOpen && clock.monotonicMs() - attempt.connection.startedMs >= settings.steadyMs) {

@@ -19,7 +19,7 @@ export interface ConnectionOwner {
   /** Called for every frame except pings and pongs. */
   onFrame(kind: number, payload: Uint8Array): void;
   /** The other side violated the protocol. Answer with {@link PeerConnection.refuse}. */
-  onFault(reason: string): void;
+  onFault(reason: string, isTls: boolean): void;
   /** Called once. `reason` says what the other side, the network or this node did. */
   onClosed(reason: string): void;
 }
@@ -231,7 +231,8 @@ export class PeerConnection {
       if (this.#isClosed) return;
     }
     if (parser.fault === undefined) return;
-    this.#owner.onFault(isFirst && beginsTls(chunk) ? onlyOtherUsesTls : `sent ${parser.fault}`);
+    const isTls = isFirst && beginsTls(chunk);
+    this.#owner.onFault(isTls ? onlyOtherUsesTls : `sent ${parser.fault}`, isTls);
   }
 
   #onPing(sentMs: number): void {

@@ -369,7 +369,7 @@ export class PeerTransport implements PeerLinks {
   }
 
   #statusOf(link: OutgoingLink): PeerStatus {
-    const { name, address, problem } = link;
+    const { name, address, problem, problemKind } = link;
     const pair = this.#pairs.get(name);
     const hello = pair === undefined ? (this.#incoming.get(name)?.hello ?? link.hello) : link.hello;
     return {
@@ -381,6 +381,7 @@ export class PeerTransport implements PeerLinks {
       roundTripMs: pair?.roundTripMs,
       isIdle: pair?.main.isInUse !== true,
       problem,
+      problemKind,
       ...this.#trafficOf(name),
     };
   }

@@ -4,6 +4,7 @@
  * cannot be written now are held, up to a limit, and retried; further lines are dropped and counted.
  */
 import { closeSync, constants, fstatSync, openSync, writeSync } from "node:fs";
+import { Listeners } from "@quipu/core";
 
 /** Like writeSync: returns the number of bytes written, or throws an error with a code. EAGAIN: try again later. */
 type Write = (bytes: Uint8Array) => number;
@@ -21,8 +22,8 @@ const retryMs = 100;
 const lineEnd: Uint8Array = Buffer.from("\n");
 
 export class LineOutput {
-  /** Called when output works again after lines were lost, with their number. */
-  onRecovered: (lost: number) => void = () => undefined;
+  /** Tells the number of lost lines when output works again. */
+  readonly recoveries: Listeners<number> = new Listeners();
   readonly #write: Write;
   readonly #retry: (callback: () => void) => void;
   /** Waiting lines. Part of the first one may be written already. */
@@ -92,7 +93,7 @@ export class LineOutput {
     if (!isWritten || this.#linesLostUntold === 0) return;
     const lost = this.#linesLostUntold;
     this.#linesLostUntold = 0;
-    this.onRecovered(lost);
+    this.recoveries.notify(lost);
   }
 
   #dropFirst(first: Uint8Array): void {

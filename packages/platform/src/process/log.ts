@@ -23,11 +23,12 @@ export function createLog(level: LogLevel, output: LineOutput = standardLines(2)
   const logger = pino({ level, base: null }, { write: (line: string) => output.write(inertText(line)) });
   // Report lost lines at a level that is always shown, so that a gap in the log is never silent.
   const warningLevel = level === "fatal" || level === "error" ? level : "warn";
-  output.onRecovered = (lost) =>
+  output.recoveries.add((lost) =>
     logger[warningLevel](
       { lost, lostSinceStart: output.linesLost },
       "log lines were lost here because they could not be written",
-    );
+    ),
+  );
   return {
     linesLost: () => output.linesLost,
     debug: (fields, message) => logger.debug(fields, message),

@@ -36,12 +36,13 @@ export function shareClients(
 ): SharedClients {
   const { maxClients, clientMemoryMebibytes } = configuration;
   const clientsMax = possibleClients(maxClients, configuration, log);
-  const memory = new ClientMemory(clientMemoryMebibytes && clientMemoryMebibytes * 1024 * 1024);
   const text =
     "clients used too much memory (--client-memory-mebibytes); disconnected a client of the user that used the most";
   const eviction = new RareWarning(log, clock, text);
-  memory.onEviction = (heldBytes) =>
-    eviction.warn({ heldBytes, bytesMax: memory.bytesMax, evictions: memory.evictions });
+  const memory: ClientMemory = new ClientMemory(
+    clientMemoryMebibytes && clientMemoryMebibytes * 1024 * 1024,
+    (heldBytes) => eviction.warn({ heldBytes, bytesMax: memory.bytesMax, evictions: memory.evictions }),
+  );
   const unauthenticated = new UnauthenticatedConnections({ clock, isSuspended: isLoading });
   return { memory, slots: new ClientSlots(clientsMax, unauthenticated), turns: new Turns(clock) };
 }

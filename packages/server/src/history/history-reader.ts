@@ -24,7 +24,7 @@ export interface HistoryQuestion {
 
 /** The maximum number of waiting requests. Any more would wait longer than a client does. */
 const waitingMax = 8;
-const timeoutMsDefault = 60_000;
+const timeoutMs = 60_000;
 /** The memory limit of the reading process. `quipu history --from` has no such limit. */
 const memoryMebibytes = 1_024;
 /** The maximum size of an answer, which is enough for 10,000 changes with long keys. */
@@ -34,16 +34,17 @@ function noArchive(): QuipuError {
   return new QuipuError("NOT_FOUND", "this node has no archive, which history requires; start it with --archive");
 }
 
-export class HistoryReader {
-  /** The archive to read. Undefined if the node has none at present. */
-  archive: ArchiveSettings | undefined;
+export interface HistorySource {
+  /** Returns the archive to read, or undefined if the node has none at present. */
+  archive(): ArchiveSettings | undefined;
   /** Archives the newest records, so that the answer includes changes that the client has just made. */
-  archiveNow: () => Promise<void> = () => Promise.resolve();
-  /**
-   * Returns the id of the node's cluster. Other clusters may share the store, and clients must not see their counters.
-   */
-  cluster: () => string | undefined = () => undefined;
-  readonly #timeoutMs: number;
+  archiveNow(): Promise<void> | undefined;
+  /** Returns the cluster's id. Other clusters may share the store, and clients must not see their counters. */
+  cluster(): string | undefined;
+}
+
+export class HistoryReader {
+  readonly #source: HistorySource;
   #running: ChildProcess | undefined;
   readonly #reads = new Serial();
   readonly #lastOf = new Map<string | undefined, Promise<unknown>>();
@@ -51,13 +52,12 @@ export class HistoryReader {
   readonly #owned = new OwnerUsage();
   #isClosed = false;
 
-  constructor(archive: ArchiveSettings | undefined, timeoutMs: number = timeoutMsDefault) {
-    this.archive = archive;
-    this.#timeoutMs = timeoutMs;
+  constructor(source: HistorySource) {
+    this.#source = source;
   }
 
   get isOff(): boolean {
-    return this.archive === undefined;
+    return this.#source.archive() === undefined;
   }
 
   /**
@@ -89,11 +89,11 @@ export class HistoryReader {
   }
 
   async #ask(question: HistoryQuestion): Promise<HistoryDocument> {
-    await this.archiveNow();
+    await this.#source.archiveNow();
     if (this.#isClosed) throw new QuipuError("SHUTTING_DOWN", "the node is stopping");
-    const { archive } = this;
+    const archive = this.#source.archive();
     if (archive === undefined) throw noArchive();
-    const options = { timeout: this.#timeoutMs, killSignal: "SIGKILL", maxBuffer: answerBytesMax } as const;
+    const options = { timeout: timeoutMs, killSignal: "SIGKILL", maxBuffer: answerBytesMax } as const;
     return new Promise((resolve, reject) => {
       this.#running = execFile(quipuCommand, this.#words(archive, question), options, (error, stdout, stderr) => {
         this.#running = undefined;
@@ -107,7 +107,7 @@ export class HistoryReader {
     { location, keyFile }: ArchiveSettings,
     { database, key, field, sinceMs, untilMs, limit, stepMs }: HistoryQuestion,
   ): readonly string[] {
-    const cluster = this.cluster();
+    const cluster = this.#source.cluster();
     const time = (ms: number): string => new Date(ms).toISOString();
     return [
       ...["history", "--output", "json", "--from", location, "--memory", String(memoryMebibytes), "--base64"],
@@ -126,19 +126,14 @@ export class HistoryReader {
     if (this.#isClosed) return new QuipuError("SHUTTING_DOWN", "the node is stopping");
     const other = "request a shorter time range, or run quipu history --from, which allows more time";
     if (isKilled)
-      return new QuipuError("OVERLOADED", `reading the history took longer than ${this.#timeoutMs / 1000} s; ${other}`);
+      return new QuipuError("OVERLOADED", `reading the history took longer than ${timeoutMs / 1000} s; ${other}`);
     const [, text = "", code = ""] = /^quipu: (.*) \[([A-Z_]+)\]$/m.exec(stderr) ?? [];
     if (code in errorCatalogue) return new QuipuError(code as ErrorCode, text);
     return new QuipuError("OVERLOADED", `the history could not be read: ${stderr.split("\n")[0] ?? ""}`);
   }
 }
 
-// The checks that both protocols make before they return a history: the client must be allowed to read the counter, and
-// the node must have an archive.
-
-/**
- * Reads a history for a user, identified by `handler` and `owner`. `reader` is undefined if the node has no archive.
- */
+/** Reads a history if the user of `handler` may read the counter. `reader` is undefined if the node has no archive. */
 export async function askHistory(
   handler: RequestHandler,
   owner: string | undefined,

@@ -1,9 +1,9 @@
 /** Puts the status of a node together from those of its parts. */
 import type { PromotionWatch } from "@quipu/backup";
-import type { CapacityWatch, NodeEndpoints, NodeStatus } from "@quipu/cluster";
+import { type CapacityWatch, datastoreReplicaLimits, type NodeEndpoints, type NodeStatus } from "@quipu/cluster";
 import { version } from "@quipu/core";
 import { externalEngineSettings } from "@quipu/log";
-import { type ControllerMonitor, defaultReplicaLimits } from "@quipu/shard";
+import { type ControllerMonitor, defaultReplicaLimits, sharedReplicaLimits } from "@quipu/shard";
 import { defaultLimits } from "@quipu/state";
 import type { NodeRuntime } from "../runtime/node-runtime.ts";
 import type { SettingsController } from "../shared-settings/settings-controller.ts";
@@ -27,6 +27,10 @@ export function nodeStatus(sources: StatusSources, phase: Phase, isHashed: boole
   const { runtime, promotion, monitor, capacity, endpoints, startedMs } = sources;
   const { status: settings, secrets } = sources.settings;
   const { archive } = sources.outlets;
+  const status = runtime.status(isHashed);
+  const { nodes = [], datastore } = status.cluster ?? {};
+  const ofOwnLog = nodes.length > 1 ? sharedReplicaLimits : defaultReplicaLimits;
+  const replicaLimits = datastore === undefined ? ofOwnLog : { ...sharedReplicaLimits, ...datastoreReplicaLimits };
   return {
     version,
     uptimeSeconds: Math.round(performance.now() - startedMs) / 1000,
@@ -34,8 +38,8 @@ export function nodeStatus(sources: StatusSources, phase: Phase, isHashed: boole
     stopping: phase === "stopping",
     endpoints,
     lineage: runtime.lineage,
-    ...runtime.status(isHashed),
-    limits: { ...defaultLimits, ...defaultReplicaLimits, gatherMsMax: externalEngineSettings.lingerMsMax },
+    ...status,
+    limits: { ...defaultLimits, ...replicaLimits, gatherMsMax: externalEngineSettings.lingerMsMax },
     controllers: monitor.status,
     capacity: capacity.status,
     ...(secrets === undefined ? {} : { secrets }),

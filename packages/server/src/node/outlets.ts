@@ -49,7 +49,11 @@ const credentialsMsMax = 4_000;
 
 export class Outlets {
   /** Reads the archive that is in use. */
-  readonly history: HistoryReader = new HistoryReader(undefined);
+  readonly history: HistoryReader = new HistoryReader({
+    archive: () => this.#archive?.settings,
+    archiveNow: () => this.#archive?.running.archiveNow(),
+    cluster: () => this.#options.runtime.backup?.clusterId,
+  });
   readonly #options: OutletsOptions;
   #archive: { readonly settings: ArchiveSettings; readonly running: ServerArchive } | undefined;
   #webhook: { readonly url: string; readonly running: Webhook } | undefined;
@@ -59,8 +63,6 @@ export class Outlets {
 
   constructor(options: OutletsOptions) {
     this.#options = options;
-    this.history.archiveNow = async () => await this.#archive?.running.archiveNow();
-    this.history.cluster = () => options.runtime.backup?.clusterId;
   }
 
   /** The status of the archive. Undefined if this node archives nothing. */
@@ -140,7 +142,6 @@ export class Outlets {
     if (areEqual(wanted, this.#archive?.settings)) return;
     const before = this.#archive;
     this.#archive = undefined;
-    this.history.archive = undefined;
     metrics.figures.archive = undefined;
     await before?.running.close();
     if (wanted === undefined) return;
@@ -152,7 +153,6 @@ export class Outlets {
       endMs: () => promotion.lastChangeMs,
     });
     this.#archive = { settings: wanted, running };
-    this.history.archive = wanted;
     metrics.figures.archive = running;
   }
 }

@@ -1,6 +1,6 @@
 /** Encodes what nodes send each other about events: the bodies of `EventsMessage` of packages/protocol. */
 import type { MemberId } from "@quipu/consensus";
-import { ByteReader, ByteWriter, type Codec, codec, DecodeError, unlessMalformed } from "@quipu/core";
+import { ByteReader, ByteWriter, type Codec, codec, DecodeError, Listeners, unlessMalformed } from "@quipu/core";
 import { type ChangedBy, lsnCodec, slotSetCodec } from "@quipu/state";
 import type { ShardLink } from "../snapshot/settings.ts";
 import type { ChannelRange, Departure, EventPage, EventQuery, Leg, ReportedEvent } from "./event.ts";
@@ -160,18 +160,18 @@ const messageCodec = codec.union<EventMessage>("type", {
 /** Sends and receives the messages. They may be lost, repeated or late. */
 export class EventLink {
   readonly #link: ShardLink;
-  /** Gets the messages for the side of the replicas. */
-  onRequest: (from: MemberId, message: Exclude<EventMessage, PollReply>) => void = () => undefined;
-  /** Gets the messages for the side of the readers. */
-  onReply: (from: MemberId, reply: PollReply) => void = () => undefined;
+  /** The messages for the side of the replicas. */
+  readonly requests: Listeners<readonly [from: MemberId, Exclude<EventMessage, PollReply>]> = new Listeners();
+  /** The messages for the side of the readers. */
+  readonly replies: Listeners<readonly [from: MemberId, PollReply]> = new Listeners();
 
   /** `link` is that of the first shard, which reaches every node. */
   constructor(link: ShardLink) {
     this.#link = link;
     link.handle("events", (from, { body }) => {
       const message = unlessMalformed(() => messageCodec.read(new ByteReader(body)));
-      if (message?.type === "reply") this.onReply(from, message);
-      else if (message !== undefined) this.onRequest(from, message);
+      if (message?.type === "reply") this.replies.notify([from, message]);
+      else if (message !== undefined) this.requests.notify([from, message]);
     });
   }
 

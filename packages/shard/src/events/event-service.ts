@@ -48,6 +48,7 @@ export class EventService {
   readonly #due = new Set<ServedFeed>();
   #cancelCheck: (() => void) | undefined;
   #cancelSending: (() => void) | undefined;
+  #isClosed = false;
 
   constructor(sources: EventSources, link: EventLink, clock: Pick<Clock, "setTimer" | "monotonicMs">) {
     this.#sources = sources;
@@ -60,19 +61,18 @@ export class EventService {
       legEnded: (reader) => reader.onEvents(),
       turns: { run: (wake) => wake() },
     };
-    link.onRequest = (node, message): void => {
+    link.requests.add(([node, message]) => {
+      if (this.#isClosed) return message.type === "poll" ? this.#refuse(node, message) : undefined;
       if (message.type === "poll") this.#onPoll(node, message);
       else if (message.type === "close") this.#drop(nameOf(node, message));
       else for (const query of message.queries) this.#lease(query);
       this.#checkLater();
-    };
+    });
   }
 
   /** Sends the other nodes to other replicas. */
   close(): void {
-    this.#link.onRequest = (node, message): void => {
-      if (message.type === "poll") this.#refuse(node, message);
-    };
+    this.#isClosed = true;
     this.#cancelCheck?.();
     this.#cancelSending?.();
     for (const { node, poll } of this.#feeds.values()) this.#refuse(node, poll);

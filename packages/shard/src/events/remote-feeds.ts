@@ -66,7 +66,7 @@ export class RemoteFeeds {
   constructor(peers: EventPeers | undefined, clock: Pick<Clock, "monotonicMs">) {
     this.#peers = peers;
     this.#clock = clock;
-    if (peers !== undefined) peers.link.onReply = (node, reply): void => this.#onReply(node, reply);
+    peers?.link.replies.add(([node, reply]) => this.#onReply(node, reply));
   }
 
   /** Fetches the leg's events for the reader, unless that is done already. */

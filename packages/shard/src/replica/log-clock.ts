@@ -21,7 +21,7 @@
  * cluster's time approaches the median of the voters' clocks, in the same way on all nodes. If the datastore or a majority
  * confirms that a node's clock has jumped forward, as after their machines were suspended, the time jumps too.
  */
-import type { Clock } from "@quipu/core";
+import { type Clock, Listeners } from "@quipu/core";
 import { clocksAgreeMsMax } from "@quipu/state";
 import type { ClusterFailpoint } from "../common/failpoint.ts";
 import type { ReplicaLimits } from "../common/limits.ts";
@@ -165,8 +165,8 @@ export class LogClock {
   #lastStampMs = 0;
   /** The time to which this clock has jumped, until log time has followed. Otherwise 0. */
   #jumpedToMs = 0;
-  /** Called after a jump, so that a record can bring the new time into the log. */
-  onJump: () => void = () => undefined;
+  /** Tells of each jump, so that a record can bring the new time into the log. */
+  readonly jumps: Listeners = new Listeners();
 
   /**
    * `floorMs` is the present log time, or 0 in a new log; timestamps start from it, so that time continues after a
@@ -510,7 +510,7 @@ export class LogClock {
     this.#jumpedToMs = timeMs;
     const isAtWallClock = Math.abs(this.#wallOffsetMs - this.#offsetMs) <= clocksAgreeMsMax;
     if (this.#probation !== undefined && isAtWallClock) this.#probation.continuesFromStop = false;
-    this.onJump();
+    this.jumps.notify();
     if (this.#cluster === undefined) return;
     this.#cluster = { logTimeMs: Math.floor(timeMs), seenMs: monotonicMs, offsetMs: this.#offsetMs };
   }

@@ -223,7 +223,7 @@ export class Replica implements ReplicaHandler {
     this.#logClock = this.#newLogClock();
     if (otherClocks !== undefined && this.machine.logTimeMs === 0) this.#logClock.begin(otherClocks);
     // Later, because the ticker itself may have asked for the time.
-    this.#logClock.onJump = () => this.#clock.endOfTurn(() => this.#ticker.schedule());
+    this.#logClock.jumps.add(() => this.#clock.endOfTurn(() => this.#ticker.schedule()));
     // On a shared log, the first record does not advance log time, because our clock may be the wrong one.
     this.#submit(this.#batches.spare(), this.#sharing.isShared ? this.machine.logTimeMs : this.#logClock.nowMs());
     this.#batcher.resume();

@@ -46,6 +46,7 @@ interface Link {
   heardUs: number;
   isReachable: boolean;
   problem: string | undefined;
+  problemKind?: PeerStatus["problemKind"];
 }
 
 type PortScheduler = Pick<Scheduler, "nowUs" | "schedule">;
@@ -110,10 +111,11 @@ class PeerPort implements PeerLinks {
   }
 
   peers(): readonly PeerStatus[] {
-    return [...this.#links].map(([name, { address, isReachable, known, problem }]) => ({
+    return [...this.#links].map(([name, { address, isReachable, known, problem, problemKind }]) => ({
       name,
       address,
       problem,
+      problemKind,
       reachable: isReachable,
       node: known && known.#self.node,
       roundTripMs:
@@ -211,6 +213,8 @@ class PeerPort implements PeerLinks {
     if (target !== undefined && !isSilent) [link.known, link.heardUs] = [target, nowUs];
     link.isReachable = nowUs - link.heardUs < silenceUs;
     link.problem = isSilent && !link.isReachable ? "no answer" : obstacle;
+    if (obstacle === undefined || (isSilent && !link.isReachable)) link.problemKind = undefined;
+    else link.problemKind = found !== undefined && this.#isExpected(found, name) ? "refused" : "absent";
   }
 
   /** A starved process is paused at almost every check, but sends its heartbeats in between. */
@@ -220,11 +224,16 @@ class PeerPort implements PeerLinks {
     return isSending && !this.#all.network.isCutBetween(this.#owner.node, node);
   }
 
+  #isExpected(other: PeerPort, name: string): boolean {
+    return other.#self.name === name || this.#options.acceptsAnyName === true;
+  }
+
   /** Returns the reason why the handshake with `other`, which is expected to have this name, fails. */
   #refusalWith(other: PeerPort, name: string): string | undefined {
     const refusal = other.#options.admit?.(this.#self);
     if (refusal !== undefined) return `refused: ${refusal}`;
-    const isExpected = other.#self.name === name || this.#options.acceptsAnyName === true;
-    return isExpected ? this.#options.admit?.(other.#self) : `${other.#self.name} answers at the address of ${name}`;
+    return this.#isExpected(other, name)
+      ? this.#options.admit?.(other.#self)
+      : `${other.#self.name} answers at the address of ${name}`;
   }
 }

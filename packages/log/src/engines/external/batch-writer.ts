@@ -19,6 +19,9 @@ import type { ExternalEngineSettings } from "./settings.ts";
 import { smallBytesMax, type Throttle } from "./throttle.ts";
 import { WriterRing } from "./writer-ring.ts";
 
+/** Called before a node appends behind a batch of another one. The append waits for it, and fails if it rejects. */
+export type BeforeTurn = () => Promise<void> | undefined;
+
 export interface BatchWriterOptions {
   readonly log: ExternalLog;
   readonly name: string;
@@ -32,6 +35,7 @@ export interface BatchWriterOptions {
   readonly settings: ExternalEngineSettings;
   readonly throttle: Throttle | undefined;
   readonly exchange: BatchExchange;
+  readonly beforeTurn: BeforeTurn | undefined;
   readonly onRefusal: (error: QuipuError) => void;
   readonly failpoint: ExternalFailpoint | undefined;
 }
@@ -227,7 +231,7 @@ export class BatchWriter implements QueuedLog {
 
   /** Waits for this node's turn, reads up to the head, and asks for permission to append behind another node's batch. */
   async #clearWay(): Promise<Result> {
-    const { follower, exchange } = this.#options;
+    const { follower, beforeTurn } = this.#options;
     await this.#awaitTurn();
     try {
       if (this.#mustReadHead || !follower.isAtHead) {
@@ -240,7 +244,7 @@ export class BatchWriter implements QueuedLog {
       const at = follower.heads.newest;
       if (at.sealed) throw this.#error("LOG_SEALED", "the log is sealed");
       // The permission is for this head. A later one may be from after an eviction.
-      if (at.token !== this.#ownToken) await exchange.beforeTurn();
+      if (at.token !== this.#ownToken) await beforeTurn?.();
       this.#clearedAt = at;
       return "done";
     } catch (error) {
@@ -292,7 +296,7 @@ export class BatchWriter implements QueuedLog {
     const { follower, exchange } = this.#options;
     this.#requireNoRival(sent);
     this.#ownToken = head.token;
-    exchange.onWritten(sent.bytes, head.token);
+    exchange.written.notify({ batch: sent.bytes, token: head.token });
     follower.appended(sent.batch, head);
     // The follower has skipped the batch before this answer came.
     if (!sent.isDecided) this.delivered(sent.batch);

@@ -3,6 +3,7 @@ import { type Clock, QuipuError, type Random } from "@quipu/core";
 import type { Loglet, LogletEngine } from "../../loglet.ts";
 import { type AppendAll, AppendQueue } from "./append-queue.ts";
 import { drawBatchId, hexOf } from "./batch.ts";
+import type { BeforeTurn } from "./batch-writer.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { LogRewound, type MarkStore } from "./known-batch.ts";
 import { ExternalLoglet } from "./loglet.ts";
@@ -40,8 +41,12 @@ export interface ExternalEngineOptions {
   readonly failpoint?: ExternalFailpoint;
 }
 
+export interface ExternalEngine extends LogletEngine<Loglet> {
+  open(parameters: string, beforeTurn?: BeforeTurn): Promise<Loglet>;
+}
+
 /** Loglets on `service`. Their parameters are JSON: `{"log": name}`. */
-export function externalEngine(options: ExternalEngineOptions): LogletEngine<Loglet> {
+export function externalEngine(options: ExternalEngineOptions): ExternalEngine {
   const { service, clock, random, failpoint, onRewind, marks } = options;
   const settings: ExternalEngineSettings = { ...externalEngineSettings, ...options.settings };
   const ticks = new PollTicks(clock, settings.pollMs);
@@ -56,7 +61,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
       await untilReached(() => service.createLog(log));
       return JSON.stringify({ log });
     },
-    async open(parameters: string): Promise<Loglet> {
+    async open(parameters: string, beforeTurn?: BeforeTurn): Promise<Loglet> {
       const name = parseParameters(parameters);
       const describe = `${service.description}, log ${name}`;
       const witness = { name, describe, marks, clock, silenceMs: 2 * settings.pollMs };
@@ -79,6 +84,7 @@ export function externalEngine(options: ExternalEngineOptions): LogletEngine<Log
         ticks,
         failpoint,
         onRewind,
+        beforeTurn,
         queue: sharedQueue ?? new AppendQueue(appendEach, clock, settings),
         engine: service.engine,
         describe,

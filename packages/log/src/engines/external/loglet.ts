@@ -1,9 +1,9 @@
 /** A log on an external service as a loglet. Positions are dense, from 1. */
-import { type Clock, invariant, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
+import { type Clock, invariant, Listeners, lsn, type Lsn, QuipuError, type Random } from "@quipu/core";
 import type { Appended, BatchExchange, LogDelivery, Loglet, Subscription, Tail } from "../../loglet.ts";
 import type { AppendQueue } from "./append-queue.ts";
 import { checksumSeed } from "./batch.ts";
-import { BatchWriter } from "./batch-writer.ts";
+import { BatchWriter, type BeforeTurn } from "./batch-writer.ts";
 import { Follower } from "./follower.ts";
 import type { ExternalFailpoint } from "./failpoint.ts";
 import { LogRewound } from "./known-batch.ts";
@@ -33,6 +33,7 @@ export interface ExternalLogletOptions {
   readonly onDamage: (error: QuipuError) => void;
   readonly onHeadRead: (read: Promise<unknown>) => void;
   readonly onRefusal: (error: QuipuError) => void;
+  readonly beforeTurn: BeforeTurn | undefined;
   readonly onRewind: ((check: () => Promise<unknown>) => Promise<void>) | undefined;
 }
 
@@ -42,8 +43,7 @@ const tailsMax = 16_384;
 export class ExternalLoglet implements Loglet {
   readonly engine: string;
   readonly batches: BatchExchange = {
-    onWritten: () => undefined,
-    beforeTurn: () => undefined,
+    written: new Listeners(),
     receive: (batch, token) => this.#follower.receive(batch, token),
   };
   readonly #options: ExternalLogletOptions;
