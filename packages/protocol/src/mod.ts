@@ -50,5 +50,12 @@ export {
   snapshotChunkBytesMax,
   stateHashesMax,
 } from "./peer/peer-limits.ts";
+export type {
+  ForwardedOperation,
+  ForwardOutcome,
+  ReplyPart,
+  ServiceAppendOutcome,
+  StateHash,
+} from "./peer/node-codec.ts";
 export type * from "./peer/peer-message.ts";
 export type { RpcRequest, RpcResponse } from "./peer/rpc-message.ts";

@@ -5,26 +5,6 @@
 import { ByteReader, ByteWriter, type Codec, codec, namePattern, unlessMalformed } from "@quipu/core";
 import { randomId } from "./fields.ts";
 
-export interface LinkHello {
-  /** Supported versions of the stream between nodes; `versionMin <= versionMax`. */
-  readonly versionMin: number;
-  readonly versionMax: number;
-  readonly name: string;
-  /** The id of the cluster, below 2^48; 0 if the node has not joined one. */
-  readonly cluster: number;
-  /** The number of the node; 0 if it has none yet. */
-  readonly node: number;
-  /** The member id of the node; 0 if it accepts no datagrams yet. */
-  readonly member: number;
-  /** Random for each process, below 2^48: distinguishes two processes with the same name. */
-  readonly process: number;
-  /** Feature levels of the records that the node can apply. */
-  readonly featureLevelMin: number;
-  readonly featureLevelMax: number;
-  /** {@link helloNonceBytes} random bytes that are never reused, so that an old proof cannot be replayed. */
-  readonly nonce: Uint8Array;
-}
-
 export const helloNonceBytes = 32;
 
 export const nodeNameMax = 63;
@@ -48,21 +28,29 @@ const name = codec.mapped(
   (codes) => String.fromCharCode(...codes),
 );
 
-const helloCodec = codec.checked(
-  codec.struct<LinkHello>({
-    versionMin: codec.u16,
-    versionMax: codec.u16,
-    cluster: randomId,
-    node: codec.u16,
-    member: codec.u32,
-    process: randomId,
-    featureLevelMin: codec.u16,
-    featureLevelMax: codec.u16,
-    nonce,
-    name,
-  }),
-  helloFault,
-);
+const helloFields = codec.struct({
+  /** Supported versions of the stream between nodes; `versionMin <= versionMax`. */
+  versionMin: codec.u16,
+  versionMax: codec.u16,
+  /** The id of the cluster, below 2^48; 0 if the node has not joined one. */
+  cluster: randomId,
+  /** The number of the node; 0 if it has none yet. */
+  node: codec.u16,
+  /** The member id of the node; 0 if it accepts no datagrams yet. */
+  member: codec.u32,
+  /** Random for each process, below 2^48: distinguishes two processes with the same name. */
+  process: randomId,
+  /** Feature levels of the records that the node can apply. */
+  featureLevelMin: codec.u16,
+  featureLevelMax: codec.u16,
+  /** {@link helloNonceBytes} random bytes that are never reused, so that an old proof cannot be replayed. */
+  nonce,
+  name,
+});
+
+export type LinkHello = codec.ValueOf<typeof helloFields>;
+
+const helloCodec = codec.checked(helloFields, helloFault);
 
 /** Throws InvariantViolation for a hello that is out of bounds, which is a bug of this node. */
 export function encodeHello(hello: LinkHello): Uint8Array {

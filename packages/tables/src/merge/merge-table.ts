@@ -13,6 +13,7 @@ import { copyToChild, type SplitChild, type TableSplit } from "../storage/table-
 /** First byte of its key in the store. */
 const prefix = 0x67; // g
 
+/** The states of a target and of a source. The design page has their diagram. */
 const roleCodec = codec.union("type", {
   none: [0, {}],
   /** A target that takes the entries of the source. They are in its tables, but no client sees them yet. */
@@ -34,9 +35,6 @@ const roleCodec = codec.union("type", {
   /** A source that has ended. */
   frozen: [4, { merge: shardMergeCodec }],
 });
-
-/** The states of a target and of a source. The design page has their diagram. */
-export type MergeRole = codec.ValueOf<typeof roleCodec>;
 
 const progressCodec = codec.struct({
   role: roleCodec,
