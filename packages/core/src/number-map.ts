@@ -66,13 +66,6 @@ export class NumberMap<Value extends {}> {
     return true;
   }
 
-  clear(): void {
-    this.#size = 0;
-    this.#keys = noKeys;
-    this.#values = noValues as undefined[];
-    this.#mask = 0;
-  }
-
   /** In no meaningful order. The map must not change during the iteration. */
   *values(): Generator<Value, void> {
     for (const value of this.#values) if (value !== undefined) yield value;

@@ -10,7 +10,7 @@ const keys = fc.oneof(
   fc.nat(20).map((n) => n * 2 ** 32),
   fc.nat(20).map((n) => n * 1024 + 2 ** 40),
 );
-const actions = fc.array(fc.tuple(fc.constantFrom("set", "set", "delete", "clear"), keys), { maxLength: 400 });
+const actions = fc.array(fc.tuple(fc.constantFrom("set", "set", "delete"), keys), { maxLength: 400 });
 
 test("a map of numbers holds what a Map would", () => {
   const property = fc.property(actions, (list) => {
@@ -20,11 +20,7 @@ test("a map of numbers holds what a Map would", () => {
       if (type === "set") {
         map.set(key, `value ${index}`);
         plain.set(key, `value ${index}`);
-      } else if (type === "delete") expect(map.delete(key)).toBe(plain.delete(key));
-      else if (index % 50 === 0) {
-        map.clear();
-        plain.clear();
-      }
+      } else expect(map.delete(key)).toBe(plain.delete(key));
       expect(map.get(key)).toBe(plain.get(key));
       expect(map.size).toBe(plain.size);
     }

@@ -7,43 +7,6 @@ import type { ChannelRange, Departure, EventPage, EventQuery, Leg, ReportedEvent
 import { lostRangesMax } from "./event-reader.ts";
 import { SlotPositions, type SlotRun } from "./slot-positions.ts";
 
-/** Asks for the events of one shard. The reply comes when there are some, or after {@link pollMsMax}. */
-export interface Poll {
-  readonly type: "poll";
-  /** Names a series of polls with the same leg and query. */
-  readonly feed: number;
-  /** Counts the polls of the feed. */
-  readonly sequence: number;
-  /** Only in the first poll. Each later one continues after the reply to the one before. */
-  readonly start: FeedStart | undefined;
-}
-
-export interface FeedStart {
-  readonly leg: Leg;
-  readonly query: EventQuery;
-  readonly after: SlotPositions;
-  /** See {@link Followed.isLive}. */
-  readonly isLive: boolean;
-  /** The position that the sender's clients have seen. A replica that is behind it must not say what "now" is. */
-  readonly atLeast: number;
-}
-
-export interface PollReply {
-  readonly type: "reply";
-  readonly feed: number;
-  readonly sequence: number;
-  /** "refused": ask another replica. "searching": ask again. */
-  readonly page: EventPage | "refused" | "searching";
-}
-
-export type EventMessage =
-  | Poll
-  | PollReply
-  /** The feed has no readers any more. */
-  | { readonly type: "close"; readonly feed: number }
-  /** The sender has readers of these keys, and may ask any replica for their recent events. */
-  | { readonly type: "watched"; readonly queries: readonly EventQuery[] };
-
 /** The longest time for which a poll waits. The empty reply shows that the replica is alive, and its position. */
 export const pollMsMax = 1_000;
 
@@ -140,22 +103,50 @@ const slotPositions = codec.mapped(
   },
 );
 
-const start = codec.struct<FeedStart>({
+const start = codec.struct({
   leg: codec.struct<Leg>({ shard: varint, epoch: varint, slots: slotSetCodec }),
   query,
   after: slotPositions,
+  /** See {@link Followed.isLive}. */
   isLive: flag,
+  /** The position that the sender's clients have seen. A replica that is behind it must not say what "now" is. */
   atLeast: varint,
 });
 
-const pollId = { feed: varint, sequence: varint };
+const pollId = {
+  /** Names a series of polls with the same leg and query. */
+  feed: varint,
+  /** Counts the polls of the feed. */
+  sequence: varint,
+};
 
-const messageCodec = codec.union<EventMessage>("type", {
-  poll: [0, { ...pollId, start: optional(start) }],
-  reply: [1, { ...pollId, page: wordOr(["refused", "searching"], page) }],
+const messageCodec = codec.union("type", {
+  /** Asks for the events of one shard. The reply comes when there are some, or after {@link pollMsMax}. */
+  poll: [
+    0,
+    {
+      ...pollId,
+      /** Only in the first poll. Each later one continues after the reply to the one before. */
+      start: optional(start),
+    },
+  ],
+  reply: [
+    1,
+    {
+      ...pollId,
+      /** "refused": ask another replica. "searching": ask again. */
+      page: wordOr(["refused", "searching"], page),
+    },
+  ],
+  /** The feed has no readers any more. */
   close: [2, { feed: varint }],
+  /** The sender has readers of these keys, and may ask any replica for their recent events. */
   watched: [3, { queries: list(query, itemsMax) }],
 });
+
+export type EventMessage = codec.ValueOf<typeof messageCodec>;
+export type Poll = Extract<EventMessage, { readonly type: "poll" }>;
+export type PollReply = Extract<EventMessage, { readonly type: "reply" }>;
 
 /** Sends and receives the messages. They may be lost, repeated or late. */
 export class EventLink {
