@@ -104,7 +104,7 @@ export class Dispatcher implements AttemptOwner, Lane {
     this.#pool = pool;
     this.#open = open;
     this.route = new Route(pool);
-    this.#backoff = new Backoff(options.initialBackoffMs, options.maxBackoffMs, options.ports.random);
+    this.#backoff = new Backoff(options);
     this.#sessions = new SessionSource(options.sessionTtlMs, options.ports.clock);
   }
 

@@ -1,5 +1,5 @@
 /** Keeps a connection to one endpoint: connects, and reconnects with backoff after a loss, until it is closed. */
-import { QuipuError, type Random } from "@quipu/core";
+import { QuipuError } from "@quipu/core";
 import { Connection, type ConnectionEvents, helloOf } from "./connection.ts";
 import type { Address, Endpoint } from "./endpoints.ts";
 import type { ResolvedOptions } from "./options.ts";
@@ -40,7 +40,7 @@ export class Link {
     this.#address = address;
     this.#options = options;
     this.#events = events;
-    this.#backoff = new Backoff(options.initialBackoffMs, options.maxBackoffMs, options.ports.random);
+    this.#backoff = new Backoff(options);
   }
 
   /** The connection to send on, if one is ready. */
@@ -118,28 +118,24 @@ export class Link {
 
 /** The pause before another attempt: doubles each time, with jitter so that clients do not retry in step. */
 export class Backoff {
-  readonly #firstMs: number;
-  readonly #maxMs: number;
-  readonly #random: Random;
+  readonly #options: ResolvedOptions;
   #ms: number;
 
-  constructor(firstMs: number, maxMs: number, random: Random) {
-    this.#firstMs = firstMs;
-    this.#maxMs = maxMs;
-    this.#random = random;
-    this.#ms = firstMs;
+  constructor(options: ResolvedOptions) {
+    this.#options = options;
+    this.#ms = options.initialBackoffMs;
   }
 
   /** Returns a random time between half and all of the current pause, and doubles the pause up to its maximum. */
   nextMs(): number {
     const pause = this.#ms;
-    this.#ms = Math.min(this.#maxMs, pause * 2);
+    this.#ms = Math.min(this.#options.maxBackoffMs, pause * 2);
     const half = Math.floor(pause / 2);
-    return half + this.#random.below(pause - half + 1);
+    return half + this.#options.ports.random.below(pause - half + 1);
   }
 
   /** Returns to the first pause. Call it after a success. */
   reset(): void {
-    this.#ms = this.#firstMs;
+    this.#ms = this.#options.initialBackoffMs;
   }
 }

@@ -25,6 +25,11 @@ export function commandRows<Shared extends Exclude<keyof CommandDescription, "na
   });
 }
 
+/** The action of a command that replies by itself, and starts only when the connection's earlier commands are answered. */
+export function inTurn(run: Extract<CommandAction, { type: "flow" }>["run"]): CommandAction {
+  return { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run };
+}
+
 type Head = Pick<CommandEntry, "name" | "group" | "since" | "summary">;
 
 /**

@@ -8,7 +8,7 @@ import { QuipuError, withTimeout } from "@quipu/core";
 import { type EventReader, parsePositions, type ReadEvent } from "@quipu/shard";
 import { type CommandArguments, integerAt, keyAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { keyText } from "../../users/authorizing-handler.ts";
-import { commandRows, ownCommand } from "../base/command-rows.ts";
+import { commandRows, inTurn, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
@@ -164,6 +164,6 @@ export const eventCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     keys: [1, 1, 1],
     summary: "Get or wait for changes to a key or prefix",
     complexity: "O(N) where N is the number of changes, or of all keys when a prefix resumes after an interruption",
-    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: readEvents },
+    action: inTurn(readEvents),
   },
 ]);

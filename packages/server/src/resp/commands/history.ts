@@ -11,7 +11,7 @@ import { askHistory, type HistoryQuestion } from "../../history/history-reader.t
 import { parseDuration } from "../../rules/durations.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
-import { commandRows, ownCommand } from "../base/command-rows.ts";
+import { commandRows, inTurn, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
@@ -115,6 +115,6 @@ export const historyCommands: readonly CommandEntry[] = commandRows(ownCommand, 
     keys: [1, 1, 1],
     summary: "Show a counter's recent changes and who made them",
     complexity: "O(N) where N is the number of archived changes to all counters; runs in a separate process",
-    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: history },
+    action: inTurn(history),
   },
 ]);

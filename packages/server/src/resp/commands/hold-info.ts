@@ -3,7 +3,7 @@ import { type CommandArguments, keyAt } from "@quipu/state/redis";
 import { findHold, type HoldStatus } from "../../common/find-hold.ts";
 import { authorizingHandler } from "../../users/authorizing-handler.ts";
 import { everyone } from "../../users/rights.ts";
-import { commandRows, ownCommand } from "../base/command-rows.ts";
+import { commandRows, inTurn, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { type ReplyTree, writeTree } from "../base/reply-tree.ts";
@@ -33,6 +33,6 @@ export const holdInfoCommands: readonly CommandEntry[] = commandRows(ownCommand,
     keys: [1, 1, 1],
     summary: "Show a hold's state and amounts",
     complexity: "O(N) where N is the number of counters",
-    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: holdInfo },
+    action: inTurn(holdInfo),
   },
 ]);

@@ -5,7 +5,7 @@ import { shardsMax } from "@quipu/routing";
 import { presentMsOf, type ShardPositions } from "@quipu/shard";
 import { type CommandArguments, integerAt, keywordAt, Refusal, syntaxError, textAt } from "@quipu/state/redis";
 import { sessionLifetimeMsDefault, sessionLifetimeMsMax } from "../../common/limits.ts";
-import { commandRows, ownCommand } from "../base/command-rows.ts";
+import { commandRows, inTurn, ownCommand } from "../base/command-rows.ts";
 import type { CommandEntry, ReadMode, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { writeTree } from "../base/reply-tree.ts";
@@ -129,6 +129,6 @@ export const quipuCommands: readonly CommandEntry[] = commandRows(ownCommand, [
     flags: ["no_multi"],
     summary: "Get the position of each shard, and check that the datastore has not gone back in time",
     complexity: "O(N) where N is the number of shards",
-    action: { type: "flow", mustWait: ({ pendingOrdered }) => pendingOrdered > 0, run: tellPositions },
+    action: inTurn(tellPositions),
   },
 ]);

@@ -27,7 +27,7 @@ import {
   windowText,
 } from "../../rules/rule-words.ts";
 import type { CommandEntry, RespConnection } from "../base/connection-interface.ts";
-import { container } from "../base/command-rows.ts";
+import { container, inTurn, ownCommand } from "../base/command-rows.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 
 const isAt =
@@ -149,13 +149,7 @@ function valueText(keyword: string, value: OutcomeValue): string {
   return window === null ? text : windowText(window);
 }
 
-const changing = (run: (connection: RespConnection, args: CommandArguments) => void): CommandEntry["action"] => ({
-  type: "flow",
-  mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
-  run,
-});
-
-const admin = { flags: ["admin", "write", "denyoom", "no_multi"], group: "quipu", since: "1.0.0" } as const;
+const admin = { flags: ["admin", "write", "denyoom", "no_multi"], ...ownCommand } as const;
 
 export const ruleCommands: readonly CommandEntry[] = [
   container(
@@ -168,7 +162,7 @@ export const ruleCommands: readonly CommandEntry[] = [
         ...admin,
         summary: "Set the rule for all current and future keys with a prefix, or for one key with EXACT",
         complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
-        action: changing(setRule),
+        action: inTurn(setRule),
       },
       {
         name: "q.rule|del",
@@ -177,7 +171,7 @@ export const ruleCommands: readonly CommandEntry[] = [
         ...admin,
         summary: "Delete a prefix rule, or a key rule with EXACT",
         complexity: "O(N) where N is the number of keys, read in slices; O(1) for the state machine",
-        action: changing(deleteRule),
+        action: inTurn(deleteRule),
       },
       ...operationRows("quipu", [
         {

@@ -4,7 +4,7 @@ import type { RespWriter } from "@quipu/protocol";
 import { globMatches } from "@quipu/state";
 import { channelBytesMax, type CommandArguments, isNotificationChannel, Refusal } from "@quipu/state/redis";
 import { shortPattern } from "../base/command-arguments.ts";
-import { commandRows, container } from "../base/command-rows.ts";
+import { commandRows, container, inTurn } from "../base/command-rows.ts";
 import type { CommandAction, CommandEntry, RespConnection } from "../base/connection-interface.ts";
 import { replyAfter } from "../base/deferred-reply.ts";
 import { subcommandSyntaxText } from "../base/refusal.ts";
@@ -19,10 +19,8 @@ function subscriptionsOf(connection: RespConnection): Subscriptions {
   return (connection.subscriptions = new Subscriptions(connection, events));
 }
 
-const subscribe = (kind: SubscriptionKind): CommandAction => ({
-  type: "flow",
-  mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
-  run(connection, args) {
+const subscribe = (kind: SubscriptionKind): CommandAction =>
+  inTurn((connection, args) => {
     const subscriptions = subscriptionsOf(connection);
     const names = args.slice(1).map((name) => name.slice());
     for (const name of names) {
@@ -36,13 +34,10 @@ const subscribe = (kind: SubscriptionKind): CommandAction => ({
       subscriptions.confirmed();
     };
     replyAfter(connection, subscriptions.open(names, kind).then(confirmAll), "push");
-  },
-});
+  });
 
-const unsubscribe = (kind: SubscriptionKind): CommandAction => ({
-  type: "flow",
-  mustWait: ({ pendingOrdered }) => pendingOrdered > 0,
-  run(connection, args) {
+const unsubscribe = (kind: SubscriptionKind): CommandAction =>
+  inTurn((connection, args) => {
     const subscriptions = subscriptionsOf(connection);
     const word = `${letters[kind]}unsubscribe`;
     const names = args.length > 1 ? args.slice(1) : subscriptions.names(kind);
@@ -52,8 +47,7 @@ const unsubscribe = (kind: SubscriptionKind): CommandAction => ({
       subscriptions.confirmed();
     };
     replyAfter(connection, subscriptions.delete(names, kind).then(confirmAll), "push");
-  },
-});
+  });
 
 function confirm(reply: RespWriter, word: string, name: Uint8Array | null, count: number): void {
   reply.pushHeader(3);
