@@ -218,7 +218,11 @@ async function withTarget<Result>(
   use: (target: Client) => Promise<Result>,
 ): Promise<Result> {
   const client = await connect(await addressOf(options), { requestTimeoutMs, minHedgeDelayMs });
-  return await use(client).finally(() => client.close());
+  try {
+    return await use(client);
+  } finally {
+    await client.close();
+  }
 }
 
 async function withReader(options: ImportCommandOptions, use: (reader: QuipuReader) => Promise<void>): Promise<void> {

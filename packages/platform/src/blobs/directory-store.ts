@@ -75,7 +75,11 @@ async function makeDirectory(directory: string): Promise<void> {
     }
     // Whoever may write to the parent could have put a link in its place.
     const handle = await open(directory, constants.O_DIRECTORY | constants.O_NOFOLLOW);
-    await shareLikeParent(handle, directory, 0o770).finally(() => handle.close());
+    try {
+      await shareLikeParent(handle, directory, 0o770);
+    } finally {
+      await handle.close();
+    }
   };
   try {
     await make();
@@ -125,7 +129,11 @@ async function writeSynced(file: string, bytes: Uint8Array): Promise<void> {
 
 async function syncDirectory(directory: string): Promise<void> {
   const handle = await open(directory, "r");
-  await handle.sync().finally(() => handle.close());
+  try {
+    await handle.sync();
+  } finally {
+    await handle.close();
+  }
 }
 
 function failing(verb: string, file: string): (cause: unknown) => never {
