@@ -65,7 +65,7 @@ export { HashMismatch } from "./machine/replay-check.ts";
 export type { MachineStatistics } from "./machine/machine-view.ts";
 export type { CounterFailpoint } from "@quipu/tables/common/failpoint";
 export type { DatabaseStatistics } from "@quipu/tables/counters/counter-sizes";
-export { isStep } from "./record/opcodes.ts";
+export { isStep } from "./record/step-commands.ts";
 export {
   type DatabaseOperation,
   eachKey,

@@ -1,7 +1,7 @@
 /** Builds error outcomes with details about a counter and its holds. */
 import { type ErrorCode, type Int64, int64Max, int64Min } from "@quipu/core";
-import type { ErrorDetail } from "@quipu/tables/common/codec-outcome";
 import { maximumEnd, minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { ErrorDetail } from "@quipu/tables/common/error-detail";
 import { clientKeyOf, fieldOf, isFieldDatabase } from "@quipu/tables/common/field-name";
 import type { KeyName } from "@quipu/tables/common/keys";
 import { failure, type OutcomeValue, refusedName } from "@quipu/tables/common/outcome";

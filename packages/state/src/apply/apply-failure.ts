@@ -5,7 +5,7 @@ import type { KeyName } from "@quipu/tables/common/keys";
 import type { CommandId } from "@quipu/tables/common/resumed";
 import { eachKey } from "../operations/operations.ts";
 import { type Command, isSlotChange, operationsOf } from "../record/command.ts";
-import { isStep } from "../record/opcodes.ts";
+import { isStep } from "../record/step-commands.ts";
 
 /** The most operation types that the description of one command lists. */
 const kindsShownMax = 5;

@@ -1,8 +1,8 @@
 /** Writes the fields of a refusal (`RefusalFields`). Scripts can read them, so a change needs a feature level. */
 import { errorCatalogue, redisErrorText, refusedNameText } from "@quipu/core";
-import type { ErrorDetail } from "@quipu/tables/common/codec-outcome";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
-import type { CollectionProblem, OutcomeValue } from "@quipu/tables/common/outcome";
+import type { CollectionProblem, ErrorDetail } from "@quipu/tables/common/error-detail";
+import type { OutcomeValue } from "@quipu/tables/common/outcome";
 
 type Failure = Extract<OutcomeValue, { readonly type: "error" }>;
 

@@ -29,8 +29,9 @@ import {
   type SessionCommand,
   type TransactionCommand,
 } from "../record/command.ts";
-import { isStep, opcodes } from "../record/opcodes.ts";
+import { opcodes } from "../record/opcodes.ts";
 import { nameOfSender, readUsers } from "../record/record-users.ts";
+import { isStep } from "../record/step-commands.ts";
 import { needsOf } from "../transactions/needs.ts";
 import { OtherSlots } from "./other-slots.ts";
 

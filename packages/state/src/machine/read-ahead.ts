@@ -15,7 +15,8 @@ import type { Waiting } from "@quipu/tables/storage/intents";
 import { scopeOf } from "../apply/apply-once.ts";
 import { readCommand } from "../record/codec.ts";
 import { type Command, namesHold, operationsOf } from "../record/command.ts";
-import { isStep, opcodes } from "../record/opcodes.ts";
+import { opcodes } from "../record/opcodes.ts";
+import { isStep } from "../record/step-commands.ts";
 import { transactionsOf } from "../transactions/apply-step.ts";
 
 /** After a miss, later records are read ahead too, up to blocks of this size: some thousand lookups. */

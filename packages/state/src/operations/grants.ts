@@ -2,9 +2,10 @@
 import { codec, type Int64, int64Min, int64Saturate, resultItems } from "@quipu/core";
 import { keyFields, systemDatabase, userBeforeFlag } from "@quipu/tables/common/codec-fields";
 import { minimumEnd } from "@quipu/tables/common/counter-entry";
+import type { GrantProblem } from "@quipu/tables/common/error-detail";
 import { type KeyName, samePosition } from "@quipu/tables/common/keys";
 import { grantLimits } from "@quipu/tables/common/limits";
-import { array, failure, type GrantProblem, integer, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
+import { array, failure, integer, one, type OutcomeValue, zero } from "@quipu/tables/common/outcome";
 import { ownerPrefix } from "@quipu/tables/common/owners";
 import { compareBytes } from "@quipu/tables/common/store-key";
 import {

@@ -11,8 +11,15 @@ import { mergeCodec } from "@quipu/tables/common/merge-command";
 import { splitCodec } from "@quipu/tables/common/split-command";
 import { type Operation, readOperation, writeOperation } from "../operations/operations.ts";
 import type { Command, OnceCommand, TransactionCommand } from "./command.ts";
-import { isStep, isStepOpcode, opcodes } from "./opcodes.ts";
-import { operationsCodec, stepVariants, togetherCodec, togetherFields, type TransactionStep } from "./step-commands.ts";
+import { isStepOpcode, opcodes } from "./opcodes.ts";
+import {
+  isStep,
+  operationsCodec,
+  stepVariants,
+  togetherCodec,
+  togetherFields,
+  type TransactionStep,
+} from "./step-commands.ts";
 
 const { varint } = codec;
 

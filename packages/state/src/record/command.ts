@@ -7,8 +7,7 @@ import type { MergeCommand } from "@quipu/tables/common/merge-command";
 import type { SplitCommand } from "@quipu/tables/common/split-command";
 import type { CommitProtocol } from "@quipu/tables/common/transaction-id";
 import { type Operation, returnsValues, stepsMaxOf } from "../operations/operations.ts";
-import { isStep } from "./opcodes.ts";
-import type { Condition, TransactionStep, Watch } from "./step-commands.ts";
+import { type Condition, isStep, type TransactionStep, type Watch } from "./step-commands.ts";
 
 /**
  * Several operations that are applied at one position. Returns an array of outcomes; nil if a watched key changed;

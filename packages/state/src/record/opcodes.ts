@@ -3,7 +3,6 @@
  *
  * An opcode is never reused or changed, because new code replays old logs. A new one needs a higher feature level.
  */
-import type { TransactionStep } from "./step-commands.ts";
 
 export const opcodes = {
   once: 2, // A command under an idempotency key.
@@ -24,11 +23,6 @@ export const opcodes = {
   refuse: 14,
   amend: 15,
 };
-
-/** True if the command is a step of a cross-shard transaction. */
-export function isStep(command: { readonly type: string }): command is TransactionStep {
-  return command.type in opcodes && isStepOpcode(opcodes[command.type as keyof typeof opcodes]);
-}
 
 /** True if the opcode of a command that is no operation is that of a step. */
 export function isStepOpcode(opcode: number): boolean {

@@ -22,7 +22,7 @@ import {
   type TransactionOnce,
 } from "@quipu/tables/common/transaction-id";
 import { type Operation, operationCodec } from "../operations/operations.ts";
-import { opcodes } from "./opcodes.ts";
+import { isStepOpcode, opcodes } from "./opcodes.ts";
 
 const { flag, int64, varint } = codec;
 
@@ -247,3 +247,8 @@ export type PreCommitCommand = Step<"preCommit">;
 export type FinishCommand = Step<"finish">;
 export type CompleteCommand = Step<"complete">;
 export type ForgetCommand = Step<"forget">;
+
+/** True if the command is a step of a cross-shard transaction. */
+export function isStep(command: { readonly type: string }): command is TransactionStep {
+  return command.type in opcodes && isStepOpcode(opcodes[command.type as keyof typeof opcodes]);
+}

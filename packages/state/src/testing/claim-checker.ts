@@ -12,8 +12,7 @@ import { type KeyName, keyText } from "@quipu/tables/common/keys";
 import { keyOfReceipt } from "@quipu/tables/holds/receipt";
 import type { AccessChecker, State } from "@quipu/tables/state";
 import { eachImpliedKey, eachKey, isOnCustomer, isRead, namesNoKey, type Operation } from "../operations/operations.ts";
-import { isStep } from "../record/opcodes.ts";
-import type { TransactionStep } from "../record/step-commands.ts";
+import { isStep, type TransactionStep } from "../record/step-commands.ts";
 import { needsOfWork } from "../transactions/needs.ts";
 import { textOf } from "./text.ts";
 

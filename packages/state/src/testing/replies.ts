@@ -1,6 +1,6 @@
 /** Replies of the model. */
 import { type ErrorCode, int64FromBigInt, unreachable } from "@quipu/core";
-import type { ErrorDetail } from "@quipu/tables/common/codec-outcome";
+import type { ErrorDetail } from "@quipu/tables/common/error-detail";
 import { failure, type OutcomeValue } from "@quipu/tables/common/outcome";
 import { fieldsText } from "../common/fields-text.ts";
 import { bytesOf, textOf } from "./text.ts";

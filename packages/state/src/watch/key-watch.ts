@@ -19,7 +19,7 @@ import { warnedName, type Warning } from "@quipu/tables/warnings/warning-store";
 import { eachKey, isRead, namesNoKey, type Operation, isOnCustomer } from "../operations/operations.ts";
 import { readCommand } from "../record/codec.ts";
 import { operationsOf } from "../record/command.ts";
-import { isStep } from "../record/opcodes.ts";
+import { isStep } from "../record/step-commands.ts";
 import type { StateScriptRunner } from "../scripts/script-runner.ts";
 
 /**

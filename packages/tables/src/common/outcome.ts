@@ -6,37 +6,7 @@
  * replay.
  */
 import { type ErrorCode, type Int64, isInt64, refusedNameBytesMax } from "@quipu/core";
-import type { ErrorDetail } from "./codec-outcome.ts";
-
-/** The reasons to refuse a grant, or the RENAME of a counter that has one. */
-export const grantProblems = [
-  "ended",
-  "tooLong",
-  "rule",
-  "tooMany",
-  "tooMuch",
-  "rename",
-  "expires",
-  "startsLate",
-] as const;
-export type GrantProblem = (typeof grantProblems)[number];
-
-/** The reasons to refuse a command on a customer, or a hold on a key with too many closed windows. */
-export const customerProblems = [
-  "noWindows",
-  "tooShort",
-  "tooManyWindows",
-  "onlyUp",
-  "busy",
-  "longerName",
-  "tooLarge",
-  "justClosed",
-] as const;
-export type CustomerProblem = (typeof customerProblems)[number];
-
-/** The reasons to refuse a command on a hash, set or sorted set that have a text of their own. */
-export const collectionProblems = ["integer", "float", "score", "bounded", "full", "longMember", "rename"] as const;
-export type CollectionProblem = (typeof collectionProblems)[number];
+import type { ErrorDetail } from "./error-detail.ts";
 
 /** A self-contained outcome: its byte strings are never views of a buffer that changes. */
 export type OutcomeValue =

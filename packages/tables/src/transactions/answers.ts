@@ -3,7 +3,7 @@
  * array whose first item is the number of its kind.
  */
 import { type ErrorCode, InvariantViolation, unreachable } from "@quipu/core";
-import type { ErrorDetail } from "../common/codec-outcome.ts";
+import type { ErrorDetail } from "../common/error-detail.ts";
 import { array, failure, integer, nil, one, type OutcomeValue, zero } from "../common/outcome.ts";
 import type { CommitProtocol, TransactionId } from "../common/transaction-id.ts";
 
