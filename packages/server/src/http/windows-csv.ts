@@ -1,5 +1,14 @@
 /** Formats windows as CSV (RFC 4180), for the download and so also for `quipu export --windows`. */
-import type { KeyWindows } from "./windows.ts";
+
+/** Times and amounts are decimal strings, as in JSON. */
+interface CsvWindows {
+  readonly key: string;
+  readonly sinceMs: string | null;
+  readonly windows: readonly (Readonly<Record<"startMs" | "endMs" | "used" | "state", string>> & {
+    readonly limit: string | null;
+    readonly holds: number;
+  })[];
+}
 
 export const csvHeader = "key,start,end,used,limit,state,holds,since\n";
 
@@ -7,7 +16,7 @@ export const csvHeader = "key,start,end,used,limit,state,holds,since\n";
 export const csvEnd = ",,,,,end,,\n";
 
 /** Returns a row for each window. */
-export function csvRows({ key, sinceMs, windows }: KeyWindows): string {
+export function csvRows({ key, sinceMs, windows }: CsvWindows): string {
   const [name, since] = [keyField(key), sinceMs === null ? "" : isoTime(sinceMs)];
   let rows = "";
   for (const { startMs, endMs, used, limit, state, holds } of windows)
