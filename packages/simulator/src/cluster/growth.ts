@@ -68,7 +68,7 @@ export class Growth {
   start(): void {
     const { swarm, hosts, scheduler, random, note, guard } = this.#options;
     if (!swarm.grows) return;
-    const firstUs = swarm.plansShards && !swarm.isInDatastore && random.chance(2, 3) ? busyUs : 0;
+    const firstUs = swarm.plansShards && random.chance(2, 3) ? busyUs : 0;
     for (const host of hosts.slice(swarm.initialMembers)) {
       scheduler.schedule(firstUs + random.below(joinUsMax), undefined, () => {
         note(`node ${host.node} is new`);

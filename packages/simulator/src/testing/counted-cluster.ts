@@ -40,6 +40,8 @@ const alertRounds = 4;
 const roundMs = 500;
 /** The alert rounds, and a few reports that tell everybody. */
 const restsWithinMs = 15_000;
+/** The first nodes become the voters of the metadata group, so they keep running. */
+const voters = 5;
 const batchNodes = 7;
 const keysPerShard = 16;
 
@@ -93,13 +95,14 @@ export class CountedCluster extends OperatedCluster {
     const replicaHostsOf = (shard: number): readonly number[] =>
       [...all, ...all].slice(shard - 1, shard - 1 + replicas);
     let unplaced = all;
-    for (let joined = replicas; unplaced.length > 0; joined += batchNodes) {
-      await this.#join(all.slice(joined, joined + batchNodes));
-      const placeable = unplaced.filter((shard) => Math.max(...replicaHostsOf(shard)) <= joined + batchNodes);
+    for (let joined = replicas; unplaced.length > 0;) {
+      const batch = all.slice(joined, joined < voters ? voters : joined + batchNodes);
+      await this.#join(batch);
+      joined += batch.length;
+      const placeable = unplaced.filter((shard) => Math.max(...replicaHostsOf(shard)) <= joined);
       await this.#place(placeable, replicaHostsOf);
       unplaced = unplaced.filter((shard) => !placeable.includes(shard));
-      // The first batch has the voters of the metadata group.
-      const done = placeable.filter((number) => number > replicas + batchNodes);
+      const done = placeable.filter((number) => number > voters);
       if (unplaced.length > 0) for (const number of done) this.crash(number);
     }
     await this.result(Promise.all(this.hosts.filter(({ node }) => !node).map(({ number }) => this.start(number))));
