@@ -32,8 +32,10 @@ type Counts = Awaited<ReturnType<CountedCluster["measure"]>>;
 /** For each kind of client, the counts at each size. */
 const columns = new Map(routings.map((routing) => [routing, [] as Counts[]]));
 for (const nodes of sizes) {
+  console.error(`Forming a cluster of ${nodes} nodes`);
   const cluster = new CountedCluster(nodes);
   await cluster.form();
+  console.error(`Counting on ${nodes} nodes`);
   for (const [routing, counts] of columns) counts.push(await cluster.measure(routing));
 }
 
