@@ -117,9 +117,7 @@ export type Input<Message> =
    * A hint that the process of a member has ended. If that is the leader, this member no longer refuses votes for its
    * sake, and stands for election if `campaigns` is set.
    */
-  | { readonly type: "leaderDown"; readonly member: MemberId; readonly campaigns: boolean }
-  /** A hint: a message to that member was certainly lost. */
-  | { readonly type: "peerUnreachable"; readonly member: MemberId };
+  | { readonly type: "leaderDown"; readonly member: MemberId; readonly campaigns: boolean };
 
 /** The reason why a request was refused. All reasons are definite: nothing was or will be appended. */
 export type ReplyReason =

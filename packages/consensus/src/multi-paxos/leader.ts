@@ -162,9 +162,3 @@ export function seal(state: PaxosState, leader: Leader, request: RequestId): voi
     state.outbox.push({ type: "proposed", request, term, first: index, last: index });
   }
 }
-
-/** Handles a message to this member that was certainly lost. Once the member answers again, it gets what it lacks. */
-export function onPeerUnreachable(leader: Leader, member: MemberId): void {
-  const progress = leader.progress.get(member);
-  if (progress?.state === "replicate") progress.probe();
-}

@@ -10,7 +10,7 @@ import type { LogIndex, MemberId } from "../quantities.ts";
 import { installed, onAccept, onChosen, onHeartbeat, onPrepare, onSnapshotNeeded } from "./acceptor.ts";
 import { ballotLeapMax } from "./ballot.ts";
 import type { MultiPaxosFailpoint } from "./failpoint.ts";
-import { countOwn, onAccepted, onHeartbeatReply, onPeerUnreachable, propose, seal, tickLeader } from "./leader.ts";
+import { countOwn, onAccepted, onHeartbeatReply, propose, seal, tickLeader } from "./leader.ts";
 import type { PaxosMessage } from "./messages.ts";
 import {
   campaign,
@@ -76,9 +76,6 @@ export class MultiPaxos implements ConsensusCore<PaxosMessage> {
         break;
       case "leaderDown":
         if (input.campaigns && state.leader === input.member) takeOver(state);
-        break;
-      case "peerUnreachable":
-        if (state.role.role === "leader") onPeerUnreachable(state.role, input.member);
         break;
       default:
         return unreachable(input);

@@ -1,7 +1,7 @@
 /**
  * The leader's view of another member's progress, which decides what may be sent to it.
  *
- * - probe: it has not answered yet, or a message to it was certainly lost: it gets heartbeats until it answers one.
+ * - probe: it has not answered yet: it gets heartbeats until it answers one.
  * - replicate: entries are sent ahead of answers, within a window of messages and bytes.
  * - snapshot: the entries that it needs are trimmed; it is only told to fetch a snapshot.
  */
@@ -77,10 +77,6 @@ export class Progress {
   replicateFrom(from: LogIndex): void {
     this.next = from > this.match ? from : moved(this.match, 1);
     this.#enter("replicate");
-  }
-
-  probe(): void {
-    this.#enter("probe");
   }
 
   needsSnapshot(): void {

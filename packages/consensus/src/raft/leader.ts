@@ -147,11 +147,6 @@ export function onHeartbeatReply(state: RaftState, leader: Leader, from: MemberI
   continueTransferIfLeading(state, leader, from);
 }
 
-export function onPeerUnreachable(leader: Leader, member: MemberId): void {
-  const progress = leader.progress.get(member);
-  if (progress?.state === "replicate") progress.probeFrom(moved(progress.match, 1));
-}
-
 export function propose(state: RaftState, leader: Leader, request: RequestId, records: readonly Uint8Array[]): void {
   const { log, settings } = state;
   if (refuseAppend(state, leader, request)) return;

@@ -23,7 +23,6 @@ import {
   onAppendAccepted,
   onAppendRejected,
   onHeartbeatReply,
-  onPeerUnreachable,
   propose,
   seal,
   tickLeader,
@@ -93,9 +92,6 @@ export class Raft implements ConsensusCore<RaftMessage> {
         break;
       case "leaderDown":
         onLeaderDown(state, input.member, input.campaigns);
-        break;
-      case "peerUnreachable":
-        if (state.role.role === "leader") onPeerUnreachable(state.role, input.member);
         break;
       default:
         return unreachable(input);

@@ -41,7 +41,6 @@ const weights = {
   install: [4, 1],
   partition: [2, 0, 1, 4],
   heal: [3, 1, 2],
-  unreachable: [1, 0, 1],
   seal: [1, 0, 0, 0, 1, 4],
 } as const;
 type Action = keyof typeof weights;
@@ -204,10 +203,7 @@ class Exploration {
   }
 
   #request(
-    action: Extract<
-      Action,
-      "propose" | "read" | "transfer" | "trim" | "install" | "partition" | "heal" | "unreachable" | "seal"
-    >,
+    action: Extract<Action, "propose" | "read" | "transfer" | "trim" | "install" | "partition" | "heal" | "seal">,
   ): void {
     const random = this.#random;
     const other = this.#pick(this.#cluster.seats).member;
@@ -240,9 +236,6 @@ class Exploration {
         break;
       case "heal":
         this.#cluster.heal();
-        break;
-      case "unreachable":
-        step({ type: "peerUnreachable", member: other });
         break;
       case "seal":
         if (random.chance(1, 8)) step({ type: "seal", request: ++this.#requests });

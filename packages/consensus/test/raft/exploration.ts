@@ -42,7 +42,6 @@ const weights = {
   installUnasked: [1, 0, 0, 1, 2],
   partition: [2, 0, 1, 4],
   heal: [3, 1, 2],
-  unreachable: [1, 0, 1],
   strayAppend: [2, 0, 1, 3],
   seal: [1, 0, 0, 0, 1],
 } as const;
@@ -256,10 +255,6 @@ class Exploration {
     installUnasked: () => this.#withUp(({ member }) => this.#install(member, 0)),
     partition: () => this.#partition(),
     heal: () => this.#cluster.heal(),
-    unreachable: () =>
-      this.#withLeader(({ member }) => {
-        this.#cluster.step(member, { type: "peerUnreachable", member: this.#pick(this.#cluster.seats).member });
-      }),
     strayAppend: () => this.#strayAppend(),
     seal: () => {
       if (!this.#random.chance(1, 10)) return;

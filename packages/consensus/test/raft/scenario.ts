@@ -135,9 +135,6 @@ export class Scenario {
     /** `transfer 1 to 2`. */
     transfer: (given) =>
       this.#step(given.member, { type: "transferLeadership", to: given.members("to")[0] as MemberId }),
-    /** `unreachable 1 to 2`. */
-    unreachable: (given) =>
-      this.#step(given.member, { type: "peerUnreachable", member: given.members("to")[0] as MemberId }),
     /** `disk 1 count=1`: the first pending persist, or all of them, becomes durable; the core hears of it. */
     disk: (given) => this.#cluster.persist(given.member, given.number("count", Infinity)),
     /** `deliver from=1 to=2 type=append first=1`: in order; `reverse=yes`: last first. */
