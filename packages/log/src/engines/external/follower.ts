@@ -301,17 +301,18 @@ export class Follower implements ReaderSource {
     if (pauseMs > 0 && pauseMs < settings.pollMs / 2) return this.pauses.pause(pauseMs);
     const dueAtMs =
       (pauseMs > 0 ? clock.monotonicMs() + pauseMs - settings.pollMs : this.#polledAtMs) + settings.pollMs / 2;
+    let cancelTick: (() => void) | undefined;
+    const onTick = (): void => {
+      cancelTick = undefined;
+      this.#wake?.();
+    };
     while (!this.#isClosed && !this.isFinal && (pauseMs > 0 || (!this.#isHinted && !this.#isBehind))) {
-      const isTick = await new Promise<boolean>((resolve) => {
-        const cancel = ticks.next(() => resolve(true));
-        this.#wake = () => {
-          cancel();
-          resolve(false);
-        };
-      });
+      const awaited = (cancelTick ??= ticks.next(onTick));
+      await new Promise<void>((resolve) => (this.#wake = resolve));
       this.#wake = undefined;
-      if (isTick && clock.monotonicMs() >= dueAtMs) return;
+      if (cancelTick !== awaited && clock.monotonicMs() >= dueAtMs) return;
     }
+    cancelTick?.();
   }
 
   #headChanged(): void {

@@ -15,20 +15,21 @@ export class PollTicks {
     this.#intervalMs = intervalMs;
   }
 
-  /** Calls `onTick` once, at the next multiple of the interval. Returns a function that cancels the call. */
+  /** Calls `onTick` once, at the next tick, which is on the node's beat. Returns a function that cancels the call. */
   next(onTick: () => void): () => void {
     this.#waiting.add(onTick);
-    const waitMs = this.#intervalMs - (this.#clock.monotonicMs() % this.#intervalMs);
-    this.#cancelTimer ??= this.#clock.setTimer(waitMs, () => {
-      this.#cancelTimer = undefined;
-      const due = [...this.#waiting];
-      this.#waiting.clear();
-      for (const each of due) each();
-    });
+    this.#cancelTimer ??= this.#clock.setTimer(this.#intervalMs, () => this.#tick(), "periodic");
     return () => {
       if (!this.#waiting.delete(onTick) || this.#waiting.size > 0) return;
       this.#cancelTimer?.();
       this.#cancelTimer = undefined;
     };
+  }
+
+  #tick(): void {
+    this.#cancelTimer = undefined;
+    const due = [...this.#waiting];
+    this.#waiting.clear();
+    for (const each of due) each();
   }
 }
