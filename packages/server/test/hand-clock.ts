@@ -1,7 +1,7 @@
 /** A clock that advances when the test says so. */
 import type { Clock } from "@quipu/core";
 
-export class HandClock implements Pick<Clock, "monotonicMs" | "wallMs" | "setTimer"> {
+export class HandClock implements Pick<Clock, "endOfTurn" | "monotonicMs" | "wallMs" | "setTimer"> {
   ms = 1_000;
   #timers: { readonly atMs: number; readonly callback: () => void }[] = [];
 
@@ -17,6 +17,10 @@ export class HandClock implements Pick<Clock, "monotonicMs" | "wallMs" | "setTim
     const timer = { atMs: this.ms + delayMs, callback };
     this.#timers.push(timer);
     return () => void (this.#timers = this.#timers.filter((each) => each !== timer));
+  }
+
+  endOfTurn(callback: () => void): void {
+    this.setTimer(0, callback);
   }
 
   advance(ms: number): void {

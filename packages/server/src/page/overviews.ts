@@ -3,7 +3,7 @@
  * that have changed, and a slow reader gets only the latest state.
  */
 import type { NodeStatus } from "@quipu/cluster";
-import { type Clock, int64Format, invariant, QuipuError } from "@quipu/core";
+import { type Clock, int64Format, invariant, QuipuError, TurnTask } from "@quipu/core";
 import type {
   BackupSection,
   BusyCounter,
@@ -64,7 +64,7 @@ export interface OverviewsOptions extends SurveyOptions, DayOptions {
   readonly activity?: Pick<Activity, "restsFrom"> | undefined;
   /** Returns the open transactions, as for `GET /v1/transactions`. */
   readonly transactions: () => OpenTransactions | undefined;
-  readonly clock: Pick<Clock, "monotonicMs" | "wallMs" | "setTimer">;
+  readonly clock: Pick<Clock, "endOfTurn" | "monotonicMs" | "wallMs" | "setTimer">;
 }
 
 type SectionName = keyof Overview | "counter";
@@ -83,6 +83,7 @@ export class Overviews {
   #status: NodeStatus | undefined;
   #skipped = 0;
   #sampling: Generator<void> | undefined;
+  readonly #nextSlice: TurnTask;
   #tickedAtMs = Number.NEGATIVE_INFINITY;
   #cancel: () => void;
   closedBecause: QuipuError | undefined;
@@ -91,6 +92,7 @@ export class Overviews {
     this.#options = options;
     this.#survey = new Survey(options);
     this.day = new Day(options);
+    this.#nextSlice = new TurnTask(options.clock, "input", () => this.#sampleSlice());
     this.#cancel = options.clock.setTimer(restMs, () => this.#tick());
   }
 
@@ -169,17 +171,18 @@ export class Overviews {
     if (this.#status === undefined || !isResting || isLoaded || ++this.#skipped % restingTicks === 0)
       this.#status = status();
     this.#texts.clear();
-    this.day.sample(this.#status, (steps) => this.#runSliced((this.#sampling = steps)));
+    this.day.sample(this.#status, (steps) => (this.#sampling = steps));
+    this.#sampleSlice();
     this.#survey.advance();
     for (const reader of this.#readers.keys()) reader.onNews();
   }
 
-  /** Samples the counters between the requests of clients. At once, that would stop them for 10 ms. */
-  #runSliced(steps: Generator<void>): void {
+  /** Samples the counters, one slice in each turn. At once, that would stop them for 10 ms. */
+  #sampleSlice(): void {
     const { clock } = this.#options;
     const endMs = clock.monotonicMs() + samplingMsMax;
-    while (this.closedBecause === undefined && steps === this.#sampling && steps.next().done !== true) {
-      if (clock.monotonicMs() >= endMs) return void clock.setTimer(1, () => this.#runSliced(steps));
+    while (this.closedBecause === undefined && this.#sampling?.next().done === false) {
+      if (clock.monotonicMs() >= endMs) return this.#nextSlice.request();
     }
   }
 
