@@ -10,6 +10,8 @@
  *   this start follows that   ──── diskWatermark ────▶  stores it durably
  *   confirmed                 ◀── diskWatermarkSeen ──  this start
  *
+ * The node then repeats its watermark, and a peer answers only if it remembers another one.
+ *
  * No other message passes between two nodes until the peer has confirmed this start. So every other member of any
  * quorum that includes this node has confirmed its disk. The check does not wait for nodes that are down.
  */
@@ -90,7 +92,7 @@ export class RollbackCheck {
   readonly #options: RollbackCheckOptions;
   /** The peers that have confirmed this start. */
   readonly #confirmed: Set<MemberId> = new Set();
-  /** For each peer, the tag of the last start that it knew. This start follows that one. */
+  /** For each peer, the tag of the last start that it knew. This start follows that one, or is that one. */
   readonly #follows: Map<MemberId, number> = new Map();
   readonly #start: DiskStart;
   #hasBegun = false;
@@ -187,9 +189,12 @@ export class RollbackCheck {
     if (members() === undefined) return;
     try {
       const known = await register.record(from, { starts, tag, frames }, follows);
-      const alone = await isAlone(from);
-      if (this.#isClosed) return;
-      hub.send(from, { type: "diskWatermarkSeen", ...known, alone });
+      // A start that follows itself has our confirmation, and would learn nothing from its own watermark.
+      if (follows !== tag || known.tag !== tag || known.frames !== frames) {
+        const alone = await isAlone(from);
+        if (this.#isClosed) return;
+        hub.send(from, { type: "diskWatermarkSeen", ...known, alone });
+      }
     } catch (error) {
       this.#failed(error);
     }
@@ -207,11 +212,10 @@ export class RollbackCheck {
       this.#onRollback({ text: textOf(from, own, seen), isOnlyCopy: seen.alone });
       return;
     }
+    const isNews = this.#follows.get(from) !== seen.tag;
+    this.#follows.set(from, seen.tag);
     if (seen.tag === own.tag) this.#confirmed.add(from);
-    else if (this.#follows.get(from) !== seen.tag) {
-      this.#follows.set(from, seen.tag);
-      this.#sendWatermark(from);
-    }
+    else if (isNews) this.#sendWatermark(from);
     this.#settle();
   }
 
