@@ -2,10 +2,14 @@
 import type { MemberId } from "@quipu/consensus";
 import { decodePeerFrame, type PeerMessage } from "@quipu/protocol";
 import { describe, expect, test } from "vitest";
+import { groupSettings } from "../src/mod.ts";
 import { bothEngines, bytesOf, type ClusterOptions, Reading, TestCluster } from "./group-harness.ts";
 
 const typeOf = (message: PeerMessage): string =>
   message.type === "raft" || message.type === "paxos" ? message.message.type : message.type;
+
+/** The heartbeats of production, and a fast network. */
+const realistic = { core: groupSettings.core, delayMsMax: 1 };
 
 async function quiesced(options: ClusterOptions) {
   const cluster = await TestCluster.open({ settings: { quiesceAfterTicks: 20 }, ...options });
@@ -73,21 +77,55 @@ describe.each(bothEngines)("%s:", (engine) => {
     expect(sent).not.toContain("requestVote");
   });
 
-  test.each(["forward", "barrier"])("a lost %s is repeated about as soon as in a group that is awake", async (type) => {
-    const seeds = [1, 2, 3, 4, 5];
-    let totalMs = 0;
-    for (const seed of seeds) {
-      const { cluster, follower, sent, toLose, append, timeUntil } = await quiesced({ engine, seed });
+  // A group that is awake repeats entries with its next heartbeat, and requests after four ticks.
+  test.each([
+    [entries, 60],
+    ["forward", 175],
+    ["barrier", 175],
+  ])("a lost %s is repeated within %i ms, wherever the beat is", async (type, limitMs) => {
+    for (const seed of [1, 2, 3, 4, 5]) {
+      const { cluster, leader, follower, sent, toLose, append, timeUntil } = await quiesced({
+        engine,
+        seed,
+        ...realistic,
+      });
       await append(follower);
       await cluster.forMs(50 * seed);
       sent.length = 0;
-      toLose.push(type);
-      const { log } = cluster.node(follower);
-      const done = type === "forward" ? log.append([bytesOf("y")]) : log.tail();
-      totalMs += await timeUntil(() => sent.filter((each) => each === type).length === 2);
+      const lost = type === entries ? [type, type] : [type];
+      toLose.push(...lost);
+      const { log } = cluster.node(type === entries ? leader : follower);
+      const done = type === "barrier" ? log.tail() : log.append([bytesOf("y")]);
+      const isRepeated = (): boolean => sent.filter((each) => each === type).length > lost.length;
+      expect(await timeUntil(isRepeated)).toBeLessThan(limitMs);
       await cluster.until<unknown>(done);
     }
-    expect(totalMs / seeds.length).toBeLessThan(270);
+  });
+
+  // The limits are the means of a group that is always awake.
+  test.each([
+    ["a silent", "idle", engine === "raft" ? 610 : 665],
+    ["a silent", "in use", engine === "raft" ? 650 : 665],
+    ["a deaf", "idle", engine === "raft" ? 1_300 : 750],
+    ["a deaf", "in use", engine === "raft" ? 1_300 : 665],
+  ])("%s leader of a group that is %s is replaced within %i ms on average", async (fault, use, limitMs) => {
+    const seeds = 12;
+    let totalMs = 0;
+    for (let seed = 1; seed <= seeds; seed++) {
+      const { cluster, leader, timeUntil } = await quiesced({ engine, seed, ...realistic });
+      const others = cluster.initialMembers.filter((member) => member !== leader);
+      const add = (count: number): void => {
+        const node = cluster.nodes.get(cluster.initialMembers[count % 3] as MemberId);
+        node?.log.append([bytesOf("x")]).catch(() => undefined);
+        cluster.schedule(200, undefined, () => add(count + 1));
+      };
+      if (use === "in use") add(seed);
+      await cluster.until(new Promise<void>((resolve) => cluster.schedule(500 + 21 * seed, undefined, resolve)));
+      if (fault === "a silent") cluster.crash(leader);
+      else for (const other of others) cluster.cut(other, leader);
+      totalMs += await timeUntil(() => others.some((member) => cluster.group(member).leadership.role === "leader"));
+    }
+    expect(totalMs / seeds).toBeLessThan(limitMs);
   });
 
   test("followers that miss the notice wake their leader instead of replacing it", async () => {

@@ -58,6 +58,7 @@ export interface GroupHost {
   readonly nowTicks: number;
   /** True if the log has had a successor for so long that no call should wait for the other members any more. */
   readonly isAbandoned: boolean;
+  readonly isOpen: boolean;
   readonly leadership: Leadership;
   /** The configuration in force, committed or not. */
   readonly configuration: Configuration;

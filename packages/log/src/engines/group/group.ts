@@ -91,7 +91,7 @@ export interface GroupOptions<Message extends CoreMessage> {
   readonly failpoint: GroupFailpoint | undefined;
   readonly observe: ((group: number, group_: ConsensusGroup) => void) | undefined;
   readonly onConfiguration: ((configuration: Configuration, group: number) => void) | undefined;
-  /** Called when the quiesced group runs a job. It needs a tick with the next beat, to see whether the work has ended. */
+  /** Called when the quiesced group runs a job. It needs a tick with the next beat, to count its records. */
   readonly onUsed: () => void;
   /** Called when the group woke up and needs every tick again. */
   readonly onWoken: () => void;
@@ -193,7 +193,17 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.#changes = new Changes(this);
     const change = this.changeMembers.bind(this);
     this.#controller = new MembershipController(this, options.nodeHeartbeats, change, adapter.membersChange);
-    this.quiesce = new Quiescence({ host: this, nodeHeartbeats: options.nodeHeartbeats, isIdle: () => this.#isIdle });
+    this.quiesce = new Quiescence({
+      host: this,
+      nodeHeartbeats: options.nodeHeartbeats,
+      clock: options.clock,
+      isIdle: () => this.#isIdle,
+      onStalled: () => {
+        // Repeating a request counts the tick that it has waited, and the one in which it began.
+        this.#nowTicks += 2;
+        this.wake();
+      },
+    });
     // Report the state found on disk.
     this.#observe?.(this.group, this);
     this.#onConfiguration?.(configuration, this.group);
@@ -230,7 +240,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
   }
 
   get needsTicks(): boolean {
-    return this.#isOpen && this.quiesce.needsTicks;
+    return this.#isOpen && !this.isQuiesced;
   }
 
   get isOpen(): boolean {
@@ -264,7 +274,6 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   run(job: () => void): void {
     if (!this.#isOpen) return;
-    if (this.isQuiesced) this.#onUsed();
     if (this.#isRunning) {
       this.#jobs.push(job);
       return;
@@ -279,6 +288,9 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
       if (this.#jobs.length > 0) this.#jobs = [];
       this.#isRunning = false;
     }
+    if (!this.isQuiesced) return;
+    this.#onUsed();
+    this.quiesce.watch();
   }
 
   step(input: LocalInput | Input<Message>): void {
@@ -318,10 +330,8 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
 
   /** `count` ticks have passed on the node. */
   tick(count: number): void {
-    if (this.quiesce.isBusy(this.delivery.delivered, count)) {
-      this.#nowTicks += this.quiesce.waitedTicks;
-      this.wake();
-    } else if (this.isQuiesced && (this.#controller.mustExpel || this.quiesce.mayPromote)) this.wake();
+    const isBusy = this.quiesce.isBusy(this.delivery.delivered, count);
+    if (isBusy || (this.isQuiesced && (this.#controller.mustExpel || this.quiesce.mayPromote))) this.wake();
     this.run(() => {
       if (this.isQuiesced) return this.#trimming.tick();
       this.quiesce.tick();
@@ -418,6 +428,7 @@ export class DrivenGroup<Message extends CoreMessage> implements GroupHost, Cons
     this.barriers.close();
     this.#changes.close();
     this.#notices.close();
+    this.quiesce.watch();
     const error = closedError("unknown");
     for (const reject of this.#unfinished) reject(error);
     this.#unfinished.clear();

@@ -8,6 +8,7 @@
  * answers no reads, because a read barrier needs replies from a quorum that were sent after the request.
  */
 import { type CoreView, isJoint, isQuorum, type MemberId, membersOf } from "@quipu/consensus";
+import { type Clock, TurnTask } from "@quipu/core";
 import type { Quiescence as QuiesceMessage } from "@quipu/protocol";
 import { busyCommitsMin } from "./commit-notices.ts";
 import type { CoreMessage } from "./core-adapter.ts";
@@ -29,8 +30,11 @@ interface Premise {
 export interface QuiescenceOptions {
   readonly host: GroupHost;
   readonly nodeHeartbeats: Pick<NodeHeartbeats, "incarnationOf" | "needsGroupHeartbeats">;
+  readonly clock: Pick<Clock, "endOfTurn" | "setTimer">;
   /** True if this member has no work in progress. */
   readonly isIdle: () => boolean;
+  /** Called when this quiesced member has had work in progress for a whole tick. It may have lost a message. */
+  readonly onStalled: () => void;
 }
 
 /** The messages of records and reads, and replies, which need no answer from a core. */
@@ -45,9 +49,6 @@ const routine: ReadonlySet<CoreMessage["type"]> = new Set([
   "electionReply",
 ]);
 
-/** Work that is in progress at this many ticks in a row may have lost a message. At fewer, it is often just other work. */
-const stalledTicks = 3;
-
 /**
  * A core catches up by this many ticks in each tick. All at once, it would stand for election after a shorter pause of its
  * leader than in a group that is awake, because the last node heartbeat may be a whole beat older than the pause.
@@ -58,6 +59,7 @@ export class Quiescence {
   readonly #host: GroupHost;
   readonly #nodeHeartbeats: QuiescenceOptions["nodeHeartbeats"];
   readonly #isIdle: () => boolean;
+  readonly #watching: TurnTask;
   readonly #electionTicks: number;
   readonly #heartbeatTicks: number;
   readonly #quiesceAfterTicks: number;
@@ -72,17 +74,26 @@ export class Quiescence {
   #stirredTicks = 0;
   /** The last tick in which the leader's core was heard. */
   #ledTicks = 0;
-  /** The number of ticks in a row that found work in progress. */
-  #workingTicks = 0;
+  /** The timer that runs while this quiesced member has work in progress. */
+  #cancelWatch: (() => void) | undefined;
   /** The delivered position at the last tick, and the read barrier of the last heartbeat. */
   #delivered = 0;
   #barrier = 0;
 
-  constructor({ host, nodeHeartbeats, isIdle }: QuiescenceOptions) {
+  constructor({ host, nodeHeartbeats, clock, isIdle, onStalled }: QuiescenceOptions) {
     const { electionTicks, heartbeatTicks } = raftSettings(host.settings);
     this.#host = host;
     this.#nodeHeartbeats = nodeHeartbeats;
     this.#isIdle = isIdle;
+    // The end of the work may be among the waiting input.
+    const stalled = new TurnTask(clock, "input", () => {
+      this.#stopWatch();
+      if (this.#isWorking) onStalled();
+    });
+    this.#watching = new TurnTask(clock, "reply", () => {
+      if (this.#isWorking) this.#cancelWatch ??= clock.setTimer(host.settings.tickMs, () => stalled.request());
+      else this.#stopWatch();
+    });
     this.#electionTicks = electionTicks;
     this.#heartbeatTicks = heartbeatTicks;
     // A leadership transfer has succeeded or failed by then.
@@ -94,14 +105,19 @@ export class Quiescence {
     return this.#isQuiesced;
   }
 
-  /** True if this member is awake, or the last tick found work in progress. */
-  get needsTicks(): boolean {
-    return !this.#isQuiesced || this.#workingTicks > 0;
+  /** Called after each job of a quiesced member, which may have begun or ended work. */
+  watch(): void {
+    this.#watching.request();
   }
 
-  /** The ticks for which the work of this quiesced follower has waited. They count towards repeating its requests. */
-  get waitedTicks(): number {
-    return this.#isQuiesced && this.#host.leadership.role !== "leader" ? this.#workingTicks : 0;
+  #stopWatch(): void {
+    this.#cancelWatch?.();
+    this.#cancelWatch = undefined;
+  }
+
+  get #isWorking(): boolean {
+    if (!this.#isQuiesced || !this.#host.isOpen) return false;
+    return !this.#isIdle() || !isSettled(this.#host.inspect(), this.absent);
   }
 
   /** The members without which this leader is quiesced, because their nodes are unreachable. */
@@ -121,14 +137,11 @@ export class Quiescence {
     return !isForRead;
   }
 
-  /** Looks at the work of the last `count` ticks. Returns true if it is too much or too slow for a quiesced group. */
+  /** Returns true if this member leads, and the last `count` ticks had too many records for a quiesced group. */
   isBusy(delivered: number, count: number): boolean {
     const hasManyRecords = delivered - this.#delivered >= busyCommitsMin * count;
     this.#delivered = delivered;
-    if (hasManyRecords && this.#host.leadership.role === "leader") return true;
-    const isDone = this.#isIdle() && isSettled(this.#host.inspect(), this.#isQuiesced ? this.absent : undefined);
-    this.#workingTicks = isDone ? 0 : this.#workingTicks + 1;
-    return this.#workingTicks >= stalledTicks;
+    return hasManyRecords && this.#host.leadership.role === "leader";
   }
 
   /** True if this member leads, and learners are to become voters. That can begin without a message. */
@@ -145,7 +158,7 @@ export class Quiescence {
   tick(): void {
     const { nowTicks, leadership } = this.#host;
     if (leadership.role === "leader") {
-      if (nowTicks - this.#stirredTicks >= this.#quiesceAfterTicks && this.#workingTicks === 0) this.#announce();
+      if (nowTicks - this.#stirredTicks >= this.#quiesceAfterTicks && this.#isIdle()) this.#announce();
     } else if (leadership.leader !== undefined && nowTicks - this.#ledTicks >= 2 * this.#heartbeatTicks) {
       // The leader may have quiesced without this member.
       this.#wakeOthers([leadership.leader]);
@@ -168,8 +181,8 @@ export class Quiescence {
     if (this.#premise?.leader === member) this.#wakeOthers(membersOf(configuration));
     // All voters, so that their timeouts begin together if the leader does not answer.
     else if (by === undefined && !this.hasLostPremise) this.#wakeOthers(configuration.voters);
-    // A heartbeat is due at once, because a follower may already be waiting for it.
-    if (leadership.role === "leader") return this.#heartbeatTicks;
+    // A follower may already be waiting for a heartbeat. A Raft core omits the first after acknowledged entries.
+    if (leadership.role === "leader") return this.#heartbeatTicks * (this.hasLostPremise ? 1 : 2);
     // The message may ask for a vote, which a core refuses unless it knows that its leader is silent.
     return by !== undefined && this.hasLostPremise ? this.#takeMissedTicks(Infinity) : 0;
   }
@@ -177,8 +190,15 @@ export class Quiescence {
   /** Returns the number of ticks that the core gets for one of the group. It catches up if a silence began in its sleep. */
   coreTicks(): number {
     if (this.#missedTicks === 0) return 1;
-    if (this.hasLostPremise) return 1 + this.#takeMissedTicks(missedTicksEach);
+    if (this.hasLostPremise || this.#isUnheard) return 1 + this.#takeMissedTicks(missedTicksEach);
     return this.#takeMissedTicks(1);
+  }
+
+  /** True if this member's leader reports that it does not hear it, and no relay helps. */
+  get #isUnheard(): boolean {
+    const { hub, leadership, member } = this.#host;
+    const { leader = member } = leadership;
+    return leader !== member && leadership === this.#premise?.leadership && hub.routes.nextHops(leader).length === 0;
   }
 
   #takeMissedTicks(most: number): number {
@@ -257,11 +277,11 @@ export class Quiescence {
 }
 
 /**
- * True if the member's whole log is committed and durable, and neither sealed nor between two configurations. If `absent`
- * is given, a leader's other members must have the log too.
+ * True if the member's whole log is committed and durable, and neither sealed nor between two configurations. A leader's
+ * other members must have the log too, unless they are `absent`.
  */
-function isSettled(view: CoreView, absent: readonly MemberId[] | undefined): boolean {
+function isSettled(view: CoreView, absent: readonly MemberId[]): boolean {
   const { last, delivered, sealedAt, configuration, progress } = view;
   if (delivered < last || sealedAt !== undefined || isJoint(configuration)) return false;
-  return absent === undefined || progress.every(({ member, match }) => match === last || absent.includes(member));
+  return progress.every(({ member, match }) => match === last || absent.includes(member));
 }
