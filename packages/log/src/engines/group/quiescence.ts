@@ -262,8 +262,8 @@ export class Quiescence {
     this.#isQuiesced = true;
     this.#premise = premise;
     this.#quiescedTicks = this.#host.nowTicks;
-    // A leader's core looks for its quorum once in each election timeout, and may just have found it.
-    this.#missedTicks = this.#electionTicks + (premise.leader === this.#host.member ? missedTicksEach : 0);
+    // A silence is noticed some ticks after an election timeout, and a leader's core may just have found its quorum.
+    this.#missedTicks = this.#electionTicks + missedTicksEach;
   }
 
   #wakeOthers(members: readonly MemberId[]): void {
