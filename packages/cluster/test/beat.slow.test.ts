@@ -90,10 +90,10 @@ async function started(backend: string, shards: number) {
 
 test.each([
   // The backend and its shards. Then for 0, 5 and 200 additions a second, the highest counts in the order of `names`.
-  ["built-in", 1, [7, 14, 0, 8.5, 13], [7, 27, 0, 10.5, 20], [27, 58, 20, 13.5, 23]],
-  ["built-in", 8, [7, 29, 0, 8.5, 16], [7, 70, 0, 10.5, 43], [27, 99, 20, 13.5, 43]],
-  ["datastore", 1, [7, 20, 0, 8.5, 9], [7, 27, 0, 8.5, 9], [7, 27, 0, 8.5, 9]],
-  ["datastore", 8, [7, 36, 0, 8.5, 12], [7, 74, 0, 8.5, 23], [7, 74, 0, 8.5, 23]],
+  ["built-in", 1, [6.5, 12, 0, 8, 12], [6.5, 24, 0, 8, 18], [26, 54, 20, 11, 20]],
+  ["built-in", 8, [6.5, 26, 0, 8, 12], [6.5, 61, 0, 8, 41], [17, 80, 0, 8, 41]],
+  ["datastore", 1, [7, 18, 0, 8.5, 8.5], [6.5, 24, 0, 6.5, 8.5], [6.5, 24, 0, 6, 8]],
+  ["datastore", 8, [7, 33, 0, 8.5, 10.5], [6.5, 62, 0, 7, 23], [7, 74, 0, 8.5, 23]],
 ] as const)("%s, %i shards: what is periodic rides on four beats a second", async (backend, shards, ...limits) => {
   const measure = await started(backend, shards);
   for (const [row, perSecond] of [0, 5, 200].entries()) {

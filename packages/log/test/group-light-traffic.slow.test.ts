@@ -139,11 +139,12 @@ describe.each(bothEngines)("%s:", (engine) => {
   });
 
   test("an append that wakes a follower early does not delay the failover", async () => {
-    const seeds = [1, 2, 3, 4, 5, 6, 7, 8];
+    // Here all nodes tick at the same moments, so some seeds split the vote.
+    const seeds = Array.from({ length: 24 }, (_, at) => at + 1);
     let totalMs = 0;
     for (const seed of seeds) {
       const { cluster, leader, follower, timeUntil } = await quiesced({ engine, seed });
-      await cluster.forMs(30 * seed);
+      await cluster.forMs(30 * (1 + ((seed - 1) % 8)));
       cluster.crash(leader);
       const appended = cluster.node(follower).log.append([bytesOf("y")]);
       appended.catch(() => undefined);
