@@ -107,7 +107,7 @@ export class DatastoreLog implements ShardLog {
         engines: { [service.engine]: this.#engine },
         initialEngine: service.engine,
         members: {
-          configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
+          configuration: () => placedMembers(topology.voting, topology.placementOf(shard)),
           agreed: (upTo) => lsn(Math.min(upTo, this.trimLimit)),
           storedElsewhere: () => lsn(this.trimLimit),
           mayDrop,
