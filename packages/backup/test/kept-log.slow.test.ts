@@ -1,7 +1,7 @@
 /** A node keeps the log above a state until the backup has read it, or seems to have died. */
-import { SeededRandom } from "@quipu/core";
+import { QuipuError, SeededRandom } from "@quipu/core";
 import { TestCluster } from "@quipu/simulator/testing";
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { createBackup } from "../src/source/create.ts";
 import { LogSpool } from "../src/standby/log-spool.ts";
 import { locationOn } from "@quipu/simulator";
@@ -59,5 +59,21 @@ test("the copy of a standby leaves the log to its spool, which asks for it later
   );
   const { shards } = await during(cluster, createBackup(spool.forCopy(source), copy));
   expect(await survivesCheckpoint(cluster, shards[0]?.position ?? 0)).toBe(true);
+  spool.close();
+});
+
+test("a spool asks again after one node has trimmed the log, because another one may keep it", async () => {
+  const cluster = await started();
+  const source = sourceOf(cluster, 1);
+  const position = cluster.host(1).up.machine.appliedLsn;
+  await cluster.add(1, "k");
+  vi.spyOn(source, "readApplied").mockImplementationOnce(() => {
+    throw new QuipuError("NOT_FOUND", "the log starts later");
+  });
+  const location = locationOn(new Map(), { clock: cluster.clock, random: new SeededRandom(1) });
+  const spool = new LogSpool(location, () => source);
+  spool.collect("7", 0, position);
+  await cluster.run(2_000);
+  expect(await location.blobs.list("spool/")).not.toEqual([]);
   spool.close();
 });

@@ -69,7 +69,7 @@ async function start(nodes = 1) {
   };
 
   return {
-    ...{ cluster, node, key, location, files, first, backUp, freeze },
+    ...{ cluster, node, key, location, files, first, source, backUp, freeze },
     /** Adds 1 to the key, and resolves to a moment before any later change. */
     add: async (): Promise<number> => {
       await count(cluster, key);
@@ -118,9 +118,10 @@ async function start(nodes = 1) {
     /** Loads a standby from the location. It fetches records only when it is asked for something. */
     follow: async () => {
       const backup = await files.open(first);
+      const onStopped = vi.fn();
       const follower = await StandbyFollower.load((await archive.since(backup, Infinity)).later ?? backup, {
         ...{ source, clock, sink: archive.sink(1), random: random() },
-        ...{ onHandler: vi.fn(), onAway: vi.fn(), onStopped: vi.fn() },
+        ...{ onHandler: vi.fn(), onAway: vi.fn(), onStopped },
         readOnly: () => new QuipuError("READ_ONLY", "a standby"),
       });
       const read = async (type: "read" | "readAfter"): Promise<string | undefined> => {
@@ -133,7 +134,7 @@ async function start(nodes = 1) {
         await cluster.until(() => caller.replies.length > 0);
         return caller.replies[0]?.slice(2);
       };
-      return { read, finish: () => during(cluster, follower.finish()) };
+      return { follower, onStopped, read, finish: () => during(cluster, follower.finish()) };
     },
   };
 }
@@ -280,6 +281,28 @@ test("a standby that has missed the end of the source's log goes on with the tar
   expect(await restarted.read("readAfter")).toBe("2");
   await restarted.finish();
   expect(await restore()).toEqual({ shards: [0], isUndivided: false, next: 4 });
+});
+
+test("a standby follows a merge that the node at its endpoint has not heard of yet", async () => {
+  const { add, follow, merge, source } = await start();
+  const standby = await follow();
+  vi.spyOn(source, "cluster").mockResolvedValue(await source.cluster());
+  await add();
+  await merge(1, 0);
+  expect(await standby.read("read")).toBe("2");
+});
+
+test("a standby whose logs are all trimmed asks for a new copy, and does not wait for a takeover", async () => {
+  const { cluster, follow, source } = await start();
+  const { follower, onStopped } = await follow();
+  const failing = (code: "NOT_FOUND" | "OVERLOADED") => () => {
+    throw new QuipuError(code, "the log was trimmed");
+  };
+  vi.spyOn(source, "readApplied").mockImplementation(failing("NOT_FOUND"));
+  vi.spyOn(source, "readLog").mockImplementation(failing("OVERLOADED"));
+  follower.start();
+  await cluster.run(1_000);
+  expect(onStopped.mock.calls).toMatchObject([[{ code: "NOT_FOUND" }]]);
 });
 
 test("a recovery combines directories from before and after a merge", async () => {

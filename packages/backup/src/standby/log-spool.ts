@@ -2,6 +2,7 @@
  * Collects the logs of the primary cluster on disk while a standby copies and loads a state. That takes minutes for a
  * large state, and the primary cluster does not keep its logs for so long. No start and no promotion needs these files.
  */
+import { fromStoredMap } from "@quipu/cluster";
 import { hasCode, QuipuError } from "@quipu/core";
 import { Controller } from "@quipu/shard";
 import type { BackupLocation } from "../common/context.ts";
@@ -62,9 +63,11 @@ export class LogSpool {
       }
     };
     const reconcile = (): Promise<void> =>
-      fetch().catch((error: unknown) => {
-        // After a merge or a trim, there is nothing more to collect.
+      fetch().catch(async (error: unknown) => {
         if (!hasCode(error, "NOT_FOUND")) throw error;
+        // A merge ends the log. One that this node has trimmed may still be on another.
+        const { map } = await source.cluster();
+        if (!fromStoredMap(map).hasEnded(shard)) throw error;
         void polling.close();
       });
     const polling = new Controller(

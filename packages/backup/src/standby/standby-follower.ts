@@ -350,9 +350,7 @@ export class StandbyFollower implements ShardSet {
     try {
       await this.#fetchInTurn(shard, read);
     } catch (error) {
-      // A trimmed log has the same code, so the map decides.
-      const found = hasCode(error, "NOT_FOUND") ? await this.#options.source.cluster() : undefined;
-      if (found !== undefined && fromStoredMap(found.map).hasEnded(shard.shard)) await this.#findTakeover(shard);
+      if (hasCode(error, "NOT_FOUND") && !this.#isStopped) await this.#findTakeover(shard);
       if (!this.#hasEnded(shard)) throw error;
     }
   }
@@ -368,7 +366,10 @@ export class StandbyFollower implements ShardSet {
         if (!hasCode(error, "NOT_FOUND")) failures.push(error);
       });
     }
-    if (failures.length > 0 && !this.#hasEnded(merged)) throw failures[0];
+    if (failures.length === 0 || this.#hasEnded(merged)) return;
+    // If the log was only trimmed, waiting does not help. The map is asked last, since its node may be behind.
+    const { map } = await source.cluster();
+    if (fromStoredMap(map).hasEnded(merged.shard)) throw failures[0];
   }
 
   /** Applies what `read` returns, when earlier requests for the shard are done. */
