@@ -8,10 +8,10 @@ import { ClusterHandler, defaultPlannerSettings } from "../src/mod.ts";
 const keys = Array.from({ length: 50 }, (_, number) => text(`counter ${number}`));
 
 /** Starts two nodes, and returns a function that adds to each key twice a second through the first. */
-async function twoNodes(shards: number, splitCommandsMin: number) {
+async function twoNodes(shards: number, splitCommandsMin: number, mergeCalmMs = defaultPlannerSettings.mergeCalmMs) {
   const cluster = new DatastoreCluster(6, { shards });
   cluster.plans = true;
-  cluster.plannerSettings = { ...defaultPlannerSettings, splitCommandsMin };
+  cluster.plannerSettings = { ...defaultPlannerSettings, splitCommandsMin, mergeCalmMs };
   await cluster.startEach(1, 2);
   let { handler } = new ClusterHandler({
     node: cluster.host(1).up,
@@ -64,4 +64,12 @@ test("two busy nodes can become one, and a new second node gets every shard", as
 test("two nodes under a light load keep their one shard", async () => {
   const { shardsWithKeys } = await twoNodes(1, 2_000);
   expect(shardsWithKeys()).toEqual([0]);
+});
+
+test("two nodes that have prepared for more do not merge and split by turns, whether busy or idle", async () => {
+  const { cluster, load, shardsWithKeys } = await twoNodes(1, 5, 5_000);
+  await load(20_000);
+  expect(shardsWithKeys()).toEqual([1]);
+  await cluster.run(30_000);
+  expect(shardsWithKeys()).toEqual([1]);
 });

@@ -6,7 +6,7 @@
  */
 import { type Draft, type DraftShard, isSettled, smallest } from "./draft.ts";
 import { isNearlyFull } from "./memory.ts";
-import { systemShard } from "./planner-input.ts";
+import { type PlannerInput, systemShard } from "./planner-input.ts";
 import { hasRoomFor } from "./replicas.ts";
 import { enoughShards, sharesOf } from "./splits.ts";
 
@@ -14,7 +14,7 @@ import { enoughShards, sharesOf } from "./splits.ts";
 const mergedShareMax = 1.2;
 
 /** Plans at most one merge, and only in a cluster that is at rest. */
-export function planMerge(draft: Draft, calmMs: number): void {
+export function planMerge(draft: Draft, { calmMs = 0, isInDatastore }: PlannerInput): void {
   const { nodes, shards, replicas, settings } = draft;
   const isSmall = nodes.length <= replicas;
   if (calmMs < settings.mergeCalmMs || nodes.some(({ availability }) => availability !== "healthy")) return;
@@ -30,7 +30,13 @@ export function planMerge(draft: Draft, calmMs: number): void {
     (shard) => [shareOf(shard)],
   );
   if (source === undefined) return;
+  // With keys in shard 0, the next busy moment would empty it again: see admission.ts.
+  const staysPrepared =
+    isInDatastore === true &&
+    draft.hasJustEnoughNodes &&
+    shards.some(({ shard, slots }) => shard === systemShard && slots.length === 0);
   const isTarget = (shard: DraftShard): boolean => {
+    if (staysPrepared) return shard !== source && shard.shard !== systemShard && shard.origin !== "operator";
     // In a small cluster, each key then moves only once.
     if (isSmall) return shard.origin === "bootstrap";
     if (shard === source || shard.shard === systemShard || shard.origin === "operator") return false;

@@ -42,13 +42,14 @@ export function planCluster(input: PlannerInput, settings: PlannerSettings = def
 }
 
 /** Adds the steps that can wait. Returns the number of moves and leader changes among them. */
-function balance(draft: Draft, { balanceStepsMax = Infinity, calmMs = 0 }: PlannerInput): number {
+function balance(draft: Draft, input: PlannerInput): number {
+  const { balanceStepsMax = Infinity } = input;
   // A new node is about to get work, so a balance without it would not last.
   if (balanceStepsMax === 0 || draft.nodes.some(({ availability }) => availability === "new")) return 0;
   const moves = balanceReplicas(draft, balanceStepsMax);
   const handOvers = balanceLeaders(draft, balanceStepsMax - moves);
   planSplitForBalance(draft);
-  planMerge(draft, calmMs);
+  planMerge(draft, input);
   return moves + handOvers;
 }
 
