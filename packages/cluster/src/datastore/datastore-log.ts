@@ -53,7 +53,8 @@ export class DatastoreLog implements ShardLog {
     };
     this.#replicas = new StoredPositions({
       shard,
-      link,
+      // Every replica trims the shared log, so distant ones must hear of a reader too.
+      link: { ...link, near: () => (keptAbove() < Infinity ? link.peers() : link.near()) },
       clock,
       configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
       isNeeded: () => this.hasReplica && (keptAbove() < Infinity || awaitsReplicas(topology.placementOf(shard))),
