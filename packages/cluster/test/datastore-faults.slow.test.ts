@@ -45,12 +45,10 @@ describe("checkpoints", () => {
     expect(await cluster.count(2, "k")).toMatch(/\b31$/);
   });
 
-  // Of eleven nodes, the last two are not near each other.
-  test.each([2, 11])("none of %i nodes trims the log that a backup reads from the last", async (nodes) => {
-    const cluster = new DatastoreCluster(nodes, publishingAfter(5));
-    await cluster.startEach(...Array.from({ length: nodes }, (_, at) => at + 1));
-    await cluster.run(1_500);
-    const { openShards, machine } = cluster.host(nodes).up;
+  test("the leader does not trim the log that a backup reads from another node", async () => {
+    const cluster = new DatastoreCluster(2, publishingAfter(5));
+    await cluster.startEach(1, 2);
+    const { openShards, machine } = cluster.host(2).up;
     const position = machine.appliedLsn;
     const release = openShards?.keepLog(0, position, "backup");
     await cluster.count(1, "k");

@@ -43,7 +43,6 @@ export { Forwarder } from "./rpc/forwarder.ts";
 export type { IndependentCalls, OrderedStream } from "./rpc/mode.ts";
 export { RpcServer } from "./rpc/server.ts";
 export { groupEngines, type GroupEngines } from "./engines/group/engine.ts";
-export { nearMembers } from "./engines/group/node-groups.ts";
 export { startTicks } from "./engines/group/ticks.ts";
 export { closedError, sealedError, unknownError } from "./engines/group/operation.ts";
 export type { NewGroup } from "./engines/group/options.ts";

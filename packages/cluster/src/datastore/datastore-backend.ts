@@ -8,7 +8,7 @@
  */
 import { generationMax, type MemberId, memberOf, membersOf, nodeOf } from "@quipu/consensus";
 import { type Clock, invariant, type Network, QuipuError, type Random, sleep } from "@quipu/core";
-import { type Chain, nearMembers, openPeerHub, type PeerHub, startTicks, type VirtualLog } from "@quipu/log";
+import { type Chain, openPeerHub, type PeerHub, startTicks, type VirtualLog } from "@quipu/log";
 import { ShardMap } from "@quipu/routing";
 import {
   CheckpointLink,
@@ -23,7 +23,7 @@ import {
 import { z } from "zod";
 import { type LogBackend, mutedWhileOut } from "../backends/log-backend.ts";
 import type { ClusterLogs, ShardLogs } from "../logs/cluster-logs.ts";
-import { placedMembers, replicasLink } from "../logs/placed-members.ts";
+import { replicasLink } from "../logs/placed-members.ts";
 import { createShardLog } from "../logs/shard-log.ts";
 import { metadataShard } from "../metadata/cluster-metadata.ts";
 import { chainKey, registryKey } from "../metadata/register-names.ts";
@@ -74,8 +74,6 @@ const incarnationSchema = z.number().int().min(1).max(0xffff_ffff);
 /** The routes between nodes get a tick with each beat. A relay is found after a second of silence. */
 const routeTicks = { tickMs: 250, pauseMs: 1_000 };
 const silenceTicks = 4;
-/** The near members are chosen again after this many beats. */
-const nearBeats = 4;
 /** The longest wait of a starting node for the eviction of nodes that have the only replicas of a shard. */
 const evictionsMsMax = 30_000;
 const evictionsPollMs = 50;
@@ -90,7 +88,6 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
   readonly #links: ShardLinks;
   readonly #logs = new Map<number, DatastoreLog>();
   readonly #ticks: { stop(): void };
-  #beats = 0;
   #incarnation = 0;
   #raising: Promise<number> | undefined;
 
@@ -102,7 +99,6 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const mutes = mutedWhileOut(options.gate);
     this.hub = openPeerHub({ network, cluster: datastore.root.cluster, member: this.member, mutes });
     this.#ticks = startTicks(clock, routeTicks, (count) => {
-      if (this.#beats++ % nearBeats === 0) this.hub.routes.near = this.#near;
       this.hub.routes.tick(silenceTicks, count);
       this.hub.routes.beat();
     });
@@ -253,18 +249,6 @@ export class DatastoreBackend implements LogBackend, ClusterLogs {
     const logs = new Map(await Promise.all(opening));
     await Promise.all(map.shards.map((shard) => this.#logOf(shard).requireWhole()));
     return { map, logs };
-  }
-
-  /** The members that get this node's link reports and wall clock, or undefined if all do. */
-  get #near(): ReadonlySet<MemberId> | undefined {
-    const { topology } = this;
-    const { voting } = topology;
-    if (voting.learners.length === 0) return undefined;
-    const shared = [...this.#logs].filter(([, log]) => log.hasReplica);
-    return nearMembers(this.member, [
-      voting,
-      ...shared.map(([shard]) => placedMembers(voting, topology.placementOf(shard))),
-    ]);
   }
 
   /** True if a shard is only on nodes that this one cannot reach. */

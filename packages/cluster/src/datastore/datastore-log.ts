@@ -53,8 +53,7 @@ export class DatastoreLog implements ShardLog {
     };
     this.#replicas = new StoredPositions({
       shard,
-      // Every replica trims the shared log, so distant ones must hear of a reader too.
-      link: { ...link, near: () => (keptAbove() < Infinity ? link.peers() : link.near()) },
+      link,
       clock,
       configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
       isNeeded: () => this.hasReplica && (keptAbove() < Infinity || awaitsReplicas(topology.placementOf(shard))),
@@ -108,7 +107,7 @@ export class DatastoreLog implements ShardLog {
         engines: { [service.engine]: this.#engine },
         initialEngine: service.engine,
         members: {
-          configuration: () => placedMembers(topology.voting, topology.placementOf(shard)),
+          configuration: () => placedMembers(topology.members, topology.placementOf(shard)),
           agreed: (upTo) => lsn(Math.min(upTo, this.trimLimit)),
           storedElsewhere: () => lsn(this.trimLimit),
           mayDrop,

@@ -326,7 +326,7 @@ export class ClusterNode {
   #exchangeClocks({ hub, opening }: LogBackend): WallClocks | undefined {
     if (this.#options.network === undefined) return undefined;
     const onRound = (): void => this.#shards?.all().forEach(({ parts }) => parts.replica?.stampNowMs());
-    const cluster = () => opening.topology.voting;
+    const cluster = () => opening.topology.members;
     const service = this.#options.datastore?.service;
     const datastoreOffsetMs = () => service?.clockOffsetMs;
     const clocks = new WallClocks({ ...this.#context, hub, onRound, cluster, datastoreOffsetMs });

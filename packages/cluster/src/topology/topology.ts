@@ -31,10 +31,6 @@ const replicasDefault = 3;
 /** In a datastore, replicas are only warm spares, so there is no majority to keep. */
 const datastoreReplicasDefault = 2;
 
-/** The most nodes in a datastore whose clocks and state hashes count, and the feature level from which all nodes know it. */
-const datastoreVotersMax = 9;
-const featureLevelOfFewVoters = 3;
-
 /** The values with which a cluster begins. A recovered cluster takes them from the one that it replaces. */
 export interface InitialTopology {
   readonly registry?: NodeRegistry | undefined;
@@ -57,7 +53,6 @@ interface Membership {
   readonly registry: NodeRegistry | undefined;
   readonly configuration: Configuration;
   readonly members: Configuration;
-  readonly voting: Configuration;
   readonly draining: readonly number[];
 }
 
@@ -146,11 +141,6 @@ export class Topology {
     return this.#present.members;
   }
 
-  /** The members, of which the voters decide on clocks and state hashes. In a datastore, its leader and the oldest vote. */
-  get voting(): Configuration {
-    return this.featureLevel < featureLevelOfFewVoters ? this.members : this.#present.voting;
-  }
-
   /** The numbers of the nodes that get no replicas, votes or leaderships. */
   get draining(): readonly number[] {
     return this.#present.draining;
@@ -165,15 +155,7 @@ export class Topology {
       : configuration;
     const members = leaving === undefined ? all : without(all, leaving.node);
     const draining = registry?.nodes.filter(isDraining).map(({ node }) => node) ?? [];
-    const voting = this.isInDatastore ? this.#withFewVoters(members) : members;
-    return (this.#membership = { registry, configuration, members, voting, draining });
-  }
-
-  #withFewVoters({ voters: all }: Configuration): Configuration {
-    const ranked = new Set([this.clusterLeader, ...(this.registry?.nodes.map(memberOfNode) ?? [])]);
-    const chosen = new Set([...ranked].slice(0, datastoreVotersMax));
-    const voters = all.filter((member) => chosen.has(member));
-    return { ...emptyConfiguration, voters, learners: all.filter((member) => !chosen.has(member)) };
+    return (this.#membership = { registry, configuration, members, draining });
   }
 
   readonly #memberNodes = (): readonly number[] => [...new Set(membersOf(this.#groupConfiguration).map(nodeOf))];

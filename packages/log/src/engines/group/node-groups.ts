@@ -304,7 +304,7 @@ const closeNodesMax = 9;
  * Returns the members that are near `own`, or undefined if all are. `configurations` are those of the groups with a
  * replica on this node.
  */
-export function nearMembers(own: MemberId, configurations: Iterable<Configuration>): ReadonlySet<MemberId> | undefined {
+function nearMembers(own: MemberId, configurations: Iterable<Configuration>): ReadonlySet<MemberId> | undefined {
   const all = new Set<MemberId>();
   const near = new Set<MemberId>();
   for (const configuration of configurations) {
