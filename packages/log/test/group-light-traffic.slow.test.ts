@@ -102,9 +102,9 @@ describe.each(bothEngines)("%s:", (engine) => {
     }
   });
 
-  // The limits are the means of a group that is always awake.
+  // Quiescence under traffic must not make failover slower than these means.
   test.each([
-    ["a silent", "idle", engine === "raft" ? 610 : 665],
+    ["a silent", "idle", engine === "raft" ? 610 : 745],
     ["a silent", "in use", engine === "raft" ? 650 : 665],
     ["a deaf", "idle", engine === "raft" ? 1_300 : 750],
     ["a deaf", "in use", engine === "raft" ? 1_300 : 665],
@@ -186,4 +186,26 @@ test("the end of the leader's process is acted on before the next tick", async (
   cluster.crash(leader);
   for (const { hub } of cluster.nodes.values()) (hub as unknown as { onDown(member: MemberId): void }).onDown(leader);
   expect(await timeUntil(() => cluster.leader() !== undefined)).toBeLessThan(25);
+});
+
+test("a Multi-Paxos leader that pauses for 450 ms stays the leader", async () => {
+  for (let seed = 1; seed <= 30; seed++) {
+    const { cluster, leader } = await quiesced({ engine: "multi-paxos", seed, ...realistic });
+    const { hub, incarnation } = cluster.node(leader);
+    const [schedule, onFrame] = [cluster.schedule.bind(cluster), hub.onFrame.bind(hub)];
+    const wait = (ms) => cluster.until(new Promise((resolve) => schedule(ms, undefined, resolve)));
+    let held;
+    const unlessPaused = (action) => (held === undefined ? action() : held.push(action));
+    cluster.schedule = (ms, owner, action) =>
+      schedule(ms, owner, owner === incarnation ? () => unlessPaused(action) : action);
+    hub.onFrame = (from, bytes) => unlessPaused(() => onFrame(from, bytes));
+    await wait(500 + 21 * seed);
+    const { term } = cluster.group(leader).leadership;
+    const paused = (held = []);
+    await wait(450);
+    held = undefined;
+    for (const action of paused) action();
+    await wait(1_200);
+    expect(cluster.group(leader).leadership.term, `seed ${seed}`).toBe(term);
+  }
 });

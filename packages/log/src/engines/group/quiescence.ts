@@ -54,6 +54,8 @@ const routine: ReadonlySet<CoreMessage["type"]> = new Set([
  * leader than in a group that is awake, because the last node heartbeat may be a whole beat older than the pause.
  */
 const missedTicksEach = 3;
+/** With three, a Multi-Paxos follower would sometimes stand for election after a pause of 450 ms. */
+const missedTicksEachOfAcceptor = 2;
 
 export class Quiescence {
   readonly #host: GroupHost;
@@ -190,8 +192,10 @@ export class Quiescence {
   /** Returns the number of ticks that the core gets for one of the group. It catches up if a silence began in its sleep. */
   coreTicks(): number {
     if (this.#missedTicks === 0) return 1;
-    if (this.hasLostPremise || this.#isUnheard) return 1 + this.#takeMissedTicks(missedTicksEach);
-    return this.#takeMissedTicks(1);
+    if (!this.hasLostPremise && !this.#isUnheard) return this.#takeMissedTicks(1);
+    const { engine, leadership } = this.#host;
+    const isAcceptor = engine === "multi-paxos" && leadership.role !== "leader";
+    return 1 + this.#takeMissedTicks(isAcceptor ? missedTicksEachOfAcceptor : missedTicksEach);
   }
 
   /** True if this member's leader reports that it does not hear it, and no relay helps. */
