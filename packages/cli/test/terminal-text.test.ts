@@ -22,7 +22,7 @@ test("results and errors show control characters as codes, and JSON keeps its me
 
 test("so does the log", () => {
   const lines = [];
-  createLog("warn", { write: (line) => lines.push(line) }).warn({ key }, "refused");
+  createLog("warn", { write: (line) => lines.push(line), recoveries: new Set() }).warn({ key }, "refused");
   expect(lines).toEqual([expect.stringMatching(/^[ -~]*\n$/)]);
   expect(JSON.parse(lines[0])).toMatchObject({ key });
 });

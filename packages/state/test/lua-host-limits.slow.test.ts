@@ -5,7 +5,7 @@
 import { execFileSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
 import { LuaTable } from "@quipu/lua";
-import { buildSync } from "esbuild";
+import { build, stop } from "esbuild";
 import { expect, test, vi } from "vitest";
 import { CounterMachine } from "../src/machine/machine.ts";
 import { libraryFunctionNames, scriptOf } from "../src/testing/scripts.ts";
@@ -68,13 +68,15 @@ test("no library function throws an error of the host, whatever its arguments", 
   }
 });
 
-test("the deepest scripts need less than half of the stack, in a process without a compiler", () => {
-  const [program] = buildSync({
+test("the deepest scripts need less than half of the stack, in a process without a compiler", async () => {
+  // The process of `buildSync` would belong to a thread, and nobody would wait for its end.
+  const built = await build({
     entryPoints: [fileURLToPath(new URL("support/deep-scripts.ts", import.meta.url))],
     conditions: ["@quipu/source"],
     bundle: true,
     write: false,
-  }).outputFiles;
+  }).finally(stop);
+  const [program] = built.outputFiles;
   // The usual stack has 984 KiB.
   const flags = ["--jitless", "--stack-size=490"];
   const output = execFileSync(process.execPath, flags, { input: program?.text, encoding: "utf8", stdio: "pipe" });
