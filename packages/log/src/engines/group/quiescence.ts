@@ -54,7 +54,7 @@ const routine: ReadonlySet<CoreMessage["type"]> = new Set([
  * leader than in a group that is awake, because the last node heartbeat may be a whole beat older than the pause.
  */
 const missedTicksEach = 3;
-/** With three, a Multi-Paxos follower would sometimes stand for election after a pause of 450 ms. */
+/** With three, a Multi-Paxos follower would stand for election after up to one in ten pauses of 450 ms. */
 const missedTicksEachOfAcceptor = 2;
 
 export class Quiescence {
