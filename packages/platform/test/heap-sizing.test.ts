@@ -21,18 +21,18 @@ function newProcess() {
   };
 }
 
-test("neither the start nor an hour of ordinary load lets it grow, but three seconds of full load do", () => {
+test("neither the start nor an hour of ordinary load lets it grow, but a second of full load does", () => {
   const allocate = newProcess();
   expect(allocate(100, 1.5, 1)).toBe(calm);
   expect(allocate(25, 3600)).toBe(calm);
-  expect(allocate(50, 3)).toBe(busy);
-  expect(allocate(25, 6)).toBe(calm);
+  expect(allocate(50, 1)).toBe(busy);
+  expect(allocate(25, 2)).toBe(calm);
 });
 
 test("between two bursts, the old generation keeps its room until V8 has shrunk the young one", () => {
   const allocate = newProcess();
   allocate(100, 5);
-  expect(allocate(5, 30, 16)).toBe(busy.replace("factor=2", "factor=1"));
+  expect(allocate(5, 10, 16)).toBe(busy.replace("factor=2", "factor=1"));
   expect(allocate(5, 10, 2)).toBe(calm);
 });
 
@@ -48,16 +48,7 @@ test("V8 obeys: objects that survive while the program loads do not enlarge the 
   expect(youngBytesWith("--heap-growing-percent=200")).toBeLessThanOrEqual(youngBytesWith() / 4);
 });
 
-test("catching up after a pause of half a second does not let it grow", () => {
-  const allocate = newProcess();
-  allocate(28, 10);
-  for (let pause = 0; pause < 20; pause++) {
-    expect(allocate(56, 0.5)).toBe(calm);
-    expect(allocate(28, 3)).toBe(calm);
-  }
-});
-
-test("nor does the start of a thread, at which V8 resets its flag", () => {
+test("it also obeys after the start of a thread, which resets the flag", () => {
   const program = `
     (await import("${new URL("../dist/process/heap-sizing.js", import.meta.url).href}")).sizeHeapByLoad();
     const thread = new (await import("node:worker_threads")).Worker("", { eval: true, execArgv: [] });

@@ -8,8 +8,8 @@ import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
 const mebibyte = 1024 ** 2;
 /** A node at full load allocates more than this. */
 const busyBytesPerSecond = 40 * mebibyte;
-/** The rate is measured over this much allocation. Catching up after a pause takes less. */
-const spanBytes = 64 * mebibyte;
+/** The rate is measured over this much allocation, so a busy process is noticed within half a second. */
+const spanBytes = 16 * mebibyte;
 /** Loading the program allocates as fast as full load does. */
 const loadingMs = 2_000;
 /** A half of the young generation that is smaller than this may always double. */
