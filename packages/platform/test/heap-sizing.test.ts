@@ -21,12 +21,12 @@ function newProcess() {
   };
 }
 
-test("neither the start nor an hour of ordinary load lets it grow, but a second of full load does", () => {
+test("neither the start nor an hour of ordinary load lets it grow, but three seconds of full load do", () => {
   const allocate = newProcess();
   expect(allocate(100, 1.5, 1)).toBe(calm);
-  expect(allocate(25, 3600)).toBe(calm);
-  expect(allocate(50, 1)).toBe(busy);
-  expect(allocate(25, 2)).toBe(calm);
+  expect(allocate(8, 3600)).toBe(calm);
+  expect(allocate(15, 3)).toBe(busy);
+  expect(allocate(8, 5)).toBe(calm);
 });
 
 test("between two bursts, the old generation keeps its room until V8 has shrunk the young one", () => {

@@ -6,9 +6,9 @@ import { constants, type NodeGCPerformanceDetail, PerformanceObserver } from "no
 import { getHeapSpaceStatistics, setFlagsFromString } from "node:v8";
 
 const mebibyte = 1024 ** 2;
-/** A node at full load allocates more than this. */
-const busyBytesPerSecond = 40 * mebibyte;
-/** The rate is measured over this much allocation, so a busy process is noticed within half a second. */
+/** A node at full load allocates more than this, even with pipelines and on a share of a core. */
+const busyBytesPerSecond = 12 * mebibyte;
+/** The rate is measured over this much allocation, so a busy process is noticed within about a second. */
 const spanBytes = 16 * mebibyte;
 /** Loading the program allocates as fast as full load does. */
 const loadingMs = 2_000;
