@@ -20,6 +20,8 @@ const callersPerNode = 128;
 const keysPerNode = 10_000;
 /** Until V8 has compiled a node's code, an addition costs several times more. All nodes share the cores for that. */
 const warmUpSecondsPerNode = 7;
+/** The nine nodes have run only since they joined, and have been idle while the separate clusters warmed up. */
+const rewarmSeconds = 120;
 /** With plain clients, only the code that forwards is still cold. */
 const forwardingWarmUpSeconds = 10;
 /** The interval of checkpoints, so that every run has one. */
@@ -86,6 +88,8 @@ async function measure(start: Start, log: string, { suffix }: Checkout, options:
   await rateOf("SDK", separate, largeNodes * warmUpSecondsPerNode * scale);
   // The planner would take the pauses between the runs for a lack of load.
   for (const cluster of [large, ...separate]) await cluster.pausePlanner();
+  await rateOf("SDK", [large], rewarmSeconds * scale);
+  await rateOf("SDK", separate, secondsPerRun * scale);
 
   const compare = async (kind: Kind, target: string): Promise<void> => {
     const run = (clusters: readonly QuipuCluster[]) => () => rateOf(kind, clusters, secondsPerRun * scale);
@@ -120,7 +124,7 @@ async function growUnderLoad(cluster: QuipuCluster, scale: number): Promise<read
     }
   };
   try {
-    await load.rateDuring(smallNodes * warmUpSecondsPerNode * scale);
+    await untilSteady(cluster);
     await Promise.all([sample(), grow()]);
     return rates;
   } finally {
