@@ -75,7 +75,8 @@ test("the deepest scripts need less than half of the stack, in a process without
     conditions: ["@quipu/source"],
     bundle: true,
     write: false,
-  }).finally(stop);
+  });
+  await stop();
   const [program] = built.outputFiles;
   // The usual stack has 984 KiB.
   const flags = ["--jitless", "--stack-size=490"];

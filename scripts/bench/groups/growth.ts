@@ -78,7 +78,7 @@ async function measureCheckouts(
 async function measure(start: Start, log: string, { suffix }: Checkout, options: BenchOptions): Promise<void> {
   const { pairs, scale } = options;
   const large = await start(largeNodes);
-  const rates = await growUnderLoad(large, scale);
+  const rates = await growUnderLoad(large);
   heading(`Three nodes grow to nine under load, using ${log}${suffix}`, "afterward");
   printGrowth(rates);
   print(`\nThe last step came after ${rates.length - steadySeconds} s. ${await describe(large)}`);
@@ -106,7 +106,7 @@ async function measure(start: Start, log: string, { suffix }: Checkout, options:
  * Adds nodes to a warm cluster, under the load for all of them. Resolves to the rate in each second, from the start of the
  * new nodes until the shards have stayed in their places for `steadySeconds`.
  */
-async function growUnderLoad(cluster: QuipuCluster, scale: number): Promise<readonly number[]> {
+async function growUnderLoad(cluster: QuipuCluster): Promise<readonly number[]> {
   const load = new Load([
     { client: await openQuipu(cluster.ports), nodes: largeNodes, keys: largeNodes * keysPerNode },
   ]);
